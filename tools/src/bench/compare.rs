@@ -37,9 +37,11 @@ const SETTLE: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// The first is compared with each of the others
-    #[arg(long, value_enum, value_delimiter = ',',
-          default_values_t = [Kind::Ferromq, Kind::Stock, Kind::StockPwrite])]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "ferromq,stock,stock-pwrite")]
     servers: Vec<Kind>,
+    /// Another build of FerroMQ, for `--servers ferromq,before`
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
     /// Only these rows: pipelined, pipelined-json, one, … or disk, start, idle, memory, …
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<String>,
@@ -116,9 +118,10 @@ pub(super) fn run(args: &Args) -> Result<()> {
     let effort = effort(args);
     fs::create_dir_all(&args.dir)?;
     let dir = fs::canonicalize(&args.dir)?;
-    let ground = Ground { dir, port: args.port, heap: args.heap.clone() };
+    let ground =
+        Ground { dir, port: args.port, heap: args.heap.clone(), before: args.before.clone() };
     servers::end_with_this_process()?;
-    let stock = args.servers.iter().any(|kind| *kind != Kind::Ferromq);
+    let stock = args.servers.iter().any(|kind| kind.is_stock());
     let mut nameserver = None;
     if stock {
         say("resolving the stock server");
@@ -256,7 +259,7 @@ impl Comparison {
             let server = self.ground.start(kind, setting)?;
             let start_ms = server.started_in.as_secs_f64() * 1000.0;
             let warmup = match kind {
-                Kind::Ferromq => self.effort.warmup.min(NATIVE_WARMUP_MAX),
+                Kind::Ferromq | Kind::Before => self.effort.warmup.min(NATIVE_WARMUP_MAX),
                 Kind::Stock | Kind::StockPwrite => self.effort.warmup,
             };
             say(&format!("{}: {} is up, warming up for {warmup} s", row.name, kind.name()));
@@ -321,7 +324,7 @@ impl Comparison {
     fn thaw_nameserver(&self, kind: Kind) -> Result<()> {
         match (&self.nameserver, kind) {
             (None, _) => Ok(()),
-            (Some(nameserver), Kind::Ferromq) => nameserver.freeze(),
+            (Some(nameserver), Kind::Ferromq | Kind::Before) => nameserver.freeze(),
             (Some(nameserver), Kind::Stock | Kind::StockPwrite) => nameserver.thaw(),
         }
     }

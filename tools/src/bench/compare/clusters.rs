@@ -25,6 +25,10 @@ pub(crate) enum Shape {
     Two,
     /// FerroMQ: everything in one process
     One,
+    /// As `two`, of the build that --before names
+    TwoBefore,
+    /// As `one`, of the build that --before names
+    OneBefore,
     /// RocketMQ: nameserver, broker and proxy in cluster mode
     Stock,
 }
@@ -46,6 +50,8 @@ impl Shape {
         match self {
             Self::Two => "FerroMQ in two processes",
             Self::One => "FerroMQ in one process",
+            Self::TwoBefore => "FerroMQ before, in two processes",
+            Self::OneBefore => "FerroMQ before, in one process",
             Self::Stock => "stock",
         }
     }
@@ -54,6 +60,8 @@ impl Shape {
         match self {
             Self::Two => "grpc-two",
             Self::One => "grpc-one",
+            Self::TwoBefore => "grpc-two-before",
+            Self::OneBefore => "grpc-one-before",
             Self::Stock => "grpc-stock",
         }
     }
@@ -64,6 +72,8 @@ impl Shape {
             Self::Two => 0,
             Self::One => 20,
             Self::Stock => 40,
+            Self::TwoBefore => 60,
+            Self::OneBefore => 80,
         }
     }
 }
@@ -103,9 +113,10 @@ impl Cluster {
         let start = clock::instant();
         let mut cluster =
             Self { shape, proxy, broker, started_in: Duration::ZERO, processes: Vec::new() };
+        let program = ground.program(matches!(shape, Shape::OneBefore | Shape::TwoBefore))?;
         let commands = match shape {
-            Shape::One => vec![("all", one(&dir, ports)?)],
-            Shape::Two => two(&dir, ports)?,
+            Shape::One | Shape::OneBefore => vec![("all", one(&program, &dir, ports))],
+            Shape::Two | Shape::TwoBefore => two(&program, &dir, ports),
             Shape::Stock => stock(ground, &dir, proxy_heap, pretouch),
         };
         for (name, mut command) in commands {
@@ -163,7 +174,7 @@ impl Cluster {
 
     /// The processes a message goes through.
     pub(super) fn charged_pids(&self) -> Vec<u32> {
-        let nameserver = usize::from(self.shape != Shape::One);
+        let nameserver = usize::from(self.processes.len() > 1);
         self.processes.iter().skip(nameserver).map(Process::id).collect()
     }
 
@@ -212,19 +223,18 @@ fn write_configuration(dir: &Path, ports: Ports) -> Result<()> {
     Ok(())
 }
 
-fn one(dir: &Path, ports: Ports) -> Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
+fn one(program: &Path, dir: &Path, ports: Ports) -> Command {
+    let mut command = Command::new(program);
     command.arg("standalone").arg("--data").arg(dir.join("data"));
     command.arg("--config").arg(dir.join("broker.conf"));
     command.args(["--nameserver-port", &ports.nameserver.to_string()]);
     command.args(["--proxy-port", &ports.proxy.to_string()]);
-    Ok(command)
+    command
 }
 
-fn two(dir: &Path, ports: Ports) -> Result<Vec<(&'static str, Command)>> {
-    let own = std::env::current_exe()?;
+fn two(program: &Path, dir: &Path, ports: Ports) -> Vec<(&'static str, Command)> {
     let role = |name: &str| {
-        let mut command = Command::new(&own);
+        let mut command = Command::new(program);
         command.arg(name);
         command
     };
@@ -236,7 +246,7 @@ fn two(dir: &Path, ports: Ports) -> Result<Vec<(&'static str, Command)>> {
     let mut proxy = role("proxy");
     proxy.arg("--namesrv").arg(format!("127.0.0.1:{}", ports.nameserver));
     proxy.args(["--port", &ports.proxy.to_string()]);
-    Ok(vec![("nameserver", nameserver), ("broker", broker), ("proxy", proxy)])
+    vec![("nameserver", nameserver), ("broker", broker), ("proxy", proxy)]
 }
 
 fn stock(

@@ -33,8 +33,11 @@ const LOG_SETTLE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
     /// Those before the last are each compared with the last
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Shape::Two, Shape::One, Shape::Stock])]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "two,one,stock")]
     servers: Vec<Shape>,
+    /// Another build of FerroMQ, for `--servers one,one-before`
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
     /// Only these rows: unary, one, batch, receive, e2e; log-bytes, consumers, start
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<String>,
@@ -117,7 +120,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     fs::create_dir_all(&args.dir)?;
     let dir = fs::canonicalize(&args.dir)?;
-    let ground = Ground { dir, port: args.port, heap: args.heap.clone() };
+    let ground =
+        Ground { dir, port: args.port, heap: args.heap.clone(), before: args.before.clone() };
     servers::end_with_this_process()?;
     if args.servers.contains(&Shape::Stock) {
         say("resolving the stock server");
@@ -201,7 +205,7 @@ impl Comparison {
             let cluster = Cluster::start(&self.ground, shape, &self.proxy_heap, true)?;
             let warmup = match shape {
                 Shape::Stock => self.warmup,
-                Shape::One | Shape::Two => self.warmup.min(NATIVE_WARMUP_MAX),
+                _ => self.warmup.min(NATIVE_WARMUP_MAX),
             };
             say(&format!("{}: {} is up, warming up for {warmup} s", row.name, shape.name()));
             self.work(row.work, &cluster, 0.0, warmup)?;

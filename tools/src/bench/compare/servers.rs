@@ -32,6 +32,8 @@ static RUNNING: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
     Ferromq,
+    /// The build of FerroMQ that --before names
+    Before,
     /// With its shipped defaults
     Stock,
     /// With writeWithoutMmap=true, its best setting for synchronous flushes
@@ -52,6 +54,8 @@ pub(super) struct Ground {
     pub(super) port: u16,
     /// Java heap of the stock broker, as for -Xmx.
     pub(super) heap: String,
+    /// Another build of FerroMQ.
+    pub(super) before: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -89,14 +93,20 @@ impl Kind {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Ferromq => "FerroMQ",
+            Self::Before => "FerroMQ before",
             Self::Stock => "stock",
             Self::StockPwrite => "stock, writeWithoutMmap",
         }
     }
 
+    pub(super) fn is_stock(self) -> bool {
+        matches!(self, Self::Stock | Self::StockPwrite)
+    }
+
     fn folder(self) -> &'static str {
         match self {
             Self::Ferromq => "ferromq",
+            Self::Before => "before",
             Self::Stock => "stock",
             Self::StockPwrite => "stock-pwrite",
         }
@@ -107,6 +117,7 @@ impl Kind {
     fn port(self) -> u16 {
         match self {
             Self::Ferromq => 20,
+            Self::Before => 80,
             Self::Stock => 40,
             Self::StockPwrite => 60,
         }
@@ -126,7 +137,10 @@ impl Ground {
         }
         fs::write(&conf, text)?;
         let mut command = match kind {
-            Kind::Ferromq => ferromq(&dir, &conf, self.port + kind.nameserver_port())?,
+            Kind::Ferromq | Kind::Before => {
+                let program = self.program(kind == Kind::Before)?;
+                standalone(&program, &dir, &conf, self.port + kind.nameserver_port())
+            }
             Kind::Stock | Kind::StockPwrite => self.stock_broker(&dir, &conf, setting.pretouch),
         };
         let address = format!("127.0.0.1:{port}");
@@ -142,6 +156,17 @@ impl Ground {
         }
         let started_in = clock::instant().duration_since(start);
         Ok(Server { kind, address, started_in, process })
+    }
+
+    /// This program, or the build that it is compared with.
+    pub(super) fn program(&self, before: bool) -> Result<PathBuf> {
+        if before {
+            return self
+                .before
+                .clone()
+                .context("name the other build of FerroMQ with --before FILE");
+        }
+        Ok(std::env::current_exe()?)
     }
 
     /// Starts the nameserver the stock brokers register with.
@@ -268,18 +293,19 @@ impl Kind {
     fn nameserver_port(self) -> u16 {
         match self {
             Self::Ferromq => 10,
+            Self::Before => 70,
             Self::Stock | Self::StockPwrite => 30,
         }
     }
 }
 
-/// THE START COMMAND OF FERROMQ: this binary, everything in one process, a stock broker.conf.
-fn ferromq(dir: &Path, conf: &Path, nameserver_port: u16) -> Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
+/// FerroMQ with all roles in one process, and a stock broker.conf.
+fn standalone(program: &Path, dir: &Path, conf: &Path, nameserver_port: u16) -> Command {
+    let mut command = Command::new(program);
     command.arg("standalone").arg("--data").arg(dir).arg("--config").arg(conf);
     command.arg("--nameserver-port").arg(nameserver_port.to_string());
     command.args(["--proxy-port", "0"]);
-    Ok(command)
+    command
 }
 
 impl Process {
