@@ -2,21 +2,19 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use std::time::Duration;
+mod stage;
 
 use broker::config::Config;
-use broker::process::{self, Running};
+use broker::process;
 use protocol::fields::Fields;
 use protocol::frame::{Command, Encoding};
-use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
 use protocol::header::send::Send;
 use protocol::reply::ReplyCode;
 use protocol::request::{RequestCode, Server};
-use remoting::pool::Pool;
 use remoting::process::Shutdown;
 
-const WAIT: Duration = Duration::from_secs(20);
+use stage::{Stage, request};
 
 /// What belongs to other kinds of brokers, to what is not there yet, or to nobody any more.
 const UNSERVED: &[i32] = &[
@@ -24,44 +22,7 @@ const UNSERVED: &[i32] = &[
     1007, 1008, 2001, 2002, 2003, 2004, 5001, 200072,
 ];
 
-struct Stage {
-    running: Running,
-    pool: Pool,
-    shutdown: Shutdown,
-    folder: tempfile::TempDir,
-}
-
 impl Stage {
-    async fn new() -> Self {
-        Self::on(tempfile::tempdir().unwrap()).await
-    }
-
-    async fn on(folder: tempfile::TempDir) -> Self {
-        let root = folder.path().to_str().unwrap().to_owned();
-        let settings = [
-            ("storePathRootDir", root.as_str()),
-            ("listenPort", "0"),
-            ("mappedFileSizeCommitLog", "16777216"),
-        ];
-        let given = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let shutdown = Shutdown::new();
-        let running = process::start(Config::new(given).unwrap(), shutdown.clone()).await.unwrap();
-        Self { running, pool: Pool::new(shutdown.clone()), shutdown, folder }
-    }
-
-    async fn call(&self, request: Command<'static>) -> Command<'static> {
-        let address = self.running.address.to_string();
-        let code = request.code;
-        match self.pool.call(&address, request, WAIT).await {
-            Ok(answer) => {
-                let remark = answer.remark.as_deref().unwrap_or_default();
-                assert!(!remark.contains("met a defect"), "request {code} met a defect");
-                answer
-            }
-            Err(error) => panic!("no answer to {code}: {error}"),
-        }
-    }
-
     /// Sends a message, and says where it is in its queue.
     async fn send(&self) -> i64 {
         let send = Command::request(10, &Send::plain("p", "still_serves", 0));
@@ -78,17 +39,6 @@ impl Stage {
         assert_eq!(pulled.code, 0, "{:?}", pulled.remark);
         assert!(pulled.body.windows(5).any(|part| part == b"hello"));
     }
-
-    async fn end(self) -> tempfile::TempDir {
-        self.shutdown.cancel();
-        self.running.finished().await.unwrap();
-        self.folder
-    }
-}
-
-fn request(code: i32, fields: Fields<'static>, body: &[u8]) -> Command<'static> {
-    let blank = Command::request(code, &Empty {});
-    Command { fields, ..blank }.with_body(body)
 }
 
 #[tokio::test]

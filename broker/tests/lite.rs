@@ -2,17 +2,14 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use std::time::Duration;
+mod stage;
 
-use broker::config::Config;
-use broker::process::{self, Running};
 use protocol::body::{
     GetLiteGroupInfoResponseBody, GetLiteTopicInfoResponseBody, LiteSubscription,
     LiteSubscriptionAction, LiteSubscriptionCtlRequestBody, OffsetOption, OffsetOptionType,
 };
 use protocol::fields::Fields;
 use protocol::frame::Command;
-use protocol::header::Empty;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{AckMessage, ChangeInvisibleTime};
 use protocol::header::pull::PullMessage;
@@ -21,19 +18,11 @@ use protocol::light;
 use protocol::properties;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
-use remoting::pool::Pool;
-use remoting::process::Shutdown;
 
-const WAIT: Duration = Duration::from_secs(60);
+use stage::{Stage, request};
+
 const PARENT: &str = "chats";
 const GROUP: &str = "agents";
-
-struct Stage {
-    running: Running,
-    pool: Pool,
-    shutdown: Shutdown,
-    folder: tempfile::TempDir,
-}
 
 /// A message as a proxy has it.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,11 +32,6 @@ struct Got {
     offset: i64,
     times: String,
     handle: String,
-}
-
-fn request(code: i32, fields: Fields<'static>, body: &[u8]) -> Command<'static> {
-    let blank = Command::request(code, &Empty {});
-    Command { fields, ..blank }.with_body(body)
 }
 
 fn subscription(action: LiteSubscriptionAction, topics: &[&str]) -> LiteSubscription {
@@ -62,24 +46,9 @@ fn subscription(action: LiteSubscriptionAction, topics: &[&str]) -> LiteSubscrip
 }
 
 impl Stage {
-    async fn on(folder: tempfile::TempDir, more: &[(&str, &str)]) -> Self {
-        let root = folder.path().to_str().unwrap().to_owned();
-        let settings = [
-            ("storePathRootDir", root.as_str()),
-            ("listenPort", "0"),
-            ("brokerName", "b-a"),
-            ("mappedFileSizeCommitLog", "16777216"),
-        ];
-        let given = settings.iter().chain(more);
-        let given = given.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let shutdown = Shutdown::new();
-        let running = process::start(Config::new(given).unwrap(), shutdown.clone()).await.unwrap();
-        Self { running, pool: Pool::new(shutdown.clone()), shutdown, folder }
-    }
-
     /// With a parent topic and a group that is bound to it.
     async fn with_lite_topics() -> Self {
-        let stage = Self::on(tempfile::tempdir().unwrap(), &[]).await;
+        let stage = Self::new().await;
         let fields = Fields::default()
             .with("topic", PARENT)
             .with("defaultTopic", "TBW102")
@@ -97,19 +66,7 @@ impl Stage {
     }
 
     async fn again(self) -> Self {
-        self.shutdown.cancel();
-        self.running.finished().await.unwrap();
-        Self::on(self.folder, &[]).await
-    }
-
-    async fn end(self) {
-        self.shutdown.cancel();
-        self.running.finished().await.unwrap();
-    }
-
-    async fn call(&self, request: Command<'static>) -> Command<'static> {
-        let address = self.running.address.to_string();
-        self.pool.call(&address, request, WAIT).await.unwrap()
+        Self::on(self.end().await).await
     }
 
     async fn send(&self, topic: &str, body: &str, property: &str, value: &str) -> Command<'static> {
@@ -199,7 +156,7 @@ async fn a_light_queue_is_read_without_a_topic_by_a_group_that_nobody_made() {
     let quota = [("enableLmqQuota", "true"), ("maxLmqConsumeQueueNum", "2")];
     let none = [("autoCreateSubscriptionGroup", "false")];
     let folder = tempfile::tempdir().unwrap();
-    let stage = Stage::on(folder, &[&quota[..], &none].concat()).await;
+    let stage = Stage::with(folder, &[&quota[..], &none].concat()).await;
     for (body, names) in [("one", "%LMQ%a"), ("two", "%LMQ%b,%LMQ%a")] {
         let sent = stage.send("devices", body, "INNER_MULTI_DISPATCH", names).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);

@@ -2,44 +2,23 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use std::time::Duration;
+mod stage;
 
-use broker::config::Config;
-use broker::process::{self, Running};
 use protocol::fields::Fields;
 use protocol::frame::Command;
-use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
 use protocol::message::{BatchEntry, batch_entries};
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
-use remoting::pool::Pool;
-use remoting::process::Shutdown;
 
-const WAIT: Duration = Duration::from_secs(20);
+use stage::{Stage, request};
+
 const KEY: &str = "UNIQ_KEY\u{1}0A0B0C\u{2}";
-
-struct Stage {
-    running: Running,
-    address: String,
-    pool: Pool,
-    _folder: tempfile::TempDir,
-}
 
 impl Stage {
     /// A broker with the topics `whole` and `plain`.
-    async fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let settings = [
-            ("storePathRootDir", folder.path().to_str().unwrap()),
-            ("listenPort", "0"),
-            ("mappedFileSizeCommitLog", "16777216"),
-        ];
-        let given = settings.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let shutdown = Shutdown::new();
-        let running = process::start(Config::new(given).unwrap(), shutdown.clone()).await.unwrap();
-        let address = running.address.to_string();
-        let stage = Self { running, address, pool: Pool::new(shutdown), _folder: folder };
+    async fn with_topics() -> Self {
+        let stage = Self::new().await;
         for (topic, attributes) in [("whole", "+queue.type=BatchCQ"), ("plain", "")] {
             let fields = Fields::default()
                 .with("topic", topic)
@@ -50,14 +29,9 @@ impl Stage {
                 .with("topicFilterType", "SINGLE_TAG")
                 .with("attributes", attributes)
                 .with("order", "false");
-            assert_eq!(stage.call(17, fields, b"").await.code, 0);
+            assert_eq!(stage.call(request(17, fields, b"")).await.code, 0);
         }
         stage
-    }
-
-    async fn call(&self, code: i32, fields: Fields<'static>, body: &[u8]) -> Command<'static> {
-        let request = Command { fields, ..Command::request(code, &Empty {}) }.with_body(body);
-        self.pool.call(&self.address, request, WAIT).await.unwrap()
     }
 
     async fn send(&self, topic: &str, properties: &str, sys_flag: i32) -> Command<'static> {
@@ -72,13 +46,12 @@ impl Stage {
             .with("flag", "0")
             .with("batch", "true")
             .with("properties", properties);
-        self.call(320, fields, &batch()).await
+        self.call(request(320, fields, &batch())).await
     }
 
     async fn pull(&self, topic: &str, from: i64, messages: i32) -> (Command<'static>, i64) {
         let pull = PullMessage::everything("g", topic, 0, from, messages);
-        let request = Command::request(11, &pull);
-        let reply = self.pool.call(&self.address, request, WAIT).await.unwrap();
+        let reply = self.call(Command::request(11, &pull)).await;
         let next = field(&reply, "nextBeginOffset").parse().unwrap();
         (reply, next)
     }
@@ -99,7 +72,7 @@ fn batch() -> Vec<u8> {
 
 #[tokio::test]
 async fn a_batch_is_one_record_that_takes_an_offset_for_each_message() {
-    let stage = Stage::new().await;
+    let stage = Stage::with_topics().await;
     for number in 0..4 {
         // What the client says of the number is not believed.
         let sent = stage.send("whole", &format!("{KEY}INNER_NUM\u{1}9\u{2}"), 0).await;
@@ -120,11 +93,12 @@ async fn a_batch_is_one_record_that_takes_an_offset_for_each_message() {
     assert!(properties.contains("INNER_NUM\u{1}3\u{2}"), "{properties:?}");
     assert!(properties.contains("INNER_BASE\u{1}0000000000000000003\u{2}"), "{properties:?}");
     assert!(!properties.contains("INNER_NUM\u{1}9"), "{properties:?}");
+    stage.end().await;
 }
 
 #[tokio::test]
 async fn a_batch_is_taken_apart_where_topic_or_client_do_not_know_better() {
-    let stage = Stage::new().await;
+    let stage = Stage::with_topics().await;
     for (topic, properties) in [("plain", KEY), ("whole", "")] {
         let sent = stage.send(topic, properties, 0).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
@@ -139,13 +113,15 @@ async fn a_batch_is_taken_apart_where_topic_or_client_do_not_know_better() {
         assert_eq!(next, 2);
         assert_eq!(Record::decode(&pulled.body).unwrap().0.body, b"a");
     }
+    stage.end().await;
 }
 
 #[tokio::test]
 async fn who_calls_a_message_an_inner_batch_is_refused() {
-    let stage = Stage::new().await;
+    let stage = Stage::with_topics().await;
     for topic in ["plain", "whole"] {
         let sent = stage.send(topic, KEY, sys_flag::INNER_BATCH).await;
         assert_eq!(sent.code, ReplyCode::MessageIllegal.to_wire());
     }
+    stage.end().await;
 }

@@ -1,0 +1,258 @@
+//! What a remoting client does to send, pop and acknowledge.
+
+use std::collections::BTreeMap;
+
+use protocol::fields::Fields;
+use protocol::frame::Command;
+use protocol::header::pop::{AckMessage, ChangeInvisibleTime, Notification, PopMessage};
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+
+use crate::stage::{Stage, request};
+
+pub(crate) const TOPIC: &str = "orders";
+pub(crate) const GROUP: &str = "workers";
+
+/// A message as a client has it.
+#[derive(Clone, Debug)]
+pub(crate) struct Got {
+    pub(crate) body: String,
+    pub(crate) topic: String,
+    pub(crate) queue_id: i32,
+    pub(crate) offset: i64,
+    pub(crate) times: i32,
+    /// The receipt handle, made as clients make it.
+    pub(crate) handle: String,
+}
+
+pub(crate) fn pop_request() -> PopMessage {
+    PopMessage {
+        consumer_group: GROUP.to_owned(),
+        topic: TOPIC.to_owned(),
+        queue_id: -1,
+        max_msg_nums: 32,
+        invisible_time: 60_000,
+        poll_time: 0,
+        born_time: 0,
+        init_mode: 0,
+        exp_type: None,
+        exp: None,
+        order: None,
+        attempt_id: None,
+    }
+}
+
+pub(crate) fn watch(poll_time: i64) -> Notification {
+    Notification {
+        consumer_group: GROUP.to_owned(),
+        topic: TOPIC.to_owned(),
+        queue_id: -1,
+        poll_time,
+        born_time: 0,
+        order: None,
+        attempt_id: None,
+        exp_type: None,
+        exp: None,
+    }
+}
+
+impl Stage {
+    pub(crate) async fn topic(&self, queues: u32) {
+        let fields = Fields::default()
+            .with("topic", TOPIC)
+            .with("defaultTopic", "TBW102")
+            .with("readQueueNums", queues.to_string())
+            .with("writeQueueNums", queues.to_string())
+            .with("perm", "6")
+            .with("topicFilterType", "SINGLE_TAG")
+            .with("order", "false");
+        assert_eq!(self.call(request(17, fields, b"")).await.code, 0);
+    }
+
+    pub(crate) async fn send(&self, queue_id: i32, body: &str, tag: &str) {
+        let fields = Fields::default()
+            .with("producerGroup", "p")
+            .with("topic", TOPIC)
+            .with("defaultTopic", "TBW102")
+            .with("defaultTopicQueueNums", "1")
+            .with("queueId", queue_id.to_string())
+            .with("sysFlag", "0")
+            .with("bornTimestamp", "1")
+            .with("flag", "0")
+            .with("properties", format!("TAGS\u{1}{tag}"));
+        let sent = self.call(request(10, fields, body.as_bytes())).await;
+        assert_eq!(sent.code, 0, "{:?}", sent.remark);
+    }
+
+    pub(crate) async fn send_all(&self, queue_id: i32, bodies: impl IntoIterator<Item = String>) {
+        for body in bodies {
+            self.send(queue_id, &body, "t").await;
+        }
+    }
+
+    /// Messages that nobody wants.
+    pub(crate) fn fill(&self, queue: store::QueueRef, count: usize, body: &[u8]) {
+        let broker = &self.running.broker;
+        let host = broker.store_host;
+        let message = store::NewMessage {
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: 0,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body,
+            properties: &[],
+        };
+        let together = (4 << 20) / body.len().max(4096);
+        for at in (0..count).step_by(together) {
+            let mut batch = store::Batch::new();
+            for _ in at..count.min(at + together) {
+                broker.store.push(&mut batch, queue, &message).unwrap();
+            }
+            broker.append(&mut batch).unwrap();
+        }
+    }
+
+    pub(crate) async fn pop_raw(&self, request: &PopMessage) -> Command<'static> {
+        self.call(Command::request(200_050, request)).await
+    }
+
+    pub(crate) async fn pop(&self, request: &PopMessage) -> Vec<Got> {
+        let reply = self.pop_raw(request).await;
+        if reply.code == ReplyCode::PollingTimeout.to_wire() {
+            return Vec::new();
+        }
+        assert_eq!(reply.code, 0, "{:?}", reply.remark);
+        read(&reply)
+    }
+
+    pub(crate) async fn ack(&self, got: &Got) -> i32 {
+        let ack = AckMessage {
+            consumer_group: GROUP.to_owned(),
+            topic: got.topic.clone(),
+            queue_id: got.queue_id,
+            extra_info: got.handle.clone(),
+            offset: got.offset,
+            lite_topic: None,
+        };
+        self.call(Command::request(200_051, &ack)).await.code
+    }
+
+    /// Returns the code and the new handle.
+    pub(crate) async fn hide(&self, got: &Got, invisible_time: i64) -> (i32, Got) {
+        self.hide_or_suspend(got, invisible_time, false).await
+    }
+
+    pub(crate) async fn hide_or_suspend(&self, got: &Got, time: i64, suspend: bool) -> (i32, Got) {
+        let change = ChangeInvisibleTime {
+            consumer_group: GROUP.to_owned(),
+            topic: got.topic.clone(),
+            queue_id: got.queue_id,
+            extra_info: got.handle.clone(),
+            offset: got.offset,
+            invisible_time: time,
+            lite_topic: None,
+            suspend,
+        };
+        let reply = self.call(Command::request(200_053, &change)).await;
+        let field = |name: &str| reply.fields.get(name).unwrap_or("-").to_owned();
+        let retry = i32::from(got.topic != TOPIC);
+        let handle = format!(
+            "{} {} {} {} {retry} b-a {} {}",
+            got.offset,
+            field("popTime"),
+            field("invisibleTime"),
+            field("reviveQid"),
+            got.queue_id,
+            got.offset
+        );
+        (reply.code, Got { handle, ..got.clone() })
+    }
+
+    pub(crate) async fn committed(&self, queue_id: i32) -> i64 {
+        let fields = Fields::default()
+            .with("consumerGroup", GROUP)
+            .with("topic", TOPIC)
+            .with("queueId", queue_id.to_string());
+        let reply = self.call(request(14, fields, b"")).await;
+        reply.fields.get("offset").unwrap().parse().unwrap()
+    }
+
+    /// The process dies: what the store and the tails hold is all that is left.
+    pub(crate) async fn killed(self) -> tempfile::TempDir {
+        let copy = tempfile::tempdir().unwrap();
+        let (from, to) = (self.folder.path().to_owned(), copy.path().to_owned());
+        tokio::task::spawn_blocking(move || copy_all(&from, &to)).await.unwrap();
+        self.end().await;
+        copy
+    }
+}
+
+fn copy_all(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let to = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy_all(&entry.path(), &to);
+        } else {
+            // What is being renamed just now is there under its other name, or will be written again.
+            if let Err(error) = std::fs::copy(entry.path(), &to) {
+                assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
+            }
+        }
+    }
+}
+
+/// What a Java client makes of a reply.
+pub(crate) fn read(reply: &Command<'_>) -> Vec<Got> {
+    let field = |name: &str| reply.fields.get(name).unwrap_or_default().to_owned();
+    let pair = |one: &str| {
+        let mut words = one.splitn(3, ' ').map(str::to_owned);
+        let key = (words.next().unwrap(), words.next().unwrap());
+        (key, words.next().unwrap())
+    };
+    let starts: BTreeMap<_, _> = field("startOffsetInfo").split(';').map(pair).collect();
+    let offsets: BTreeMap<_, _> = field("msgOffsetInfo").split(';').map(pair).collect();
+    let mut seen: BTreeMap<(String, String), usize> = BTreeMap::new();
+    let mut got = Vec::new();
+    let mut rest = &reply.body[..];
+    while !rest.is_empty() {
+        let (record, size) = Record::decode(rest).unwrap();
+        rest = &rest[size..];
+        let retry = if record.topic.starts_with("%RETRY%") { "1" } else { "0" };
+        let key = (retry.to_owned(), record.queue_id.to_string());
+        let index = seen.entry(key.clone()).or_default();
+        let offset = offsets[&key].split(',').nth(*index).unwrap();
+        *index += 1;
+        assert_eq!(offset, record.queue_offset.to_string());
+        let topic = match retry {
+            "1" => format!("%RETRY%{GROUP}_{TOPIC}"),
+            _ => TOPIC.to_owned(),
+        };
+        got.push(Got {
+            body: String::from_utf8_lossy(record.body).into_owned(),
+            topic,
+            queue_id: record.queue_id,
+            offset: record.queue_offset,
+            times: record.reconsume_times,
+            handle: format!(
+                "{} {} {} {} {retry} b-a {} {offset}",
+                starts[&key],
+                field("popTime"),
+                field("invisibleTime"),
+                field("reviveQid"),
+                record.queue_id,
+            ),
+        });
+    }
+    got
+}
+
+pub(crate) fn bodies(got: &[Got]) -> Vec<&str> {
+    let mut bodies: Vec<&str> = got.iter().map(|got| got.body.as_str()).collect();
+    bodies.sort_unstable();
+    bodies
+}
