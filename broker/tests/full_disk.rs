@@ -109,20 +109,7 @@ impl Stage {
 
     /// Offsets and handles of up to 32 messages.
     async fn pop(&self) -> Vec<(i64, String)> {
-        let pop = PopMessage {
-            consumer_group: GROUP.to_owned(),
-            topic: TOPIC.to_owned(),
-            queue_id: -1,
-            max_msg_nums: 32,
-            invisible_time: 60_000,
-            poll_time: 0,
-            born_time: 0,
-            init_mode: 0,
-            exp_type: None,
-            exp: None,
-            order: None,
-            attempt_id: None,
-        };
+        let pop = PopMessage { max_msg_nums: 32, ..PopMessage::plain(GROUP, TOPIC) };
         let reply = self.call(Command::request(200_050, &pop)).await;
         if reply.code == ReplyCode::PollingTimeout.to_wire() {
             return Vec::new();

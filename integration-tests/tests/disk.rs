@@ -137,20 +137,7 @@ impl<'a> SmallDisk<'a> {
 
 /// Takes a message, and leaves it hidden for long; how many there were.
 fn pop(wire: &mut Wire) -> usize {
-    let pop = PopMessage {
-        consumer_group: "poppers".to_owned(),
-        topic: TOPIC.to_owned(),
-        queue_id: -1,
-        max_msg_nums: 1,
-        invisible_time: 3_600_000,
-        poll_time: 0,
-        born_time: 0,
-        init_mode: 0,
-        exp_type: None,
-        exp: None,
-        order: None,
-        attempt_id: None,
-    };
+    let pop = PopMessage { invisible_time: 3_600_000, ..PopMessage::plain("poppers", TOPIC) };
     let reply = wire.call(protocol::frame::Command::request(200_050, &pop)).unwrap();
     usize::from(reply.code == ReplyCode::Success.to_wire())
 }

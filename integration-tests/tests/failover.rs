@@ -69,18 +69,10 @@ struct Remembered {
 
 fn pop(wire: &mut Wire, messages: i32) -> (Option<PopMessageReply>, Vec<String>) {
     let request = PopMessage {
-        consumer_group: "poppers".to_owned(),
-        topic: "popped".to_owned(),
         queue_id: 0,
         max_msg_nums: messages,
-        invisible_time: 60_000,
-        poll_time: 0,
         born_time: clock::now_ms(),
-        init_mode: 0,
-        exp_type: None,
-        exp: None,
-        order: None,
-        attempt_id: None,
+        ..PopMessage::plain("poppers", "popped")
     };
     match wire.ask(&request) {
         Ok((reply, records)) => (Some(reply), bodies(&records)),

@@ -29,18 +29,12 @@ fn send(wire: &mut Wire, topic: &str, properties: &str, body: &[u8]) -> Command<
 /// The bodies of what a group that does not pull gets from all queues.
 fn pop(wire: &mut Wire, topic: &str, max_msg_nums: i32) -> Vec<String> {
     let request = PopMessage {
-        consumer_group: "poppers".to_owned(),
-        topic: topic.to_owned(),
-        queue_id: -1,
         max_msg_nums,
         invisible_time: 1000,
         poll_time: 5000,
         born_time: clock::now_ms(),
-        init_mode: 0,
-        exp_type: None,
-        exp: None,
         order: Some(false),
-        attempt_id: None,
+        ..PopMessage::plain("poppers", topic)
     };
     bodies(&wire.call(ask::request(&request)).unwrap().body)
 }

@@ -305,18 +305,12 @@ async fn however_many_wait_nobody_who_settles_is_behind_them() {
         let proxy = proxy.proxy.clone();
         waiting.spawn(async move {
             let request = PopMessage {
-                consumer_group: "g".to_owned(),
-                topic: "t".to_owned(),
-                queue_id: -1,
                 max_msg_nums: 32,
                 invisible_time: 30_000,
                 poll_time: 30_000,
                 born_time: clock::now_ms(),
                 init_mode: 1,
-                exp_type: None,
-                exp: None,
-                order: None,
-                attempt_id: None,
+                ..PopMessage::plain("g", "t")
             };
             let timeout = Duration::from_secs(40);
             proxy.backend.pop("b", &request, timeout, &Shutdown::new()).await.unwrap();

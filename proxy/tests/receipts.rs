@@ -132,18 +132,13 @@ async fn a_proxy_that_ends_gives_back_what_it_renewed(stage: Stage) {
     let in_order = stage.way == Way::Cluster;
     let alone = stage.end_proxy().await;
     let request = PopMessage {
-        consumer_group: "g".to_owned(),
-        topic: "t".to_owned(),
-        queue_id: -1,
         max_msg_nums: 32,
         invisible_time: 30_000,
         poll_time: 10_000,
         born_time: remoting::clock::now_ms(),
         init_mode: 1,
-        exp_type: None,
-        exp: None,
         order: Some(in_order),
-        attempt_id: None,
+        ..PopMessage::plain("g", "t")
     };
     // Hidden for a minute otherwise.
     let address = alone.work.address.to_string();

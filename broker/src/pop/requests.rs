@@ -206,20 +206,7 @@ pub fn change_invisible(context: &Context<'_>) -> Outcome {
 
 /// A pop that asks for nothing that the request does not say.
 fn pop_of(group: String, topic: String, queue_id: i32) -> PopMessage {
-    PopMessage {
-        consumer_group: group,
-        topic,
-        queue_id,
-        max_msg_nums: 1,
-        invisible_time: 0,
-        poll_time: 0,
-        born_time: 0,
-        init_mode: 0,
-        exp_type: None,
-        exp: None,
-        order: None,
-        attempt_id: None,
-    }
+    PopMessage { queue_id, invisible_time: 0, ..PopMessage::plain(group, topic) }
 }
 
 /// Code 200054.

@@ -26,20 +26,7 @@ pub(crate) struct Got {
 }
 
 pub(crate) fn pop_request() -> PopMessage {
-    PopMessage {
-        consumer_group: GROUP.to_owned(),
-        topic: TOPIC.to_owned(),
-        queue_id: -1,
-        max_msg_nums: 32,
-        invisible_time: 60_000,
-        poll_time: 0,
-        born_time: 0,
-        init_mode: 0,
-        exp_type: None,
-        exp: None,
-        order: None,
-        attempt_id: None,
-    }
+    PopMessage { max_msg_nums: 32, ..PopMessage::plain(GROUP, TOPIC) }
 }
 
 pub(crate) fn watch(poll_time: i64) -> Notification {

@@ -86,6 +86,26 @@ header! {
     }
 }
 
+impl PopMessage {
+    /// One message of any queue, from the start for a new group, hidden for a minute; answered at once.
+    pub fn plain(group: impl Into<String>, topic: impl Into<String>) -> Self {
+        Self {
+            consumer_group: group.into(),
+            topic: topic.into(),
+            queue_id: -1,
+            max_msg_nums: 1,
+            invisible_time: 60_000,
+            poll_time: 0,
+            born_time: 0,
+            init_mode: 0,
+            exp_type: None,
+            exp: None,
+            order: None,
+            attempt_id: None,
+        }
+    }
+}
+
 header! {
     pub struct PopMessageReply {
         pub pop_time: i64,
