@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use remoting::clock;
-use serde::Deserialize as _;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -287,12 +286,7 @@ fn objects() -> Result<Vec<Value>> {
 
 fn documents(path: &Path) -> Result<Vec<Value>> {
     let written = fs::read_to_string(path)?;
-    let read = serde_yaml_ng::Deserializer::from_str(&written).map(|document| {
-        let mut value = serde_yaml_ng::Value::deserialize(document)?;
-        value.apply_merge()?;
-        Ok(serde_json::to_value(value)?)
-    });
-    read.collect::<Result<_>>().with_context(|| path.display().to_string())
+    serde_saphyr::from_str_multiple(&written).with_context(|| path.display().to_string())
 }
 
 /// A network for some pods; others have another one, also those of other tests.
