@@ -395,6 +395,10 @@ pub(crate) mod tests {
 
     /// Stores a message in the first queue of a topic.
     pub(crate) fn put(broker: &Broker, topic: &str, properties: &str) {
+        put_body(broker, topic, properties, b"body");
+    }
+
+    pub(crate) fn put_body(broker: &Broker, topic: &str, properties: &str, body: &[u8]) {
         let message = NewMessage {
             flag: 0,
             sys_flag: 0,
@@ -403,7 +407,7 @@ pub(crate) mod tests {
             store_host: broker.store_host,
             reconsume_times: 0,
             prepared_transaction_offset: 0,
-            body: b"body",
+            body,
             properties: &[properties.as_bytes()],
         };
         let mut batch = Batch::new();

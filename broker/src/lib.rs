@@ -10,7 +10,6 @@ pub mod compaction;
 pub mod config;
 pub mod consume;
 pub mod error;
-pub mod left_behind;
 pub mod light;
 pub mod lite;
 pub mod load;

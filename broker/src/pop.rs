@@ -15,6 +15,7 @@ mod model;
 pub mod pulled;
 pub mod requests;
 pub mod retries;
+pub mod stock;
 pub mod take;
 mod wait;
 pub mod wait_queues;

@@ -25,9 +25,7 @@ use crate::broker::Broker;
 use crate::config::replicas::BrokerRole;
 use crate::config::{Config, is_loopback, tiering};
 use crate::state::files::{self, Writer};
-use crate::{
-    compaction, consume, left_behind, lite, load, registration, replica, timer, transaction,
-};
+use crate::{compaction, consume, lite, load, pop, registration, replica, timer, transaction};
 
 /// How often clients that went silent are looked for.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
@@ -234,8 +232,8 @@ pub(crate) async fn serve(
         serving.spawn(transaction::check::run(broker.clone()));
         serving.spawn(write_pops(broker.clone()));
         serving.spawn(lite::expiry::run(broker.clone()));
-        let for_look = broker.clone();
-        serving.spawn_blocking(move || left_behind::warn_of(&for_look));
+        let for_pops = broker.clone();
+        serving.spawn_blocking(move || pop::stock::take_over(&for_pops));
         tokio::spawn(write_files(broker.clone(), root))
     };
     let (calls, answers) = (calls.drop_guard(), ports.answers.clone());

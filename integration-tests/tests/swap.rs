@@ -15,6 +15,7 @@ use protocol::body::{HeartbeatData, ProducerData};
 use protocol::fields::Sink;
 use protocol::frame::Command;
 use protocol::header::offset::GetMaxOffset;
+use protocol::header::pop::{AckMessage, PopMessage};
 use protocol::header::send::SendMessageReply;
 use protocol::header::topic::CreateTopic;
 use protocol::header::transaction::{CheckTransactionState, EndTransaction};
@@ -79,6 +80,9 @@ const TOPIC: &str = "both";
 const LATER: &str = "later";
 /// Messages with a time of their own.
 const TIMED: &str = "both-timed";
+/// Messages that are popped at the stock broker.
+const POPPED: &str = "both-popped";
+const POPPERS: &str = "both-poppers";
 /// Keeps each batch as one record.
 const WHOLE: &str = "whole";
 const QUEUES: i32 = 3;
@@ -106,7 +110,7 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     // Ours: messages, an offset, two messages that come later, two transactions that have not ended.
     let (mut process, address) = ours("600000");
     let mut wire = Wire::connect(address).unwrap();
-    for topic in [TOPIC, LATER, TIMED].map(|topic| ask::topic(topic, QUEUES)) {
+    for topic in [TOPIC, LATER, TIMED, POPPED].map(|topic| ask::topic(topic, QUEUES)) {
         wire.ask(&topic).unwrap();
     }
     wire.ask(&whole_topic()).unwrap();
@@ -129,6 +133,7 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     sent.are_there(&mut wire);
     assert_eq!(wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset, 5);
     sent.some(&mut wire, "stock");
+    pop_at_stock(&mut wire);
     wire.ask(&ask::update_offset(&consumed, 8)).unwrap();
     sent.expect(&by_stock);
     end(&mut wire, &by_stock);
@@ -162,8 +167,56 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     sent.are_there(&mut wire);
     comes(&mut wire, LATER, &["later"]);
     comes(&mut wire, TIMED, &["timed by ours", "timed by stock"]);
+    pop_again(&mut wire);
     stop(&mut process);
     assert!(!process.said().contains("panicked"), "{}", process.said());
+}
+
+/// Leaves a message that is acknowledged, one that is invisible, and one whose invisible time is over soon.
+fn pop_at_stock(wire: &mut Wire) {
+    ask::make_group(wire, POPPERS).unwrap();
+    for (offset, (body, invisible_time)) in
+        (0..).zip([("acknowledged", 20_000), ("held", 30_000), ("expired", 1500)])
+    {
+        send(wire, POPPED, body, "");
+        let pop = PopMessage {
+            queue_id: 0,
+            invisible_time,
+            poll_time: 10_000,
+            born_time: clock::now_ms(),
+            ..PopMessage::plain(POPPERS, POPPED)
+        };
+        let (popped, records) = wire.ask(&pop).unwrap();
+        assert_eq!(Record::decode(&records).unwrap().0.body, body.as_bytes());
+        if body == "acknowledged" {
+            let (time, revive) = (popped.pop_time, popped.revive_qid);
+            let ack = AckMessage {
+                consumer_group: POPPERS.to_owned(),
+                topic: POPPED.to_owned(),
+                queue_id: 0,
+                extra_info: format!("{offset} {time} {invisible_time} {revive} 0 one 0 {offset}"),
+                offset,
+                lite_topic: None,
+            };
+            wire.ask(&ack).unwrap();
+        }
+    }
+}
+
+/// What stock had no acknowledgement for comes as a second delivery.
+fn pop_again(wire: &mut Wire) {
+    let (started, mut bodies) = (clock::instant(), Vec::new());
+    while bodies.len() < 2 {
+        assert!(started.elapsed() < PATIENCE * 2, "only {bodies:?} came again");
+        let reply = wire.call(ask::request(&PopMessage::plain(POPPERS, POPPED))).unwrap();
+        if let Ok((record, _)) = Record::decode(&reply.body) {
+            assert_eq!(record.reconsume_times, 1);
+            bodies.push(String::from_utf8_lossy(record.body).into_owned());
+        }
+        cluster::a_moment();
+    }
+    bodies.sort();
+    assert_eq!(bodies, ["expired", "held"]);
 }
 
 const OP_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";

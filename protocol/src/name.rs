@@ -11,6 +11,8 @@ pub const TRANSACTION_OP_TOPIC: &str = "RMQ_SYS_TRANS_OP_HALF_TOPIC";
 pub const TRANSACTION_EXPIRED_TOPIC: &str = "TRANS_CHECK_MAX_TIME_TOPIC";
 pub const CHECKPOINT_TOPIC: &str = "CHECKPOINT_TOPIC";
 pub const TIMER_TOPIC: &str = "rmq_sys_wheel_timer";
+/// With the name of the cluster: where a stock broker records pops and acknowledgements.
+pub const REVIVE_TOPIC_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 pub const TRACE_TOPIC: &str = "RMQ_SYS_TRACE_TOPIC";
 pub const SYSTEM_PREFIX: &str = "rmq_sys_";
 /// Our own records in the log: nobody else writes them.

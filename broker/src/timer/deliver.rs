@@ -34,8 +34,6 @@ const LIMITS: Limits = Limits { messages: 1024, bytes: 4 << 20, scan: 1024 };
 const TIDY_ENTRIES: usize = 16 * 1024;
 /// A message that was accepted so far ahead of now came when the clock was wrong.
 const AHEAD_MS: i64 = 60_000;
-/// Messages of a stock broker that waits for what was popped are not delivered to anybody.
-const REVIVE_TOPIC_PREFIX: &str = "rmq_sys_REVIVE_LOG_";
 
 /// What becomes of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -364,7 +362,8 @@ fn count(broker: &Broker, entry: &Entry, record: &Record<'_>) {
 fn push(broker: &Broker, batch: &mut Batch, record: &Record<'_>) -> Result<(), Refusal> {
     let properties = record.properties;
     let topic = properties::get_str(properties, property::REAL_TOPIC).unwrap_or_default();
-    if topic.starts_with(REVIVE_TOPIC_PREFIX) {
+    // With these a stock broker waits for what was popped: `pop::stock` reads them where they are.
+    if topic.starts_with(name::REVIVE_TOPIC_PREFIX) {
         return Ok(());
     }
     let queue_id = properties::get_number(properties, property::REAL_QUEUE_ID).unwrap_or(0);

@@ -57,6 +57,11 @@ impl Check {
     }
 }
 
+/// The first offset of the queue that a stock broker has not looked at, if one ran on this store.
+pub(crate) fn unread_by_stock(root: &Path) -> io::Result<Option<i64>> {
+    Ok(Check::read(root)?.map(|check| check.offset))
+}
+
 /// Leaves out what a stock broker has delivered since ours ran on the store. Reads the disk.
 pub fn take_over(broker: &Broker) -> Result<(), Refusal> {
     let (store, queue) = (&broker.store, broker.timers.queue);
