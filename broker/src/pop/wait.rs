@@ -16,7 +16,6 @@ use super::take::{Look, Pop, PopReply, SCAN_MAX};
 use super::wait_queues::Ticket;
 use crate::access::pace;
 use crate::broker::Broker;
-use crate::consume::filter::{Tags, Wanted};
 use crate::error::unreadable;
 
 /// How often what is to be taken is brought into memory before the queues are looked at beside the disk.
@@ -156,9 +155,9 @@ impl Pop {
                 return Ok(reply);
             }
             if ticket.is_none() {
-                // What an attempt has taken nobody else can have, and who repeats it has to hear of it.
-                let particular =
-                    self.attempt != 0 || !matches!(self.wanted, Wanted::Tags(Tags::All));
+                // What an attempt has taken in order nobody else can have, and who repeats it has to hear of it.
+                // Filters do not matter: whoever looks passes over what is not wanted, for the whole group.
+                let particular = self.order && self.attempt != 0;
                 let all = &self.broker.state.pops.waiting;
                 let here_max = self.broker.config.load().pop_polling_size;
                 ticket = Ticket::take(all, here_max, &self.subscription, &wait_queue, particular);
@@ -166,10 +165,12 @@ impl Pop {
                 // What arrived before anybody knew of this one is found now.
                 continue;
             }
+            // Nobody says what others take meanwhile. Hidden for as long as this one asks, it is not due before.
+            let unseen = until_due(Some(self.hidden_ms)).max(LOOK_AGAIN);
             let go_on = tokio::select! {
                 () = arrived => true,
                 () = tokio::task::yield_now(), if more => true,
-                () = tokio::time::sleep(until_due(due_in_ms)) => true,
+                () = tokio::time::sleep(until_due(due_in_ms).min(unseen)) => true,
                 () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
                 () = &mut gone => false,

@@ -141,11 +141,37 @@ async fn who_waits_is_answered_when_a_message_arrives_or_the_time_is_up() {
     stage.end().await;
 }
 
+#[tokio::test]
+async fn who_waits_gets_what_another_has_taken_and_left() {
+    let stage = Stage::new().await;
+    stage.topic(1).await;
+    let [first, second] = ["one", "two"].map(|attempt| PopMessage {
+        poll_time: 30_000,
+        invisible_time: 1000,
+        exp: Some("t".to_owned()),
+        attempt_id: Some(attempt.to_owned()),
+        ..pop_request()
+    });
+    let (first, second, ()) = tokio::join!(stage.pop(&first), stage.pop(&second), async {
+        while waiting(&stage).await < 2 {
+            tokio::task::yield_now().await;
+        }
+        stage.send(0, "unwanted", "other").await;
+        stage.send(0, "left", "t").await;
+    });
+    assert_eq!(bodies(&[first, second].concat()), ["left", "left"]);
+    stage.end().await;
+}
+
 async fn waits(stage: &Stage) -> bool {
+    waiting(stage).await > 0
+}
+
+async fn waiting(stage: &Stage) -> u32 {
     let fields =
         Fields::default().with("consumerGroup", GROUP).with("topic", TOPIC).with("queueId", "-1");
     let reply = stage.call(request(200_055, fields, b"")).await;
-    reply.fields.get("pollingNum").unwrap() != "0"
+    reply.fields.get("pollingNum").unwrap().parse().unwrap()
 }
 
 #[tokio::test]

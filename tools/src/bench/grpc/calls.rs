@@ -234,7 +234,8 @@ pub(super) fn receive(
         invisible_duration: invisible_seconds.map(seconds),
         auto_renew: invisible_seconds.is_none(),
         long_polling_timeout: Some(seconds(polling_seconds)),
-        attempt_id: None,
+        // As the push consumer of Java, which names every attempt.
+        attempt_id: invisible_seconds.is_none().then(|| "bench".to_owned()),
     };
     request.encode_to_vec()
 }
