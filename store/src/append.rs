@@ -12,30 +12,9 @@ use tracing::warn;
 use crate::batch::Batch;
 use crate::error::{AppendError, is_full};
 use crate::keys::KeyItem;
+use crate::log::{Log, STORE_TIME_LEAD_MAX_MS};
 use crate::queue::{QueueRef, State, Unit};
-use crate::segment::Segment;
-use crate::{Core, Store};
-
-/// How far store time may be ahead of the clock. A clock that is set back by less, as all are now and then, does
-/// not take store time with it; one that is set back by more was wrong before, and nothing is to last until
-/// it gets there again.
-pub const STORE_TIME_LEAD_MAX_MS: i64 = 1000;
-
-/// The end of the log, behind the lock that orders appends.
-#[derive(Debug)]
-pub(crate) struct Log {
-    pub(crate) segment: Arc<Segment>,
-    pub(crate) position: u64,
-    /// Of the last message; goes back only with a clock that does so by a lot.
-    pub(crate) store_timestamp: i64,
-    pub(crate) next_prepared: bool,
-    pub(crate) closed: bool,
-    pub(crate) messages: u64,
-    /// Up to here the file was written, if only with zeros.
-    pub(crate) zeroed: u64,
-    /// The log is the copy of another one and takes nothing else.
-    pub(crate) copies: bool,
-}
+use crate::shared::{Core, Store};
 
 /// What the file system writes as a whole.
 const BLOCK_BYTES: u64 = 4096;
@@ -127,6 +106,11 @@ impl Store {
         self.core.append_ns.record(clock.ticks_ns().saturating_sub(started));
         self.core.watchers.wake();
         Ok(appended)
+    }
+
+    /// While the disk is so far behind that appends are refused: what has to be on it before they are not.
+    pub fn behind(&self) -> Option<u64> {
+        self.core.behind(self.core.durable.appended())
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::net::SocketAddr;
 
-use protocol::properties::{self, KEY_SEPARATOR, name};
+use protocol::properties::{self, name};
 use protocol::record::{self, Record, at, sys_flag};
 
-use crate::Core;
 use crate::error::PushError;
-use crate::keys::{mix, tag_key};
-use crate::light::{self, Light};
+use crate::light::Light;
+use crate::meaning::{Meaning, Tags};
 use crate::queue::QueueRef;
+use crate::shared::{Core, Store};
 
 /// Scratch that shrinks back to this after a group of large messages.
 const KEPT_BYTES: usize = 1 << 20;
@@ -57,23 +57,6 @@ pub(crate) struct Item {
     pub(crate) keys_end: u32,
     pub(crate) lights_end: u32,
     pub(crate) queue_offset: i64,
-}
-
-/// What the unit holds in its last field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tags {
-    Code(i64),
-    /// Scheduled messages: the store time plus this.
-    Delay(i64),
-}
-
-impl Tags {
-    pub(crate) fn code(self, store_timestamp: i64) -> i64 {
-        match self {
-            Tags::Code(code) => code,
-            Tags::Delay(delay) => store_timestamp.saturating_add(delay),
-        }
-    }
 }
 
 /// Where a message of an appended batch came to lie.
@@ -257,72 +240,14 @@ fn inner_base(properties: &[u8]) -> Option<usize> {
     Some(blank.as_ptr().addr() - properties.as_ptr().addr())
 }
 
-/// What the properties of a message mean for the indexes.
-#[derive(Debug)]
-pub(crate) struct Meaning<'p> {
-    pub(crate) tags: Tags,
-    pub(crate) offsets: u16,
-    /// The names of light queues and the offsets there, where there is either and the message may enter some.
-    pub(crate) lights: Option<(&'p [u8], &'p [u8])>,
-}
-
-impl Core {
-    /// Reads the properties once, for live and recovered messages alike; adds the hashes of the keys to `keys`.
-    pub(crate) fn meaning<'p>(
+impl Store {
+    /// Encodes a message and adds it to the batch. Takes no lock.
+    pub fn push(
         &self,
-        topic: &crate::queue::Topic,
-        flags: i32,
-        stored_properties: &'p [u8],
-        keys: &mut Vec<u32>,
-    ) -> Meaning<'p> {
-        let (mut tags, mut key_words, mut unique_key, mut delay_level, mut inner) =
-            (None, None, None, None, None);
-        let (mut light_names, mut light_offsets) = (None, None);
-        for (key, value) in properties::pairs(stored_properties) {
-            match key {
-                _ if key == name::TAGS.as_bytes() => tags = Some(value),
-                _ if key == name::KEYS.as_bytes() => key_words = Some(value),
-                _ if key == name::UNIQ_KEY.as_bytes() => unique_key = Some(value),
-                _ if key == name::DELAY_TIME_LEVEL.as_bytes() => delay_level = Some(value),
-                _ if key == name::INNER_NUM.as_bytes() => inner = Some(value),
-                _ if key == name::INNER_MULTI_DISPATCH.as_bytes() => light_names = Some(value),
-                _ if key == name::INNER_MULTI_QUEUE_OFFSET.as_bytes() => {
-                    light_offsets = Some(value);
-                }
-                _ => {}
-            }
-        }
-        if sys_flag::transaction(flags) != sys_flag::TRANSACTION_ROLLBACK {
-            let words = key_words.unwrap_or_default().split(|byte| *byte == KEY_SEPARATOR);
-            for key in unique_key.into_iter().chain(words.filter(|word| !word.is_empty())) {
-                keys.push(mix(topic.key_prefix.with(key).for_index()));
-            }
-            if let Some(tags) = tags {
-                keys.push(mix(tag_key(topic.key_prefix, tags).for_index()));
-            }
-        }
-        let delay = delay_level.filter(|_| topic.is_schedule).and_then(|level| self.delay(level));
-        let offsets = if !sys_flag::enters_queue(flags) {
-            0
-        } else if flags & sys_flag::INNER_BATCH != 0 {
-            inner.and_then(number).unwrap_or(1).max(1)
-        } else {
-            1
-        };
-        let tags = delay.map_or_else(|| Tags::Code(tags.map_or(0, record::tags_code)), Tags::Delay);
-        let names_lights = light_names.or(light_offsets).is_some();
-        let lights = (names_lights && light::may_enter(&topic.name, flags))
-            .then(|| (light_names.unwrap_or_default(), light_offsets.unwrap_or_default()));
-        Meaning { tags, offsets, lights }
+        batch: &mut Batch,
+        queue: QueueRef,
+        message: &NewMessage<'_>,
+    ) -> Result<(), PushError> {
+        batch.encode(&self.core, queue, message, None)
     }
-
-    fn delay(&self, level: &[u8]) -> Option<i64> {
-        let level: usize = number(level)?;
-        let levels = &self.config.delay_levels_ms;
-        levels.get(level.min(levels.len()).checked_sub(1)?).copied()
-    }
-}
-
-fn number<N: std::str::FromStr>(digits: &[u8]) -> Option<N> {
-    std::str::from_utf8(digits).ok()?.parse().ok()
 }

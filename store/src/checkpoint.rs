@@ -3,13 +3,15 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use crate::Core;
 use crate::keys::RunInfo;
 use crate::queue::files::Extent;
 use crate::queue::{Queue, QueueRef, State, Tail, UNIT, UNKNOWN};
+use crate::shared::{Core, Store};
 use crate::state::{Fact, Frame, StateFile, Witness};
 use crate::stock::Checkpoint;
 
+/// Of a message, up to the length of its body; no message is shorter.
+const FINGERPRINT_BYTES: usize = 88;
 /// Tails with this many units go to a queue file.
 const SEAL_UNITS: usize = 256;
 
@@ -21,6 +23,13 @@ struct Change {
     saved: i64,
     extent: Option<Extent>,
     witness: Witness,
+}
+
+impl Store {
+    /// Writes down what is derived from the durable part of the log. Happens by itself with `maintenance`.
+    pub fn checkpoint(&self) -> io::Result<()> {
+        self.core.checkpoint()
+    }
 }
 
 impl Core {
@@ -291,6 +300,16 @@ impl Core {
         // Only now nothing on disk refers to them any more.
         self.files.delete_unused()?;
         self.keys.delete_unknown()
+    }
+
+    /// A checksum of the start of a message, which tells it from another one of the same size and place.
+    pub(crate) fn fingerprint(&self, witness: Witness) -> Option<u32> {
+        let mut head = [0; FINGERPRINT_BYTES];
+        if witness.size == 0 {
+            return None;
+        }
+        self.segments.find(witness.position)?.read(witness.position, &mut head).ok()?;
+        Some(crc32fast::hash(&head))
     }
 }
 

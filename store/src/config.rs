@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::tier::settings::Settings;
+
 const MIB: u64 = 1 << 20;
 
 /// Delays of the stock levels 1 to 18, in milliseconds.
@@ -56,7 +58,7 @@ pub struct Config {
     pub disk: Disk,
     pub clock: Clock,
     /// Where closed log files are moved, if anywhere.
-    pub tier: Option<crate::tier::Settings>,
+    pub tier: Option<Settings>,
 }
 
 impl Config {

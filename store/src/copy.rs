@@ -6,20 +6,21 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use protocol::light::QUEUE_ID;
 use protocol::record::{self, BLANK_BYTES, Record, RecordError, blank};
 
-use crate::append::Log;
 use crate::error::AppendError;
-use crate::read::{Access, ReadError};
+use crate::light;
+use crate::log::Log;
+use crate::read::types::{Access, ReadError};
 use crate::recovery::Replay;
 use crate::segment::Segment;
-use crate::{Core, Store, light};
+use crate::shared::{Core, Store};
 
 /// Place and size of a log file. A copy of a log has the same files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -377,35 +378,6 @@ fn whole_records(bytes: &[u8], bytes_max: usize) -> Result<usize, RecordError> {
         }
     }
     Ok(length)
-}
-
-/// Those who wait for the log to grow.
-#[derive(Debug, Default)]
-pub(crate) struct Watchers {
-    any: AtomicBool,
-    wakers: Mutex<Vec<Waker>>,
-}
-
-impl Watchers {
-    /// Called after an append, outside of the log lock. Costs a look where nobody waits.
-    pub(crate) fn wake(&self) {
-        if self.any.load(Ordering::SeqCst) {
-            let wakers = {
-                let mut wakers = self.wakers.lock();
-                self.any.store(false, Ordering::SeqCst);
-                std::mem::take(&mut *wakers)
-            };
-            wakers.into_iter().for_each(Waker::wake);
-        }
-    }
-
-    fn add(&self, waker: &Waker) {
-        let mut wakers = self.wakers.lock();
-        if !wakers.iter().any(|known| known.will_wake(waker)) {
-            wakers.push(waker.clone());
-        }
-        self.any.store(true, Ordering::SeqCst);
-    }
 }
 
 /// Resolves when there is something behind a position.

@@ -9,7 +9,7 @@ use protocol::record::Record;
 use crate::append::{Appended, Origin};
 use crate::batch::{Batch, NewMessage};
 use crate::error::AppendError;
-use crate::{Core, Store};
+use crate::shared::{Core, Store};
 
 /// The topic that holds what the store itself has to remember.
 pub const SYSTEM_TOPIC: &str = "rmq_sys_ferromq_store";

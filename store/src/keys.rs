@@ -9,14 +9,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use protocol::properties::{self, KEY_SEPARATOR, name};
-use protocol::record::{JavaHash, Record, key_prefix};
+use protocol::record::{JavaHash, Record};
 
-use crate::read::Access;
 use crate::segment::sync_dir;
-use crate::{Core, Store};
 use recent::Recent;
 
 /// Items read around the place where a hash should stand.
@@ -59,7 +56,7 @@ impl KeyItem {
     }
 }
 
-fn seconds(store_timestamp: i64) -> u32 {
+pub(crate) fn seconds(store_timestamp: i64) -> u32 {
     u32::try_from(store_timestamp.max(0) / 1000).unwrap_or(u32::MAX)
 }
 
@@ -240,7 +237,7 @@ impl Keys {
     }
 
     /// Positions under a hash within these seconds, newest first, at most `max`.
-    fn find(&self, hash: u32, from: u32, to: u32, max: usize) -> io::Result<Vec<u64>> {
+    pub(crate) fn find(&self, hash: u32, from: u32, to: u32, max: usize) -> io::Result<Vec<u64>> {
         let matches =
             |item: &&KeyItem| item.hash == hash && (from..=to).contains(&item.store_seconds);
         let newest = |items: &Recent| -> Vec<u64> {
@@ -351,63 +348,6 @@ pub enum KeyKind {
 /// Where the hash of tags is found: stock keeps them under `topic#T#tags`.
 pub(crate) fn tag_key(prefix: JavaHash, tags: &[u8]) -> JavaHash {
     prefix.with(b"T#").with(tags)
-}
-
-impl Store {
-    /// The newest messages of a topic with this key, stored in this time, newest first. Reads the disk.
-    pub fn query(&self, query: &KeyQuery<'_>) -> io::Result<Vec<Bytes>> {
-        self.core.query(query)
-    }
-}
-
-impl Core {
-    fn query(&self, query: &KeyQuery<'_>) -> io::Result<Vec<Bytes>> {
-        let (prefix, key) = (key_prefix(query.topic), query.key.as_bytes());
-        let hash = match query.kind {
-            KeyKind::Tags => tag_key(prefix, key),
-            KeyKind::Any | KeyKind::Unique => prefix.with(key),
-        };
-        let hash = mix(hash.for_index());
-        let (from, to) = (seconds(query.begin_ms), seconds(query.end_ms));
-        let candidates = query.max.saturating_mul(CANDIDATES_PER_MESSAGE).min(1 << 16);
-        let mut found = Vec::new();
-        let min_position = self.segments.min_position();
-        for position in self.keys.find(hash, from, to, candidates)? {
-            if found.len() >= query.max {
-                break;
-            }
-            if position < min_position {
-                continue;
-            }
-            if let Some(bytes) = self.message_at(position, Access::Blocking)?
-                && Record::decode(&bytes).is_ok_and(|(record, _)| query.is_answered_by(&record))
-                && self.is_current(&bytes, position)?
-            {
-                found.push(bytes);
-            }
-        }
-        if self.tier.is_some() && found.len() < query.max {
-            let max = query.max - found.len();
-            found.extend(self.remote_query(query, hash, min_position, max)?);
-        }
-        Ok(found)
-    }
-
-    /// Whether the message is still in its queue, that is, its topic was not deleted after it.
-    fn is_current(&self, bytes: &[u8], position: u64) -> io::Result<bool> {
-        let Ok((record, _)) = Record::decode(bytes) else { return Ok(false) };
-        if !protocol::record::sys_flag::enters_queue(record.sys_flag) {
-            return Ok(true);
-        }
-        let Some(queue) = self.queues.find(record.topic, record.queue_id) else {
-            return Ok(false);
-        };
-        let mut unit = Vec::new();
-        let queue = self.queues.queue(queue);
-        let first = self.units(queue, record.queue_offset, 1, Access::Blocking, &mut unit)?;
-        let positions = crate::queue::units(&unit).map(|unit| unit.position).next();
-        Ok(first == Some(record.queue_offset) && positions == Some(position))
-    }
 }
 
 impl KeyQuery<'_> {

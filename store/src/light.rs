@@ -6,12 +6,13 @@ use std::sync::atomic::Ordering;
 
 use protocol::light;
 use protocol::properties::{self, name};
-use protocol::record::{Record, sys_flag};
+use protocol::record::Record;
 
-use crate::batch::{Batch, INNER_BASE_BLANK};
+use crate::batch::{Batch, INNER_BASE_BLANK, NewMessage};
 use crate::error::PushError;
+use crate::meaning::may_enter;
 use crate::queue::QueueRef;
-use crate::{Core, NewMessage, Store};
+use crate::shared::{Core, Store};
 
 /// Room for an offset, which only the log knows. Whoever reads the number does not mind zeros before it.
 const OFFSET_BLANK: &str = INNER_BASE_BLANK;
@@ -25,11 +26,6 @@ pub(crate) struct Light {
     /// Its place in the batch, or that of the same queue if the message names it twice.
     first: u32,
     pub(crate) offset: i64,
-}
-
-/// Whether a message of this topic may stand in light queues: one that has an offset in its own, and only one.
-pub(crate) fn may_enter(topic: &str, flags: i32) -> bool {
-    sys_flag::enters_queue(flags) && flags & sys_flag::INNER_BATCH == 0 && light::may_enter(topic)
 }
 
 /// The light queues in which a record of the log stands, with its offsets there.

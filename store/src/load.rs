@@ -7,13 +7,10 @@ use std::sync::atomic::Ordering;
 use protocol::record::{self, Record, at};
 use tracing::warn;
 
-use crate::Core;
 use crate::queue::{Queue, QueueRef, State, UNIT, UNKNOWN};
-use crate::read::Access;
+use crate::read::types::Access;
+use crate::shared::Core;
 use crate::state::{Fact, StateFile, Witness};
-
-/// Of a message, up to the length of its body; no message is shorter.
-const FINGERPRINT_BYTES: usize = 88;
 
 /// From where the log has to be walked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,16 +121,6 @@ impl Core {
         (!there).then_some("the newest message it knows is not in the log")
     }
 
-    /// A checksum of the start of a message, which tells it from another one of the same size and place.
-    pub(crate) fn fingerprint(&self, witness: Witness) -> Option<u32> {
-        let mut head = [0; FINGERPRINT_BYTES];
-        if witness.size == 0 {
-            return None;
-        }
-        self.segments.find(witness.position)?.read(witness.position, &mut head).ok()?;
-        Some(crc32fast::hash(&head))
-    }
-
     /// Whether a whole message stands where another one was when the state was written.
     fn is_another_log(&self, witness: Witness, known: Option<u32>) -> bool {
         let there = self.fingerprint(witness);
@@ -148,26 +135,6 @@ impl Core {
         found.is_some_and(|bytes| {
             Record::decode(&bytes).is_ok_and(|(record, _)| record.check_body().is_ok())
         })
-    }
-
-    /// Drops what lies before this offset.
-    pub(crate) fn trim(&self, state: &mut State, min: i64) {
-        let gone = state.extents.partition_point(|extent| extent.end() <= min);
-        for extent in state.extents.drain(..gone) {
-            self.files.release(&extent);
-        }
-        if state.extents.is_empty() && min > state.tail_base {
-            let units = usize::try_from(min - state.tail_base).unwrap_or(usize::MAX);
-            let units = units.min(state.tail.len());
-            state.tail.drop_front(units);
-            state.tail_base += units as i64;
-            self.tails.sub(units);
-            if state.tail.is_empty() {
-                // The next message may stand further on, behind damage.
-                state.tail_base = state.tail_base.max(min);
-            }
-        }
-        state.min = state.min.max(min).max(state.first());
     }
 }
 

@@ -1,62 +1,16 @@
 //! What happens by itself: checkpoints, watching the disk, deleting what has expired.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex};
-use std::sync::atomic::Ordering;
 use tracing::{error, warn};
 
-use crate::Core;
-use crate::config::Room;
-use crate::keys::KeyItem;
 use crate::retention::Cleaning;
 use crate::segment::mapped;
+use crate::shared::Core;
 
 const TICK: Duration = Duration::from_secs(1);
-/// When so many times more units or keys wait in memory than are to, checkpoints have failed for long.
-const TAILS_FACTOR_MAX: usize = 2;
-const KEYS_FACTOR_MAX: usize = 16;
 const CLEANING_PERIOD_MS: u64 = 10_000;
-
-/// Lets the thread sleep, and wakes it for the end or for what cannot wait.
-#[derive(Debug, Default)]
-pub(crate) struct Sleep {
-    state: Mutex<Wanted>,
-    changed: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct Wanted {
-    stopped: bool,
-    now: bool,
-}
-
-impl Sleep {
-    pub(crate) fn stop(&self) {
-        self.state.lock().stopped = true;
-        self.changed.notify_all();
-    }
-
-    /// Ends this sleep, or the next one if the thread is awake.
-    pub(crate) fn wake(&self) {
-        self.state.lock().now = true;
-        self.changed.notify_all();
-    }
-
-    pub(crate) fn is_over(&self) -> bool {
-        self.state.lock().stopped
-    }
-
-    /// False when the store closes.
-    pub(crate) fn wait(&self, time: Duration) -> bool {
-        let mut state = self.state.lock();
-        if !(state.stopped || state.now) {
-            self.changed.wait_for(&mut state, time);
-        }
-        state.now = false;
-        !state.stopped
-    }
-}
 
 impl Core {
     /// The maintenance thread.
@@ -86,15 +40,6 @@ impl Core {
                 }
             }
         }
-    }
-
-    /// Looks at what may run out.
-    pub(crate) fn observe(&self) -> Option<Room> {
-        let (tail_bytes, keys) = (self.tails.bytes(), self.keys.buffer.lock().len());
-        let too_much = tail_bytes / TAILS_FACTOR_MAX > self.config.queue_tail_bytes_max
-            || keys / KEYS_FACTOR_MAX > self.config.key_items_max;
-        let bytes = tail_bytes + keys * size_of::<KeyItem>();
-        self.watch.observe(&self.retention.lock(), too_much.then_some(bytes))
     }
 
     fn checkpoint_is_due(&self, since: Duration) -> bool {

@@ -1,5 +1,7 @@
 //! Reading a queue: zero-copy from what is in memory, never waiting for the disk unless told that it may.
 
+pub(crate) mod types;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,137 +12,15 @@ use smallvec::SmallVec;
 use tracing::error;
 
 use crate::queue::{Queue, QueueRef, Unit, units};
+use crate::read::types::{Access, Entry, Filter, Limits, Read, ReadError, Status};
 use crate::segment::{Segment, mapped};
-use crate::{Core, Store};
+use crate::shared::{Core, Store};
 
 /// Units looked at in one step.
 const STEP: usize = 128;
 /// Records up to this size that lie apart are copied together: a slice of its own for each would cost the
 /// cores more, fighting for the mapping's count of references, than the copy does.
 const GATHER_BYTES_MAX: usize = 2048;
-
-/// Where one read ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    pub messages: usize,
-    /// A first message is returned even if it alone is larger.
-    pub bytes: usize,
-    /// Messages looked at, including those that are filtered away.
-    pub scan: usize,
-}
-
-/// Whether the caller can wait for the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    /// Only what is in memory; anything else is answered by [`Status::Cold`].
-    Cached,
-    /// Also from disk, on a thread that may block.
-    Blocking,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Status {
-    Found,
-    /// There are messages, but none of those looked at passed the filter; go on at `next_offset`.
-    NoMatch,
-    /// The disk has to be waited for: read again with [`Access::Blocking`], elsewhere.
-    Cold,
-    /// The queue holds nothing, and did not since its creation.
-    Empty,
-    /// The offset was deleted by retention; go on at `next_offset`.
-    BelowMin,
-    /// The offset is the next one to be written.
-    AtEnd,
-    /// The offset is beyond the next one to be written.
-    BeyondEnd,
-}
-
-/// Where a message found by a read stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
-    pub queue_offset: i64,
-    pub position: u64,
-    pub size: u32,
-    pub tags_code: i64,
-}
-
-#[derive(Clone, Debug)]
-pub struct Read {
-    pub status: Status,
-    pub next_offset: i64,
-    pub min_offset: i64,
-    pub max_offset: i64,
-    /// The records, one after another; neighbours in the log, and small ones, share a slice.
-    pub slices: SmallVec<[Bytes; 2]>,
-    pub entries: Vec<Entry>,
-    pub bytes: usize,
-    /// The messages lie in the object store.
-    pub is_remote: bool,
-}
-
-impl Read {
-    /// The records with their offsets.
-    pub fn records(&self) -> impl Iterator<Item = (i64, &[u8])> {
-        let mut slices = self.slices.iter();
-        let mut rest: &[u8] = &[];
-        self.entries.iter().map(move |entry| {
-            if rest.is_empty() {
-                rest = slices.next().map(AsRef::as_ref).unwrap_or_default();
-            }
-            let record;
-            (record, rest) = rest.split_at(rest.len().min(entry.size as usize));
-            (entry.queue_offset, record)
-        })
-    }
-}
-
-/// Which messages a read is to return.
-pub trait Filter {
-    fn by_tags(&mut self, tags_code: i64) -> bool;
-
-    /// Whether [`Filter::by_record`] has to be asked about those that passed by their tags.
-    fn wants_records(&self) -> bool {
-        false
-    }
-
-    fn by_record(&mut self, _record: &[u8]) -> bool {
-        true
-    }
-}
-
-impl<F: FnMut(i64) -> bool> Filter for F {
-    fn by_tags(&mut self, tags_code: i64) -> bool {
-        self(tags_code)
-    }
-}
-
-/// Every message.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct All;
-
-impl Filter for All {
-    fn by_tags(&mut self, _tags_code: i64) -> bool {
-        true
-    }
-}
-
-/// Why something could not be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    #[error("the disk would have to be waited for")]
-    Cold,
-    #[error("the disk failed: {0}")]
-    Io(#[from] io::Error),
-}
-
-impl From<ReadError> for io::Error {
-    fn from(error: ReadError) -> Self {
-        match error {
-            ReadError::Cold => io::ErrorKind::WouldBlock.into(),
-            ReadError::Io(error) => error,
-        }
-    }
-}
 
 /// A stretch of the log that is returned as one slice.
 #[derive(Clone, Copy, Debug)]
@@ -224,6 +104,11 @@ impl Store {
             found.extend(units(&bytes));
         }
         Ok((offset, found))
+    }
+
+    /// The oldest offset of a queue that lies on the local disk.
+    pub fn local_min_offset(&self, queue: QueueRef) -> i64 {
+        self.core.queues.queue(queue).state.lock().min
     }
 }
 
@@ -469,15 +354,6 @@ impl Core {
         Ok(())
     }
 
-    /// From here to the end, the log is taken to be in the page cache.
-    pub(crate) fn hot_from(&self) -> u64 {
-        if mapped::has_failed() {
-            return u64::MAX;
-        }
-        let window = self.durable.appended().saturating_sub(self.config.hot_bytes_max);
-        window.max(self.opened_at)
-    }
-
     pub(crate) fn message_at(
         &self,
         position: u64,
@@ -580,6 +456,23 @@ impl Core {
             return Err(ReadError::Cold);
         }
         Ok(Some(extent.base + i64::from(skip)))
+    }
+
+    /// The first message at or after an offset.
+    pub(crate) fn unit_from(&self, queue: &Queue, offset: i64) -> io::Result<Option<(i64, Unit)>> {
+        let mut offset = offset;
+        let mut bytes = Vec::new();
+        loop {
+            bytes.clear();
+            let Some(first) = self.units(queue, offset, 16, Access::Blocking, &mut bytes)? else {
+                return Ok(None);
+            };
+            let found = units(&bytes).zip(first..).find(|(unit, _)| !unit.is_hole());
+            if let Some((unit, at)) = found {
+                return Ok(Some((at, unit)));
+            }
+            offset = first + units(&bytes).len() as i64;
+        }
     }
 }
 

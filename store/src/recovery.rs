@@ -7,19 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use protocol::light;
-use protocol::record::{
-    BLANK_BYTES, FIXED_HEAD, MAGIC_V1, MAGIC_V2, Record, RecordError, at, blank,
-};
+use protocol::record::{BLANK_BYTES, FIXED_HEAD, Record, RecordError, at};
 use tracing::{debug, error, info, warn};
 
-use crate::Core;
-use crate::aside;
-use crate::deletion;
 use crate::error::{OpenError, is_full};
 use crate::keys::KeyItem;
-use crate::queue::{Queue, QueueRef, State, Tail, Unit};
-use crate::read::Access;
-use crate::segment::{Segment, sync_dir, wipe};
+use crate::queue::{Queue, QueueRef, Unit};
+use crate::read::types::Access;
+use crate::segment::{Segment, is_head, sync_dir, wipe};
+use crate::shared::Core;
+use crate::{aside, deletion};
 
 /// Read at once while walking the log.
 const CHUNK_BYTES: usize = 4 << 20;
@@ -248,15 +245,6 @@ fn next_head(segment: &Segment, from: u64) -> io::Result<u64> {
     Ok(end)
 }
 
-pub(crate) fn is_head(bytes: &[u8], position: u64, end: u64) -> bool {
-    let Some(magic) = bytes.get(at::MAGIC..at::MAGIC + 4) else { return false };
-    if magic == MAGIC_V1.to_be_bytes() || magic == MAGIC_V2.to_be_bytes() {
-        let field = bytes.get(at::PHYSICAL_OFFSET..at::PHYSICAL_OFFSET + 8);
-        return field == Some(&position.to_be_bytes()[..]);
-    }
-    u32::try_from(end - position).is_ok_and(|rest| bytes.starts_with(&blank(rest)))
-}
-
 /// Enters records of the log into queues and keys.
 pub(crate) struct Replay<'a> {
     core: &'a Core,
@@ -421,86 +409,5 @@ impl<'a> Replay<'a> {
         drop(state);
         self.core.mark_dirty(queue_ref, queue);
         Ok(())
-    }
-}
-
-impl Core {
-    /// The queue has nothing before this offset, and nothing yet at it.
-    pub(crate) fn start_queue_at(&self, state: &mut State, offset: i64) {
-        for extent in state.extents.drain(..) {
-            self.files.release(&extent);
-        }
-        self.tails.sub(state.tail.len());
-        state.life += 1;
-        state.tail = Tail::default();
-        state.tail_base = offset;
-        state.min = offset;
-        state.saved = offset;
-    }
-
-    /// Leaves a gap between the end of the queue and this offset.
-    fn go_on_at(&self, state: &mut State, offset: i64) -> io::Result<()> {
-        if state.is_empty() {
-            self.start_queue_at(state, offset);
-            return Ok(());
-        }
-        if !state.tail.is_empty() {
-            let extent =
-                self.files.add(state.file_id, state.tail_base, state.tail.bytes(0, usize::MAX))?;
-            // At once: what a checkpoint left behind for want of room must not keep the store from opening later.
-            self.files.write_out()?;
-            self.tails.sub(state.seal(extent));
-        }
-        state.tail_base = offset;
-        state.saved = offset;
-        // A checkpoint that is being written has seen the queue as it was.
-        state.life += 1;
-        // What was put into files here is told by a full account alone.
-        self.account_due.store(true, Ordering::Release);
-        Ok(())
-    }
-
-    /// The queue goes on at this offset if it is behind, so that no offset is given twice; whether it was.
-    pub(crate) fn go_on_at_least_at(&self, queue_ref: QueueRef, offset: i64) -> io::Result<bool> {
-        let queue = self.queues.queue(queue_ref);
-        let mut state = queue.state.lock();
-        if state.end() >= offset {
-            return Ok(false);
-        }
-        self.go_on_at(&mut state, offset)?;
-        drop(state);
-        queue.next.store(offset, Ordering::Relaxed);
-        queue.max.store(offset, Ordering::Release);
-        self.mark_dirty(queue_ref, queue);
-        Ok(true)
-    }
-
-    /// The queue begins again at 0, as a new one.
-    pub(crate) fn reset_queue(&self, queue: &Queue, state: &mut State, position: u64) {
-        self.start_queue_at(state, 0);
-        state.remote_min = i64::MAX;
-        state.reset_at = Some(position);
-        queue.next.store(0, Ordering::Relaxed);
-        queue.max.store(0, Ordering::Release);
-    }
-
-    pub(crate) fn reset_topic(&self, topic: &str, position: u64) {
-        if let Some(tier) = &self.tier {
-            tier.delete_topic(topic, position);
-        }
-        for (_, queue_ref) in self.queues.of_topic(topic) {
-            let queue = self.queues.queue(queue_ref);
-            self.reset_queue(queue, &mut queue.state.lock(), position);
-            if let Some(tier) = &self.tier {
-                tier.chunks.lock().forget(queue_ref);
-            }
-            self.mark_dirty(queue_ref, queue);
-        }
-    }
-
-    pub(crate) fn mark_dirty(&self, queue_ref: QueueRef, queue: &Queue) {
-        if !queue.dirty.swap(true, Ordering::Relaxed) {
-            self.dirty.lock().push(queue_ref);
-        }
     }
 }

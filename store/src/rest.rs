@@ -3,8 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::Store;
 use crate::queue::{QueueRef, State};
+use crate::shared::Store;
 
 /// The messages of a queue from an offset on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,18 +1,21 @@
 //! Which log files go, and what queues and keys forget with them.
 
 use std::io;
-use std::sync::Arc;
-use std::sync::Weak;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use crate::append::STORE_TIME_LEAD_MAX_MS;
 use crate::config::{Retention, Room};
+use crate::hold::Hold;
+use crate::keys::KeyItem;
+use crate::log::STORE_TIME_LEAD_MAX_MS;
 use crate::queue::files::Extent;
 use crate::queue::{Queue, UNIT, units};
-use crate::{Core, Store};
+use crate::shared::{Core, Store};
+
+/// When so many times more units or keys wait in memory than are to, checkpoints have failed for long.
+const TAILS_FACTOR_MAX: usize = 2;
+const KEYS_FACTOR_MAX: usize = 16;
 
 /// Why files are looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,50 +101,6 @@ pub(crate) fn plan(
     count
 }
 
-/// Keeps the log from being deleted from a position on, for as long as it exists.
-#[derive(Debug)]
-pub struct Hold(Arc<AtomicU64>);
-
-impl Hold {
-    /// What lies before this position is not needed any more.
-    pub fn move_to(&self, position: u64) {
-        self.0.store(position, Ordering::Release);
-    }
-
-    pub fn position(&self) -> u64 {
-        self.0.load(Ordering::Acquire)
-    }
-}
-
-/// Every hold there is.
-#[derive(Debug, Default)]
-pub(crate) struct Holds {
-    all: Mutex<Vec<Weak<AtomicU64>>>,
-    /// The end of the last file that was to go and is held.
-    wanted: AtomicU64,
-}
-
-impl Holds {
-    pub(crate) fn add(&self, position: u64) -> Hold {
-        let hold = Hold(Arc::new(AtomicU64::new(position)));
-        self.all.lock().push(Arc::downgrade(&hold.0));
-        hold
-    }
-
-    fn first(&self) -> u64 {
-        self.first_but(None)
-    }
-
-    /// The first position that is held by others than this one.
-    pub(crate) fn first_but(&self, one: Option<&Hold>) -> u64 {
-        let mut all = self.all.lock();
-        all.retain(|hold| hold.strong_count() > 0);
-        let positions = all.iter().filter_map(Weak::upgrade);
-        let positions = positions.filter(|hold| one.is_none_or(|one| !Arc::ptr_eq(hold, &one.0)));
-        positions.map(|hold| hold.load(Ordering::Acquire)).min().unwrap_or(u64::MAX)
-    }
-}
-
 impl Store {
     /// Keeps the log from this position on, whatever its age and however full the disk is. A copy keeps nothing for
     /// itself: what its master keeps is told by moving a hold.
@@ -172,6 +131,11 @@ impl Store {
 
     pub fn retention(&self) -> Retention {
         self.core.retention.lock().clone()
+    }
+
+    /// Looks at the disk now. Happens by itself with `maintenance`.
+    pub fn observe_disk(&self) -> Option<Room> {
+        self.core.observe()
     }
 }
 
@@ -291,6 +255,15 @@ impl Core {
             }
         }
         Ok(low)
+    }
+
+    /// Looks at what may run out.
+    pub(crate) fn observe(&self) -> Option<Room> {
+        let (tail_bytes, keys) = (self.tails.bytes(), self.keys.buffer.lock().len());
+        let too_much = tail_bytes / TAILS_FACTOR_MAX > self.config.queue_tail_bytes_max
+            || keys / KEYS_FACTOR_MAX > self.config.key_items_max;
+        let bytes = tail_bytes + keys * size_of::<KeyItem>();
+        self.watch.observe(&self.retention.lock(), too_much.then_some(bytes))
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use protocol::record::at;
+use protocol::record::{MAGIC_V1, MAGIC_V2, at, blank};
 use rustix::fs::{Advice, FallocateFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -234,4 +234,13 @@ impl Segments {
         let overlaps = |segment: &&Arc<Segment>| segment.base < to && from < segment.end();
         self.list.read().iter().filter(overlaps).cloned().collect()
     }
+}
+
+pub(crate) fn is_head(bytes: &[u8], position: u64, end: u64) -> bool {
+    let Some(magic) = bytes.get(at::MAGIC..at::MAGIC + 4) else { return false };
+    if magic == MAGIC_V1.to_be_bytes() || magic == MAGIC_V2.to_be_bytes() {
+        let field = bytes.get(at::PHYSICAL_OFFSET..at::PHYSICAL_OFFSET + 8);
+        return field == Some(&position.to_be_bytes()[..]);
+    }
+    u32::try_from(end - position).is_ok_and(|rest| bytes.starts_with(&blank(rest)))
 }

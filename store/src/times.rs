@@ -5,20 +5,11 @@ use std::sync::atomic::Ordering;
 
 use protocol::record::at;
 
-use crate::append::STORE_TIME_LEAD_MAX_MS;
-use crate::queue::{Queue, QueueRef, Unit, units};
-use crate::read::Access;
+use crate::log::STORE_TIME_LEAD_MAX_MS;
+use crate::queue::{Queue, QueueRef, Unit};
+use crate::read::types::Boundary;
 use crate::segment::store_timestamp;
-use crate::{Core, Store};
-
-/// Which of the offsets around a time is meant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Boundary {
-    /// The first message stored at or after the time; the end of the queue if there is none.
-    Lower,
-    /// The last message stored at or before the time; the start of the queue if there is none.
-    Upper,
-}
+use crate::shared::{Core, Store};
 
 impl Store {
     /// Reads the disk.
@@ -144,23 +135,6 @@ impl Core {
             }
         }
         Ok(found)
-    }
-
-    /// The first message at or after an offset.
-    pub(crate) fn unit_from(&self, queue: &Queue, offset: i64) -> io::Result<Option<(i64, Unit)>> {
-        let mut offset = offset;
-        let mut bytes = Vec::new();
-        loop {
-            bytes.clear();
-            let Some(first) = self.units(queue, offset, 16, Access::Blocking, &mut bytes)? else {
-                return Ok(None);
-            };
-            let found = units(&bytes).zip(first..).find(|(unit, _)| !unit.is_hole());
-            if let Some((unit, at)) = found {
-                return Ok(Some((at, unit)));
-            }
-            offset = first + units(&bytes).len() as i64;
-        }
     }
 
     fn time_of(&self, unit: &Unit) -> io::Result<Option<i64>> {

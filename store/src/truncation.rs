@@ -13,14 +13,16 @@ use protocol::light::QUEUE_ID;
 use protocol::record::{Record, sys_flag};
 use tracing::info;
 
+use crate::error::OpenError;
 use crate::load::Covered;
 use crate::queue::files::Extent;
 use crate::queue::{QueueRef, State};
-use crate::read::Access;
+use crate::read::types::Access;
 use crate::recovery::Walked;
 use crate::segment::sync_dir;
+use crate::shared::{Core, Store};
 use crate::state::{StateFile, Witness};
-use crate::{Core, OpenError, Store, deletion, light};
+use crate::{deletion, light};
 
 /// Holds the position while a log is being cut.
 const FILE: &str = "ferromq/cut";

@@ -8,10 +8,10 @@ use std::path::Path;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
-use crate::Store;
 use crate::queue::{QueueRef, Unit};
-use crate::read::{Access, ReadError};
+use crate::read::types::{Access, ReadError};
 use crate::segment::file_name;
+use crate::shared::Store;
 use crate::stock::queues::{files, written_units};
 
 /// Bytes of a unit.

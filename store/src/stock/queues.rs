@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use crate::error::OpenError;
 use crate::queue::{QueueRef, UNIT, Unit};
 use crate::segment::{file_name, sync_dir};
+use crate::shared::{Core, Store};
 use crate::stock::{Checkpoint, batches};
-use crate::{Core, Store};
 
 /// Units in a stock file; the last file has its full size too, with zeros at the end.
 pub const UNITS_PER_FILE: u32 = 300_000;

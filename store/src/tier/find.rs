@@ -9,16 +9,18 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use protocol::record::{self, Record};
 
-use crate::Core;
 use crate::keys::{CANDIDATES_PER_MESSAGE, KeyItem, KeyQuery};
 use crate::queue::{Queue, QueueRef, Unit};
+use crate::read::types::Boundary;
 use crate::segment::store_timestamp;
+use crate::shared::Core;
+use crate::tier::cache::Chunk;
 use crate::tier::catalog::{Span, is_own};
+use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
-use crate::tier::object::{Damaged, Index, ROW_BYTES};
-use crate::tier::read::Chunk;
-use crate::tier::{Level, Search, Tier};
-use crate::times::Boundary;
+use crate::tier::object::{Index, ROW_BYTES};
+use crate::tier::settings::{Level, Search};
+use crate::tier::state::Tier;
 
 /// Objects that are looked at together in a search by key.
 const AT_ONCE: usize = 16;

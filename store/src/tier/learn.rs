@@ -6,13 +6,16 @@ use std::sync::atomic::Ordering;
 use protocol::record::Record;
 use tracing::warn;
 
-use crate::Core;
 use crate::deletion::{SYSTEM_TOPIC, deleted_topic};
-use crate::retention::Hold;
-use crate::tier::Tier;
+use crate::hold::Hold;
+use crate::read::types::Access;
+use crate::shared::Core;
 use crate::tier::catalog::{Catalog, Span, is_own};
 use crate::tier::copies::Known;
 use crate::tier::manifest::{MANIFESTS, Manifest, Version};
+use crate::tier::remote::Remote;
+use crate::tier::settings::Level;
+use crate::tier::state::Tier;
 
 /// Names the log, beside its files: the rest of what is ours may be deleted.
 pub(crate) const LOG_ID: &str = "tieredStore.id";
@@ -74,7 +77,7 @@ impl Core {
         let queue = self.queues.queue(queue_ref);
         let mut offset = queue.state.lock().min;
         while let Some((at, unit)) = self.unit_from(queue, offset)? {
-            let bytes = self.message_at(unit.position, crate::read::Access::Blocking)?;
+            let bytes = self.message_at(unit.position, Access::Blocking)?;
             if let Some((record, _)) = bytes.as_ref().and_then(|bytes| Record::decode(bytes).ok())
                 && let Some(topic) = deleted_topic(&record)
             {
@@ -164,7 +167,7 @@ impl Core {
 
     /// Every queue learns its oldest offset in the object store.
     pub(crate) fn show_remote(&self, tier: &Tier) {
-        if tier.settings.level == crate::tier::Level::Disable {
+        if tier.settings.level == Level::Disable {
             return;
         }
         let catalog = tier.catalog.read();
@@ -182,9 +185,7 @@ pub(crate) fn newest_manifest(tier: &Tier) -> Result<Option<(Version, Manifest)>
 }
 
 /// The manifest that counts in an object store.
-pub(crate) fn newest_of(
-    remote: &dyn crate::tier::Remote,
-) -> Result<Option<(Version, Manifest)>, io::Error> {
+pub(crate) fn newest_of(remote: &dyn Remote) -> Result<Option<(Version, Manifest)>, io::Error> {
     let listed = remote.list(MANIFESTS)?;
     let Some(version) = listed.iter().filter_map(|object| Version::of(&object.name)).max() else {
         return Ok(None);

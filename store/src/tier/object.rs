@@ -7,27 +7,15 @@ mod rewrite;
 mod summed;
 mod unpack;
 
-use std::io;
-
 pub(crate) use index::{FOOTER, Index, ROW_BYTES, Run};
 pub(crate) use pack::pack;
 pub(crate) use rewrite::rewrite;
 pub(crate) use summed::{Sink, Written};
 pub(crate) use unpack::unpack;
 
-/// What an object is not, when it cannot be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the object is damaged: {0}")]
-pub struct Damaged(pub(crate) &'static str);
-
-impl From<Damaged> for io::Error {
-    fn from(error: Damaged) -> Self {
-        io::Error::new(io::ErrorKind::InvalidData, error)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io;
     use std::net::SocketAddr;
     use std::ops::Range;
 

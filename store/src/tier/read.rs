@@ -2,126 +2,29 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use protocol::record::Record;
 use smallvec::SmallVec;
-use tracing::warn;
 
-use crate::Core;
 use crate::queue::QueueRef;
-use crate::read::{Access, Entry as Found, Filter, Limits, Read, Status};
+use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
+use crate::shared::Core;
+use crate::tier::cache::{Chunk, Place};
 use crate::tier::catalog::{Span, is_own};
+use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
-use crate::tier::object::{Damaged, Index, Run};
-use crate::tier::{Chunks, Level, PIECE_BYTES, Tier};
+use crate::tier::object::{Index, Run};
+use crate::tier::remote::PIECE_BYTES;
+use crate::tier::settings::Level;
+use crate::tier::state::{Failure, Tier};
 
-/// What is read for somebody who has just come; who goes on gets four times as much each time.
-const FIRST_BYTES: u64 = 256 << 10;
 /// Threads that wait for the object store at the same time; there are others who only want the local disk.
 const READERS_MAX: usize = 64;
 /// A topic that takes no more than this in an object is read at once, with all of its queues.
 const WHOLE_TOPIC_BYTES: u64 = 1 << 20;
-
-/// Records of one queue that were read together.
-#[derive(Debug)]
-pub(crate) struct Chunk {
-    /// The offsets that need not be asked for again, whether there are messages or not.
-    pub(crate) first: i64,
-    pub(crate) end: i64,
-    data: Bytes,
-    pub(crate) records: Vec<Place>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    pub(crate) offset: i64,
-    /// How many offsets it has.
-    pub(crate) offsets: u16,
-    pub(crate) position: u64,
-    pub(crate) tags_code: i64,
-    at: u32,
-    pub(crate) size: u32,
-}
-
-impl Place {
-    fn end(&self) -> i64 {
-        self.offset + i64::from(self.offsets)
-    }
-}
-
-impl Chunk {
-    pub(crate) fn record(&self, place: &Place) -> Bytes {
-        self.data.slice(place.at as usize..(place.at + place.size) as usize)
-    }
-
-    /// The records from an offset on.
-    pub(crate) fn from(&self, offset: i64) -> &[Place] {
-        &self.records[self.records.partition_point(|place| place.end() <= offset)..]
-    }
-}
-
-impl Chunks {
-    fn get(&mut self, queue: QueueRef, offset: i64, now_ms: i64) -> Option<Arc<Chunk>> {
-        let (key, (chunk, used_ms)) = self.by_offset.range_mut(..=(queue, offset)).next_back()?;
-        if key.0 != queue || chunk.end <= offset {
-            return None;
-        }
-        *used_ms = now_ms;
-        Some(chunk.clone())
-    }
-
-    fn put(&mut self, queue: QueueRef, chunk: Arc<Chunk>, now_ms: i64, bytes_max: u64) {
-        self.bytes += chunk.bytes();
-        if let Some((old, _)) = self.by_offset.insert((queue, chunk.first), (chunk, now_ms)) {
-            self.bytes -= old.bytes();
-        }
-        while self.bytes > bytes_max && self.by_offset.len() > 1 {
-            let oldest = self.by_offset.iter().min_by_key(|(_, (_, used_ms))| *used_ms);
-            let Some(key) = oldest.map(|(key, _)| *key) else { return };
-            self.remove(key);
-        }
-    }
-
-    fn remove(&mut self, key: (QueueRef, i64)) {
-        if let Some((chunk, _)) = self.by_offset.remove(&key) {
-            self.bytes -= chunk.bytes();
-        }
-    }
-
-    /// Lets go of what nobody has used since.
-    pub(crate) fn expire(&mut self, before_ms: i64) {
-        let old = self.by_offset.iter().filter(|(_, (_, used_ms))| *used_ms < before_ms);
-        let old: Vec<_> = old.map(|(key, _)| *key).collect();
-        old.into_iter().for_each(|key| self.remove(key));
-        if self.by_offset.is_empty() {
-            self.ahead.clear();
-        }
-    }
-
-    /// Forgets a queue that begins again.
-    pub(crate) fn forget(&mut self, queue: QueueRef) {
-        let keys = self.by_offset.range((queue, i64::MIN)..=(queue, i64::MAX));
-        let keys: Vec<_> = keys.map(|(key, _)| *key).collect();
-        keys.into_iter().for_each(|key| self.remove(key));
-    }
-
-    /// How much to read for who wants this offset.
-    fn window(&self, queue: QueueRef, offset: i64, bytes_max: u64) -> u64 {
-        match self.ahead.get(&queue) {
-            Some((next, bytes)) if *next == offset => (bytes * 4).min(bytes_max),
-            _ => FIRST_BYTES.min(bytes_max),
-        }
-    }
-}
-
-impl Chunk {
-    fn bytes(&self) -> u64 {
-        (self.data.len() + self.records.len() * size_of::<Place>()) as u64
-    }
-}
 
 impl Core {
     /// Reads from the object store, if this offset is to be read there.
@@ -335,9 +238,6 @@ impl Core {
     }
 }
 
-/// Why a request failed, for those who wait for the same.
-pub(crate) type Failure = Arc<OnceLock<String>>;
-
 /// Those who want the same wait as long as this exists.
 struct Loading<'a> {
     tier: &'a Tier,
@@ -414,60 +314,5 @@ fn finish(chunk: &Chunk, open: Option<Range<usize>>, read: &mut Read) {
     read.slices.extend(open.map(|open| chunk.data.slice(open)));
     if !read.entries.is_empty() {
         read.status = Status::Found;
-    }
-}
-
-impl Tier {
-    /// The index of an object: from memory, from the local disk, or from the object itself.
-    pub(crate) fn index(&self, entry: &Entry) -> io::Result<Arc<Index>> {
-        if let Some(index) = self.indexes.lock().get(entry) {
-            return Ok(index);
-        }
-        let index = match self.copies.index(entry) {
-            Some(index) => index,
-            None => {
-                let tail = self.read(entry, entry.index_at..entry.bytes)?;
-                let index = Index::decode(&tail)?;
-                if let Err(error) = self.copies.keep_index(entry, &index) {
-                    warn!(%error, "cannot keep the index of an object on the local disk");
-                }
-                index
-            }
-        };
-        let index = Arc::new(index);
-        self.indexes.lock().put(entry, index.clone());
-        Ok(index)
-    }
-
-    /// Reads a part of an object and does not believe it unless the check does; a second time if not.
-    pub(crate) fn fetch(
-        &self,
-        entry: &Entry,
-        range: Range<u64>,
-        checked: impl Fn(&Bytes) -> bool,
-    ) -> io::Result<Bytes> {
-        for _ in 0..2 {
-            let bytes = self.read(entry, range.clone())?;
-            if checked(&bytes) {
-                return Ok(bytes);
-            }
-            warn!(object = entry.name(), ?range, "what was read has another checksum");
-        }
-        Err(Damaged("a checksum is another one, also when read again").into())
-    }
-
-    pub(crate) fn read(&self, entry: &Entry, range: Range<u64>) -> io::Result<Bytes> {
-        let bytes = self.settings.remote.read(&entry.name(), Some(range));
-        self.counts.downloads.fetch_add(1, Ordering::Relaxed);
-        let bytes = bytes.map_err(|error| {
-            self.counts.failures.fetch_add(1, Ordering::Relaxed);
-            let place = self.settings.remote.place();
-            io::Error::other(format!(
-                "the object store {place} does not give {}: {error}",
-                entry.name()
-            ))
-        })?;
-        self.counts.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-        Ok(bytes)
     }
 }

@@ -11,7 +11,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use crate::segment::sync_dir;
-use crate::tier::PIECE_BYTES;
+
+/// Objects are written and read in pieces of this size at most.
+pub const PIECE_BYTES: u64 = 8 << 20;
 
 /// Why an object store did not do what it was asked.
 #[derive(Debug, thiserror::Error)]

@@ -14,10 +14,11 @@ use crate::segment::{file_name, sync_dir};
 use crate::state::{Fact, StateFile, Witness};
 use crate::tier::catalog::is_own;
 use crate::tier::copies::{self, Copies, Known};
+use crate::tier::damaged::Damaged;
 use crate::tier::learn::{LOG_ID, newest_of};
 use crate::tier::manifest::{Entry, Manifest};
-use crate::tier::object::{self, Damaged, FOOTER, Index};
-use crate::tier::{PIECE_BYTES, Remote};
+use crate::tier::object::{self, FOOTER, Index};
+use crate::tier::remote::{PIECE_BYTES, Remote};
 
 /// So many log files may have been lost with the disk: one that was being written, and those that waited.
 const FILES_LOST_MAX: u64 = 4;

@@ -9,17 +9,19 @@ use std::time::Duration;
 use protocol::record::Record;
 use tracing::{debug, info, warn};
 
-use crate::Core;
+use crate::hold::Hold;
 use crate::queue::Topic;
-use crate::retention::Hold;
 use crate::segment::Segment;
-use crate::tier::copies::Known;
+use crate::shared::Core;
+use crate::tier::copies::{self, Known};
 use crate::tier::learn::{LOG_ID, newest_manifest, tell_of_copy};
 use crate::tier::manifest::{
     self, Entry, Fence, MANIFESTS, Manifest, SEGMENTS, Step, Version, epoch_name, epoch_of,
 };
 use crate::tier::object::{self, Index, Run, Sink, Written};
-use crate::tier::{RemoteError, Role, Tier, Trouble, copies};
+use crate::tier::remote::RemoteError;
+use crate::tier::settings::Role;
+use crate::tier::state::{Tier, Trouble};
 
 const TICK: Duration = Duration::from_secs(1);
 /// After a failure it is tried again, later and later.

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::Damaged;
 use crate::state::{i64_of, take, u32_of};
+use crate::tier::damaged::Damaged;
 
 const MAGIC: u32 = 0xFE44_0B1E;
 const VERSION: u32 = 1;

@@ -9,8 +9,7 @@ use protocol::record::{Record, RecordError, at};
 use super::index::{Block, Index, Run};
 use super::summed::{Pages, Sink, Summed, Written};
 use crate::keys::KeyItem;
-use crate::recovery::is_head;
-use crate::segment::store_timestamp;
+use crate::segment::{is_head, store_timestamp};
 
 /// Records of a queue are checked, and found, by blocks of at least so many bytes.
 const BLOCK_BYTES: u32 = 64 << 10;

@@ -3,11 +3,12 @@
 use std::io;
 use std::ops::Range;
 
-use super::Damaged;
 use super::index::{Block, Index, PAGE_BYTES, Run};
 use super::summed::{Pages, Sink, Summed, Written};
 use crate::keys::KeyItem;
 use crate::state::take;
+use crate::tier::damaged::Damaged;
+use crate::tier::remote::PIECE_BYTES;
 
 /// Writes an object anew with those of its runs that live.
 pub(crate) fn rewrite(
@@ -69,7 +70,7 @@ fn copy_records(
         // What lies together comes with one request.
         let mut end = *start;
         let together = rest.iter().take_while(|(at, block)| {
-            let fits = *at == end && end - start < crate::tier::PIECE_BYTES;
+            let fits = *at == end && end - start < PIECE_BYTES;
             end += u64::from(block.bytes);
             fits
         });
@@ -96,8 +97,8 @@ fn copy_tables(
 ) -> io::Result<u64> {
     let mut rows_at = None;
     let mut pages = index.pages.iter();
-    for start in (index.keys_at..index.rest_at).step_by(crate::tier::PIECE_BYTES as usize) {
-        let piece = read(start..(start + crate::tier::PIECE_BYTES).min(index.index_at))?;
+    for start in (index.keys_at..index.rest_at).step_by(PIECE_BYTES as usize) {
+        let piece = read(start..(start + PIECE_BYTES).min(index.index_at))?;
         for page in piece.chunks(PAGE_BYTES as usize) {
             if pages.next() != Some(&crc32fast::hash(page)) {
                 return Err(Damaged("the checksum of a table is another one").into());

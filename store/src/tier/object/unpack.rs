@@ -5,9 +5,10 @@ use std::ops::Range;
 
 use protocol::record::{self, at};
 
-use super::Damaged;
 use super::index::Index;
 use crate::state::{take, u32_of};
+use crate::tier::damaged::Damaged;
+use crate::tier::remote::PIECE_BYTES;
 
 /// Makes the log file again: `read` gives bytes of the object, `write` takes them with their place in the file. Where
 /// nothing is written are zeros.
@@ -27,7 +28,7 @@ pub(crate) fn unpack(
     while blocks.peek().is_some() {
         let mut piece = Vec::new();
         let mut bytes = 0;
-        while let Some(block) = blocks.next_if(|_| bytes < crate::tier::PIECE_BYTES) {
+        while let Some(block) = blocks.next_if(|_| bytes < PIECE_BYTES) {
             bytes += u64::from(block.bytes);
             piece.push(block);
         }

@@ -1,0 +1,265 @@
+//! Making the log durable: the flusher thread, and waiting for it.
+
+use std::future::Future;
+use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use protocol::record::{BLANK_BYTES, MAGIC_BLANK, Record};
+use tracing::{error, info, warn};
+
+use crate::error::FlushError;
+use crate::segment::Segment;
+use crate::shared::{Core, Store};
+
+impl Store {
+    /// Resolves when everything before this position is on disk, or never will be.
+    pub fn durable(&self, position: u64) -> WaitDurable {
+        WaitDurable::new(self.core.clone(), position)
+    }
+
+    /// Makes everything appended by now durable, on this thread.
+    pub fn flush(&self) -> Result<(), FlushError> {
+        let end = self.core.durable.appended();
+        if self.core.flush_once() {
+            return Ok(());
+        }
+        Err(self.core.durable.error().unwrap_or(FlushError::Closed(end)))
+    }
+}
+
+impl Core {
+    /// The flusher thread.
+    pub(crate) fn run_flusher(&self) {
+        loop {
+            let go_on = self.durable.wait_for_work();
+            let flushed = self.flush_once();
+            let lacks_room = self.durable.lacks_room.load(Ordering::Relaxed);
+            if !(flushed || lacks_room) || !go_on {
+                return;
+            }
+            if lacks_room {
+                std::thread::sleep(ROOM_PAUSE);
+            }
+        }
+    }
+
+    /// Makes durable what is appended by now; false when the disk failed.
+    pub(crate) fn flush_once(&self) -> bool {
+        let _flushing = self.durable.flushing.lock();
+        let flushed = self.flush();
+        self.give_back(self.durable.position());
+        flushed
+    }
+
+    /// The same on the caller's thread, if that is quick; false when others have to be waited for.
+    pub(crate) fn flush_quickly(&self) -> bool {
+        if !self.durable.is_quick() || self.give_back_is_due(self.durable.position()) {
+            return false;
+        }
+        self.durable.flushing.try_lock().is_some_and(|_flushing| self.flush())
+    }
+
+    fn flush(&self) -> bool {
+        if self.durable.error().is_some() {
+            return false;
+        }
+        let from = self.durable.position();
+        let to = self.durable.appended();
+        if from >= to {
+            return true;
+        }
+        let started = self.config.clock.ticks_ns();
+        let was_full = self.durable.lacks_room.load(Ordering::Relaxed);
+        for segment in self.segments.overlapping(from, to) {
+            // What a failed flush has dropped is not written by the next one: the kernel takes it for clean.
+            let again = if was_full { write_again(&segment, from, to) } else { Ok(()) };
+            match again.and_then(|()| segment.file.sync_data()) {
+                Ok(()) => {}
+                Err(error) if is_full(&error) => {
+                    if !self.durable.lacks_room.swap(true, Ordering::Relaxed) {
+                        warn!(path = %segment.path.display(), %error, "no room to make the log durable; trying again");
+                    }
+                    self.watch.mark_full();
+                    return false;
+                }
+                Err(error) => {
+                    error!(path = %segment.path.display(), %error, "cannot make the log durable");
+                    self.durable.lacks_room.store(false, Ordering::Relaxed);
+                    self.durable.fail(error);
+                    return false;
+                }
+            }
+        }
+        if was_full {
+            self.durable.lacks_room.store(false, Ordering::Relaxed);
+            info!("there is room again, and the log is durable");
+        }
+        self.durable.took(self.config.clock.ticks_ns().saturating_sub(started));
+        self.durable.settle(to);
+        true
+    }
+
+    /// Lets the kernel forget what lies far behind the end of the log, so that the memory of old messages is taken
+    /// again for new ones. Without this a busy log spreads over all memory there is, and on a virtual machine
+    /// the first touch of a page costs several times what the write does.
+    fn give_back(&self, durable: u64) {
+        if !self.give_back_is_due(durable) {
+            return;
+        }
+        let from = self.durable.given_back.load(Ordering::Relaxed);
+        let to = durable.saturating_sub(self.config.cached_bytes_max);
+        for segment in self.segments.overlapping(from, to) {
+            segment.forget(from, to);
+        }
+        self.durable.given_back.store(to, Ordering::Relaxed);
+    }
+
+    fn give_back_is_due(&self, durable: u64) -> bool {
+        let from = self.durable.given_back.load(Ordering::Relaxed);
+        durable.saturating_sub(self.config.cached_bytes_max) >= from + GIVE_BACK_BYTES
+    }
+}
+
+/// Between two attempts to make a log durable whose file system has no room.
+const ROOM_PAUSE: Duration = Duration::from_secs(1);
+
+fn is_full(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+/// Writes this part of the log once more from the page cache, if every message of it is still whole there.
+fn write_again(segment: &Segment, from: u64, to: u64) -> std::io::Result<()> {
+    let (mut position, end) = (from.max(segment.base), to.min(segment.end()));
+    while position < end {
+        let mut head = [0; BLANK_BYTES];
+        segment.read(position, &mut head)?;
+        let (size, magic) = head.split_at(4);
+        let is_blank = magic == MAGIC_BLANK.to_be_bytes();
+        let size = size.iter().fold(0, |size, &byte| size << 8 | u64::from(byte));
+        let size = size.min(end - position);
+        let bytes = if is_blank { BLANK_BYTES as u64 } else { size };
+        let mut record = vec![0; usize::try_from(bytes).unwrap_or(usize::MAX)];
+        segment.read(position, &mut record)?;
+        let is_whole = is_blank
+            || Record::decode(&record).is_ok_and(|(record, _)| record.check_body().is_ok());
+        if !is_whole || size == 0 {
+            let remark = format!("what was not durable at {position} is lost");
+            return Err(std::io::Error::new(ErrorKind::InvalidData, remark));
+        }
+        segment.file.write_all_at(&record, position - segment.base)?;
+        position += size;
+    }
+    Ok(())
+}
+
+/// Bytes of log that are given back at once.
+const GIVE_BACK_BYTES: u64 = 16 << 20;
+
+/// Resolves when everything before a position is on disk, or never will be.
+#[derive(Debug)]
+pub struct WaitDurable {
+    core: Arc<Core>,
+    position: u64,
+    id: Option<u64>,
+}
+
+impl WaitDurable {
+    /// Everything before this is on disk.
+    pub fn durable_position(&self) -> u64 {
+        self.core.durable.position()
+    }
+
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    fn new(core: Arc<Core>, position: u64) -> WaitDurable {
+        WaitDurable { core, position, id: None }
+    }
+
+    /// What is known now, without waiting.
+    pub fn outcome(&self) -> Option<Result<(), FlushError>> {
+        self.core.durable.outcome(self.position)
+    }
+}
+
+impl Future for WaitDurable {
+    type Output = Result<(), FlushError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let WaitDurable { core, position, id } = &mut *self;
+        core.durable.poll(*position, id, context)
+    }
+}
+
+impl Drop for WaitDurable {
+    fn drop(&mut self) {
+        if let Some(id) = self.id {
+            self.core.durable.forget_waiter(self.position, id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+    use crate::{AppendError, Batch, Clock, Config, Store};
+
+    #[test]
+    fn after_a_failed_sync_nothing_is_written_and_those_who_wait_are_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config {
+            segment_bytes: 1 << 16,
+            maintenance: false,
+            ..Config::new(dir.path(), Clock::new(|| 0, || 0))
+        };
+        let store = Store::open(config).unwrap();
+        let mut waiting = std::pin::pin!(store.durable(1));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(waiting.as_mut().poll(&mut context).is_pending());
+        store.core.durable.fail(std::io::Error::other("the disk is gone"));
+        let told = waiting.as_mut().poll(&mut context);
+        assert!(matches!(told, Poll::Ready(Err(FlushError::Disk(_)))), "{told:?}");
+        let refused = store.append(&mut Batch::new(), 0);
+        assert!(matches!(refused, Err(AppendError::Flush(_))), "{refused:?}");
+        assert!(store.close().is_err(), "closing cannot promise anything either");
+    }
+
+    #[test]
+    fn what_found_no_room_is_written_again_unless_it_is_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config {
+            segment_bytes: 1 << 16,
+            maintenance: false,
+            ..Config::new(dir.path(), Clock::new(|| 0, || 0))
+        };
+        let store = Store::open(config).unwrap();
+        let queue = store.queue("t", 0).unwrap();
+        let host = ([127, 0, 0, 1], 1).into();
+        let message = crate::NewMessage {
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp: 0,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body: b"hello",
+            properties: &[],
+        };
+        let mut batch = Batch::new();
+        store.push(&mut batch, queue, &message).unwrap();
+        let end = store.append(&mut batch, 0).unwrap().end;
+        let segment = store.core.segments.find(0).unwrap();
+        write_again(&segment, 0, end).unwrap();
+        segment.file.write_all_at(b"x", end - 8).unwrap();
+        assert_eq!(write_again(&segment, 0, end).unwrap_err().kind(), ErrorKind::InvalidData);
+    }
+}

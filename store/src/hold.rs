@@ -1,0 +1,50 @@
+//! Positions from which the log must not be deleted.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+/// Keeps the log from being deleted from a position on, for as long as it exists.
+#[derive(Debug)]
+pub struct Hold(Arc<AtomicU64>);
+
+impl Hold {
+    /// What lies before this position is not needed any more.
+    pub fn move_to(&self, position: u64) {
+        self.0.store(position, Ordering::Release);
+    }
+
+    pub fn position(&self) -> u64 {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// Every hold there is.
+#[derive(Debug, Default)]
+pub(crate) struct Holds {
+    all: Mutex<Vec<Weak<AtomicU64>>>,
+    /// The end of the last file that was to go and is held.
+    pub(crate) wanted: AtomicU64,
+}
+
+impl Holds {
+    pub(crate) fn add(&self, position: u64) -> Hold {
+        let hold = Hold(Arc::new(AtomicU64::new(position)));
+        self.all.lock().push(Arc::downgrade(&hold.0));
+        hold
+    }
+
+    pub(crate) fn first(&self) -> u64 {
+        self.first_but(None)
+    }
+
+    /// The first position that is held by others than this one.
+    pub(crate) fn first_but(&self, one: Option<&Hold>) -> u64 {
+        let mut all = self.all.lock();
+        all.retain(|hold| hold.strong_count() > 0);
+        let positions = all.iter().filter_map(Weak::upgrade);
+        let positions = positions.filter(|hold| one.is_none_or(|one| !Arc::ptr_eq(hold, &one.0)));
+        positions.map(|hold| hold.load(Ordering::Acquire)).min().unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,172 @@
+//! Opening a store: its parts are made, brought into line with the log, and its threads started.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tracing::info;
+
+use crate::close::TIER_THREAD;
+use crate::config::Config;
+use crate::confirmed::Confirmed;
+use crate::durable::Durable;
+use crate::error::OpenError;
+use crate::histogram::Histogram;
+use crate::hold::Holds;
+use crate::keys::Keys;
+use crate::log::Log;
+use crate::queue::files::Files;
+use crate::segment::allocator::Allocator;
+use crate::segment::{self, Segment, Segments};
+use crate::shared::{Core, Store};
+use crate::sleep::Sleep;
+use crate::state::StateFile;
+use crate::tier::state::Tier;
+use crate::watch::Watch;
+use crate::watchers::Watchers;
+use crate::{queue, recovery, stock, truncation};
+
+impl Store {
+    /// Takes the directory for this process and brings what is in it into a consistent state.
+    pub fn open(mut config: Config) -> Result<Arc<Store>, OpenError> {
+        if !segment::may_map(&config.commit_log) {
+            // Everything is read with calls that fail, instead of from a mapping that ends the process.
+            config.hot_bytes_max = 0;
+        }
+        let core = Arc::new(Core::open(config)?);
+        // If one cannot be started, this ends the others, which would keep the directory.
+        let store = Arc::new(Store { core: core.clone(), threads: Mutex::default() });
+        let spawn = |name: &str, run: fn(&Core)| {
+            let core = core.clone();
+            let thread = std::thread::Builder::new().name(name.into()).spawn(move || run(&core));
+            thread
+                .map(|thread| store.threads.lock().push(thread))
+                .map_err(OpenError::io("start a thread for", ""))
+        };
+        spawn("store-flusher", Core::run_flusher)?;
+        spawn("store-allocator", |core| core.allocator.run())?;
+        if core.config.maintenance {
+            spawn("store-keeper", Core::run_maintenance)?;
+        }
+        if core.tier.is_some() {
+            spawn(TIER_THREAD, Core::run_tier)?;
+        }
+        Ok(store)
+    }
+}
+
+impl Core {
+    fn open(config: Config) -> Result<Core, OpenError> {
+        for dir in [&config.root, &config.commit_log] {
+            std::fs::create_dir_all(dir).map_err(OpenError::io("create", dir))?;
+        }
+        let lock = stock::Lock::take(&config.root)?;
+        let mut list = recovery::segments(&config.commit_log)?;
+        if list.is_empty() {
+            let made = Segment::create(&config.commit_log, 0, config.segment_bytes);
+            list = VecDeque::from([Arc::new(
+                made.map_err(OpenError::io("create a log file in", &config.commit_log))?,
+            )]);
+        }
+        let ours = config.root.join("ferromq");
+        let files = Files::open(ours.join("queues")).map_err(OpenError::io("open", &ours))?;
+        let keys = Keys::open(ours.join("keys")).map_err(OpenError::io("open", &ours))?;
+        let state = StateFile::find(ours.clone()).map_err(OpenError::io("open", &ours))?;
+        let log = Log {
+            segment: list[0].clone(),
+            position: list[0].base,
+            store_timestamp: 0,
+            next_prepared: false,
+            closed: false,
+            messages: 0,
+            zeroed: list[0].base,
+            copies: false,
+        };
+        let tier = config.tier.clone().map(|settings| Tier::open(settings, &ours));
+        let tier = tier.transpose().map_err(OpenError::io("open", &ours))?;
+        let segment_room = usize::try_from(config.segment_bytes).unwrap_or(usize::MAX);
+        let mut core = Core {
+            group_bytes_max: config.group_bytes_max.min(segment_room - 8),
+            queues: queue::Table::new(config.queues_max),
+            files,
+            keys,
+            tails: queue::Tails::default(),
+            covered: AtomicU64::new(0),
+            state: Mutex::new(state),
+            account_due: AtomicBool::new(false),
+            retention: Mutex::new(config.retention.clone()),
+            holds: Holds::default(),
+            sleep: Sleep::default(),
+            append_ns: Histogram::default(),
+            allocator: Allocator::new(config.commit_log.clone(), config.segment_bytes),
+            segments: Segments::new(config.commit_log.clone(), list),
+            log: Mutex::new(log),
+            dirty: Mutex::default(),
+            durable: Durable::new(config.flush, 0),
+            confirmed: Confirmed::default(),
+            watchers: Watchers::default(),
+            watch: Watch::new(config.disk.clone(), config.commit_log.clone(), config.root.clone()),
+            abort: stock::Abort::new(&config.root),
+            opened_at: 0,
+            tier,
+            _lock: lock,
+            config,
+        };
+        core.recover()?;
+        core.abort.create();
+        core.take_over_stock_queues()?;
+        core.open_tier().map_err(OpenError::io("read", &core.config.root))?;
+        core.observe();
+        Ok(core)
+    }
+
+    fn recover(&mut self) -> Result<(), OpenError> {
+        let min = self.segments.min_position();
+        let cut = truncation::wanted(&self.config.root)?;
+        let covered = {
+            let mut state = self.state.lock();
+            let covered = self.load(&mut state).map_err(OpenError::io("read", state.path()))?;
+            let known_end = self.segments.end();
+            if let Some(covered) = covered.filter(|covered| covered.position > known_end) {
+                let (end, durable) = (known_end, covered.position);
+                return Err(OpenError::LogTooShort { end, durable, state: state.path() });
+            }
+            match cut {
+                Some(cut) => self.shorten(&mut state, covered, cut)?,
+                None => covered,
+            }
+        };
+        let from = covered.map_or(min, |covered| covered.position);
+        self.covered.store(covered.map_or(0, |covered| covered.position), Ordering::Release);
+        // Files may have been deleted after the state was written.
+        let ours = self.config.root.join("ferromq");
+        self.forget_before(min).map_err(OpenError::io("read", &ours))?;
+        let walked = self.replay(from, cut.unwrap_or(u64::MAX), covered.is_none())?;
+        let lost_ends = std::mem::take(&mut self.state.lock().lost_ends);
+        for (queue, end) in lost_ends {
+            self.go_on_at_least_at(queue, end).map_err(OpenError::io("write", &ours))?;
+        }
+        if cut.is_some() {
+            self.account_for_cut(&walked)?;
+        }
+        let last = self.cut(walked.end)?;
+        if cut.is_some() {
+            self.end_of_cut(walked.end)?;
+        }
+        let before = covered.map_or(0, |covered| covered.store_timestamp);
+        let log = self.log.get_mut();
+        log.segment = last;
+        log.position = walked.end;
+        log.zeroed = walked.end;
+        log.store_timestamp = walked.store_timestamp.max(before);
+        // Everything that was found is on disk before the first append builds on it.
+        for segment in self.segments.overlapping(from, walked.end.max(from + 1)) {
+            segment.file.sync_data().map_err(OpenError::io("sync", &segment.path))?;
+        }
+        self.durable = Durable::new(self.config.flush, walked.end);
+        self.opened_at = walked.end;
+        info!(from, end = walked.end, messages = walked.messages, "opened the log");
+        Ok(())
+    }
+}

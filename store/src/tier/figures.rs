@@ -1,0 +1,120 @@
+//! Figures a broker reports about its object store.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::hold::Hold;
+use crate::shared::{Core, Store};
+use crate::tier::state::Counts;
+
+/// The state of the object store at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Where it is.
+    pub place: String,
+    /// Everything before this position of the log was uploaded and verified.
+    pub end: u64,
+    /// Closed log files that wait for it, and when the newest message of the oldest was stored.
+    pub waiting_files: u64,
+    pub waiting_bytes: u64,
+    pub objects: u64,
+    pub object_bytes: u64,
+    pub uploaded_files: u64,
+    pub uploaded_bytes: u64,
+    pub downloads: u64,
+    pub downloaded_bytes: u64,
+    pub messages_out: u64,
+    pub cache_bytes: u64,
+    pub cache_chunks: u64,
+    pub cache_messages: u64,
+    pub cache_reads: u64,
+    pub cache_hits: u64,
+    pub failures: u64,
+    /// Why it does not work at the moment, and since when.
+    pub trouble: Option<(i64, Arc<str>)>,
+}
+
+/// What the object store has of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueFigures {
+    pub topic: Arc<str>,
+    pub queue_id: i32,
+    /// Behind the newest offset that is there.
+    pub end: i64,
+    /// When its oldest message there was stored.
+    pub first_ms: i64,
+}
+
+impl Store {
+    /// How the object store does, if there is one.
+    pub fn tier_figures(&self) -> Option<Figures> {
+        let tier = self.core.tier.as_ref()?;
+        let end = tier.hold.lock().as_ref().map_or(0, Hold::position);
+        let segments = self.core.segments.all();
+        let closed = &segments[..segments.len().saturating_sub(1)];
+        let waiting = closed.iter().filter(|segment| segment.base >= end);
+        let catalog = tier.catalog.read();
+        let entries = &catalog.manifest.entries;
+        let (cache_bytes, cache_chunks, cache_messages) = {
+            let chunks = tier.chunks.lock();
+            let messages = chunks.by_offset.values().map(|(chunk, _)| chunk.records.len() as u64);
+            (chunks.bytes, chunks.by_offset.len() as u64, messages.sum())
+        };
+        let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        let Counts { uploaded_files, uploaded_bytes, downloads, downloaded_bytes, .. } =
+            &tier.counts;
+        let Counts { messages_out, cache_reads, cache_hits, failures, .. } = &tier.counts;
+        Some(Figures {
+            place: tier.settings.remote.place(),
+            end,
+            waiting_files: waiting.clone().count() as u64,
+            waiting_bytes: waiting.map(|segment| segment.bytes).sum(),
+            objects: entries.len() as u64,
+            object_bytes: entries.iter().map(|entry| entry.bytes).sum(),
+            uploaded_files: count(uploaded_files),
+            uploaded_bytes: count(uploaded_bytes),
+            downloads: count(downloads),
+            downloaded_bytes: count(downloaded_bytes),
+            messages_out: count(messages_out),
+            cache_bytes,
+            cache_chunks,
+            cache_messages,
+            cache_reads: count(cache_reads),
+            cache_hits: count(cache_hits),
+            failures: count(failures),
+            trouble: tier.trouble.lock().as_ref().map(|t| (t.since_ms, t.why.clone())),
+        })
+    }
+
+    /// What the object store has of each queue, in no order.
+    pub fn tier_queues(&self) -> Vec<QueueFigures> {
+        let Some(tier) = &self.core.tier else { return Vec::new() };
+        let catalog = tier.catalog.read();
+        let figures = catalog.queues().filter_map(|(topic, queue_id, spans)| {
+            let (first, last) = (spans.first()?, spans.last()?);
+            let topic = topic.clone();
+            Some(QueueFigures { topic, queue_id, end: last.end, first_ms: first.first_ms })
+        });
+        figures.collect()
+    }
+}
+
+impl Core {
+    /// What a full disk waits for, as the end of a sentence.
+    pub(crate) fn waits_for_upload(&self) -> Option<Arc<str>> {
+        let tier = self.tier.as_ref()?;
+        let end = tier.hold.lock().as_ref().map_or(0, Hold::position);
+        let segments = self.segments.all();
+        let waiting = segments.iter().take(segments.len().saturating_sub(1));
+        let files = waiting.filter(|segment| segment.base >= end).count();
+        if files == 0 {
+            return None;
+        }
+        let place = tier.settings.remote.place();
+        let why = tier.trouble.lock().as_ref().map(|trouble| trouble.why.clone());
+        let why = why.map_or(String::new(), |why| format!(", which fails: {why}"));
+        Some(
+            format!("; {files} log files wait to be moved to the object store {place}{why}").into(),
+        )
+    }
+}

@@ -1,0 +1,144 @@
+//! What a store knows of its object store, and checked reads of its objects.
+
+use std::collections::HashMap;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, RwLock};
+use tracing::warn;
+
+use crate::hold::Hold;
+use crate::sleep::Sleep;
+use crate::tier::cache::{Chunks, Indexes};
+use crate::tier::catalog::Catalog;
+use crate::tier::copies::Copies;
+use crate::tier::damaged::Damaged;
+use crate::tier::manifest::Entry;
+use crate::tier::object::Index;
+use crate::tier::settings::Settings;
+
+/// What a store knows of its object store.
+#[derive(Debug)]
+pub(crate) struct Tier {
+    pub(crate) settings: Settings,
+    pub(crate) copies: Copies,
+    pub(crate) catalog: RwLock<Catalog>,
+    /// Whether the catalog says what there is. Until then nobody is told that old messages are gone.
+    pub(crate) known: AtomicBool,
+    pub(crate) indexes: Mutex<Indexes>,
+    pub(crate) chunks: Mutex<Chunks>,
+    /// What is being read, so that nobody else reads it too.
+    pub(crate) loading: Mutex<HashMap<(u64, u32), Failure>>,
+    pub(crate) loaded: Condvar,
+    pub(crate) hold: Mutex<Option<Hold>>,
+    pub(crate) trouble: Mutex<Option<Trouble>>,
+    pub(crate) sleep: Sleep,
+    pub(crate) counts: Counts,
+}
+
+/// The object store does not do what it should.
+#[derive(Clone, Debug)]
+pub(crate) struct Trouble {
+    pub(crate) since_ms: i64,
+    pub(crate) why: Arc<str>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) uploaded_files: AtomicU64,
+    pub(crate) uploaded_bytes: AtomicU64,
+    pub(crate) verified_bytes: AtomicU64,
+    pub(crate) downloads: AtomicU64,
+    pub(crate) downloaded_bytes: AtomicU64,
+    pub(crate) messages_out: AtomicU64,
+    pub(crate) cache_reads: AtomicU64,
+    pub(crate) cache_hits: AtomicU64,
+    pub(crate) failures: AtomicU64,
+}
+
+impl Tier {
+    pub(crate) fn open(settings: Settings, ours: &std::path::Path) -> io::Result<Tier> {
+        Ok(Tier {
+            copies: Copies::open(ours.join("remote"))?,
+            settings,
+            catalog: RwLock::default(),
+            known: AtomicBool::new(true),
+            indexes: Mutex::default(),
+            chunks: Mutex::default(),
+            loading: Mutex::default(),
+            loaded: Condvar::new(),
+            hold: Mutex::default(),
+            trouble: Mutex::default(),
+            sleep: Sleep::default(),
+            counts: Counts::default(),
+        })
+    }
+
+    /// Messages of a topic are gone that lie before this position.
+    pub(crate) fn delete_topic(&self, topic: &str, position: u64) {
+        self.catalog.write().delete_topic(topic, position);
+    }
+
+    pub(crate) fn reserved_ms(&self, topic: &str) -> i64 {
+        self.settings.owner.reserved_ms(topic).unwrap_or(self.settings.reserved_ms)
+    }
+
+    /// The index of an object: from memory, from the local disk, or from the object itself.
+    pub(crate) fn index(&self, entry: &Entry) -> io::Result<Arc<Index>> {
+        if let Some(index) = self.indexes.lock().get(entry) {
+            return Ok(index);
+        }
+        let index = match self.copies.index(entry) {
+            Some(index) => index,
+            None => {
+                let tail = self.read(entry, entry.index_at..entry.bytes)?;
+                let index = Index::decode(&tail)?;
+                if let Err(error) = self.copies.keep_index(entry, &index) {
+                    warn!(%error, "cannot keep the index of an object on the local disk");
+                }
+                index
+            }
+        };
+        let index = Arc::new(index);
+        self.indexes.lock().put(entry, index.clone());
+        Ok(index)
+    }
+
+    /// Reads a part of an object and does not believe it unless the check does; a second time if not.
+    pub(crate) fn fetch(
+        &self,
+        entry: &Entry,
+        range: Range<u64>,
+        checked: impl Fn(&Bytes) -> bool,
+    ) -> io::Result<Bytes> {
+        for _ in 0..2 {
+            let bytes = self.read(entry, range.clone())?;
+            if checked(&bytes) {
+                return Ok(bytes);
+            }
+            warn!(object = entry.name(), ?range, "what was read has another checksum");
+        }
+        Err(Damaged("a checksum is another one, also when read again").into())
+    }
+
+    pub(crate) fn read(&self, entry: &Entry, range: Range<u64>) -> io::Result<Bytes> {
+        let bytes = self.settings.remote.read(&entry.name(), Some(range));
+        self.counts.downloads.fetch_add(1, Ordering::Relaxed);
+        let bytes = bytes.map_err(|error| {
+            self.counts.failures.fetch_add(1, Ordering::Relaxed);
+            let place = self.settings.remote.place();
+            io::Error::other(format!(
+                "the object store {place} does not give {}: {error}",
+                entry.name()
+            ))
+        })?;
+        self.counts.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+}
+
+/// Why a request failed, for those who wait for the same.
+pub(crate) type Failure = Arc<OnceLock<String>>;
