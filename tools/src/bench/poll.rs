@@ -7,10 +7,12 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
-use rustix::event::{Timespec, epoll};
+use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 
 /// Sockets served per wake-up.
 const EVENTS_MAX: usize = 256;
+/// `epoll_wait` rounds up to milliseconds; times below this are waited for with `ppoll`, which does not.
+const SHORT_MAX: Duration = Duration::from_millis(20);
 
 pub(super) struct Poll {
     epoll: OwnedFd,
@@ -41,10 +43,18 @@ impl Poll {
     pub(super) fn wait(&mut self, timeout: Duration, ready: &mut Vec<usize>) -> io::Result<()> {
         ready.clear();
         self.events.clear();
-        let timeout = Timespec {
+        let is_short = !timeout.is_zero() && timeout < SHORT_MAX;
+        let mut timeout = Timespec {
             tv_sec: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
             tv_nsec: timeout.subsec_nanos().into(),
         };
+        if is_short {
+            match poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&timeout)) {
+                Ok(0) | Err(rustix::io::Errno::INTR) => return Ok(()),
+                Ok(_) => timeout = Timespec::default(),
+                Err(error) => return Err(error.into()),
+            }
+        }
         match epoll::wait(&self.epoll, spare_capacity(&mut self.events), Some(&timeout)) {
             Ok(_) => {}
             Err(rustix::io::Errno::INTR) => return Ok(()),
