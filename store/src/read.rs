@@ -21,6 +21,8 @@ const STEP: usize = 128;
 /// Records up to this size that lie apart are copied together: a slice of its own for each would cost the
 /// cores more, fighting for the mapping's count of references, than the copy does.
 const GATHER_BYTES_MAX: usize = 2048;
+/// Of so much at the end of the log nobody asks whether it is in memory: consumers that keep up pay nothing.
+const SURELY_CACHED_BYTES: u64 = 1 << 20;
 
 /// A stretch of the log that is returned as one slice.
 #[derive(Clone, Copy, Debug)]
@@ -296,6 +298,22 @@ impl Core {
         Ok(())
     }
 
+    /// From where these runs are read through the mapping. Under memory pressure the kernel drops hot parts of the log,
+    /// too, and a mapping would fetch them page by page while its thread serves nobody.
+    fn mapped_from(&self, runs: &[Run]) -> io::Result<u64> {
+        let hot_from = self.hot_from();
+        let doubtful = hot_from..self.durable.position().saturating_sub(SURELY_CACHED_BYTES);
+        // Readers go forward, so the last of them is the one that nobody has brought in.
+        if let Some(run) = runs.iter().rfind(|run| doubtful.contains(&run.position))
+            && let Some(segment) = self.segments.find(run.position)
+            && let Some(byte) = segment.mapped()?.get((run.position - segment.base) as usize)
+            && !mapped::is_resident(byte)
+        {
+            return Ok(doubtful.end);
+        }
+        Ok(hot_from)
+    }
+
     /// Brings the runs into memory, unless they are there already.
     fn fetch(
         &self,
@@ -307,7 +325,7 @@ impl Core {
         let mut mapped: Option<(u64, Bytes)> = None;
         let mut gathered = Vec::new();
         let is_small = |run: &&Run| run.bytes <= GATHER_BYTES_MAX;
-        let (hot_from, appended) = (self.hot_from(), self.durable.appended());
+        let (hot_from, appended) = (self.mapped_from(runs)?, self.durable.appended());
         for (index, run) in runs.iter().enumerate() {
             let end = run.position.saturating_add(run.bytes as u64);
             if segment.as_ref().is_none_or(|s| run.position < s.base || end > s.end()) {

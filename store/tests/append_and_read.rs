@@ -345,3 +345,27 @@ fn a_deleted_topic_starts_again_at_zero_and_stays_deleted() {
         }
     }
 }
+
+#[test]
+fn what_the_kernel_has_dropped_is_not_read_through_the_mapping() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let store = common::open(dir.path());
+    for _ in 0..100 {
+        common::send(&store, "t", 0, &[7; 20_000]);
+    }
+    store.flush().unwrap();
+    let first = dir.path().join("commitlog").join(format!("{:020}", 0));
+    let file = std::fs::File::open(&first).unwrap();
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+    let (queue, one) = (store.queue("t", 0).unwrap(), Limits { messages: 1, ..common::PLENTY });
+    let read =
+        |offset| store.read(queue, offset, one, Access::Blocking, All).unwrap().slices.remove(0);
+    // Slices of a mapping have one address.
+    let [dropped, again, and_again] = [read(0), read(0), read(0)];
+    assert_eq!(dropped, again);
+    assert_eq!(again.as_ptr(), and_again.as_ptr(), "it is in memory again");
+    const TMPFS: u32 = 0x0102_1994;
+    if rustix::fs::fstatfs(&file).unwrap().f_type as u32 != TMPFS {
+        assert_ne!(dropped.as_ptr(), again.as_ptr());
+    }
+}

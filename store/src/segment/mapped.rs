@@ -34,6 +34,16 @@ pub(crate) fn look(slice: &[u8]) {
     }
 }
 
+/// Whether the page of this byte of a mapping is in memory; so it is taken to be where the kernel does not say.
+pub(crate) fn is_resident(byte: &u8) -> bool {
+    let page =
+        std::ptr::from_ref(byte).map_addr(|address| address & !(rustix::param::page_size() - 1));
+    let mut state = 0;
+    // SAFETY: the page is mapped, as a byte of it is borrowed, and is not touched. One byte is written for one page.
+    let failed = unsafe { libc::mincore(page.cast_mut().cast(), 1, &raw mut state) };
+    failed != 0 || state & 1 == 1
+}
+
 /// Maps a whole log file for reading. The mapping goes away with the last slice of it.
 pub(crate) fn map(file: &File) -> io::Result<Bytes> {
     static HANDLED: Once = Once::new();
