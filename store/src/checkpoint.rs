@@ -212,9 +212,8 @@ impl Core {
     fn collect_keys(&self, covered: u64, frame: &mut Frame) -> io::Result<Option<RunInfo>> {
         let mut saved = self.keys.saved.lock();
         let buffer = self.keys.buffer.lock();
-        let (count, wanted) = (buffer.before(covered), self.config.key_items_max);
-        // The newest are not durable yet, and a little less makes as good a run.
-        if buffer.len() < wanted || count < wanted.div_ceil(2) {
+        let count = buffer.before(covered);
+        if !buffer.makes_run(covered, self.config.key_items_max) {
             let known = (*saved).min(count);
             frame.reserve_keys(count - known);
             for item in buffer.iter().take(count).skip(known) {

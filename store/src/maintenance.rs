@@ -10,6 +10,8 @@ use crate::segment::mapped;
 use crate::shared::Core;
 
 const TICK: Duration = Duration::from_secs(1);
+/// While keys wait to become a run: at full speed, a second brings several runs of them.
+const KEYS_TICK: Duration = Duration::from_millis(20);
 const CLEANING_PERIOD_MS: u64 = 10_000;
 
 impl Core {
@@ -18,7 +20,13 @@ impl Core {
         let mut can_map = true;
         let mut last_checkpoint_ms = self.config.clock.now_ms();
         let mut last_cleaning_ms = last_checkpoint_ms;
-        while self.sleep.wait(TICK) {
+        let mut pause = TICK;
+        while self.sleep.wait(pause) {
+            pause = if self.keys.buffer.lock().len() >= self.config.key_items_max {
+                KEYS_TICK
+            } else {
+                TICK
+            };
             let now_ms = self.config.clock.now_ms();
             self.observe();
             if can_map && mapped::has_failed() {
@@ -30,6 +38,7 @@ impl Core {
                 last_checkpoint_ms = now_ms;
                 if let Err(error) = self.checkpoint() {
                     warn!(%error, "cannot write a checkpoint; a restart will take longer");
+                    pause = TICK;
                 }
                 self.unmap_cold();
             }
@@ -47,7 +56,7 @@ impl Core {
         let something = behind > 0 || !self.dirty.lock().is_empty();
         behind >= self.config.checkpoint_bytes
             || self.tails.bytes() > self.config.queue_tail_bytes_max
-            || self.keys.buffer.lock().len() >= self.config.key_items_max
+            || self.keys.buffer.lock().makes_run(self.durable.position(), self.config.key_items_max)
             || (something && since >= self.config.checkpoint_interval)
     }
 

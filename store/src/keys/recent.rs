@@ -46,6 +46,11 @@ impl Recent {
         count
     }
 
+    /// Whether there are `wanted` items, and enough of them before `durable`: a little less makes as good a run.
+    pub(crate) fn makes_run(&self, durable: u64, wanted: usize) -> bool {
+        self.len >= wanted && self.before(durable) >= wanted.div_ceil(2)
+    }
+
     /// Removes the first `count` items.
     pub(crate) fn take_front(&mut self, count: usize) -> Recent {
         let mut front = Recent::default();
