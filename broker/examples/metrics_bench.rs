@@ -31,17 +31,7 @@ fn main() -> Result<()> {
     let (shutdown, host) = (Shutdown::new(), ([127, 0, 0, 1], 10911).into());
     let labels = Metrics::labels(&config);
     let broker = load::load(config, store, Pool::new(shutdown.clone()), host, shutdown)?;
-    let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: clock::now_ms(),
-        born_host: host,
-        store_host: host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: &[b'x'; 100],
-        properties: &[],
-    };
+    let message = NewMessage::plain(host, clock::now_ms(), &[b'x'; 100]);
     let name = |topic: usize| format!("topic-{topic:06}");
     for topic in 0..topics {
         broker.record(&[Event::Topic(plain(&name(topic), 4, perm::READ | perm::WRITE))])?;

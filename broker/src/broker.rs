@@ -400,15 +400,8 @@ pub(crate) mod tests {
 
     pub(crate) fn put_body(broker: &Broker, topic: &str, properties: &str, body: &[u8]) {
         let message = NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: broker.store_host,
-            store_host: broker.store_host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body,
             properties: &[properties.as_bytes()],
+            ..NewMessage::plain(broker.store_host, 0, body)
         };
         let mut batch = Batch::new();
         let queue = broker.queue(topic, 0).unwrap();

@@ -330,15 +330,8 @@ mod tests {
         let mut batch = Batch::new();
         let properties = format!("KEYS\u{1}{key}\u{2}");
         let message = NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: broker.store_host,
-            store_host: broker.store_host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body,
             properties: &[properties.as_bytes()],
+            ..NewMessage::plain(broker.store_host, 0, body)
         };
         broker.store.push(&mut batch, queue, &message).unwrap();
         batch

@@ -156,15 +156,8 @@ fn push_end(broker: &Broker, batch: &mut Batch, half_offset: i64) -> Result<(), 
     const PROPERTIES: &[u8] = b"WAIT\x01true\x02TAGS\x01d\x02";
     let body = format!("{half_offset},");
     let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: clock::now_ms(),
-        born_host: broker.store_host,
-        store_host: broker.store_host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: body.as_bytes(),
         properties: &[PROPERTIES],
+        ..NewMessage::plain(broker.store_host, clock::now_ms(), body.as_bytes())
     };
     let queue = broker.queue(name::TRANSACTION_OP_TOPIC, QUEUE)?;
     broker.store.push(batch, queue, &message).map_err(not_pushed)

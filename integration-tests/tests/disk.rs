@@ -178,17 +178,7 @@ fn log_files_older_than_messages_are_kept_go_at_the_hour_and_their_messages_with
         for _ in 0..count {
             let mut batch = Batch::new();
             let host = SocketAddr::from(([127, 0, 0, 1], 1));
-            let message = NewMessage {
-                flag: 0,
-                sys_flag: 0,
-                born_timestamp: now_ms,
-                born_host: host,
-                store_host: host,
-                reconsume_times: 0,
-                prepared_transaction_offset: 0,
-                body,
-                properties: &[],
-            };
+            let message = NewMessage::plain(host, now_ms, body);
             store.push(&mut batch, queue, &message).unwrap();
             store.append(&mut batch, now_ms).unwrap();
         }

@@ -30,6 +30,23 @@ pub struct NewMessage<'a> {
     pub properties: &'a [&'a [u8]],
 }
 
+impl<'a> NewMessage<'a> {
+    /// A message without flags that is born where it is stored.
+    pub fn plain(host: SocketAddr, born_timestamp: i64, body: &'a [u8]) -> Self {
+        Self {
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp,
+            born_host: host,
+            store_host: host,
+            reconsume_times: 0,
+            prepared_transaction_offset: 0,
+            body,
+            properties: &[],
+        }
+    }
+}
+
 /// Reused from group to group; one for each connection.
 #[derive(Debug, Default)]
 pub struct Batch {

@@ -353,17 +353,7 @@ mod tests {
 
     fn message() -> NewMessage<'static> {
         let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
-        NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: nobody,
-            store_host: nobody,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: b"x",
-            properties: &[],
-        }
+        NewMessage::plain(nobody, 0, b"x")
     }
 
     #[test]

@@ -84,17 +84,7 @@ impl Core {
     ) -> Result<Option<Appended>, DeleteError> {
         let nobody = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let body = format!("{DELETE}{topic}");
-        let message = NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: now_ms,
-            born_host: nobody,
-            store_host: nobody,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: body.as_bytes(),
-            properties: &[],
-        };
+        let message = NewMessage::plain(nobody, now_ms, body.as_bytes());
         let mut batch = Batch::new();
         batch.encode(self, self.queues.intern(SYSTEM_TOPIC, 0)?, &message, None)?;
         let mut log = self.log.lock();

@@ -243,17 +243,7 @@ mod tests {
         let store = Store::open(config).unwrap();
         let queue = store.queue("t", 0).unwrap();
         let host = ([127, 0, 0, 1], 1).into();
-        let message = crate::NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: host,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: b"hello",
-            properties: &[],
-        };
+        let message = crate::NewMessage::plain(host, 0, b"hello");
         let mut batch = Batch::new();
         store.push(&mut batch, queue, &message).unwrap();
         let end = store.append(&mut batch, 0).unwrap().end;

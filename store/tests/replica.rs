@@ -33,17 +33,8 @@ fn put(store: &Store, topic: &str, queue: i32, body: &[u8]) -> u64 {
     if topic == "t3" {
         key.push_str("INNER_MULTI_DISPATCH\u{1}%LMQ%a,%LMQ%b\u{2}");
     }
-    let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: 0,
-        born_host: nobody,
-        store_host: nobody,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body,
-        properties: &[key.as_bytes()],
-    };
+    let message =
+        NewMessage { properties: &[key.as_bytes()], ..NewMessage::plain(nobody, 0, body) };
     let mut batch = Batch::new();
     store.push(&mut batch, store.queue(topic, queue).unwrap(), &message).unwrap();
     store.append(&mut batch, 0).unwrap().start

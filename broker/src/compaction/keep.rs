@@ -125,17 +125,7 @@ fn keep_one(
         return Ok(());
     }
     let now_ms = clock::now_ms();
-    let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: now_ms,
-        born_host: broker.store_host,
-        store_host: broker.store_host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: bytes,
-        properties: &[],
-    };
+    let message = NewMessage::plain(broker.store_host, now_ms, bytes);
     let mut batch = Batch::new();
     let queue = broker.queue(TOPIC, 0)?;
     broker.store.push(&mut batch, queue, &message).map_err(crate::error::not_pushed)?;

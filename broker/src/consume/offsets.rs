@@ -199,17 +199,7 @@ mod tests {
         let [old, new, empty] = ["old", "new", "empty"].map(|topic| store.queue(topic, 0).unwrap());
         let mut batch = store::Batch::new();
         for queue in [old, old, new] {
-            let message = store::NewMessage {
-                flag: 0,
-                sys_flag: 0,
-                born_timestamp: 0,
-                born_host: ([127, 0, 0, 1], 1).into(),
-                store_host: ([127, 0, 0, 1], 1).into(),
-                reconsume_times: 0,
-                prepared_transaction_offset: 0,
-                body: &[7; 1000],
-                properties: &[],
-            };
+            let message = store::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[7; 1000]);
             store.push(&mut batch, queue, &message).unwrap();
         }
         store.append(&mut batch, 0).unwrap();

@@ -251,17 +251,7 @@ impl Journal {
         put(&mut body, part.number);
         put_signed(&mut body, part.base_ms);
         body.extend_from_slice(&part.events);
-        let message = NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: now_ms,
-            born_host: self.host,
-            store_host: self.host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: &body,
-            properties: &[],
-        };
+        let message = NewMessage::plain(self.host, now_ms, &body);
         let mut batch = Batch::new();
         store.push(&mut batch, self.queue, &message)?;
         store.append_own(&mut batch, now_ms)?;

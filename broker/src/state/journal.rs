@@ -294,15 +294,8 @@ impl Journal {
     ) -> Result<(), JournalError> {
         let properties = format!("TAGS\u{1}{tag}\u{2}");
         let message = NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: now_ms,
-            born_host: self.host,
-            store_host: self.host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body,
             properties: &[properties.as_bytes()],
+            ..NewMessage::plain(self.host, now_ms, body)
         };
         Ok(store.push(batch, self.queue, &message)?)
     }
@@ -628,17 +621,7 @@ mod tests {
             for _ in 0..20 {
                 filler.clear();
                 let queue = store.queue("t", 0).unwrap();
-                let message = NewMessage {
-                    flag: 0,
-                    sys_flag: 0,
-                    born_timestamp: 0,
-                    born_host: ([127, 0, 0, 1], 1).into(),
-                    store_host: ([127, 0, 0, 1], 1).into(),
-                    reconsume_times: 0,
-                    prepared_transaction_offset: 0,
-                    body: &[0; 20_000],
-                    properties: &[],
-                };
+                let message = NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[0; 20_000]);
                 store.push(filler, queue, &message).unwrap();
                 store.append(filler, at_ms).unwrap();
             }

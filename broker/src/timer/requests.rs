@@ -144,15 +144,8 @@ fn cancel(
     ]);
     wait_until(&mut properties, topic, 0, due_ms, timers.now_ms());
     let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: now_ms,
-        born_host: broker.store_host,
-        store_host: broker.store_host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: b"0",
         properties: &[&properties],
+        ..NewMessage::plain(broker.store_host, now_ms, b"0")
     };
     let mut batch = Batch::new();
     broker.store.push(&mut batch, timers.queue, &message).map_err(not_pushed)?;

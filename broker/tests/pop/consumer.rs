@@ -81,17 +81,7 @@ impl Stage {
     pub(crate) fn fill(&self, queue: store::QueueRef, count: usize, body: &[u8]) {
         let broker = &self.running.broker;
         let host = broker.store_host;
-        let message = store::NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: 0,
-            born_host: host,
-            store_host: host,
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body,
-            properties: &[],
-        };
+        let message = store::NewMessage::plain(host, 0, body);
         let together = (4 << 20) / body.len().max(4096);
         for at in (0..count).step_by(together) {
             let mut batch = store::Batch::new();

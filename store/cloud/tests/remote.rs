@@ -226,17 +226,7 @@ fn a_log_moves_to_an_s3_server_and_is_read_from_there() {
     for first in (0..MESSAGES).step_by(100) {
         let mut batch = Batch::new();
         for number in first..first + 100 {
-            let message = NewMessage {
-                flag: 0,
-                sys_flag: 0,
-                born_timestamp: NOW,
-                born_host: nobody,
-                store_host: nobody,
-                reconsume_times: 0,
-                prepared_transaction_offset: 0,
-                body: &body(number),
-                properties: &[],
-            };
+            let message = NewMessage::plain(nobody, NOW, &body(number));
             store.push(&mut batch, queue, &message).unwrap();
         }
         store.append(&mut batch, NOW).unwrap();
