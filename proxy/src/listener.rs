@@ -16,6 +16,7 @@ use remoting::opening::{self, Language};
 use remoting::process::Shutdown;
 use remoting::server;
 use remoting::tls::Acceptor;
+use remoting::turn_away::turn_away;
 use remoting::workers::Workers;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -99,7 +100,7 @@ impl Listener {
                 }
             };
             if proxy.stats.connections.load(Ordering::Relaxed) >= *server::CONNECTIONS_MAX as u64 {
-                warn!(%remote, limit = *server::CONNECTIONS_MAX, "too many connections, closing a new one");
+                turn_away(stream, remote, *server::CONNECTIONS_MAX, acceptor.clone());
                 continue;
             }
             let Ok(local) = stream.local_addr() else { continue };

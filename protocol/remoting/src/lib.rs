@@ -15,6 +15,7 @@ pub mod process;
 pub mod server;
 pub mod settings;
 pub mod tls;
+pub mod turn_away;
 pub mod unsigned;
 pub mod users;
 pub mod workers;

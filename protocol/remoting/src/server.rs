@@ -15,9 +15,10 @@ use crate::opening::{self, Language, Opened, Refused, Stream};
 use crate::peer::Peer;
 use crate::process::Shutdown;
 use crate::tls::{Acceptor, Connector};
+use crate::turn_away::turn_away;
 use crate::workers::Workers;
 
-/// Connections one listener serves at a time; one more is closed at once.
+/// Connections one listener serves at a time; one more is turned away.
 pub static CONNECTIONS_MAX: LazyLock<usize> =
     LazyLock::new(|| connections_max(machine::memory_bytes(), machine::descriptors_max()));
 
@@ -102,8 +103,7 @@ impl Server {
             };
             match stream {
                 Ok((stream, remote)) if tasks.len() >= *CONNECTIONS_MAX => {
-                    warn!(%remote, limit = *CONNECTIONS_MAX, "too many connections, closing a new one");
-                    drop(stream);
+                    turn_away(stream, remote, *CONNECTIONS_MAX, self.tls.clone());
                 }
                 Ok((stream, remote)) => {
                     let Ok(stream) = stream.into_std() else { continue };

@@ -1,0 +1,94 @@
+//! Connections beyond the limit of a listener.
+//!
+//! A remoting client whose connection is closed dials again at once, and its user never learns why. So it is kept for a
+//! while and told, slowly, that the server is busy. Clients of gRPC wait by themselves before they dial again.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::frame::Command;
+use protocol::reply::{Refusal, ReplyCode};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use crate::connection::{self, Session};
+use crate::opening::{self, Language, Opened};
+use crate::outbox::{Chunk, Outbox, ReplyTo};
+use crate::peer::Peer;
+use crate::process::Shutdown;
+use crate::tls::Acceptor;
+
+/// Connections of a process that are kept so; more are closed at once.
+static KEPT: Semaphore = Semaphore::const_new(128);
+/// Then the client dials again, and may find room.
+const KEPT_FOR: Duration = Duration::from_secs(3);
+/// Producers have three seconds for three attempts, of which one may go to another broker.
+const ANSWER_AFTER: Duration = Duration::from_millis(500);
+
+/// Refuses what is asked on a connection that is one more than `limit`, and closes it.
+pub fn turn_away(stream: TcpStream, remote: SocketAddr, limit: usize, tls: Arc<Acceptor>) {
+    warn!(%remote, limit, "too many connections, refusing a new one");
+    let (Ok(kept), Ok(local)) = (KEPT.try_acquire(), stream.local_addr()) else { return };
+    let remark = format!(
+        "{local} has {limit} connections, its limit; close some, or give it more memory and open files"
+    );
+    tokio::spawn(async move {
+        let opened = tokio::time::timeout(KEPT_FOR, opening::open(stream, &tls)).await;
+        let Ok(Ok(Opened { stream, head, language: Language::Remoting, .. })) = opened else {
+            return;
+        };
+        let ((peer, commands), end) = (Peer::new(remote, local), Shutdown::new());
+        let busy = Busy(Refusal::new(ReplyCode::SystemBusy, remark));
+        let serving = connection::run(stream, head, busy, Arc::new(peer), commands, end.clone());
+        tokio::join!(serving, async {
+            tokio::time::sleep(KEPT_FOR).await;
+            end.cancel();
+        });
+        drop(kept);
+    });
+}
+
+struct Busy(Refusal);
+
+impl Session for Busy {
+    fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
+        let answer = Chunk::refusal(ReplyTo::new(&request), &self.0);
+        out.later(async {
+            tokio::time::sleep(ANSWER_AFTER).await;
+            answer
+        });
+    }
+
+    fn flush(&mut self, _: &mut Outbox) {}
+
+    fn closed(&mut self) {}
+
+    fn goes_on_here(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::header::Empty;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_too_many_is_told_the_limit_and_closed() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut request, mut answer) = (Vec::new(), Vec::new());
+        Command::request(11, &Empty {}).encode(&mut request);
+        client.write_all(&request).await.unwrap();
+        let (stream, remote) = listener.accept().await.unwrap();
+        turn_away(stream, remote, 768, Acceptor::disabled());
+        client.read_to_end(&mut answer).await.unwrap();
+        let answer = Command::decode(&mut answer).unwrap();
+        assert_eq!(answer.code, ReplyCode::SystemBusy.to_wire());
+        assert!(answer.remark.unwrap().contains("has 768 connections"));
+    }
+}
