@@ -121,10 +121,11 @@ mod tests {
         let once = request.clone();
         credentials.sign(&mut request);
         assert_eq!(request, once);
-        let text = |bytes| std::str::from_utf8(bytes).unwrap();
-        let fields = request.fields.iter().map(|(name, value)| (text(name), text(value)));
-        let claim = signature::of_remoting(fields, &request.body).unwrap();
+        let claim = signature::of_request(&request).unwrap();
         assert!(claim.user == "RocketMQ" && claim.fits(&credentials.secret));
+        request.fields.put("i", b"\xff");
+        let claim = signature::of_request(&request).unwrap();
+        assert!(!claim.fits(&credentials.secret), "a field counts that is no text, too");
     }
 
     #[test]

@@ -27,7 +27,7 @@ enum Content<'a> {
     /// The values of all fields but the signature, in this order, and the body: as they came, since copies of large
     /// bodies would cost as much as to check them.
     Request {
-        fields: Vec<(&'a str, &'a str)>,
+        fields: Vec<(&'a [u8], &'a [u8])>,
         body: &'a [u8],
     },
     Text(Vec<u8>),
@@ -38,8 +38,7 @@ impl Content<'_> {
         match self {
             Self::Text(text) => take(text),
             Self::Request { fields, body } => {
-                let signed = fields.iter().filter(|(name, _)| *name != SIGNATURE);
-                signed.for_each(|(_, value)| take(value.as_bytes()));
+                fields.iter().for_each(|(_, value)| take(value));
                 take(body);
             }
         }
@@ -83,29 +82,35 @@ pub fn signer<'r>(request: &'r Command<'_>) -> Option<&'r str> {
 pub fn of_request<'r>(request: &'r Command<'_>) -> Result<Claim<'r>, Wrong> {
     // Clients up to 4.9.3 add this field behind the signature.
     const ADDED_LATER: &str = "_UNIQUE_KEY_QUERY";
-    let text = |bytes| std::str::from_utf8(bytes).ok();
-    let fields =
-        request.fields.iter().filter_map(|(name, value)| Some((text(name)?, text(value)?)));
     let old = request.version < version::V4_9_4;
-    let fields = fields.filter(|(name, _)| !(old && *name == ADDED_LATER));
+    let fields =
+        request.fields.iter().filter(|(name, _)| !(old && *name == ADDED_LATER.as_bytes()));
     of_remoting(fields, &request.body)
 }
 
 /// The claim of a remoting request: header fields in the order of their names, then the body.
-pub fn of_remoting<'a>(
-    fields: impl Iterator<Item = (&'a str, &'a str)>,
+fn of_remoting<'a>(
+    given: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     body: &'a [u8],
 ) -> Result<Claim<'a>, Wrong> {
-    let mut fields: Vec<(&str, &str)> = fields.collect();
-    fields.sort_unstable();
-    let find =
-        |name: &str| fields.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
-    let user = find(ACCESS_KEY).ok_or(Wrong::Missing)?;
-    let code = find(SIGNATURE).ok_or(Wrong::Missing)?;
-    let algorithm = match find("SignatureMethod") {
-        Some("HmacSHA256") => Algorithm::Sha256,
-        _ => Algorithm::Sha1,
-    };
+    let mut fields = Vec::with_capacity(given.size_hint().1.unwrap_or(0));
+    let (mut user, mut code, mut algorithm) = (None, None, Algorithm::Sha1);
+    for (name, value) in given {
+        if name == SIGNATURE.as_bytes() {
+            code = code.or(Some(value));
+            continue;
+        }
+        if name == ACCESS_KEY.as_bytes() {
+            user = user.or(Some(value));
+        } else if name == b"SignatureMethod" && value == b"HmacSHA256" {
+            algorithm = Algorithm::Sha256;
+        }
+        fields.push((name, value));
+    }
+    // Most names differ in their first letter, and that is compared without a call.
+    fields.sort_unstable_by(|a, b| a.0.first().cmp(&b.0.first()).then_with(|| a.cmp(b)));
+    let user = user.and_then(|user| std::str::from_utf8(user).ok()).ok_or(Wrong::Missing)?;
+    let code = code.ok_or(Wrong::Missing)?;
     let code = STANDARD.decode(code).map_err(|_| Wrong::Malformed("it is not Base64"))?;
     Ok(Claim { user, content: Content::Request { fields, body }, code, algorithm, scope: "" })
 }
@@ -245,10 +250,11 @@ mod tests {
     #[test]
     fn a_remoting_request_is_signed_over_its_values_in_the_order_of_names_and_its_body() {
         let fields = [("b", " do ya"), ("Signature", CODE), ("AccessKey", "what"), ("c", " want")];
+        let fields = fields.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
         let claim = of_remoting(fields.into_iter(), b" for nothing?").unwrap();
         assert_eq!((claim.user, &*text(&claim)), ("what", DATA));
         assert!(claim.fits(&Secret::new(KEY)) && !claim.fits(&Secret::new("jefe")));
-        assert_eq!(of_remoting([("b", "")].into_iter(), b""), Err(Wrong::Missing));
+        assert_eq!(of_remoting(fields.into_iter().take(1), b""), Err(Wrong::Missing));
     }
 
     #[test]
