@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use bytes::Bytes;
 use memmap2::{Advice, Mmap, MmapOptions};
 
+/// The smallest page of any kernel, and that of this one, which a signal handler cannot ask for.
 const PAGE: usize = 4096;
+static PAGE_BYTES: AtomicUsize = AtomicUsize::new(PAGE);
 /// Log files that can be mapped at once. What is hot is a quarter of the memory, in files of a gigabyte.
 const MAPS_MAX: usize = 1024;
 
@@ -90,6 +92,7 @@ impl Drop for Guarded {
 }
 
 fn handle_bus_errors() {
+    PAGE_BYTES.store(rustix::param::page_size(), Ordering::Relaxed);
     let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) = on_bus_error;
     // SAFETY: all-zero bytes are a valid `sigaction`, whose fields are then set.
     let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
@@ -113,11 +116,12 @@ extern "C" fn on_bus_error(
         (first.load(Ordering::Acquire)..end.load(Ordering::Acquire)).contains(&address)
     };
     if MAPS.iter().any(holds) {
-        let page = (address & !(PAGE - 1)) as *mut libc::c_void;
+        let page_bytes = PAGE_BYTES.load(Ordering::Relaxed);
+        let page = (address & !(page_bytes - 1)) as *mut libc::c_void;
         let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_FIXED;
         FAILED.store(true, Ordering::Release);
         // SAFETY: the page lies in a mapping of ours that somebody is reading, so that it stays.
-        let made = unsafe { libc::mmap(page, PAGE, libc::PROT_READ, flags, -1, 0) };
+        let made = unsafe { libc::mmap(page, page_bytes, libc::PROT_READ, flags, -1, 0) };
         if made != libc::MAP_FAILED {
             return;
         }
