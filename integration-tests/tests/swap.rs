@@ -141,13 +141,7 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     sent.are_there(&mut wire);
     comes(&mut wire, TIMED, &["timed by ours"]);
     send(&mut wire, TIMED, "timed by stock", "TIMER_DELAY_SEC\u{1}20\u{2}");
-    // Stock writes down that a transaction has ended some seconds later.
-    let op = GetMaxOffset { topic: OP_TOPIC.to_owned(), queue_id: 0, committed: true };
-    let started = clock::instant();
-    while wire.ask(&op).unwrap().0.offset == 0 {
-        assert!(started.elapsed() < PATIENCE, "stock never wrote the end of a transaction");
-        cluster::a_moment();
-    }
+    wait_for_end_of_transaction(&mut wire);
     drop(wire);
     stop(&mut process);
 
@@ -170,6 +164,16 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     pop_again(&mut wire);
     stop(&mut process);
     assert!(!process.said().contains("panicked"), "{}", process.said());
+}
+
+/// Stock writes down that a transaction has ended some seconds later.
+fn wait_for_end_of_transaction(wire: &mut Wire) {
+    let op = GetMaxOffset { topic: OP_TOPIC.to_owned(), queue_id: 0, committed: true };
+    let started = clock::instant();
+    while wire.ask(&op).unwrap().0.offset == 0 {
+        assert!(started.elapsed() < PATIENCE, "stock never wrote the end of a transaction");
+        cluster::a_moment();
+    }
 }
 
 /// Leaves a message that is acknowledged, one that is invisible, and one whose invisible time is over soon.

@@ -226,7 +226,8 @@ fn a_log_moves_to_an_s3_server_and_is_read_from_there() {
     for first in (0..MESSAGES).step_by(100) {
         let mut batch = Batch::new();
         for number in first..first + 100 {
-            let message = NewMessage::plain(nobody, NOW, &body(number));
+            let body = body(number);
+            let message = NewMessage::plain(nobody, NOW, &body);
             store.push(&mut batch, queue, &message).unwrap();
         }
         store.append(&mut batch, NOW).unwrap();
