@@ -310,12 +310,15 @@ impl<F: Filter> Filter for Newest<'_, F> {
 
 #[cfg(test)]
 mod tests {
+    use protocol::header::pop::PopMessage;
     use store::NewMessage;
 
     use super::keep::step;
     use super::*;
     use crate::broker::Broker;
     use crate::broker::tests::{blank, delete_expired, make_static};
+    use crate::consume::readable::Readable;
+    use crate::pop::take::{Look, Pop};
     use crate::state::events::Event;
     use crate::state::topics::plain;
 
@@ -384,7 +387,19 @@ mod tests {
         let queue = broker.queue("t", 0).unwrap();
         assert!(broker.store.min_offset(queue) >= 5, "its log file is still there");
         assert_eq!(read(&broker, queue), expected);
-        assert_eq!(broker.state.compaction.min_offset(&broker.store, queue), 1);
+        let readable = Readable::new(&broker, queue);
+        assert_eq!(readable.min_offset(), 1);
+        let at = |time_ms| readable.offset_by_time(time_ms, store::Boundary::Lower).unwrap();
+        assert_eq!([at(0), at(i64::MAX)], [1, 3], "before and behind what was kept");
+        write(&broker, queue, "b", b"5");
+        // As the proxy pops for a new group.
+        let request = PopMessage { init_mode: 1, ..PopMessage::plain("g", "t") };
+        let pop = Pop::check(&broker, &request).unwrap();
+        let popped = std::iter::from_fn(|| match pop.look(Access::Blocking).unwrap() {
+            Look::Found(reply) => Some(reply.messages[0].offset),
+            _ => None,
+        });
+        assert_eq!(popped.collect::<Vec<_>>(), [2, 5]);
     }
 
     #[test]

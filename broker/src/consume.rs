@@ -6,4 +6,5 @@ pub mod find;
 pub mod long_polling;
 pub mod offsets;
 pub mod pull;
+pub mod readable;
 pub mod send_back;

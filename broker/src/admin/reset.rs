@@ -17,6 +17,7 @@ use super::clients::too_old;
 use super::{body, failed};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::error::invalid;
 use crate::error::unreadable;
 use crate::state::events::Event;
@@ -38,7 +39,7 @@ fn offset_at(broker: &Broker, topic: &str, queue_id: i32, time_ms: i64) -> Resul
     if time_ms < 0 {
         return Ok(broker.store.max_offset(queue));
     }
-    broker.store.offset_by_time(queue, time_ms, Boundary::Lower).map_err(unreadable)
+    Readable::new(broker, queue).offset_by_time(time_ms, Boundary::Lower).map_err(unreadable)
 }
 
 /// The broker remembers it: commits are ignored, and the next pull is sent there.
@@ -101,8 +102,9 @@ fn within(broker: &Broker, topic: &Topic, queue_id: i32, offset: i64) -> Result<
         )));
     }
     let queue = broker.store.find_queue(&topic.name, queue_id);
-    let (min, max) = queue
-        .map_or((0, 0), |queue| (broker.store.min_offset(queue), broker.store.max_offset(queue)));
+    let (min, max) = queue.map_or((0, 0), |queue| {
+        (Readable::new(broker, queue).min_offset(), broker.store.max_offset(queue))
+    });
     // Stock lets one beyond the end pass.
     if offset < min || offset > max + 1 {
         let remark = format!("Target offset {offset} not in consume queue range [{min}-{max}]");

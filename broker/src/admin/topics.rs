@@ -22,6 +22,7 @@ use super::once::once;
 use super::{body, done, failed, reply};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::error::invalid;
 use crate::lite::expiry;
 use crate::state::attributes;
@@ -237,7 +238,7 @@ pub fn stats(context: &Context<'_>) -> Outcome {
                 TopicOffset {
                     last_update_timestamp: super::stored_at(broker, queue, max_offset - 1)?,
                     max_offset,
-                    min_offset: broker.store.min_offset(queue),
+                    min_offset: Readable::new(broker, queue).min_offset(),
                 }
             }
         };

@@ -16,6 +16,7 @@ use tracing::debug;
 
 use crate::answer::{Context, Outcome, blocking};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::error::unreadable;
 use crate::state::events::Event;
 use crate::state::topics::QUEUES_MAX;
@@ -146,7 +147,7 @@ pub fn max(context: &Context<'_>) -> Outcome {
 pub fn min(context: &Context<'_>) -> Outcome {
     let request: GetMinOffset = context.header()?;
     let queue = context.broker.store.find_queue(&request.topic, request.queue_id);
-    let offset = queue.map_or(0, |queue| context.broker.store.min_offset(queue));
+    let offset = queue.map_or(0, |queue| Readable::new(context.broker, queue).min_offset());
     // Stock's queues of whole batches have no minimum until a batch comes.
     let topic = context.broker.state.topics.get(&request.topic);
     let whole = topic.is_some_and(|topic| topic.keeps_batches_whole());
@@ -167,9 +168,9 @@ pub fn search(context: &Context<'_>) -> Outcome {
     };
     let store = &context.broker.store;
     let offset = match store.find_queue(&request.topic, request.queue_id) {
-        Some(queue) => {
-            store.offset_by_time(queue, request.timestamp, boundary).map_err(unreadable)?
-        }
+        Some(queue) => Readable::new(context.broker, queue)
+            .offset_by_time(request.timestamp, boundary)
+            .map_err(unreadable)?,
         None => 0,
     };
     Ok(Command::reply(&SearchOffsetReply { offset }))

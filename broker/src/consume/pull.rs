@@ -21,6 +21,7 @@ use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::filter::Wanted;
 use crate::consume::long_polling::WAITING_MAX;
+use crate::consume::readable::Readable;
 use crate::metrics::tiered;
 use crate::pop::pulled::PullFrom;
 use crate::state::groups::FORBIDDEN_READ;
@@ -244,6 +245,10 @@ impl Pull {
         false
     }
 
+    fn readable(&self) -> Readable<'_> {
+        Readable::of(&self.broker, &self.topic, self.queue)
+    }
+
     fn read(&self, offset: i64, access: Access) -> Result<Read, Refusal> {
         let config = self.broker.config.load();
         let asked = usize::try_from(self.request.max_msg_nums).unwrap_or(0);
@@ -253,13 +258,8 @@ impl Pull {
             bytes: bytes.unwrap_or(usize::MAX).clamp(100, config.pull_bytes_max.max(100)),
             scan: SCAN_MAX,
         };
-        let (store, begun) = (&self.broker.store, tiered::begin(access == Access::Blocking));
-        let read = if self.topic.is_compacted {
-            let compaction = &self.broker.state.compaction;
-            compaction.read(store, self.queue, offset, limits, access, &self.wanted)
-        } else {
-            store.read(self.queue, offset, limits, access, &self.wanted)
-        };
+        let begun = tiered::begin(access == Access::Blocking);
+        let read = self.readable().read(offset, limits, access, &self.wanted);
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PullMessage { consumer_group, topic, .. } = &self.request;
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
@@ -415,7 +415,7 @@ impl Pull {
     fn positions(&self) -> PullMessageReply {
         let store = &self.broker.store;
         PullMessageReply {
-            min_offset: store.min_offset(self.queue),
+            min_offset: self.readable().min_offset(),
             max_offset: store.max_offset(self.queue),
             ..empty_reply()
         }

@@ -16,6 +16,7 @@ use super::handle::{Handle, ORDER_REVIVE_QUEUE};
 use super::ledger::{IN_FLIGHT_MAX, Run, Runs};
 use super::{Kind, PopQueue, PopSubscription};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::consume::send_back;
 use crate::error::unreadable;
 use crate::traces;
@@ -244,7 +245,8 @@ pub(super) fn bury(broker: &Broker, subscription: &PopSubscription, dead: &Dead)
 fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> {
     let one = Limits { messages: 1, bytes: usize::MAX, scan: 1 };
     let Dead { pop_queue, offset, times, .. } = dead;
-    let read = broker.store.read(pop_queue.queue, *offset, one, Access::Blocking, store::All);
+    let read =
+        Readable::new(broker, pop_queue.queue).read(*offset, one, Access::Blocking, store::All);
     let read = read.map_err(unreadable)?;
     // Retention may have been here.
     let Some((_, bytes)) = read.records().find(|(at, _)| at == offset) else { return Ok(()) };

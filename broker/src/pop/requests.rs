@@ -20,6 +20,7 @@ use super::take::{Look, Pop, PopReply};
 use super::{Kind, ledger};
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::lite;
 use crate::state::topics::Topic;
 
@@ -96,7 +97,8 @@ fn check_offset(
         Some(pop_queue) => pop_queue.queue,
         None => readable_queue(broker, &topic, queue_id)?,
     };
-    let (min, max) = (broker.store.min_offset(queue), broker.store.max_offset(queue));
+    let (min, max) =
+        (Readable::of(broker, &topic, queue).min_offset(), broker.store.max_offset(queue));
     if !(min..max).contains(&offset) {
         let remark = format!(
             "offset is illegal, key:{}@{queue_id}, commit:{offset}, store:{min}~{max}",

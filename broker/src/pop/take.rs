@@ -24,6 +24,7 @@ use crate::access::pace;
 use crate::broker::Broker;
 use crate::consume::filter::Wanted;
 use crate::consume::offsets::begins_lately;
+use crate::consume::readable::Readable;
 use crate::error::invalid;
 use crate::error::unreadable;
 use crate::metrics::tiered;
@@ -348,7 +349,7 @@ impl Pop {
         access: Access,
     ) -> Result<i64, ReadError> {
         let store = &self.broker.store;
-        let (min, max) = (store.min_offset(queue), store.max_offset(queue));
+        let (min, max) = (self.readable(kind, queue).min_offset(), store.max_offset(queue));
         let committed =
             self.broker.state.offsets.committed(&self.subscription.group, topic, queue_id);
         if let Some(committed) = committed {
@@ -356,6 +357,8 @@ impl Pop {
         }
         let from_start = self.from_start
             || kind == Kind::Retry
+            // Consumers over gRPC cannot ask for the start, and a part of the keys is of no use.
+            || self.topic.is_compacted
             || begins_lately(store, queue, self.broker.recent_bytes, access)?;
         // The stock broker hands out the last one, too.
         Ok(if from_start { min } else { (max - 1).max(min) })
@@ -594,7 +597,9 @@ impl Pop {
                     basket.cold.push((pop_queue.queue, ledger.next(), count));
                     return Ok(ledger.next());
                 }
-                Status::AtEnd | Status::BeyondEnd | Status::Empty => return Ok(ledger.next()),
+                // Of a compacted topic nothing may be left between here and the end.
+                Status::AtEnd => return Ok(read.next_offset),
+                Status::BeyondEnd | Status::Empty => return Ok(ledger.next()),
                 Status::BelowMin => {
                     let event = Event::Advanced { to: read.next_offset };
                     self.broker.state.pops.record(pop_queue, ledger, &event, basket.now_ms)?;
@@ -602,6 +607,13 @@ impl Pop {
             }
         }
         Ok(ledger.next())
+    }
+
+    fn readable(&self, kind: Kind, queue: QueueRef) -> Readable<'_> {
+        match kind {
+            Kind::Topic => Readable::of(&self.broker, &self.topic, queue),
+            Kind::Retry => Readable::new(&self.broker, queue),
+        }
     }
 
     fn read(
@@ -613,7 +625,12 @@ impl Pop {
         filter: impl Filter,
     ) -> Result<Read, Refusal> {
         let begun = tiered::begin(basket.access == Access::Blocking);
-        let read = self.broker.store.read(pop_queue.queue, offset, limits, basket.access, filter);
+        let read = self.readable(pop_queue.kind, pop_queue.queue).read(
+            offset,
+            limits,
+            basket.access,
+            filter,
+        );
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PopSubscription { group, topic, .. } = &*self.subscription;
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
@@ -710,11 +727,11 @@ impl Pop {
             }
             let limits =
                 Limits { messages, bytes: basket.bytes_max - basket.bytes, scan: SCAN_MAX };
-            let read = store.read(queue, next, limits, Access::Blocking, store::All);
+            let readable = self.readable(Kind::Topic, queue);
+            let read = readable.read(next, limits, Access::Blocking, store::All);
             let mut read = read.map_err(unreadable)?;
             if read.status == Status::BelowMin {
-                let again =
-                    store.read(queue, read.next_offset, limits, Access::Blocking, store::All);
+                let again = readable.read(read.next_offset, limits, Access::Blocking, store::All);
                 read = again.map_err(unreadable)?;
             }
             let message = |entry: &store::Entry| Message {

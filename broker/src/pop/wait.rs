@@ -16,6 +16,7 @@ use super::take::{Look, Pop, PopReply, SCAN_MAX};
 use super::wait_queues::Ticket;
 use crate::access::pace;
 use crate::broker::Broker;
+use crate::consume::readable::Readable;
 use crate::error::unreadable;
 
 /// How often what is to be taken is brought into memory before the queues are looked at beside the disk.
@@ -197,7 +198,7 @@ pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal
         for (queue, offset, count) in cold {
             let bytes = broker.config.load().pull_bytes_max;
             let limits = Limits { messages: count, bytes, scan: SCAN_MAX };
-            broker.store.read(queue, offset, limits, Access::Blocking, store::All)?;
+            Readable::new(&broker, queue).read(offset, limits, Access::Blocking, store::All)?;
         }
         Ok(())
     });

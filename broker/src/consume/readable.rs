@@ -1,0 +1,73 @@
+//! A queue as consumers and tools see it: as the store has it, or, of a compacted topic, the last message of each key.
+
+use std::io;
+
+use protocol::record::Record;
+use store::{Access, Boundary, Filter, Limits, QueueRef, Read};
+
+use crate::broker::Broker;
+use crate::state::topics::Topic;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Readable<'b> {
+    broker: &'b Broker,
+    queue: QueueRef,
+    is_compacted: bool,
+}
+
+impl<'b> Readable<'b> {
+    pub fn new(broker: &'b Broker, queue: QueueRef) -> Self {
+        let topic = broker.state.topics.made(broker.store.queue_name(queue).0);
+        Self { broker, queue, is_compacted: topic.is_some_and(|topic| topic.is_compacted) }
+    }
+
+    /// The same for who has the topic of the queue at hand.
+    pub fn of(broker: &'b Broker, topic: &Topic, queue: QueueRef) -> Self {
+        Self { broker, queue, is_compacted: topic.is_compacted }
+    }
+
+    pub fn read(
+        self,
+        offset: i64,
+        limits: Limits,
+        access: Access,
+        filter: impl Filter,
+    ) -> io::Result<Read> {
+        let Broker { store, state, .. } = self.broker;
+        if self.is_compacted {
+            return state.compaction.read(store, self.queue, offset, limits, access, filter);
+        }
+        store.read(self.queue, offset, limits, access, filter)
+    }
+
+    pub fn min_offset(self) -> i64 {
+        let Broker { store, state, .. } = self.broker;
+        if self.is_compacted {
+            return state.compaction.min_offset(store, self.queue);
+        }
+        store.min_offset(self.queue)
+    }
+
+    /// Reads the disk.
+    pub fn offset_by_time(self, time_ms: i64, boundary: Boundary) -> io::Result<i64> {
+        let store = &self.broker.store;
+        let offset = store.offset_by_time(self.queue, time_ms, boundary)?;
+        if !self.is_compacted || offset > store.min_offset(self.queue) {
+            return Ok(offset);
+        }
+        // Among the messages that outlived their log files.
+        let one = Limits { messages: 1, bytes: 1, scan: 1 };
+        let (mut low, mut high) = (self.min_offset().min(offset), offset);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let read = self.read(middle, one, Access::Blocking, store::All)?;
+            let first = read.records().next().and_then(|(_, bytes)| Record::decode(bytes).ok());
+            if first.is_some_and(|(record, _)| record.store_timestamp < time_ms) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+}
