@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::id::UniqueIds;
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use protocol::{light, name};
@@ -284,7 +285,7 @@ impl Broker {
             && !name::is_system_group(&group.group_name)
             && name::check_topic(&topic).is_ok()
             && self.state.topics.made(&topic).is_none();
-        let read_write = topics::perm::READ | topics::perm::WRITE;
+        let read_write = perm::READ | perm::WRITE;
         wanted.then(|| Event::Topic(topics::plain(&topic, group.retry_queue_nums, read_write)))
     }
 
@@ -318,7 +319,7 @@ impl Broker {
             return Ok(known);
         }
         name::check_topic(topic).map_err(invalid)?;
-        let read_write = topics::perm::READ | topics::perm::WRITE;
+        let read_write = perm::READ | perm::WRITE;
         self.create_topic(TopicConfig {
             topic_sys_flag,
             ..topics::plain(topic, queues, read_write)

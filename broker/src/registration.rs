@@ -12,6 +12,7 @@ use protocol::body::{
 use protocol::frame::FRAME_BYTES_MAX;
 use protocol::header::route::{QueryDataVersion, RegisterBroker, RegisterTopic, UnregisterBroker};
 use protocol::json::{self, Dialect};
+use protocol::perm;
 use remoting::peer::Peer;
 use remoting::pool::Failed;
 use tokio::task::JoinSet;
@@ -21,7 +22,7 @@ use crate::broker::Broker;
 use crate::broker::Master;
 use crate::config::Config;
 use crate::state::events::Event;
-use crate::state::topics::{News, Topic, perm};
+use crate::state::topics::{News, Topic};
 
 /// Changes within this time go out together.
 const GATHER: Duration = Duration::from_millis(2);

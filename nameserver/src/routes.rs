@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use protocol::body::TopicQueueMappingInfo;
 use protocol::body::{BrokerData, BrokerMemberGroup, ClusterInfo, DataVersion, QueueData};
+use protocol::perm;
 
 mod leave;
 mod list;
@@ -34,9 +35,6 @@ pub const SILENCE_MAX_MS: i64 = 120_000;
 
 /// The id of a group's master.
 pub const MASTER: i64 = 0;
-/// The bit of a topic's permission that lets clients send.
-pub const PERM_WRITE: i32 = 2;
-const PERM_READ: i32 = 4;
 
 /// Everything a nameserver knows.
 #[derive(Debug, Default)]
@@ -157,12 +155,12 @@ impl Table {
 
     /// Takes the right to send to this group from its topics (205), until it registers anew.
     pub fn wipe_write_perm(&mut self, name: &str) -> usize {
-        self.change_perms(name, |perm| perm & !PERM_WRITE)
+        self.change_perms(name, |perm| perm & !perm::WRITE)
     }
 
     /// Makes all topics of this group readable and writable (327).
     pub fn add_write_perm(&mut self, name: &str) -> usize {
-        self.change_perms(name, |_| PERM_READ | PERM_WRITE)
+        self.change_perms(name, |_| perm::READ | perm::WRITE)
     }
 
     /// Adds queues to a topic by hand (217); `false`, and nothing done, if a broker is unknown.

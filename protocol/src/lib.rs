@@ -13,6 +13,7 @@ pub mod language;
 pub mod light;
 pub mod message;
 pub mod name;
+pub mod perm;
 pub mod properties;
 pub mod proxy_header;
 pub mod recall;

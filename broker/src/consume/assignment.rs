@@ -13,6 +13,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::route::GetRouteInfo;
 use protocol::json::{self, Dialect};
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name};
 use remoting::outbox::Outbox;
@@ -21,7 +22,6 @@ use tracing::debug;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::state::events::Event;
-use crate::state::topics::perm;
 
 /// How long a nameserver may take to say where a topic is.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);

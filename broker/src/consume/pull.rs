@@ -10,6 +10,7 @@ use protocol::fields::Header;
 use protocol::frame::Head;
 use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::light;
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
@@ -25,7 +26,7 @@ use crate::consume::readable::Readable;
 use crate::metrics::tiered;
 use crate::pop::pulled::PullFrom;
 use crate::state::groups::FORBIDDEN_READ;
-use crate::state::topics::{Topic, perm};
+use crate::state::topics::Topic;
 use crate::traces;
 
 /// Units of a queue looked at for one pull that filters.

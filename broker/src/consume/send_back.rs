@@ -9,6 +9,7 @@ use protocol::header::send::ConsumerSendMsgBack;
 use protocol::id;
 use protocol::language::version;
 use protocol::name;
+use protocol::perm;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
@@ -21,7 +22,7 @@ use crate::broker::Broker;
 use crate::error::not_pushed;
 use crate::error::unreadable;
 use crate::produce::destination::delayed;
-use crate::state::topics::{Topic, perm};
+use crate::state::topics::Topic;
 use crate::stats::kind;
 
 /// Code 36. Reads the message from the log, which may have to wait for the disk.

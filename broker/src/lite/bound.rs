@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use protocol::body::SubscriptionGroupConfig;
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 
 use crate::broker::Broker;
-use crate::state::topics::{Topic, perm};
+use crate::state::topics::Topic;
 
 /// A topic below which there are lite topics.
 pub fn parent(broker: &Broker, topic: &str) -> Result<Arc<Topic>, Refusal> {

@@ -11,6 +11,7 @@ use protocol::header::lite::{
     GetLiteClientInfo, GetLiteGroupInfo, GetLiteTopicInfo, GetParentTopicInfo, TriggerLiteDispatch,
 };
 use protocol::light;
+use protocol::perm;
 use protocol::reply::Refusal;
 use remoting::outbox::Outbox;
 
@@ -23,7 +24,6 @@ use crate::broker::Broker;
 use crate::consume::assignment;
 use crate::error::invalid;
 use crate::light::quota;
-use crate::state::topics::perm;
 
 /// Lite topics of a client, or of a group, in one answer.
 const NAMED_MAX: usize = 10_000;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::header::lite::{PopLiteMessage, PopLiteMessageReply};
 use protocol::light;
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use store::Access;
@@ -24,7 +25,6 @@ use crate::lite::Rules;
 use crate::lite::bound::{group, readable_parent};
 use crate::lite::inbox::Inbox;
 use crate::state::clients::CLIENT_ID_BYTES_MAX;
-use crate::state::topics::perm;
 use crate::traces;
 
 /// A request that may be served.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::header::pop::{PopMessage, PopMessageReply};
 use protocol::name;
+use protocol::perm;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
@@ -28,7 +29,7 @@ use crate::consume::readable::Readable;
 use crate::error::invalid;
 use crate::error::unreadable;
 use crate::metrics::tiered;
-use crate::state::topics::{Topic, perm};
+use crate::state::topics::Topic;
 use crate::traces;
 
 /// Messages one request may ask for.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::frame::Command;
 use protocol::header::send::{ReplyMessage, Send, SendMessageReply};
+use protocol::perm;
 use protocol::properties::{self, name as property};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -13,7 +14,6 @@ use store::{Batch, NewMessage};
 
 use crate::answer::{self, Context};
 use crate::error::not_pushed;
-use crate::state::topics::perm;
 
 /// How long the client that waits may take to say that it has the reply.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(3);

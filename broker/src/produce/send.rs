@@ -11,6 +11,7 @@ use protocol::header::send::Send;
 use protocol::id;
 use protocol::message::{self, BatchEntry};
 use protocol::name;
+use protocol::perm;
 use protocol::properties::{self, name as property};
 use protocol::recall::RecallHandle;
 use protocol::record::sys_flag;
@@ -31,7 +32,7 @@ use crate::error::{illegal, invalid, not_pushed, refused};
 use crate::light::quota;
 use crate::metrics::traffic::{MessageType, Uncounted};
 use crate::registration::caught_up;
-use crate::state::topics::{Topic, perm};
+use crate::state::topics::Topic;
 use crate::traces::{self, Steps};
 
 /// Bytes of a group after which it is committed although more could be collected.

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use protocol::body::{DataVersion, TopicConfig, TopicQueueMappingDetail};
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name};
 use store::{QueueRef, Store};
@@ -14,23 +15,6 @@ use crate::config::Config;
 use crate::metrics::traffic::Traffic;
 use crate::state::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, QUEUE_TYPE};
 use crate::stats::{Counter, Stats, kind};
-
-/// Permission bits of topics and brokers.
-pub mod perm {
-    pub const READ: i32 = 4;
-    pub const WRITE: i32 = 2;
-    pub const INHERIT: i32 = 1;
-
-    pub const fn may_read(perm: i32) -> bool {
-        perm & READ != 0
-    }
-    pub const fn may_write(perm: i32) -> bool {
-        perm & WRITE != 0
-    }
-    pub const fn may_inherit(perm: i32) -> bool {
-        perm & INHERIT != 0
-    }
-}
 
 /// Queues a topic may have.
 pub const QUEUES_MAX: i32 = 65_535;

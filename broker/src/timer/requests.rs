@@ -7,6 +7,7 @@ use protocol::header::send::{RecallMessage, RecallMessageReply};
 use protocol::header::timer::{CancelTimers, CancelTimersReply, ListTimers, ListTimersReply};
 use protocol::json::{self, Dialect};
 use protocol::name;
+use protocol::perm;
 use protocol::properties::{self, name as property};
 use protocol::recall::RecallHandle;
 use protocol::record::Record;
@@ -19,7 +20,6 @@ use super::{Recalled, entry, wait_until};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::{invalid, not_pushed, unreadable};
-use crate::state::topics::perm;
 
 /// Messages one answer lists.
 const LISTED_MAX: i32 = 1000;

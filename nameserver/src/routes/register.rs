@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::body::{DataVersion, TopicConfig, TopicQueueMappingInfo};
+use protocol::perm;
 
 use super::{
-    BROKERS_MAX, Group, MASTER, Member, NAME_BYTES_MAX, Notice, PERM_WRITE, Queues, SILENCE_MAX_MS,
+    BROKERS_MAX, Group, MASTER, Member, NAME_BYTES_MAX, Notice, Queues, SILENCE_MAX_MS,
     TOPIC_NAME_BYTES_MAX, TOPICS_MAX, Table,
 };
 
@@ -170,7 +171,7 @@ impl Table {
             if changed || !hosted {
                 let mut queues = Queues::from(config);
                 if read_only {
-                    queues.perm &= !PERM_WRITE;
+                    queues.perm &= !perm::WRITE;
                 }
                 self.put_queues(name, topic, queues);
             }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::body::{BrokerData, QueueData, TopicRouteData};
+use protocol::perm;
 
-use super::{FilterServers, MASTER, Mappings, PERM_WRITE, Table, Topic};
+use super::{FilterServers, MASTER, Mappings, Table, Topic};
 
 /// Topics in which a group keeps its own membership are shown as they are.
 const MEMBERSHIP_TOPIC_PREFIX: &str = "rmq_sys_SYNC_BROKER_MEMBER_";
@@ -90,7 +91,7 @@ fn stand_in(data: &mut BrokerData, perm: i32) {
     let masterless = !data.broker_addrs.contains_key(&MASTER);
     if masterless
         && data.enable_acting_master
-        && perm & PERM_WRITE == 0
+        && perm & perm::WRITE == 0
         && let Some((_, address)) = data.broker_addrs.pop_first()
     {
         data.broker_addrs.insert(MASTER, address);

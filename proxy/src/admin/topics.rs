@@ -11,6 +11,7 @@ use protocol::grpc::{
 use protocol::header::query::QueryMessage;
 use protocol::id::UniqueIds;
 use protocol::json::{self, Dialect};
+use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -24,8 +25,6 @@ use crate::grpc::{check, time};
 use crate::message::{Delivery, from_record};
 use crate::proxy::Proxy;
 
-const READ: i32 = 4;
-const WRITE: i32 = 2;
 /// Messages one query may find.
 const FOUND_MAX: i32 = 64;
 
@@ -69,7 +68,7 @@ pub(super) async fn route(
             .iter()
             .map(|holder| QueueData {
                 broker_name: holder.broker.clone(),
-                perm: perm(holder.readable, READ) | perm(holder.writable, WRITE),
+                perm: perm(holder.readable, perm::READ) | perm(holder.writable, perm::WRITE),
                 read_queue_nums: holder.read_queues,
                 write_queue_nums: holder.write_queues,
                 topic_sys_flag: 0,

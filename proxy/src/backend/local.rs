@@ -16,6 +16,7 @@ use protocol::frame::Command;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::PopMessage;
 use protocol::header::pull::PullMessage;
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
 use remoting::inside::Inside;
@@ -37,9 +38,6 @@ pub struct Local {
     senders: Mutex<HashMap<ThreadId, Inside>>,
     shutdown: Shutdown,
 }
-
-const READ: i32 = 4;
-const WRITE: i32 = 2;
 
 impl Local {
     /// Calls `broker` until `shutdown`; what it asks comes out of the receiver.
@@ -97,8 +95,8 @@ impl Local {
             address: self.broker.store_host.to_string(),
             read_queues: config.read_queue_nums.max(0),
             write_queues: config.write_queue_nums.max(0),
-            readable: config.perm & ours.permission & READ != 0,
-            writable: config.perm & ours.permission & WRITE != 0,
+            readable: config.perm & ours.permission & perm::READ != 0,
+            writable: config.perm & ours.permission & perm::WRITE != 0,
         };
         Some(Arc::new(Route::of(vec![holder])))
     }

@@ -1,10 +1,8 @@
 //! Where a topic's queues are, as the proxy uses it.
 
 use protocol::body::TopicRouteData;
+use protocol::perm;
 use protocol::record::JavaHash;
-
-const READ: i32 = 4;
-const WRITE: i32 = 2;
 
 /// The masters that hold a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,8 +45,8 @@ impl Route {
                     address: address?.clone(),
                     read_queues: queues.read_queue_nums.max(0),
                     write_queues: queues.write_queue_nums.max(0),
-                    readable: queues.perm & READ != 0,
-                    writable: queues.perm & WRITE != 0,
+                    readable: queues.perm & perm::READ != 0,
+                    writable: queues.perm & perm::WRITE != 0,
                 })
             })
             .collect();

@@ -25,8 +25,7 @@ pub const DEFAULT_NAMESERVER: &str = "127.0.0.1:9876";
 /// How long one question may take; stock's tools wait as long.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// The permission bits of a topic.
-pub const PERM_READ: i32 = 4;
-pub const PERM_WRITE: i32 = 2;
+pub use protocol::perm::{READ as PERM_READ, WRITE as PERM_WRITE};
 
 /// The way to a cluster.
 #[derive(Debug)]

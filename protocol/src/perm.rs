@@ -1,0 +1,17 @@
+//! Permission bits of topics and brokers.
+
+pub const READ: i32 = 4;
+pub const WRITE: i32 = 2;
+pub const INHERIT: i32 = 1;
+
+pub const fn may_read(perm: i32) -> bool {
+    perm & READ != 0
+}
+
+pub const fn may_write(perm: i32) -> bool {
+    perm & WRITE != 0
+}
+
+pub const fn may_inherit(perm: i32) -> bool {
+    perm & INHERIT != 0
+}
