@@ -15,6 +15,7 @@ mod material;
 
 pub use acceptor::{Acceptor, WATCH_PERIOD};
 pub use connector::Connector;
+pub use material::any_server;
 
 /// Every key, with stock's default.
 pub const KEYS: &[(&str, &str)] = &[

@@ -133,11 +133,16 @@ pub(super) fn servers(
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     if test_mode || !party.verify {
-        return Ok(Arc::new(Anyone { required: false, provider: provider.clone() }));
+        return Ok(any_server(provider.clone()));
     }
     let path = party.trust_path.as_deref();
     let roots = roots(path.ok_or(TlsError::Missing("tls.client.trustCertPath"))?)?;
     Ok(Arc::new(Vouched { roots, provider: provider.clone() }))
+}
+
+/// For clients that encrypt and do not ask who the server is.
+pub fn any_server(provider: Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
+    Arc::new(Anyone { required: false, provider })
 }
 
 /// Believes whoever is there. Since anyone could be, the handshake's signature says nothing either, and
