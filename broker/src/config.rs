@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use auth::quota::Quotas;
 use auth::{Credentials, MODE, Mode, ONE_SWITCH};
+use machine::atomic_file;
 use remoting::settings;
 use remoting::tls;
 
 use protocol::body::DataVersion;
 use protocol::java_properties;
 
-use crate::state::atomic_file;
 use replicas::{BrokerRole, Replicas};
 
 /// Delay levels a broker may have; each has a queue.

@@ -2,7 +2,6 @@
 //!
 //! It needs no client and no network: a replica keeps it up to date without serving anybody.
 
-pub mod atomic_file;
 pub mod attributes;
 pub mod checkpoint;
 pub mod clients;

@@ -8,8 +8,6 @@ use parking_lot::Mutex;
 use protocol::body::KVConfigFile;
 use protocol::json::{self, Dialect, JsonError};
 
-use crate::durable;
-
 /// Keys and values of all namespaces together.
 pub(crate) const KV_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -87,7 +85,7 @@ impl Store {
     fn keep(&self) -> Result<(), NotKept> {
         let _writing = self.writing.lock();
         let text = json::write(&*self.tables.lock(), Dialect::Fastjson);
-        durable::replace(&self.path, &text)
+        machine::atomic_file::write_atomically(&self.path, &text)
             .map_err(|error| NotKept::Io { path: self.path.clone(), error })
     }
 }

@@ -3,7 +3,6 @@
 mod access;
 pub mod config;
 mod dispatch;
-mod durable;
 mod handle;
 mod kv;
 pub mod metrics;

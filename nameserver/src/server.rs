@@ -21,7 +21,6 @@ use tracing::{info, warn};
 
 use crate::access::Guard;
 use crate::config::{Config, NotChanged};
-use crate::durable;
 use crate::kv;
 use crate::metrics::Metrics;
 use crate::notify::{self, Notifier};
@@ -176,7 +175,10 @@ impl NameServer {
         let config = Arc::new(self.config.load().changed(changes)?);
         self.config.store(config.clone());
         info!(keys = ?changes.keys().collect::<Vec<_>>(), "the configuration is changed");
-        Ok(durable::replace(&config.changes_path(), config.changes_text().as_bytes()))
+        Ok(machine::atomic_file::write_atomically(
+            &config.changes_path(),
+            config.changes_text().as_bytes(),
+        ))
     }
 
     fn lost(&self, departures: Vec<Departure>, why: &str) {

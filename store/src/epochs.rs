@@ -4,8 +4,6 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
-use crate::segment::sync_dir;
-
 /// The part of the log that one master wrote: from here to where the next one begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
@@ -106,11 +104,7 @@ impl Epochs {
 
     /// Replaces the file and makes it durable.
     pub fn write(&self, root: &Path) -> io::Result<()> {
-        let (path, new) = (root.join(FILE), root.join(format!("{FILE}.new")));
-        std::fs::write(&new, self.text())?;
-        std::fs::File::open(&new)?.sync_all()?;
-        std::fs::rename(&new, &path)?;
-        sync_dir(root)
+        machine::atomic_file::write_atomically(&root.join(FILE), self.text().as_bytes())
     }
 
     fn text(&self) -> String {

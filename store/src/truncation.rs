@@ -30,11 +30,7 @@ const FILE: &str = "ferromq/cut";
 impl Store {
     /// Has the next open end the log at this position, which a record begins at. The store below `root` is closed.
     pub fn truncate(root: &Path, position: u64) -> io::Result<()> {
-        let (path, new) = (root.join(FILE), root.join(format!("{FILE}.new")));
-        std::fs::write(&new, position.to_string())?;
-        std::fs::File::open(&new)?.sync_all()?;
-        std::fs::rename(&new, &path)?;
-        sync_dir(&root.join("ferromq"))
+        machine::atomic_file::write_atomically(&root.join(FILE), position.to_string().as_bytes())
     }
 }
 

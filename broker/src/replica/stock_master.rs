@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use machine::atomic_file::write_atomically;
 use protocol::body::KVTable;
 use protocol::json;
 use protocol::request::RequestCode as Code;
@@ -10,7 +11,6 @@ use remoting::pool::Failed;
 use tracing::{info, warn};
 
 use crate::broker::Broker;
-use crate::state::atomic_file::write_atomically;
 use crate::state::files::{DELAYS, GROUPS, MODES, OFFSETS, TOPICS};
 
 /// The tables a stock broker tells, and the files it keeps them in: what it tells is what it writes.

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use machine::atomic_file;
 use parking_lot::Mutex;
 use store::{Hold, QueueRef, Store, Stored};
 
-use super::atomic_file;
 use super::journal::JournalError;
 
 /// How old the account may be before another one is written; well below what retention leaves.

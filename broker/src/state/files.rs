@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use machine::atomic_file::{put_in_place, write_atomically, write_beside};
 use protocol::body::{
     ConsumerOffsetFile, DataVersion, DelayOffsetFile, LightConsumerOffsetFile,
     MessageRequestModeFile, SubscriptionGroupWrapper, TopicConfigSerializeWrapper,
@@ -14,7 +15,6 @@ use serde::de::DeserializeOwned;
 use tracing::warn;
 
 use super::State;
-use super::atomic_file::{put_in_place, write_atomically, write_beside};
 
 pub(crate) const TOPICS: &str = "topics.json";
 pub(crate) const GROUPS: &str = "subscriptionGroup.json";

@@ -53,7 +53,7 @@ impl Check {
     fn write(&self, root: &Path) -> io::Result<()> {
         let words = [self.delivered_ms, 0, self.offset, self.offset, 0, 0, 0];
         let bytes: Vec<u8> = words.into_iter().flat_map(i64::to_be_bytes).collect();
-        crate::state::atomic_file::write_atomically(&root.join(Self::FILE), &bytes)
+        machine::atomic_file::write_atomically(&root.join(Self::FILE), &bytes)
     }
 }
 

@@ -104,12 +104,7 @@ impl Saving {
         for file in &self.files {
             file.sync_data()?;
         }
-        let temporary = self.dir.join("manifest.new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(&self.manifest.encode())?;
-        file.sync_data()?;
-        std::fs::rename(&temporary, self.dir.join(MANIFEST))?;
-        File::open(&self.dir)?.sync_all()
+        machine::atomic_file::write_atomically(&self.dir.join(MANIFEST), &self.manifest.encode())
     }
 }
 

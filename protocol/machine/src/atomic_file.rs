@@ -11,8 +11,7 @@ pub fn write_atomically(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
 
 /// Writes the bytes, durably, to a file that nobody reads.
 pub fn write_beside(path: &Path, bytes: &[u8]) -> std::io::Result<PathBuf> {
-    let folder = path.parent().ok_or(std::io::ErrorKind::InvalidInput)?;
-    std::fs::create_dir_all(folder)?;
+    std::fs::create_dir_all(folder_of(path))?;
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");
     let temporary = PathBuf::from(name);
@@ -26,8 +25,12 @@ pub fn write_beside(path: &Path, bytes: &[u8]) -> std::io::Result<PathBuf> {
     Ok(temporary)
 }
 
+/// Gives a file that was written beside `path` its name, durably.
 pub fn put_in_place(temporary: &Path, path: &Path) -> std::io::Result<()> {
     std::fs::rename(temporary, path)?;
-    let folder = path.parent().ok_or(std::io::ErrorKind::InvalidInput)?;
-    std::fs::File::open(folder)?.sync_all()
+    std::fs::File::open(folder_of(path))?.sync_all()
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
