@@ -15,7 +15,7 @@ use protocol::light::QUEUE_ID;
 use protocol::record::{self, BLANK_BYTES, Record, RecordError, blank};
 
 use crate::error::AppendError;
-use crate::light;
+use crate::light::entered::entered;
 use crate::log::Log;
 use crate::read::types::{Access, ReadError};
 use crate::recovery::Replay;
@@ -261,7 +261,7 @@ impl Core {
             }
             // A queue too many is refused before anything is written.
             self.queues.intern(record.topic, record.queue_id).map_err(io::Error::other)?;
-            for (name, _) in light::entered(&record) {
+            for (name, _) in entered(&record) {
                 self.queues.intern(name, QUEUE_ID).map_err(io::Error::other)?;
             }
             rest = &rest[size..];

@@ -2,15 +2,15 @@
 //!
 //! Its record says which offset it has in each, so that recovery and replicas find the same.
 
+pub(crate) mod entered;
+
 use std::sync::atomic::Ordering;
 
 use protocol::light;
 use protocol::properties::{self, name};
-use protocol::record::Record;
 
 use crate::batch::{Batch, INNER_BASE_BLANK, NewMessage};
 use crate::error::PushError;
-use crate::meaning::may_enter;
 use crate::queue::QueueRef;
 use crate::shared::{Core, Store};
 
@@ -26,15 +26,6 @@ pub(crate) struct Light {
     /// Its place in the batch, or that of the same queue if the message names it twice.
     first: u32,
     pub(crate) offset: i64,
-}
-
-/// The light queues in which a record of the log stands, with its offsets there.
-pub(crate) fn entered<'a>(record: &Record<'a>) -> impl Iterator<Item = (&'a str, i64)> {
-    let offsets = properties::get(record.properties, name::INNER_MULTI_QUEUE_OFFSET)
-        .filter(|_| may_enter(record.topic, record.sys_flag));
-    let names =
-        offsets.and_then(|_| properties::get(record.properties, name::INNER_MULTI_DISPATCH));
-    light::entered(names.unwrap_or_default(), offsets.unwrap_or_default())
 }
 
 impl Store {

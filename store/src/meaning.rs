@@ -1,10 +1,10 @@
 //! What the properties of a message mean for queues and keys.
 
-use protocol::light;
 use protocol::properties::{self, KEY_SEPARATOR, name};
 use protocol::record::{self, sys_flag};
 
 use crate::keys::{mix, tag_key};
+use crate::light::entered::may_enter;
 use crate::shared::Core;
 
 /// What the properties of a message mean for the indexes.
@@ -92,9 +92,4 @@ impl Core {
 
 fn number<N: std::str::FromStr>(digits: &[u8]) -> Option<N> {
     std::str::from_utf8(digits).ok()?.parse().ok()
-}
-
-/// Whether a message of this topic may stand in light queues: one that has an offset in its own, and only one.
-pub(crate) fn may_enter(topic: &str, flags: i32) -> bool {
-    sys_flag::enters_queue(flags) && flags & sys_flag::INNER_BATCH == 0 && light::may_enter(topic)
 }

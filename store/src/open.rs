@@ -22,6 +22,7 @@ use crate::segment::{self, Segment, Segments};
 use crate::shared::{Core, Store};
 use crate::sleep::Sleep;
 use crate::state::StateFile;
+use crate::tier::restore::RESTORING;
 use crate::tier::state::Tier;
 use crate::watch::Watch;
 use crate::watchers::Watchers;
@@ -62,6 +63,10 @@ impl Core {
             std::fs::create_dir_all(dir).map_err(OpenError::io("create", dir))?;
         }
         let lock = stock::Lock::take(&config.root)?;
+        if config.root.join(RESTORING).exists() {
+            let why = "`ferromq store restore` has not finished; run it again";
+            return Err(OpenError::io("open", &config.root)(std::io::Error::other(why)));
+        }
         let mut list = recovery::segments(&config.commit_log)?;
         if list.is_empty() {
             let made = Segment::create(&config.commit_log, 0, config.segment_bytes);
@@ -97,6 +102,7 @@ impl Core {
             account_due: AtomicBool::new(false),
             retention: Mutex::new(config.retention.clone()),
             holds: Holds::default(),
+            cleaning: Mutex::default(),
             sleep: Sleep::default(),
             append_ns: Histogram::default(),
             allocator: Allocator::new(config.commit_log.clone(), config.segment_bytes),

@@ -62,6 +62,8 @@ impl Core {
         let queue = self.queues.queue(queue);
         let first = self.units(queue, record.queue_offset, 1, Access::Blocking, &mut unit)?;
         let positions = crate::queue::units(&unit).map(|unit| unit.position).next();
-        Ok(first == Some(record.queue_offset) && positions == Some(position))
+        let is_local = first == Some(record.queue_offset) && positions == Some(position);
+        // Its log file may have been deleted during the query.
+        Ok(is_local || self.tier.as_ref().is_some_and(|tier| tier.is_kept(&record)))
     }
 }

@@ -1,6 +1,7 @@
 //! Which log files go, and what queues and keys forget with them.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tracing::{info, warn};
@@ -11,6 +12,7 @@ use crate::keys::KeyItem;
 use crate::log::STORE_TIME_LEAD_MAX_MS;
 use crate::queue::files::Extent;
 use crate::queue::{Queue, UNIT, units};
+use crate::segment::Segment;
 use crate::shared::{Core, Store};
 
 /// When so many times more units or keys wait in memory than are to, checkpoints have failed for long.
@@ -141,6 +143,7 @@ impl Store {
 
 impl Core {
     pub(crate) fn delete_expired(&self, cleaning: Cleaning, now_ms: i64) -> io::Result<Cleaned> {
+        let _cleaning = self.cleaning.lock();
         let retention = self.retention.lock().clone();
         let all = self.segments.all();
         let first_time = |file: usize| all[file].first_time();
@@ -158,8 +161,27 @@ impl Core {
         let due = cleaning == Cleaning::Manual || retention.hours.contains(&hour);
         let count = plan(&candidates, &retention, room, next_bytes, due, now_ms);
         let mut cleaned = Cleaned::default();
+        let unlinked = self.unlink(&all[..count], &mut cleaned);
+        if cleaned.files > 0 {
+            let position = all[cleaned.files].base;
+            // Queues first, while the open files can still be read: a reader skips a message whose file is gone, and
+            // asks the object store only for offsets that its queue has given up.
+            self.trim_queues(position);
+            for _ in 0..cleaned.files {
+                self.segments.pop_front();
+            }
+            // The disk gets the space back when the files are closed.
+            drop(all);
+            self.keys.forget_before(position)?;
+            self.observe();
+        }
+        unlinked.map(|()| cleaned)
+    }
+
+    /// Removes log files from their directory, up to the first that is still needed.
+    fn unlink(&self, segments: &[Arc<Segment>], cleaned: &mut Cleaned) -> io::Result<()> {
         let held = self.holds.first();
-        for segment in all.iter().take(count) {
+        for segment in segments {
             if segment.end() > held {
                 self.holds.wanted.store(segment.end(), Ordering::Release);
                 break;
@@ -173,20 +195,20 @@ impl Core {
                 }
             }
             std::fs::remove_file(&segment.path)?;
-            self.segments.pop_front();
             info!(path = %segment.path.display(), "deleted a log file");
             cleaned.files += 1;
             cleaned.bytes += segment.bytes;
         }
-        if cleaned.files > 0 {
-            self.forget_before(self.segments.min_position())?;
-            self.observe();
-        }
-        Ok(cleaned)
+        Ok(())
     }
 
     /// Queues and keys let go of what lies before this position.
     pub(crate) fn forget_before(&self, position: u64) -> io::Result<()> {
+        self.trim_queues(position);
+        self.keys.forget_before(position)
+    }
+
+    fn trim_queues(&self, position: u64) {
         for (queue_ref, queue) in self.queues.all() {
             match self.first_at_or_after(queue, position) {
                 Ok(Some((life, min))) => {
@@ -204,7 +226,6 @@ impl Core {
                 }
             }
         }
-        self.keys.forget_before(position)
     }
 
     /// The first offset whose message is kept, if it is not the first one already.

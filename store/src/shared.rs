@@ -56,6 +56,8 @@ pub(crate) struct Core {
     pub(crate) account_due: AtomicBool,
     pub(crate) retention: Mutex<Retention>,
     pub(crate) holds: Holds,
+    /// Held by whoever deletes log files.
+    pub(crate) cleaning: Mutex<()>,
     pub(crate) watch: Watch,
     pub(crate) sleep: Sleep,
     pub(crate) append_ns: Histogram,
@@ -91,6 +93,11 @@ impl Store {
     /// Every topic that has, or had since the last start, a queue.
     pub fn topics(&self) -> Vec<Box<str>> {
         self.core.queues.topics()
+    }
+
+    /// Whether closed log files move to an object store.
+    pub fn is_tiered(&self) -> bool {
+        self.core.tier.is_some()
     }
 
     /// The largest record taken.

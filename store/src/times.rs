@@ -19,7 +19,14 @@ impl Store {
         time_ms: i64,
         boundary: Boundary,
     ) -> io::Result<i64> {
-        self.core.offset_by_time(queue, time_ms, boundary)
+        loop {
+            let min = self.local_min_offset(queue);
+            let found = self.core.offset_by_time(queue, time_ms, boundary);
+            // Messages that left the local disk meanwhile were searched in neither place.
+            if !self.is_tiered() || self.local_min_offset(queue) == min {
+                return found;
+            }
+        }
     }
 
     /// When the message at this offset was stored. Reads the disk.
@@ -37,6 +44,23 @@ impl Store {
             Some((_, span)) => Ok(Some(span.first_ms)),
             None => self.core.local_time_at(queue, offset),
         }
+    }
+
+    /// When the newest message of the queue was stored. Reads the disk, but asks no object store.
+    pub fn latest_store_time(&self, queue_ref: QueueRef) -> io::Result<Option<i64>> {
+        let queue = self.core.queues.queue(queue_ref);
+        let end = {
+            let (state, max) = (queue.state.lock(), queue.max.load(Ordering::Acquire));
+            // The queue may end in a gap.
+            let last = state.extents.last().filter(|_| max <= state.tail_base);
+            last.map_or(max, |extent| extent.end().min(max))
+        };
+        let remote = || {
+            let catalog = self.core.tier.as_ref()?.catalog.read();
+            let spans = catalog.spans(&self.core.queues.topic(queue).name, queue.queue_id);
+            spans.last().map(|span| span.newest_ms)
+        };
+        Ok(self.core.local_time_at(queue_ref, end - 1)?.or_else(remote))
     }
 
     /// When the oldest message of the queue was stored. Reads the disk.

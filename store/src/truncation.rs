@@ -13,7 +13,9 @@ use protocol::light::QUEUE_ID;
 use protocol::record::{Record, sys_flag};
 use tracing::info;
 
+use crate::deletion;
 use crate::error::OpenError;
+use crate::light::entered::entered;
 use crate::load::Covered;
 use crate::queue::files::Extent;
 use crate::queue::{QueueRef, State};
@@ -22,7 +24,6 @@ use crate::recovery::Walked;
 use crate::segment::sync_dir;
 use crate::shared::{Core, Store};
 use crate::state::{StateFile, Witness};
-use crate::{deletion, light};
 
 /// Holds the position while a log is being cut.
 const FILE: &str = "ferromq/cut";
@@ -110,7 +111,7 @@ impl Core {
                     let queue = self.queues.intern(record.topic, record.queue_id)?;
                     suffix.firsts.entry(queue).or_insert(record.queue_offset);
                 }
-                for (name, offset) in light::entered(&record) {
+                for (name, offset) in entered(&record) {
                     let queue = self.queues.intern(name, QUEUE_ID)?;
                     suffix.firsts.entry(queue).or_insert(offset);
                 }

@@ -9,10 +9,12 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use common::config;
 use protocol::properties::{self, name};
 use protocol::record::{Record, RecordError, key_prefix, sys_flag};
+use store::tier::{Alone, Directory, Remote, Settings, unpack_file};
 use store::{Checkpoint, Config, KeyKind, KeyQuery, StockFiles, StockIndex, Store};
 
 /// What the recording brokers were configured with.
@@ -67,7 +69,7 @@ fn lay_out(scene: &BTreeMap<String, Golden>, root: &Path) -> u64 {
     segment_bytes
 }
 
-fn open_scene(scene: &BTreeMap<String, Golden>, root: &Path) -> std::sync::Arc<Store> {
+fn open_scene(scene: &BTreeMap<String, Golden>, root: &Path) -> Arc<Store> {
     let segment_bytes = lay_out(scene, root);
     Store::open(Config { segment_bytes, ..config(root) }).unwrap()
 }
@@ -293,4 +295,21 @@ fn a_stock_directory_is_appended_to() {
             assert_eq!(&Record::decode(&bytes).unwrap().0, record, "{name}");
         }
     }
+}
+
+#[test]
+fn a_stock_log_file_comes_back_from_its_object_byte_for_byte() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path();
+    let segment_bytes = lay_out(&golden()["rolled"], root);
+    let remote = Arc::new(Directory::new(root.join("archive")));
+    let tier = Some(Settings::new(remote.clone(), Arc::new(Alone)));
+    let _store = Store::open(Config { segment_bytes, tier, ..config(root) }).unwrap();
+    let object = (0..6000).find_map(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        remote.list("segments").unwrap().pop()
+    });
+    unpack_file(&root.join("archive").join(object.unwrap().name), &root.join("again")).unwrap();
+    let read = |name| std::fs::read(root.join(name)).unwrap();
+    assert!(read("again") == read("commitlog/00000000000000000000"));
 }

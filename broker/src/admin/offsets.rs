@@ -81,8 +81,10 @@ fn queue_of(broker: &Broker, topic: &str, queue_id: i32) -> MessageQueue {
 /// Where a group goes on that has consumed all before a gap: tools take the distance to the end for its lag.
 fn behind_gap(broker: &Broker, queue: QueueRef, committed: i64) -> i64 {
     let [rest] = broker.store.rest(queue, [committed]);
-    // Messages that were deleted unread count, as they do in a stock broker.
-    if committed > broker.store.min_offset(queue) { rest.first.max(committed) } else { committed }
+    // Messages that were deleted unread count, as they do in a stock broker. With an object store they cannot be told
+    // from the offsets that a restore has left out.
+    let min = if broker.store.is_tiered() { 0 } else { broker.store.min_offset(queue) };
+    if committed > min { rest.first.max(committed) } else { committed }
 }
 
 /// Adds what a group has consumed of a topic.

@@ -182,6 +182,16 @@ impl Owner for Answers {
         Role::Writer { term: u64::try_from(term).unwrap_or(0) }
     }
 
+    fn kept_position(&self) -> u64 {
+        let Some(broker) = self.broker() else { return 0 };
+        match broker.leader.get() {
+            // A new master shows its whole log at once, also what the others do not have yet.
+            Some(leader) if leader.is_of_an_epoch() && leader.waits() => leader.safe_position(),
+            None if broker.config.load().state_version > 0 => 0,
+            _ => u64::MAX,
+        }
+    }
+
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
         let broker = self.broker()?;
         let topic = broker.state.topics.get(topic)?;

@@ -59,7 +59,7 @@ pub fn expire(broker: &Broker, now_ms: i64) -> Result<usize, Refusal> {
             }
             let end = broker.store.max_offset(queue);
             // Of one whose messages are gone with their log files nobody knows the time any more.
-            let last_ms = broker.store.store_time_at(queue, end - 1).map_err(unreadable)?;
+            let last_ms = broker.store.latest_store_time(queue).map_err(unreadable)?;
             if last_ms.is_none_or(|last_ms| now_ms - last_ms > lasts_ms) {
                 count += usize::from(delete(broker, &name, Some(end))?);
             }

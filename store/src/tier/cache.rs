@@ -8,6 +8,8 @@ use bytes::Bytes;
 use crate::queue::QueueRef;
 use crate::tier::manifest::Entry;
 use crate::tier::object::Index;
+use crate::tier::remote::PIECE_BYTES;
+use crate::tier::settings::Settings;
 
 /// What is read for somebody who has just come; who goes on gets four times as much each time.
 const FIRST_BYTES: u64 = 256 << 10;
@@ -85,7 +87,7 @@ impl Chunk {
         &self.records[self.records.partition_point(|place| place.end() <= offset)..]
     }
 
-    fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         (self.data.len() + self.records.len() * size_of::<Place>()) as u64
     }
 }
@@ -97,6 +99,8 @@ pub(crate) struct Chunks {
     pub(crate) bytes: u64,
     /// Where the last piece of a queue ended, and its size: who goes on there gets a larger one.
     pub(crate) ahead: HashMap<QueueRef, (i64, u64)>,
+    /// For whom a large piece was read, and when: they share the memory.
+    readers: HashMap<QueueRef, i64>,
 }
 
 impl Chunks {
@@ -132,6 +136,7 @@ impl Chunks {
         let old = self.by_offset.iter().filter(|(_, (_, used_ms))| *used_ms < before_ms);
         let old: Vec<_> = old.map(|(key, _)| *key).collect();
         old.into_iter().for_each(|key| self.remove(key));
+        self.readers.retain(|_, read_ms| *read_ms >= before_ms);
         if self.by_offset.is_empty() {
             self.ahead.clear();
         }
@@ -144,8 +149,17 @@ impl Chunks {
         keys.into_iter().for_each(|key| self.remove(key));
     }
 
+    pub(crate) fn note_reader(&mut self, queue: QueueRef, bytes: u64, now_ms: i64) {
+        if bytes >= FIRST_BYTES / 2 {
+            self.readers.insert(queue, now_ms);
+        }
+    }
+
     /// How much to read for who wants this offset.
-    pub(crate) fn window(&self, queue: QueueRef, offset: i64, bytes_max: u64) -> u64 {
+    pub(crate) fn window(&self, queue: QueueRef, offset: i64, settings: &Settings) -> u64 {
+        // Each reader has a piece that it has finished and a new one. Larger ones would push each other out unread.
+        let share = settings.cache_bytes / (2 * self.readers.len().max(1) as u64);
+        let bytes_max = settings.read_ahead_bytes_max.min(share.clamp(FIRST_BYTES, PIECE_BYTES));
         match self.ahead.get(&queue) {
             Some((next, bytes)) if *next == offset => (bytes * 4).min(bytes_max),
             _ => FIRST_BYTES.min(bytes_max),

@@ -51,8 +51,7 @@ impl Catalog {
     /// Takes in the next object, which lies behind all others.
     pub(crate) fn add(&mut self, entry: Entry, index: &Index) {
         for run in index.runs.iter().filter(|run| run.end > run.first) {
-            let deleted = self.manifest.deleted.iter();
-            if deleted.clone().any(|(topic, at)| **topic == *run.topic && run.position < *at) {
+            if self.manifest.is_deleted(&run.topic, run.position) {
                 continue;
             }
             let Run { first, end, position, first_ms, newest_ms, .. } = *run;
@@ -76,8 +75,23 @@ impl Catalog {
                 spans.retain(|span| span.position >= position);
                 !spans.is_empty()
             });
+            if queues.is_empty() {
+                self.topics.remove(topic);
+            }
         }
-        self.topics.retain(|_, queues| !queues.is_empty());
+    }
+
+    /// Forgets the objects that this manifest does not name, with all that lay in them.
+    pub(crate) fn keep_named(&mut self, manifest: &Manifest) {
+        self.manifest.entries.retain(|entry| manifest.names(entry));
+        self.manifest.forget_deletions();
+        self.topics.retain(|_, queues| {
+            queues.retain(|_, spans| {
+                spans.retain(|span| manifest.entry_at(span.position).is_some());
+                !spans.is_empty()
+            });
+            !queues.is_empty()
+        });
     }
 
     /// Forgets all of a queue.

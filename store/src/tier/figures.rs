@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::hold::Hold;
+use protocol::light;
+
 use crate::shared::{Core, Store};
 use crate::tier::state::Counts;
 
@@ -49,7 +50,7 @@ impl Store {
     /// How the object store does, if there is one.
     pub fn tier_figures(&self) -> Option<Figures> {
         let tier = self.core.tier.as_ref()?;
-        let end = tier.hold.lock().as_ref().map_or(0, Hold::position);
+        let end = tier.safe_end();
         let segments = self.core.segments.all();
         let closed = &segments[..segments.len().saturating_sub(1)];
         let waiting = closed.iter().filter(|segment| segment.base >= end);
@@ -86,11 +87,12 @@ impl Store {
         })
     }
 
-    /// What the object store has of each queue, in no order.
+    /// What the object store has of each queue but the light ones, in no order.
     pub fn tier_queues(&self) -> Vec<QueueFigures> {
         let Some(tier) = &self.core.tier else { return Vec::new() };
         let catalog = tier.catalog.read();
-        let figures = catalog.queues().filter_map(|(topic, queue_id, spans)| {
+        let queues = catalog.queues().filter(|(topic, ..)| !light::is_light(topic));
+        let figures = queues.filter_map(|(topic, queue_id, spans)| {
             let (first, last) = (spans.first()?, spans.last()?);
             let topic = topic.clone();
             Some(QueueFigures { topic, queue_id, end: last.end, first_ms: first.first_ms })
@@ -103,7 +105,7 @@ impl Core {
     /// What a full disk waits for, as the end of a sentence.
     pub(crate) fn waits_for_upload(&self) -> Option<Arc<str>> {
         let tier = self.tier.as_ref()?;
-        let end = tier.hold.lock().as_ref().map_or(0, Hold::position);
+        let end = tier.safe_end();
         let segments = self.segments.all();
         let waiting = segments.iter().take(segments.len().saturating_sub(1));
         let files = waiting.filter(|segment| segment.base >= end).count();

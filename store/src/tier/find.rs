@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use protocol::record::{self, Record};
+use protocol::record::Record;
 
 use crate::keys::{CANDIDATES_PER_MESSAGE, KeyItem, KeyQuery};
 use crate::queue::{Queue, QueueRef, Unit};
@@ -16,99 +15,12 @@ use crate::segment::store_timestamp;
 use crate::shared::Core;
 use crate::tier::cache::Chunk;
 use crate::tier::catalog::{Span, is_own};
-use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
-use crate::tier::object::{Index, ROW_BYTES};
+use crate::tier::object::ROW_BYTES;
+use crate::tier::parallel::{AT_ONCE, ask_all};
 use crate::tier::settings::{Level, Search};
 use crate::tier::state::Tier;
-
-/// Objects that are looked at together in a search by key.
-const AT_ONCE: usize = 16;
-/// Items around a guess among which the search goes on.
-const AROUND: u64 = 512;
-
-/// A sorted table of an object, read page by page.
-struct Table<'a> {
-    tier: &'a Tier,
-    entry: &'a Entry,
-    index: &'a Index,
-    from: u64,
-    items: u64,
-    item_bytes: u64,
-    page: Option<(usize, Bytes)>,
-}
-
-impl<'a> Table<'a> {
-    fn new(
-        tier: &'a Tier,
-        entry: &'a Entry,
-        index: &'a Index,
-        range: Range<u64>,
-        item_bytes: u64,
-    ) -> Table<'a> {
-        let items = (range.end - range.start) / item_bytes;
-        Table { tier, entry, index, from: range.start, items, item_bytes, page: None }
-    }
-
-    fn item(&mut self, number: u64) -> io::Result<Bytes> {
-        let place = self.from + number * self.item_bytes;
-        let (page, range) = self.index.page(place);
-        let start = range.start;
-        if self.page.as_ref().is_none_or(|(known, _)| *known != page) {
-            let crc = self.index.pages.get(page).copied();
-            let checked = |bytes: &Bytes| Some(crc32fast::hash(bytes)) == crc;
-            self.page = Some((page, self.tier.fetch(self.entry, range, checked)?));
-        }
-        let (_, bytes) = self.page.as_ref().expect("just read");
-        let from = (place - start) as usize;
-        Ok(bytes.slice(from..from + self.item_bytes as usize))
-    }
-
-    /// The number of the first item that does not come before what is looked for. The guess saves requests.
-    fn first(&mut self, guess: u64, before: impl Fn(&[u8]) -> bool) -> io::Result<u64> {
-        let (mut low, mut high) = (0, self.items);
-        for probe in [guess.saturating_sub(AROUND), guess + AROUND] {
-            if (low..high).contains(&probe) {
-                if before(&self.item(probe)?) {
-                    low = probe + 1;
-                } else {
-                    high = probe;
-                }
-            }
-        }
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if before(&self.item(middle)?) {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        Ok(low)
-    }
-}
-
-impl Tier {
-    /// The record at a place of an object.
-    fn record_at(&self, entry: &Entry, index: &Index, place: u64) -> io::Result<Bytes> {
-        let nothing = || io::Error::from(Damaged("a table points at no message"));
-        let run = index.runs.partition_point(|run| u64::from(run.place) <= place);
-        let run = run.checked_sub(1).map(|run| &index.runs[run]).ok_or_else(nothing)?;
-        let mut from = u64::from(run.place);
-        for block in &run.blocks {
-            let end = from + u64::from(block.bytes);
-            if place < end {
-                let checked = |bytes: &Bytes| crc32fast::hash(bytes) == block.crc;
-                let bytes = self.fetch(entry, from..end, checked)?;
-                let rest = bytes.slice((place - from) as usize..);
-                let size = record::peek(&rest).map_err(|_| nothing())?;
-                return Ok(rest.slice(..size));
-            }
-            from = end;
-        }
-        Err(nothing())
-    }
-}
+use crate::tier::table::Table;
 
 /// Tells the owner at its end how long a search took.
 struct Timed<'a> {
@@ -235,12 +147,11 @@ impl Core {
         let entry = tier.catalog.read().manifest.entry_at(span.position).copied();
         let Some(entry) = entry else { return Ok(None) };
         let index = tier.index(&entry)?;
-        let is_it = |run: &&crate::tier::object::Run| {
-            run.queue_id == queue.queue_id && run.position == span.position
-        };
-        let Some(run) = index.runs[index.of_topic(topic)].iter().find(is_it) else {
-            return Ok(None);
-        };
+        let run = index.run_at(topic, queue.queue_id, span.position).map(|run| &index.runs[run]);
+        let Some(run) = run else { return Ok(None) };
+        if run.is_light() {
+            return self.light_by_time(tier, queue_ref, &span, is_new).map(Some);
+        }
         let later = run.blocks.partition_point(|block| !is_new(block.time_ms));
         let Some(before) = later.checked_sub(1) else { return Ok(Some(span.first)) };
         let next = run.blocks.get(later).map_or(run.end, |block| block.offset);
@@ -255,6 +166,30 @@ impl Core {
             offset = chunk.end;
         }
         Ok(Some(next))
+    }
+
+    /// The same in a span of a light queue, of which the index knows no blocks.
+    fn light_by_time(
+        &self,
+        tier: &Tier,
+        queue_ref: QueueRef,
+        span: &Span,
+        is_new: impl Fn(i64) -> bool,
+    ) -> io::Result<i64> {
+        let (mut low, mut high) = (span.first, span.end);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let chunk = self.load_chunk(tier, queue_ref, span, middle)?;
+            let time =
+                chunk.from(middle).first().and_then(|place| store_timestamp(&chunk.record(place)));
+            // Where messages have expired, the earlier offset misses none.
+            if time.is_none_or(&is_new) {
+                high = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+        Ok(low)
     }
 
     /// When a message in the object store was stored: the one at this offset, or the first behind it.
@@ -298,18 +233,7 @@ impl Core {
         let mut found = Vec::new();
         for entries in entries.chunks(AT_ONCE) {
             let look = |entry: &Entry| self.query_object(tier, entry, query, hash, before, max);
-            let look = &look;
-            let results = std::thread::scope(|scope| {
-                let threads: Vec<_> =
-                    entries.iter().map(|entry| scope.spawn(move || look(entry))).collect();
-                let joined = threads.into_iter().map(|thread| {
-                    thread.join().unwrap_or_else(|_| Err(io::Error::other("a search failed")))
-                });
-                joined.collect::<Vec<_>>()
-            });
-            for result in results {
-                found.extend(result?);
-            }
+            found.extend(ask_all(entries, look)?.into_iter().flatten());
             if found.len() >= max {
                 break;
             }
@@ -332,15 +256,13 @@ impl Core {
         if index.first_ms > query.end_ms {
             return Ok(Vec::new());
         }
-        let item_bytes = KeyItem::BYTES as u64;
-        let mut keys = Table::new(tier, entry, &index, index.keys_at..index.rows_at, item_bytes);
-        let item = |bytes: &[u8]| KeyItem::decode(bytes.first_chunk().expect("an item is whole"));
-        let guess = (u64::from(hash) * keys.items) >> 32;
-        let first = keys.first(guess, |bytes| item(bytes).hash < hash)?;
+        let mut keys = Table::keys(tier, entry, &index);
+        let first = keys.first_key(KeyItem::new(hash, 0, query.begin_ms))?;
+        let last = KeyItem::new(hash, u64::MAX, query.end_ms);
         let mut places = Vec::new();
         for number in first..keys.items {
-            let item = item(&keys.item(number)?);
-            if item.hash != hash {
+            let item = keys.key(number)?;
+            if item > last {
                 break;
             }
             places.push(item.position);
@@ -353,20 +275,12 @@ impl Core {
             if let Ok((record, _)) = Record::decode(&bytes)
                 && query.is_answered_by(&record)
                 && record.physical_offset.cast_unsigned() < before
-                && self.is_kept(tier, &record)
+                && tier.is_kept(&record)
             {
                 found.push((record.physical_offset, bytes.clone()));
             }
         }
         found.sort_by_key(|(position, _)| std::cmp::Reverse(*position));
         Ok(found.into_iter().map(|(_, bytes)| bytes).take(max).collect())
-    }
-
-    /// Whether a record has neither expired nor gone with its topic.
-    fn is_kept(&self, tier: &Tier, record: &Record<'_>) -> bool {
-        let catalog = tier.catalog.read();
-        let span = catalog.find(record.topic, record.queue_id, record.queue_offset);
-        let position = record.physical_offset.cast_unsigned();
-        span.is_some_and(|span| span.first <= record.queue_offset && span.position <= position)
     }
 }

@@ -7,12 +7,12 @@ use protocol::record::Record;
 use tracing::warn;
 
 use crate::deletion::{SYSTEM_TOPIC, deleted_topic};
-use crate::hold::Hold;
 use crate::read::types::Access;
 use crate::shared::Core;
 use crate::tier::catalog::{Catalog, Span, is_own};
 use crate::tier::copies::Known;
 use crate::tier::manifest::{MANIFESTS, Manifest, Version};
+use crate::tier::parallel::{AT_ONCE, ask_all};
 use crate::tier::remote::Remote;
 use crate::tier::settings::Level;
 use crate::tier::state::Tier;
@@ -57,9 +57,9 @@ impl Core {
             }),
         };
         if let Some((version, manifest)) = newest {
-            let id = std::fs::read_to_string(self.config.root.join(LOG_ID)).ok();
-            let id = id.and_then(|text| u128::from_str_radix(text.trim(), 16).ok());
-            if id.is_some_and(|id| id != manifest.log) || manifest.end > self.durable.position() {
+            if self.log_id().is_some_and(|id| id != manifest.log)
+                || manifest.end > self.durable.position()
+            {
                 // The thread says what is wrong.
                 return;
             }
@@ -69,6 +69,11 @@ impl Core {
                 tier.known.store(false, Ordering::Release);
             }
         }
+    }
+
+    pub(crate) fn log_id(&self) -> Option<u128> {
+        let text = std::fs::read_to_string(self.config.root.join(LOG_ID)).ok()?;
+        u128::from_str_radix(text.trim(), 16).ok()
     }
 
     /// Topics whose deletion is in the local log.
@@ -88,20 +93,6 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a log file that is here and there is the same in both places.
-    pub(super) fn is_same_log(&self, manifest: &Manifest) -> io::Result<bool> {
-        for entry in manifest.entries.iter().rev() {
-            if let Some(segment) = self.segments.find(entry.position) {
-                let log = segment.mapped()?;
-                let same =
-                    segment.base == entry.position && crc32fast::hash(&log) == entry.file_crc;
-                segment.unmap();
-                return Ok(same);
-            }
-        }
-        Ok(manifest.entries.is_empty())
-    }
-
     /// Takes what a manifest says for what there is.
     pub(crate) fn adopt(
         &self,
@@ -116,28 +107,29 @@ impl Core {
             let mut catalog = if grows { known.clone() } else { Catalog::default() };
             let entries = std::mem::take(&mut catalog.manifest.entries);
             catalog.manifest = Manifest { entries, ..manifest.clone() };
-            // Deletions this broker made and no manifest tells of yet.
-            for (topic, position) in manifest.deleted.iter().chain(&known.manifest.deleted) {
+            for (topic, position) in &manifest.deleted {
                 catalog.delete_topic(topic, *position);
             }
             catalog
         };
         let known = catalog.manifest.entries.len();
-        for entries in manifest.entries[known..].chunks(16) {
-            let indexes = std::thread::scope(|scope| {
-                let read = |entry| scope.spawn(move || tier.index(entry));
-                let threads: Vec<_> = entries.iter().map(read).collect();
-                let failed = |_| Err(io::Error::other("reading an index failed"));
-                let joined = threads.into_iter().map(|thread| thread.join().unwrap_or_else(failed));
-                joined.collect::<io::Result<Vec<_>>>()
-            })?;
+        for entries in manifest.entries[known..].chunks(AT_ONCE) {
+            let indexes = ask_all(entries, |entry| tier.index(entry))?;
             entries.iter().zip(indexes).for_each(|(entry, index)| catalog.add(*entry, &index));
         }
         self.forget_other_lives(&mut catalog);
-        *tier.catalog.write() = catalog;
+        {
+            let mut known = tier.catalog.write();
+            // Deletions that no manifest tells of yet, also those made while the indexes were read.
+            for (topic, position) in &known.manifest.deleted {
+                catalog.delete_topic(topic, *position);
+            }
+            catalog.manifest.forget_deletions();
+            *known = catalog;
+        }
         self.show_remote(tier);
         tier.known.store(true, Ordering::Release);
-        let safe_end = tier.hold.lock().as_ref().map_or(0, Hold::position);
+        let safe_end = tier.safe_end();
         let kept = tier.copies.delete_others(&manifest.entries);
         tell_of_copy(
             kept.and_then(|()| tier.copies.keep_manifest(&Known { version, safe_end, manifest })),

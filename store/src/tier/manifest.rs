@@ -4,6 +4,7 @@
 //! the newest manifest. Manifests are numbered within an epoch; the newest is that of the highest epoch. After each of
 //! them a writer looks for a newer epoch, and only if there is none may anything be deleted, here or there.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::state::{i64_of, take, u32_of};
@@ -85,7 +86,7 @@ pub(crate) struct Manifest {
     /// From here on the owner of the store needs the log for a start.
     pub(crate) needed_from: u64,
     /// Topics that were deleted, with the position of the deletion; what lies before it is gone.
-    pub(crate) deleted: Vec<(Box<str>, u64)>,
+    pub(crate) deleted: BTreeMap<Box<str>, u64>,
     /// By position.
     pub(crate) entries: Vec<Entry>,
 }
@@ -100,16 +101,32 @@ impl Manifest {
     /// The newest deletion of a topic that an older one makes superfluous is kept alone, as long as there is
     /// anything before it.
     pub(crate) fn delete_topic(&mut self, topic: &str, position: u64) {
-        self.deleted.retain(|(known, at)| **known != *topic || *at > position);
-        if !self.deleted.iter().any(|(known, _)| **known == *topic) {
-            self.deleted.push((topic.into(), position));
-        }
+        let at = self.deleted.entry(topic.into()).or_default();
+        *at = position.max(*at);
+    }
+
+    /// Whether a message of a topic at this position was deleted with the topic.
+    pub(crate) fn is_deleted(&self, topic: &str, position: u64) -> bool {
+        self.deleted.get(topic).is_some_and(|at| position < *at)
+    }
+
+    pub(crate) fn names(&self, entry: &Entry) -> bool {
+        self.entry_at(entry.position) == Some(entry)
+    }
+
+    /// Forgets everything from the log file at this position on.
+    pub(crate) fn cut(&mut self, position: u64) {
+        self.entries.retain(|entry| entry.position < position);
+        self.deleted.retain(|_, at| *at < position);
+        self.end = position;
+        // What a start needed at that point is not known any more.
+        self.needed_from = 0;
     }
 
     /// Deletions that have nothing left to delete say nothing any more.
     pub(crate) fn forget_deletions(&mut self) {
         let first = self.entries.first().map_or(self.end, |entry| entry.position);
-        self.deleted.retain(|(_, position)| *position > first);
+        self.deleted.retain(|_, position| *position > first);
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
@@ -140,11 +157,11 @@ impl Manifest {
             }
             let log = u128::from_be_bytes(*take(&mut rest, 16)?.first_chunk()?);
             let (end, needed_from) = (i64_of(&mut rest)?, i64_of(&mut rest)?);
-            let mut deleted = Vec::new();
+            let mut deleted = BTreeMap::new();
             for _ in 0..u32_of(&mut rest)? {
                 let length = u32_of(&mut rest)? as usize;
                 let topic = std::str::from_utf8(take(&mut rest, length)?).ok()?.into();
-                deleted.push((topic, i64_of(&mut rest)?.cast_unsigned()));
+                deleted.insert(topic, i64_of(&mut rest)?.cast_unsigned());
             }
             let mut entries = Vec::new();
             for _ in 0..u32_of(&mut rest)? {
@@ -440,7 +457,7 @@ mod tests {
             log: u128::MAX / 3,
             end: 300,
             needed_from: 200,
-            deleted: vec![("orders".into(), 150)],
+            deleted: [("orders".into(), 150)].into(),
             entries: (0..3).map(entry).collect(),
         };
         let bytes = manifest.encode();

@@ -2,12 +2,13 @@
 //! the file together again. Layout: `docs/storage-format.md`.
 
 mod index;
+pub(crate) mod light;
 mod pack;
 mod rewrite;
 mod summed;
 mod unpack;
 
-pub(crate) use index::{FOOTER, Index, ROW_BYTES, Run};
+pub(crate) use index::{Block, FOOTER, Index, ROW_BYTES, Run};
 pub(crate) use pack::pack;
 pub(crate) use rewrite::rewrite;
 pub(crate) use summed::{Sink, Written};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use protocol::light;
 use protocol::record::Record;
 use smallvec::SmallVec;
 
@@ -17,7 +18,6 @@ use crate::tier::catalog::{Span, is_own};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::{Index, Run};
-use crate::tier::remote::PIECE_BYTES;
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
 
@@ -59,7 +59,7 @@ impl Core {
         if offset >= min {
             let wanted = |span: &Span| {
                 let cold = tier.settings.level == Level::Force || span.position < self.hot_from();
-                span.first <= offset && cold
+                span.first <= offset && cold && !light::is_light(topic)
             };
             if !span.as_ref().is_some_and(wanted) {
                 return Ok(None);
@@ -81,7 +81,6 @@ impl Core {
             return Ok(Some(read));
         };
         let from = offset.max(span.first);
-        tier.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
         let now_ms = self.config.clock.now_ms();
         let cached = tier.chunks.lock().get(queue_ref, from, now_ms);
         let chunk = match cached {
@@ -94,6 +93,7 @@ impl Core {
             }
             None => self.load_chunk(tier, queue_ref, &span, from)?,
         };
+        tier.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
         choose(&chunk, from, limits, filter, &mut read);
         tier.counts.messages_out.fetch_add(read.entries.len() as u64, Ordering::Relaxed);
         Ok(Some(read))
@@ -114,14 +114,18 @@ impl Core {
         let entry = entry.ok_or_else(expired)?;
         let index = tier.index(&entry)?;
         let runs = index.of_topic(topic);
-        let is_it = |run: &Run| run.queue_id == queue.queue_id && run.position == span.position;
-        let number = runs.clone().find(|number| is_it(&index.runs[*number])).ok_or_else(expired)?;
-        let window_max = tier.settings.read_ahead_bytes_max.min(PIECE_BYTES);
-        let window = tier.chunks.lock().window(queue_ref, offset, window_max);
+        let Some(number) = index.run_at(topic, queue.queue_id, span.position) else {
+            // The object was written anew without them.
+            let (data, records) = Default::default();
+            return Ok(Arc::new(Chunk { first: span.first, end: span.end, data, records }));
+        };
+        let run = &index.runs[number];
+        let window = tier.chunks.lock().window(queue_ref, offset, &tier.settings);
         let topic_bytes: u64 = index.runs[runs.clone()].iter().map(Run::bytes).sum();
-        let whole = topic_bytes <= window.max(WHOLE_TOPIC_BYTES);
+        let whole = !light::is_light(topic) && topic_bytes <= window.max(WHOLE_TOPIC_BYTES);
         let runs = if whole { runs } else { number..number + 1 };
-        let key = (entry.position, index.runs[runs.start].place);
+        let key = (entry.position, runs.start);
+        let reader = self.queues.find(topic, index.runs[runs.start].queue_id).unwrap_or(queue_ref);
         let mut others = Failure::default();
         let own = loop {
             let now_ms = self.config.clock.now_ms();
@@ -146,13 +150,25 @@ impl Core {
             let why = format!("{READERS_MAX} reads wait for the object store already; ask again");
             return Err(io::Error::other(why));
         }
-        let loaded = self.load_runs(tier, &entry, &index, runs, whole, offset, window);
+        let loaded = if run.is_light() {
+            self.load_light(tier, &entry, &index, run, offset)
+                .map(|chunk| vec![(run.queue_id, chunk)])
+        } else {
+            self.load_runs(tier, &entry, &index, runs, whole, offset, window)
+        };
         let loaded = loaded.inspect_err(|error| drop(own.set(error.to_string())))?;
         let mut wanted = None;
+        let deleted_at = tier.catalog.read().manifest.deleted.get(topic).copied().unwrap_or(0);
         let now_ms = self.config.clock.now_ms();
         let mut chunks = tier.chunks.lock();
+        chunks.note_reader(reader, loaded.iter().map(|(_, chunk)| chunk.bytes()).sum(), now_ms);
         for (queue_id, chunk) in loaded {
             let Some(owner) = self.queues.find(topic, queue_id) else { continue };
+            // The object may also hold these offsets of a deleted topic of the same name.
+            let is_deleted = |place: &Place| place.position < deleted_at;
+            if chunk.records.first().is_some_and(is_deleted) {
+                continue;
+            }
             let chunk = Arc::new(chunk);
             let bytes = chunk.data.len() as u64;
             chunks.ahead.insert(owner, (chunk.end, bytes.max(window)));
@@ -241,7 +257,7 @@ impl Core {
 /// Those who want the same wait as long as this exists.
 struct Loading<'a> {
     tier: &'a Tier,
-    key: (u64, u32),
+    key: (u64, usize),
 }
 
 impl Drop for Loading<'_> {

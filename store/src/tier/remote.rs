@@ -99,6 +99,8 @@ pub struct Directory {
 }
 
 const TEMPORARY: &str = ".part";
+/// A temporary file that is so much older than another file is not being written any more.
+const ABANDONED_MS: i64 = 24 * 3_600_000;
 
 impl Directory {
     pub fn new(root: impl Into<PathBuf>) -> Directory {
@@ -153,7 +155,7 @@ impl Remote for Directory {
         for entry in entries {
             let entry = entry?;
             let name = entry.file_name();
-            let Some(name) = name.to_str().filter(|name| !name.ends_with(TEMPORARY)) else {
+            let Some(name) = name.to_str() else {
                 continue;
             };
             // One that was deleted meanwhile is not there.
@@ -163,6 +165,14 @@ impl Remote for Directory {
                 bytes: metadata.len(),
                 modified_ms: metadata.mtime() * 1000 + metadata.mtime_nsec() / 1_000_000,
             });
+        }
+        // A process that is killed leaves its temporary file, which nobody else can see and delete.
+        let newest_ms = found.iter().map(|file| file.modified_ms).max().unwrap_or(0);
+        for part in found.extract_if(.., |file| file.name.ends_with(TEMPORARY)) {
+            if newest_ms - part.modified_ms > ABANDONED_MS {
+                // The next listing tries again.
+                let _ = self.delete(&part.name);
+            }
         }
         Ok(found)
     }

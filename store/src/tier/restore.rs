@@ -1,13 +1,12 @@
 //! A store directory made from the object store alone, and a log file from its object.
 
-use std::collections::HashMap;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::light;
 use protocol::record::OVERHEAD;
 
 use crate::segment::{file_name, sync_dir};
@@ -15,13 +14,18 @@ use crate::state::{Fact, StateFile, Witness};
 use crate::tier::catalog::is_own;
 use crate::tier::copies::{self, Copies, Known};
 use crate::tier::damaged::Damaged;
+use crate::tier::ends::{self, Ends};
 use crate::tier::learn::{LOG_ID, newest_of};
 use crate::tier::manifest::{Entry, Manifest};
 use crate::tier::object::{self, FOOTER, Index};
+use crate::tier::parallel::{AT_ONCE, ask_all};
 use crate::tier::remote::{PIECE_BYTES, Remote};
 
 /// So many log files may have been lost with the disk: one that was being written, and those that waited.
 const FILES_LOST_MAX: u64 = 4;
+
+/// Lies in the root while a restore is not complete.
+pub(crate) const RESTORING: &str = "tieredStore.restoring";
 
 /// Why a directory was not made.
 #[derive(Debug, thiserror::Error)]
@@ -58,22 +62,26 @@ pub fn restore(
     for folder in [root, commit_log] {
         std::fs::create_dir_all(folder)?;
     }
-    if std::fs::read_dir(commit_log)?.next().is_some() {
-        return Err(RestoreError::NotEmpty(commit_log.to_path_buf()));
-    }
+    make_empty(root, commit_log)?;
     let nothing = || RestoreError::Nothing(remote.place());
     let (version, manifest) = newest_of(remote)?.ok_or_else(nothing)?;
     let last = *manifest.entries.last().ok_or_else(nothing)?;
+    copies::write(root, RESTORING, commit_log.canonicalize()?.as_os_str().as_encoded_bytes())?;
     let mut progress = Progress { objects: manifest.entries.len(), ..Progress::default() };
     let ours = root.join("ferromq");
     let copies = Copies::open(ours.join("remote"))?;
-    let mut ends = HashMap::new();
+    let mut ends = ends::read(remote)?;
+    ends.retain(|(topic, _), _| !(light::is_light(topic) && manifest.is_deleted(topic, 0)));
     let mut whole = Vec::new();
-    for entries in manifest.entries.chunks(16) {
+    for entries in manifest.entries.chunks(AT_ONCE) {
         for (entry, index) in entries.iter().zip(indexes(remote, entries)?) {
             copies.keep_index(entry, &index)?;
             for run in index.runs.iter().filter(|run| run.end > run.first) {
-                ends.insert((run.topic.clone(), run.queue_id), run.end);
+                // A light queue exists as soon as it has an offset.
+                if !(run.is_light() && manifest.is_deleted(&run.topic, run.position)) {
+                    let end = ends.entry((run.topic.clone(), run.queue_id)).or_default();
+                    *end = run.end.max(*end);
+                }
             }
             whole.push(index.whole);
             progress.indexes += 1;
@@ -95,8 +103,7 @@ pub fn restore(
     }
     let wanted = &manifest.entries[first..];
     progress.files_wanted = wanted.len();
-    // The newest first: whatever breaks this off leaves a log that does not look like a whole one.
-    for entry in wanted.iter().rev() {
+    for entry in wanted {
         let index =
             copies.index(entry).ok_or_else(|| io::Error::from(Damaged("its index is gone")))?;
         let read = |range| Ok(remote.read(&entry.name(), Some(range))?);
@@ -109,32 +116,34 @@ pub fn restore(
     write_ends(ours, &manifest, ends, jump as i64)?;
     copies::write(root, LOG_ID, format!("{:032x}\n", manifest.log).as_bytes())?;
     copies.keep_manifest(&Known { version, safe_end: manifest.end, manifest })?;
+    std::fs::remove_file(root.join(RESTORING))?;
+    sync_dir(root)?;
     Ok(progress)
+}
+
+/// Deletes the log files of a restore that was interrupted, and refuses any others.
+fn make_empty(root: &Path, commit_log: &Path) -> Result<(), RestoreError> {
+    let begun = std::fs::read(root.join(RESTORING)).unwrap_or_default();
+    let is_ours = begun == commit_log.canonicalize()?.as_os_str().as_encoded_bytes();
+    for file in std::fs::read_dir(commit_log)? {
+        if !is_ours {
+            return Err(RestoreError::NotEmpty(commit_log.to_path_buf()));
+        }
+        std::fs::remove_file(file?.path())?;
+    }
+    Ok(())
 }
 
 fn indexes(remote: &dyn Remote, entries: &[Entry]) -> io::Result<Vec<Index>> {
     let read = |entry: &Entry| -> io::Result<Index> {
         Ok(Index::decode(&remote.read(&entry.name(), Some(entry.index_at..entry.bytes))?)?)
     };
-    std::thread::scope(|scope| {
-        let read = &read;
-        let threads: Vec<_> =
-            entries.iter().map(|entry| scope.spawn(move || read(entry))).collect();
-        let joined = threads.into_iter().map(|thread| {
-            thread.join().unwrap_or_else(|_| Err(io::Error::other("reading an index failed")))
-        });
-        joined.collect()
-    })
+    ask_all(entries, read)
 }
 
 /// Where the queues go on: behind every offset that can have been given out. A consumer that has read messages which
 /// are lost would otherwise pass over as many new ones.
-fn write_ends(
-    ours: PathBuf,
-    manifest: &Manifest,
-    ends: HashMap<(Arc<str>, i32), i64>,
-    jump: i64,
-) -> io::Result<()> {
+fn write_ends(ours: PathBuf, manifest: &Manifest, ends: Ends, jump: i64) -> io::Result<()> {
     let mut state = StateFile::find(ours)?;
     let mut account = state.start_account()?;
     for (id, ((topic, queue_id), end)) in ends.into_iter().enumerate() {

@@ -8,6 +8,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
+use protocol::light;
+use protocol::record::Record;
 use tracing::warn;
 
 use crate::hold::Hold;
@@ -31,7 +33,7 @@ pub(crate) struct Tier {
     pub(crate) indexes: Mutex<Indexes>,
     pub(crate) chunks: Mutex<Chunks>,
     /// What is being read, so that nobody else reads it too.
-    pub(crate) loading: Mutex<HashMap<(u64, u32), Failure>>,
+    pub(crate) loading: Mutex<HashMap<(u64, usize), Failure>>,
     pub(crate) loaded: Condvar,
     pub(crate) hold: Mutex<Option<Hold>>,
     pub(crate) trouble: Mutex<Option<Trouble>>,
@@ -43,6 +45,7 @@ pub(crate) struct Tier {
 #[derive(Clone, Debug)]
 pub(crate) struct Trouble {
     pub(crate) since_ms: i64,
+    pub(crate) warned_ms: i64,
     pub(crate) why: Arc<str>,
 }
 
@@ -82,8 +85,31 @@ impl Tier {
         self.catalog.write().delete_topic(topic, position);
     }
 
+    /// Log files before this position may be deleted here.
+    pub(crate) fn safe_end(&self) -> u64 {
+        self.hold.lock().as_ref().map_or(0, Hold::position)
+    }
+
     pub(crate) fn reserved_ms(&self, topic: &str) -> i64 {
         self.settings.owner.reserved_ms(topic).unwrap_or(self.settings.reserved_ms)
+    }
+
+    /// How long the offsets of a queue are kept. Messages of any topic may stand in a light queue that is no lite
+    /// topic, so its offsets stay as long as their object.
+    pub(crate) fn offsets_reserved_ms(&self, topic: &str) -> i64 {
+        match light::lite_topic(topic) {
+            Some((parent, _)) => self.reserved_ms(parent),
+            None if light::is_light(topic) => i64::MAX,
+            None => self.reserved_ms(topic),
+        }
+    }
+
+    /// Whether a record has neither expired nor gone with its topic.
+    pub(crate) fn is_kept(&self, record: &Record<'_>) -> bool {
+        let catalog = self.catalog.read();
+        let span = catalog.find(record.topic, record.queue_id, record.queue_offset);
+        let position = record.physical_offset.cast_unsigned();
+        span.is_some_and(|span| span.first <= record.queue_offset && span.position <= position)
     }
 
     /// The index of an object: from memory, from the local disk, or from the object itself.

@@ -1,6 +1,5 @@
 //! The thread that moves closed log files to the object store, one after the other, and deletes there what has expired.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,12 +8,13 @@ use std::time::Duration;
 use protocol::record::Record;
 use tracing::{debug, info, warn};
 
-use crate::hold::Hold;
 use crate::queue::Topic;
 use crate::segment::Segment;
 use crate::shared::Core;
-use crate::tier::copies::{self, Known};
-use crate::tier::learn::{LOG_ID, newest_manifest, tell_of_copy};
+use crate::tier::catalog::is_own;
+use crate::tier::copies::Known;
+use crate::tier::ends;
+use crate::tier::learn::{newest_manifest, tell_of_copy};
 use crate::tier::manifest::{
     self, Entry, Fence, MANIFESTS, Manifest, SEGMENTS, Step, Version, epoch_name, epoch_of,
 };
@@ -22,11 +22,14 @@ use crate::tier::object::{self, Index, Run, Sink, Written};
 use crate::tier::remote::RemoteError;
 use crate::tier::settings::Role;
 use crate::tier::state::{Tier, Trouble};
+use crate::tier::takeover::random;
 
 const TICK: Duration = Duration::from_secs(1);
 /// After a failure it is tried again, later and later.
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// Failures that go on are logged this often; their texts differ from attempt to attempt.
+const WARN_AGAIN_MS: i64 = 3_600_000;
 /// Others may still be reading an object that has just left the manifest.
 const DELETE_AFTER_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -117,12 +120,14 @@ impl Core {
         let now_ms = self.config.clock.now_ms();
         let mut trouble = tier.trouble.lock();
         let why: Arc<str> = error.to_string().into();
-        if trouble.as_ref().is_none_or(|known| known.why != why) {
+        let warned_ms = trouble.as_ref().map(|known| known.warned_ms);
+        let warned_ms = warned_ms.filter(|warned_ms| now_ms - warned_ms < WARN_AGAIN_MS);
+        if warned_ms.is_none() {
             let place = tier.settings.remote.place();
             warn!(%place, %why, "log files cannot be moved to the object store; they stay here until they can");
         }
         let since_ms = trouble.as_ref().map_or(now_ms, |known| known.since_ms);
-        *trouble = Some(Trouble { since_ms, why });
+        *trouble = Some(Trouble { since_ms, warned_ms: warned_ms.unwrap_or(now_ms), why });
     }
 
     /// Does one thing; false when there is nothing to do.
@@ -135,8 +140,8 @@ impl Core {
             Role::Reader => {
                 uploader.fence = Fence::new();
                 if now_ms.saturating_sub(uploader.followed_ms) >= FOLLOW_MS {
-                    uploader.followed_ms = now_ms;
                     self.follow(tier)?;
+                    uploader.followed_ms = now_ms;
                     self.expire(tier, now_ms);
                 }
                 return Ok(false);
@@ -146,7 +151,10 @@ impl Core {
         match uploader.fence.step {
             Step::TakeEpoch => self.take_epoch(tier, uploader, term)?,
             Step::TakeOver => {
-                self.take_over(tier)?;
+                if self.take_over(tier, term)? {
+                    // The objects stay for a day, for whoever wants to save them.
+                    uploader.listed_ms = now_ms;
+                }
                 uploader.fence.took_over();
             }
             Step::Publish => return self.publish(tier, uploader, now_ms),
@@ -188,6 +196,10 @@ impl Core {
                 return Err(StepError::Refused(why));
             }
         }
+        // A new epoch stops the writer, which a broker with another log must not do.
+        if let Some((_, manifest)) = newest_manifest(tier)? {
+            self.compare(tier, &manifest, term)?;
+        }
         let now_ms = self.config.clock.now_ms();
         let word = random();
         let text = format!("term={term} time={now_ms} word={word:032x}\n");
@@ -201,67 +213,6 @@ impl Core {
                 uploader.fence.took_epoch(newest + 1);
                 Ok(())
             }
-        }
-    }
-
-    /// Goes on from the newest manifest, if it is one of this log.
-    fn take_over(&self, tier: &Tier) -> Result<(), StepError> {
-        let newest = newest_manifest(tier)?;
-        let place = tier.settings.remote.place();
-        let root = &self.config.root;
-        let id = std::fs::read_to_string(root.join(LOG_ID)).ok();
-        let id = id.and_then(|text| u128::from_str_radix(text.trim(), 16).ok());
-        let Some((version, manifest)) = newest else {
-            let had = tier.catalog.read().manifest.entries.len();
-            if had > 0 {
-                let why = format!(
-                    "{place} is empty, but {had} log files were moved there; bring them back, or delete {} to begin anew",
-                    root.join("ferromq/remote").display()
-                );
-                return Err(StepError::Refused(why));
-            }
-            let log = id.unwrap_or_else(random);
-            copies::write(root, LOG_ID, format!("{log:032x}\n").as_bytes())?;
-            tier.catalog.write().manifest.log = log;
-            tier.known.store(true, Ordering::Release);
-            return Ok(());
-        };
-        let end = self.durable.position();
-        if id != Some(manifest.log) && !self.is_same_log(&manifest)? || manifest.end > end {
-            let why = format!(
-                "the log in {} (it ends at {end}) is not the one whose files are in {place} (up to {}); start it \
-                 with `ferromq store restore`, or give it a place of its own",
-                root.display(),
-                manifest.end
-            );
-            return Err(StepError::Refused(why));
-        }
-        if id != Some(manifest.log) {
-            copies::write(root, LOG_ID, format!("{:032x}\n", manifest.log).as_bytes())?;
-        }
-        self.adopt(tier, version, manifest)?;
-        Ok(())
-    }
-
-    /// A broker that does not write reads what the writer wrote, and keeps what is not safe there yet.
-    fn follow(&self, tier: &Tier) -> Result<(), StepError> {
-        let Some((version, manifest)) = newest_manifest(tier)? else { return Ok(()) };
-        let listed = tier.settings.remote.list(manifest::EPOCHS)?;
-        let newest = listed.iter().filter_map(|object| epoch_of(&object.name)).max();
-        let end = manifest.end;
-        if tier.copies.manifest().map(|known| known.version) != Some(version) {
-            self.adopt(tier, version, manifest)?;
-        }
-        // A new writer may not have seen this manifest.
-        if newest == Some(version.epoch) {
-            self.release(tier, end);
-        }
-        Ok(())
-    }
-
-    fn release(&self, tier: &Tier, end: u64) {
-        if let Some(hold) = &*tier.hold.lock() {
-            hold.move_to(end.max(hold.position()));
         }
     }
 
@@ -308,11 +259,14 @@ impl Core {
         let due = tier.settings.delete
             && now_ms.saturating_sub(uploader.expired_ms) >= tier.settings.delete_interval_ms;
         if due {
-            uploader.expired_ms = now_ms;
             self.expire(tier, now_ms);
             let (gone, half_gone) = self.over(tier, &manifest, now_ms)?;
+            if !(gone.is_empty() && half_gone.is_empty()) {
+                self.keep_ends(tier, uploader)?;
+            }
+            uploader.expired_ms = now_ms;
             uploader.half_gone = half_gone;
-            manifest.entries.retain(|entry| !gone.contains(&entry.position));
+            manifest.entries.retain(|entry| gone.binary_search(&entry.position).is_err());
             manifest.forget_deletions();
             let is_due = |waste: &(String, i64)| now_ms.saturating_sub(waste.1) >= DELETE_AFTER_MS;
             if !gone.is_empty() || uploader.waste.first().is_some_and(is_due) {
@@ -329,6 +283,17 @@ impl Core {
         }
         // The first manifest says who writes now.
         Ok((uploader.fence.version.number == 0).then_some(Next { manifest, new: None }))
+    }
+
+    /// Before objects go that may be the last to tell where a queue ends.
+    fn keep_ends(&self, tier: &Tier, uploader: &mut Uploader) -> io::Result<()> {
+        let version = Version { number: uploader.objects, ..uploader.fence.version };
+        uploader.objects += 1;
+        let all = self.queues.all().map(|(_, queue)| {
+            (&*self.queues.topic(queue).name, queue.queue_id, queue.max.load(Ordering::Acquire))
+        });
+        let used = all.filter(|(topic, _, end)| *end > 0 && !is_own(topic));
+        ends::write(&*tier.settings.remote, version, used)
     }
 
     /// Objects in which every message has expired or belongs to a deleted topic, and those in which many have.
@@ -359,7 +324,7 @@ impl Core {
     /// What is older than its topic's time is not shown any more.
     fn expire(&self, tier: &Tier, now_ms: i64) {
         if tier.settings.delete {
-            let gone = tier.catalog.write().expire(now_ms, |topic| tier.reserved_ms(topic));
+            let gone = tier.catalog.write().expire(now_ms, |topic| tier.offsets_reserved_ms(topic));
             if gone > 0 {
                 self.show_remote(tier);
             }
@@ -370,7 +335,9 @@ impl Core {
     fn next_file(&self, tier: &Tier, end: u64, now_ms: i64) -> Option<Arc<Segment>> {
         let segments = self.segments.all();
         let (last, closed) = segments.split_last()?;
-        let safe = self.durable.position().min(tier.settings.owner.kept_position());
+        // What the replicas have not confirmed may be something else under the next master.
+        let kept = self.visible_end().min(tier.settings.owner.kept_position());
+        let safe = self.durable.position().min(kept);
         let next = closed.iter().find(|segment| segment.base >= end && segment.end() <= safe);
         if next.is_none() && closed.iter().all(|segment| segment.base < end) {
             let used = self.durable.appended().saturating_sub(last.base);
@@ -528,12 +495,11 @@ impl Core {
                 tell_of_copy(tier.copies.keep_index(entry, index));
                 tier.indexes.lock().put(entry, index.clone());
             }
+            let waste = uploader.waste.len();
             {
                 let mut catalog = tier.catalog.write();
-                let old = std::mem::take(&mut catalog.manifest.entries);
-                let gone = old.iter().filter(|entry| !manifest.entries.contains(entry));
+                let gone = catalog.manifest.entries.iter().filter(|entry| !manifest.names(entry));
                 uploader.waste.extend(gone.map(|entry| (entry.name(), now_ms)));
-                catalog.manifest.entries = old;
                 if let Some((entry, index)) = &new {
                     let known = &mut catalog.manifest.entries;
                     match known.binary_search_by_key(&entry.position, |known| known.position) {
@@ -541,17 +507,23 @@ impl Core {
                         Ok(at) => known[at] = *entry,
                         Err(_) => {
                             catalog.add(*entry, index);
-                            for run in index.runs.iter().filter(|run| run.end > run.first) {
+                            let counts = |run: &&Run| run.end > run.first && !run.is_light();
+                            for run in index.runs.iter().filter(counts) {
                                 let messages = (run.end - run.first).unsigned_abs();
                                 tier.settings.owner.moved(&run.topic, run.queue_id, messages);
                             }
                         }
                     }
                 }
-                catalog.manifest.entries.retain(|entry| manifest.entries.contains(entry));
+                if new.is_none() {
+                    catalog.keep_named(&manifest);
+                }
                 catalog.manifest.needed_from = manifest.needed_from;
             }
             self.show_remote(tier);
+            if uploader.waste.len() > waste {
+                tell_of_copy(tier.copies.delete_others(&manifest.entries));
+            }
             let (version, safe_end) = (uploader.fence.version, manifest.end);
             tell_of_copy(tier.copies.keep_manifest(&Known { version, safe_end, manifest }));
             self.release(tier, safe_end);
@@ -619,7 +591,7 @@ impl Core {
         if !tier.settings.drop_when_full || self.watch.full().is_none() {
             return;
         }
-        let end = tier.hold.lock().as_ref().map_or(0, Hold::position);
+        let end = tier.safe_end();
         let segments = self.segments.all();
         let closed = &segments[..segments.len().saturating_sub(1)];
         if closed.first().is_some_and(|first| first.end() <= end) {
@@ -657,9 +629,13 @@ impl Uploader {
 impl Tier {
     /// Whether nobody can want these records any more.
     fn is_over(&self, manifest: &Manifest, run: &Run, now_ms: i64) -> bool {
-        let deleted = manifest.deleted.iter();
-        run.newest_ms < now_ms.saturating_sub(self.reserved_ms(&run.topic))
-            || deleted.clone().any(|(topic, at)| **topic == *run.topic && run.position < *at)
+        let reserved_ms = if run.is_light() {
+            self.offsets_reserved_ms(&run.topic)
+        } else {
+            self.reserved_ms(&run.topic)
+        };
+        run.newest_ms < now_ms.saturating_sub(reserved_ms)
+            || manifest.is_deleted(&run.topic, run.position)
     }
 
     /// Keeps to the speed that was set, and ends when the store does.
@@ -680,10 +656,4 @@ fn create(tier: &Tier, name: &str, bytes: &[u8]) -> Result<(), RemoteError> {
         Err(RemoteError::Exists) if *tier.settings.remote.read(name, None)? == *bytes => Ok(()),
         other => other,
     }
-}
-
-fn random() -> u128 {
-    // The keys of a hash map are random, which is enough to tell logs apart.
-    let word = |salt: u8| u128::from(RandomState::new().hash_one(salt));
-    word(0) << 64 | word(1)
 }

@@ -41,6 +41,11 @@ pub(crate) struct Block {
 }
 
 impl Run {
+    /// Whether it is of a light queue, whose records lie in other runs.
+    pub(crate) fn is_light(&self) -> bool {
+        self.blocks.is_empty()
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.blocks.iter().map(|block| u64::from(block.bytes)).sum()
     }
@@ -133,6 +138,29 @@ impl Index {
         let number = (place - self.keys_at) / PAGE_BYTES;
         let start = self.keys_at + number * PAGE_BYTES;
         (number as usize, start..(start + PAGE_BYTES).min(self.index_at))
+    }
+
+    /// The number of the run with offsets of a queue that begins at this position of the log.
+    pub(crate) fn run_at(&self, topic: &str, queue_id: i32, position: u64) -> Option<usize> {
+        self.of_topic(topic).find(|number| {
+            let run = &self.runs[*number];
+            run.queue_id == queue_id && run.position == position && run.end > run.first
+        })
+    }
+
+    /// The block that holds this place, and where it begins.
+    pub(crate) fn block_at(&self, place: u64) -> Result<(u64, Block), Damaged> {
+        let before = self.runs.partition_point(|run| u64::from(run.place) <= place);
+        if let Some(run) = self.runs[..before].last() {
+            let mut from = u64::from(run.place);
+            for block in &run.blocks {
+                if place < from + u64::from(block.bytes) {
+                    return Ok((from, *block));
+                }
+                from += u64::from(block.bytes);
+            }
+        }
+        Err(Damaged("a table points at no message"))
     }
 
     /// The runs of a topic.

@@ -4,9 +4,11 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
+use protocol::light::QUEUE_ID;
 use protocol::record::{Record, RecordError, at};
 
 use super::index::{Block, Index, Run};
+use super::light;
 use super::summed::{Pages, Sink, Summed, Written};
 use crate::keys::KeyItem;
 use crate::segment::{is_head, store_timestamp};
@@ -105,6 +107,8 @@ type Key = (Arc<str>, i32, bool);
 struct Open {
     topics: HashMap<Box<str>, Arc<str>>,
     runs: HashMap<Key, u32>,
+    /// The run of each light queue, and the position of its last record.
+    lights: HashMap<Arc<str>, (usize, u64)>,
     /// The next record is often of the same queue.
     last: Option<(Key, u32)>,
 }
@@ -135,6 +139,7 @@ fn scan(log: &[u8], position: u64, meaning: &mut Meaning<'_>) -> Scanned {
         };
         hashes.clear();
         let offsets = i64::from(meaning(&record, &mut hashes));
+        let offsets = if light::is_direct(&record) { 0 } else { offsets };
         let run = open.run(&mut scanned.runs, &record, offsets);
         let known = &mut scanned.runs[run as usize];
         known.newest_ms = known.newest_ms.max(record.store_timestamp);
@@ -146,6 +151,13 @@ fn scan(log: &[u8], position: u64, meaning: &mut Meaning<'_>) -> Scanned {
             let items = hashes.iter().map(|hash| KeyItem::new(*hash, row, record.store_timestamp));
             scanned.keys.extend(items);
         }
+        for (name, offset) in light::offsets(&record) {
+            open.enter_light(&mut scanned.runs, &record, name, offset);
+            scanned.keys_total += 1;
+            if scanned.keys_total <= KEYS_AT_ONCE {
+                scanned.keys.push(light::item(name, offset, row));
+            }
+        }
         scanned.rows.push(Row { at: from as u32, to: run });
         from += size;
     }
@@ -153,6 +165,34 @@ fn scan(log: &[u8], position: u64, meaning: &mut Meaning<'_>) -> Scanned {
 }
 
 impl Open {
+    /// Adds an offset to the run of a light queue.
+    fn enter_light(&mut self, runs: &mut Vec<Run>, record: &Record<'_>, name: &str, offset: i64) {
+        let (position, time_ms) = (record.physical_offset.cast_unsigned(), record.store_timestamp);
+        // At 0 the queue begins again, unless a record names it twice.
+        if let Some((number, last)) = self.lights.get_mut(name)
+            && (offset > 0 || *last == position)
+        {
+            let run = &mut runs[*number];
+            run.end = run.end.max(offset + 1);
+            run.newest_ms = run.newest_ms.max(time_ms);
+            *last = position;
+            return;
+        }
+        let topic: Arc<str> = name.into();
+        self.lights.insert(topic.clone(), (runs.len(), position));
+        runs.push(Run {
+            topic,
+            queue_id: QUEUE_ID,
+            first: offset,
+            end: offset + 1,
+            position,
+            first_ms: time_ms,
+            newest_ms: time_ms,
+            place: 0,
+            blocks: Vec::new(),
+        });
+    }
+
     /// The run a record belongs to, with its offsets.
     fn run(&mut self, runs: &mut Vec<Run>, record: &Record<'_>, offsets: i64) -> u32 {
         let topic = match &self.last {
@@ -324,6 +364,9 @@ fn write_keys(
             items.extend(
                 found.map(|hash| KeyItem::new(*hash, number as u64, record.store_timestamp)),
             );
+            let lights = light::offsets(&record)
+                .map(|(name, offset)| light::item(name, offset, number as u64));
+            items.extend(lights.filter(|item| mine(&&item.hash)));
         }
         write(&mut items)?;
     }

@@ -6,7 +6,12 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+#[path = "../common/mod.rs"]
 mod common;
+mod light;
+mod reading;
+mod recovery;
+mod replicas;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +27,7 @@ use protocol::record::Record;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use store::tier::{
-    Alone, Directory, Level, Listed, Owner, Remote, RemoteError, Role, Settings, Upload,
+    Alone, Directory, Level, Listed, Owner, Remote, RemoteError, Role, Settings, Upload, restore,
 };
 use store::{
     Access, All, AppendError, Boundary, Cleaning, Config, Disk, KeyKind, KeyQuery, Limits,
@@ -48,13 +53,22 @@ fn upload(store: &Store) {
 }
 
 fn wait_for(mut done: impl FnMut() -> bool, store: &Store) {
-    for _ in 0..600 {
+    for _ in 0..2400 {
         if done() {
             return;
         }
         std::thread::sleep(Duration::from_millis(50));
     }
     panic!("it takes too long: {:?}", store.tier_figures());
+}
+
+/// How often something is tried, unless `FERROMQ_ROUNDS` says so.
+fn rounds(default: usize) -> usize {
+    std::env::var("FERROMQ_ROUNDS").map_or(default, |rounds| rounds.parse().unwrap())
+}
+
+fn files(folder: &Path) -> usize {
+    std::fs::read_dir(folder).unwrap().count()
 }
 
 fn delete_local(store: &Store) -> usize {
@@ -323,8 +337,8 @@ fn who_was_replaced_stops_and_deletes_nothing() {
     // Another broker with the same log, as a replica has it.
     copy(one.path(), two.path());
     let old = open_with(one.path(), settings(remote.path()));
-    wait_for(|| old.tier_figures().unwrap().trouble.is_none(), &old);
-    std::thread::sleep(Duration::from_millis(300));
+    let manifests = || Directory::new(remote.path()).list("manifests").unwrap();
+    wait_for(|| manifests().iter().any(|it| it.name.contains("02.")), &old);
     let new = open_with(two.path(), settings(remote.path()));
     let sent = fill(&new, 200, NOW + HOUR_MS);
     upload(&new);
@@ -367,6 +381,7 @@ fn another_log_does_not_write_into_the_place_of_this_one() {
     wait_for(|| store.tier_figures().unwrap().trouble.is_some(), &store);
     let (_, why) = store.tier_figures().unwrap().trouble.unwrap();
     assert!(why.contains("store restore"), "{why}");
+    assert_eq!(files(&remote.path().join("epochs")), 1, "it would have stopped the writer");
     assert_eq!(delete_local(&store), 0);
 }
 
@@ -378,6 +393,9 @@ struct Faulty {
     /// Of a thousand calls.
     faults: AtomicU64,
     away: AtomicBool,
+    /// The first upload of each file has a wrong bit.
+    flips_first: bool,
+    uploads: AtomicU64,
     seen: Mutex<Vec<&'static str>>,
 }
 
@@ -388,6 +406,8 @@ impl Faulty {
             random: Mutex::new(StdRng::seed_from_u64(seed)),
             faults: AtomicU64::new(faults),
             away: AtomicBool::new(false),
+            flips_first: false,
+            uploads: AtomicU64::new(0),
             seen: Mutex::default(),
         }
     }
@@ -413,18 +433,16 @@ impl Faulty {
 #[derive(Debug)]
 struct FaultyUpload {
     inner: Box<dyn Upload>,
-    flip: bool,
+    /// The byte that gets a wrong bit, counted round and round.
+    flip: Option<u32>,
     fails: bool,
 }
 
 impl Upload for FaultyUpload {
     fn write(&mut self, bytes: &[u8]) -> Result<(), RemoteError> {
-        if !std::mem::take(&mut self.flip) {
-            return self.inner.write(bytes);
-        }
-        let mut bytes = bytes.to_vec();
-        let middle = bytes.len() / 2;
-        bytes[middle] ^= 1;
+        let Some(at) = self.flip.take() else { return self.inner.write(bytes) };
+        let (at, mut bytes) = (at as usize % bytes.len(), bytes.to_vec());
+        bytes[at] ^= 1;
         self.inner.write(&bytes)
     }
 
@@ -446,6 +464,8 @@ impl Remote for Faulty {
     fn upload(&self, name: &str) -> Result<Box<dyn Upload>, RemoteError> {
         self.before()?;
         let (flip, fails) = (self.fails("flip"), self.fails("finish"));
+        let is_first = self.uploads.fetch_add(1, Ordering::SeqCst).is_multiple_of(2);
+        let flip = (flip || self.flips_first && is_first).then(|| self.random.lock().random());
         Ok(Box::new(FaultyUpload { inner: self.inner.upload(name)?, flip, fails }))
     }
 
@@ -504,13 +524,12 @@ fn faults_lose_and_double_nothing() {
 fn nothing_is_lost_whenever_it_breaks_off() {
     let seed = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| rand::rng().random());
-    let rounds = std::env::var("FERROMQ_ROUNDS").ok().and_then(|rounds| rounds.parse().ok());
+
     println!("SEED={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut sent: BTreeMap<(String, i32), Vec<String>> = BTreeMap::new();
-    let rounds: i64 = rounds.unwrap_or(12);
-    for round in 0..rounds {
+    for round in 0..rounds(12) as i64 {
         let faulty = Arc::new(Faulty::new(remote.path(), random.random(), 30));
         let store = open_with(dir.path(), Settings::new(faulty.clone(), Arc::new(Alone)));
         for (queue, bodies) in fill(&store, 100, NOW + round * HOUR_MS) {

@@ -1,0 +1,59 @@
+//! Where queues end, kept in the object store for a restore: no index tells it once all their messages have expired.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+
+use crate::state::{i64_of, take, u32_of};
+use crate::tier::damaged::Damaged;
+use crate::tier::manifest::Version;
+use crate::tier::remote::Remote;
+
+const FOLDER: &str = "ends";
+
+/// The next offset by topic and queue.
+pub(crate) type Ends = HashMap<(Arc<str>, i32), i64>;
+
+/// Writes a new list and deletes the older ones.
+pub(crate) fn write<'a>(
+    remote: &dyn Remote,
+    version: Version,
+    ends: impl Iterator<Item = (&'a str, i32, i64)>,
+) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    for (topic, queue_id, end) in ends {
+        bytes.extend((topic.len() as u32).to_be_bytes());
+        bytes.extend(topic.as_bytes());
+        bytes.extend(queue_id.to_be_bytes());
+        bytes.extend(end.to_be_bytes());
+    }
+    bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
+    let name = format!("{FOLDER}/{:010}.{:010}", version.epoch, version.number);
+    remote.create(&name, &bytes)?;
+    for older in remote.list(FOLDER)?.iter().filter(|object| object.name < name) {
+        remote.delete(&older.name)?;
+    }
+    Ok(())
+}
+
+/// The newest list; empty if nothing has expired yet.
+pub(crate) fn read(remote: &dyn Remote) -> io::Result<Ends> {
+    let newest = remote.list(FOLDER)?.into_iter().map(|object| object.name).max();
+    let Some(name) = newest else { return Ok(Ends::new()) };
+    let ends = decode(&remote.read(&name, None)?);
+    Ok(ends.ok_or(Damaged("the list in the folder `ends` does not add up"))?)
+}
+
+fn decode(bytes: &[u8]) -> Option<Ends> {
+    let (mut rest, crc) = bytes.split_last_chunk()?;
+    if crc32fast::hash(rest).to_be_bytes() != *crc {
+        return None;
+    }
+    let mut ends = Ends::new();
+    while !rest.is_empty() {
+        let length = u32_of(&mut rest)? as usize;
+        let topic = std::str::from_utf8(take(&mut rest, length)?).ok()?;
+        ends.insert((topic.into(), u32_of(&mut rest)?.cast_signed()), i64_of(&mut rest)?);
+    }
+    Some(ends)
+}

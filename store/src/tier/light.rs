@@ -1,0 +1,83 @@
+//! Reading a light queue from the object store, where its records lie among those of their topics.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use protocol::record::Record;
+
+use crate::queue::Topic;
+use crate::shared::Core;
+use crate::tier::cache::{Chunk, Place};
+use crate::tier::damaged::Damaged;
+use crate::tier::manifest::Entry;
+use crate::tier::object::{Index, Run, light};
+use crate::tier::parallel::{AT_ONCE, ask_all};
+use crate::tier::remote::PIECE_BYTES;
+use crate::tier::state::Tier;
+use crate::tier::table::Table;
+
+/// Offsets that are read together at most.
+const OFFSETS_MAX: i64 = 1024;
+
+impl Core {
+    /// The records from an offset on that one round of requests brings.
+    pub(crate) fn load_light(
+        &self,
+        tier: &Tier,
+        entry: &Entry,
+        index: &Index,
+        run: &Run,
+        first: i64,
+    ) -> io::Result<Chunk> {
+        let wanted = light::item(&run.topic, first, 0);
+        // Items have only the low bits of their offsets, so their order ends where those wrap.
+        let mut end = run.end.min(first + OFFSETS_MAX).min((first | i64::from(u32::MAX)) + 1);
+        let mut keys = Table::keys(tier, entry, index);
+        let (mut found, mut blocks) = (Vec::new(), BTreeMap::new());
+        let (mut block_bytes, mut last) = (0, first);
+        for number in keys.first_key(wanted)?..keys.items {
+            let item = keys.key(number)?;
+            let offset = first + i64::from(item.store_seconds) - i64::from(wanted.store_seconds);
+            if item.hash != wanted.hash || offset >= end {
+                break;
+            }
+            if offset > last && (blocks.len() >= AT_ONCE || block_bytes >= PIECE_BYTES) {
+                end = offset;
+                break;
+            }
+            let (from, block) = index.block_at(item.position)?;
+            if blocks.insert(from, block).is_none() {
+                block_bytes += u64::from(block.bytes);
+            }
+            found.push((offset, from, (item.position - from) as usize));
+            last = offset;
+        }
+        let mut read = BTreeMap::new();
+        for blocks in Vec::from_iter(blocks).chunks(AT_ONCE) {
+            read.extend(ask_all(blocks, |(from, block)| {
+                Ok((*from, tier.block(entry, *from, block)?))
+            })?);
+        }
+        let (mut data, mut records) = (Vec::new(), Vec::<Place>::new());
+        for (offset, from, at) in found {
+            let bytes = &read[&from][at..];
+            let (record, size) =
+                Record::decode(bytes).map_err(|_| Damaged("a table points at no message"))?;
+            let position = record.physical_offset.cast_unsigned();
+            // Other names have the same hash, and a deleted queue had the same offsets.
+            let is_it = position >= run.position
+                && light::offsets(&record).any(|entered| entered == (&*run.topic, offset));
+            let is_new = records.last().is_none_or(|last| last.offset < offset);
+            if !(is_it && is_new && tier.is_kept(&record)) {
+                continue;
+            }
+            let topic = Topic::new(record.topic);
+            let meaning = self.meaning(&topic, record.sys_flag, record.properties, &mut Vec::new());
+            let tags_code = meaning.tags.code(record.store_timestamp);
+            let at = data.len() as u32;
+            records.push(Place { offset, offsets: 1, position, tags_code, at, size: size as u32 });
+            data.extend_from_slice(&bytes[..size]);
+        }
+        Ok(Chunk { first, end, data: data.into(), records })
+    }
+}

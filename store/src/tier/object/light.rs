@@ -1,0 +1,28 @@
+//! Light queues in an object: a run without records says which offsets there are, and an item among the keys
+//! leads from each offset to its record.
+
+use protocol::light;
+use protocol::record::{Record, key_prefix};
+
+use crate::keys::{KeyItem, mix};
+use crate::light::entered::{entered, may_enter};
+
+/// Whether a record was sent straight to a light queue, whose offsets it shares with records of other topics.
+pub(crate) fn is_direct(record: &Record<'_>) -> bool {
+    light::is_light(record.topic)
+        && record.queue_id == light::QUEUE_ID
+        && may_enter(record.topic, record.sys_flag)
+}
+
+/// Every light queue in which a record stands, with its offset there.
+pub(crate) fn offsets<'a>(record: &Record<'a>) -> impl Iterator<Item = (&'a str, i64)> {
+    is_direct(record)
+        .then_some((record.topic, record.queue_offset))
+        .into_iter()
+        .chain(entered(record))
+}
+
+/// The low bits of the offset take the place of the time, so that the items of a queue are sorted by offset.
+pub(crate) fn item(name: &str, offset: i64, position: u64) -> KeyItem {
+    KeyItem { hash: mix(key_prefix(name).for_index()), store_seconds: offset as u32, position }
+}

@@ -1,0 +1,168 @@
+//! Whether the files in an object store are of this log, and from where a new writer goes on.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::sync::atomic::Ordering;
+
+use tracing::warn;
+
+use crate::shared::Core;
+use crate::tier::copies;
+use crate::tier::learn::{LOG_ID, newest_manifest, tell_of_copy};
+use crate::tier::manifest::{self, Entry, Manifest, epoch_of};
+use crate::tier::object::Run;
+use crate::tier::state::Tier;
+
+impl Core {
+    /// Goes on from the newest manifest, if it is one of this log; whether objects were taken out of it.
+    pub(crate) fn take_over(&self, tier: &Tier, term: u64) -> io::Result<bool> {
+        let Some((version, mut manifest)) = newest_manifest(tier)? else {
+            return self.begin_anew(tier).map(|()| false);
+        };
+        let diverges_at = self.compare(tier, &manifest, term)?;
+        self.set_log_id(manifest.log)?;
+        if let Some(position) = diverges_at {
+            warn!(
+                position,
+                end = manifest.end,
+                "this master was elected without the newest log files of the object store; their messages are dropped"
+            );
+            manifest.cut(position);
+            tier.catalog.write().manifest.deleted.retain(|_, at| *at < position);
+            self.find_deletions(tier)?;
+        }
+        // Files that this broker knew to be there may have been dropped under another master.
+        if let Some(hold) = &*tier.hold.lock() {
+            hold.move_to(hold.position().min(manifest.end));
+        }
+        self.adopt(tier, version, manifest)?;
+        if diverges_at.is_some() {
+            tier.chunks.lock().expire(i64::MAX);
+        }
+        Ok(diverges_at.is_some())
+    }
+
+    fn begin_anew(&self, tier: &Tier) -> io::Result<()> {
+        let had = tier.catalog.read().manifest.entries.len();
+        if had > 0 {
+            return Err(io::Error::other(format!(
+                "{} is empty, but {had} log files were moved there; bring them back, or delete {} to begin anew",
+                tier.settings.remote.place(),
+                self.config.root.join("ferromq/remote").display()
+            )));
+        }
+        let log = self.log_id().unwrap_or_else(random);
+        self.set_log_id(log)?;
+        tier.catalog.write().manifest.log = log;
+        tier.known.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// The position of the first log file in the manifest that this log lacks. Only a master that a controller
+    /// has elected may lack some: for any other broker that is an error, as is a manifest of another log.
+    pub(crate) fn compare(
+        &self,
+        tier: &Tier,
+        manifest: &Manifest,
+        term: u64,
+    ) -> io::Result<Option<u64>> {
+        let end = self.durable.position();
+        let refusal = || {
+            io::Error::other(format!(
+                "the log in {} (it ends at {end}) is not the one whose files are in {} (up to {}); start it \
+                 with `ferromq store restore`, or give it a place of its own",
+                self.config.root.display(),
+                tier.settings.remote.place(),
+                manifest.end
+            ))
+        };
+        if !self.is_same_log(tier, manifest)? {
+            return Err(refusal());
+        }
+        let known_end = tier.safe_end().max(self.segments.min_position()).min(end);
+        let mut diverges_at = None;
+        for entry in manifest.entries.iter().rev().take_while(|entry| entry.end() > known_end) {
+            if self.has_file(entry)? {
+                break;
+            }
+            if term == 0 || entry.position < tier.safe_end() {
+                return Err(refusal());
+            }
+            diverges_at = Some(entry.position);
+        }
+        if diverges_at.unwrap_or(manifest.end) > end { Err(refusal()) } else { Ok(diverges_at) }
+    }
+
+    /// A replica does not get the id with the log. It knows the log by a file that is in both places, or by
+    /// beginning just where the object store ends.
+    fn is_same_log(&self, tier: &Tier, manifest: &Manifest) -> io::Result<bool> {
+        let Some(last) = manifest.entries.last() else { return Ok(true) };
+        if self.log_id() == Some(manifest.log) {
+            return Ok(true);
+        }
+        let min = self.segments.min_position();
+        if let Some(oldest) = manifest.entries.iter().find(|entry| entry.end() > min) {
+            return Ok(self.has_file(last)? || self.has_file(oldest)?);
+        }
+        let goes_on = |run: &Run| {
+            let queue = self.queues.find(&run.topic, run.queue_id).filter(|_| run.end > run.first);
+            queue.is_some_and(|queue| self.queues.queue(queue).state.lock().min == run.end)
+        };
+        Ok(last.end() == min && tier.index(last)?.runs.iter().any(goes_on))
+    }
+
+    /// Whether the log file of an object is here, with the same bytes.
+    fn has_file(&self, entry: &Entry) -> io::Result<bool> {
+        let is_complete = entry.end() <= self.durable.appended();
+        let Some(segment) = self.segments.find(entry.position).filter(|_| is_complete) else {
+            return Ok(false);
+        };
+        let crc = crc32fast::hash(&segment.mapped()?);
+        segment.unmap();
+        Ok(segment.base == entry.position && crc == entry.file_crc)
+    }
+
+    fn set_log_id(&self, log: u128) -> io::Result<()> {
+        if self.log_id() == Some(log) {
+            return Ok(());
+        }
+        copies::write(&self.config.root, LOG_ID, format!("{log:032x}\n").as_bytes())
+    }
+
+    /// A broker that does not write reads what the writer wrote, and keeps what is not safe there yet.
+    pub(crate) fn follow(&self, tier: &Tier) -> io::Result<()> {
+        let Some((version, manifest)) = newest_manifest(tier)? else { return Ok(()) };
+        let listed = tier.settings.remote.list(manifest::EPOCHS)?;
+        let newest = listed.iter().filter_map(|object| epoch_of(&object.name)).max();
+        // What this replica has not copied yet may become something else, should it be elected.
+        let end = manifest.end.min(self.log.lock().segment.base);
+        let is_known = tier.copies.manifest().is_some_and(|known| known.version == version)
+            && tier.catalog.read().manifest.end == manifest.end;
+        if is_known {
+            // Queues may have been copied since.
+            self.show_remote(tier);
+        } else {
+            if self.is_same_log(tier, &manifest)? {
+                tell_of_copy(self.set_log_id(manifest.log));
+            }
+            self.adopt(tier, version, manifest)?;
+        }
+        // A new writer may not have seen this manifest.
+        if newest == Some(version.epoch) {
+            self.release(tier, end);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn release(&self, tier: &Tier, end: u64) {
+        if let Some(hold) = &*tier.hold.lock() {
+            hold.move_to(end.max(hold.position()));
+        }
+    }
+}
+
+pub(crate) fn random() -> u128 {
+    // The keys of a hash map are random, which is enough to tell logs apart.
+    let word = |salt: u8| u128::from(RandomState::new().hash_one(salt));
+    word(0) << 64 | word(1)
+}

@@ -1,0 +1,130 @@
+//! What readers get while files move, and how many requests it takes.
+
+use super::*;
+
+const PULL: Limits = Limits { messages: 32, bytes: 1 << 20, scan: 32 };
+
+/// Requests and bytes that something costs.
+fn cost(store: &Store, work: impl FnOnce()) -> (u64, u64) {
+    let before = store.tier_figures().unwrap();
+    work();
+    let after = store.tier_figures().unwrap();
+    (after.downloads - before.downloads, after.downloaded_bytes - before.downloaded_bytes)
+}
+
+#[test]
+fn a_reader_misses_nothing_while_local_files_are_deleted() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open_with(dir.path(), settings(remote.path()));
+    // With many queues a round of deleting takes a while.
+    for queue_id in 0..20_000 {
+        store.queue("idle", queue_id).unwrap();
+    }
+    fill(&store, 600, NOW);
+    upload(&store);
+    let queue = store.queue("plums", 1).unwrap();
+    std::thread::scope(|scope| {
+        let deleting = scope.spawn(|| delete_local(&store));
+        while !deleting.is_finished() {
+            let offset = store.local_min_offset(queue).min(599);
+            let read = store.read(queue, offset, PULL, Access::Blocking, All).unwrap();
+            assert_eq!(read.entries.first().map(|entry| entry.queue_offset), Some(offset));
+        }
+    });
+}
+
+#[test]
+fn a_search_by_time_is_exact_and_takes_few_requests() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open_with(dir.path(), Settings { cache_bytes: 0, ..settings(remote.path()) });
+    let mut random = StdRng::seed_from_u64(11);
+    let start = NOW - HOUR_MS;
+    let mut times: Vec<i64> = (0..1700).map(|_| start + random.random_range(0..2000)).collect();
+    times.sort_unstable();
+    for time in &times {
+        send_at(&store, "t", 0, &[b'x'; 4000], *time);
+    }
+    upload(&store);
+    assert!(delete_local(&store) >= 100);
+    let queue = store.queue("t", 0).unwrap();
+    for _ in 0..1000 {
+        let time = start + random.random_range(-10..2010);
+        let lower = times.partition_point(|it| *it < time);
+        let upper = times.partition_point(|it| *it <= time).saturating_sub(1);
+        for (boundary, expected) in [(Boundary::Lower, lower), (Boundary::Upper, upper)] {
+            let search = || store.offset_by_time(queue, time, boundary).unwrap();
+            assert!(cost(&store, || assert_eq!(search(), expected as i64, "{time}")).0 <= 3);
+        }
+    }
+}
+
+#[test]
+fn a_topic_costs_its_own_bytes_and_a_request_for_each_object() {
+    for topics in [1, 100, 10_000] {
+        let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let tier = Some(settings(remote.path()));
+        let store =
+            Store::open(Config { tier, segment_bytes: 1 << 20, ..config(dir.path()) }).unwrap();
+        for number in 0..30_000 {
+            send(&store, &format!("t{:05}", number % topics), number / topics % 8, &[b'x'; 100]);
+        }
+        upload(&store);
+        let objects = delete_local(&store) as u64;
+        let mut size = 0;
+        let first = cost(&store, || size = read(&store, "t00000", 0, 0).entries[0].size);
+        assert_eq!(first.0, 1, "the first old message");
+        let mut found = 0;
+        let rest =
+            cost(&store, || found = (0..8).map(|id| bodies(&store, "t00000", id, 0).len()).sum());
+        assert_eq!(found, 30_000 / topics as usize);
+        assert!(first.0 + rest.0 <= objects, "{topics}: {rest:?}");
+        assert!(first.1 + rest.1 <= found as u64 * u64::from(size), "{topics}: {rest:?}");
+    }
+}
+
+#[test]
+fn many_readers_do_not_push_each_other_out_of_the_cache() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let tier = Some(Settings { cache_bytes: 6 << 20, ..settings(remote.path()) });
+    let (hands, segment_bytes) = (Hands::new(), 32 << 20);
+    let config = Config {
+        tier,
+        segment_bytes,
+        clock: hands.clock(),
+        unsynced_bytes_max: u64::MAX,
+        ..config(dir.path())
+    };
+    let store = Store::open(config).unwrap();
+    for number in 0..8400 {
+        send(&store, "t", number % 8, &[b'x'; 4000]);
+    }
+    upload(&store);
+    assert_eq!(delete_local(&store), 1);
+    let mut offsets = [0; 8];
+    let (_, bytes) = cost(&store, || {
+        for turn in 0..800 {
+            hands.set(NOW + i64::from(turn));
+            let (queue, offset) =
+                (store.queue("t", turn % 8).unwrap(), &mut offsets[turn as usize % 8]);
+            *offset = store.read(queue, *offset, PULL, Access::Blocking, All).unwrap().next_offset;
+        }
+    });
+    assert_eq!(offsets, [1050; 8]);
+    assert!(bytes <= segment_bytes * 11 / 10, "{bytes}");
+}
+
+#[test]
+fn a_topic_that_was_made_again_within_one_object_shows_only_its_new_messages() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open_with(dir.path(), settings(remote.path()));
+    send(&store, "t", 0, b"old");
+    send(&store, "t", 1, b"old");
+    store.delete_topic("t", NOW).unwrap();
+    for queue_id in 0..2 {
+        send(&store, "t", queue_id, b"new");
+        fill(&store, 100, NOW);
+    }
+    upload(&store);
+    delete_local(&store);
+    assert_eq!([0, 1].map(|queue_id| bodies(&store, "t", queue_id, 0)), [["new"], ["new"]]);
+}

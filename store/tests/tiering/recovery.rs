@@ -1,0 +1,75 @@
+//! After a spoilt upload, a killed process or a lost disk.
+
+use super::*;
+
+#[test]
+fn every_flipped_bit_is_noticed_and_the_file_is_uploaded_again() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let faulty = Arc::new(Faulty { flips_first: true, ..Faulty::new(remote.path(), 3, 0) });
+    let store = open_with(dir.path(), Settings::new(faulty, Arc::new(Alone)));
+    let sent: Vec<_> = (0..=rounds(5)).map(|file| format!("{file:40000}")).collect();
+    for bodies in sent.chunks(20) {
+        for body in bodies {
+            send(&store, "t", 0, body.as_bytes());
+        }
+        upload(&store);
+    }
+    assert_eq!(store.tier_figures().unwrap().failures, rounds(5) as u64);
+    assert_eq!(delete_local(&store), rounds(5));
+    assert!(bodies(&store, "t", 0, 0) == sent);
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "it tells how long a restore takes")]
+fn a_restore_that_was_interrupted_is_no_store_and_can_be_run_again() {
+    let [dir, remote, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let store = open_with(dir.path(), settings(remote.path()));
+    let sent: Vec<_> = (0..=rounds(5)).map(|file| format!("{file:40000}")).collect();
+    for body in &sent {
+        send(&store, "t", 0, body.as_bytes());
+    }
+    upload(&store);
+    drop(store);
+    let (root, log) = (restored.path(), restored.path().join("commitlog"));
+    let faulty = Faulty::new(remote.path(), 0, 0);
+    let goes_away =
+        |done: store::tier::Progress| faulty.away.store(done.files > 1, Ordering::SeqCst);
+    restore(root, &log, &faulty, Some(0), goes_away).unwrap_err();
+    let refusal = Store::open(config(root)).unwrap_err().to_string();
+    assert!(refusal.contains("run it again"), "{refusal}");
+    let started = std::time::Instant::now();
+    let done = restore(root, &log, &faulty.inner, None, |_| ()).unwrap();
+    println!("{} objects were restored in {:?}", done.objects, started.elapsed());
+    restore(root, &log, &faulty.inner, None, |_| ()).unwrap_err();
+    assert!(bodies(&open_with(root, settings(remote.path())), "t", 0, 0) == sent[..rounds(5)]);
+}
+
+#[test]
+fn a_directory_loses_what_a_killed_process_left_there() {
+    let place = tempfile::tempdir().unwrap();
+    let remote = Directory::new(place.path());
+    let running = remote.upload("segments/2").unwrap();
+    let left = std::fs::File::create(place.path().join("segments/1.7.0.part")).unwrap();
+    left.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert_eq!(remote.list("segments").unwrap(), []);
+    running.finish().unwrap();
+    assert_eq!(files(&place.path().join("segments")), 1);
+}
+
+#[test]
+fn after_a_restore_a_queue_whose_messages_had_all_expired_gives_no_offset_twice() {
+    let [dir, remote, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (hands, tier) = (Hands::new(), Some(settings(remote.path())));
+    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    send(&store, "quiet", 0, &[0; 40_000]);
+    for _ in 0..2 {
+        send_at(&store, "busy", 0, &[0; 40_000], MUCH_LATER);
+    }
+    upload(&store);
+    hands.set(MUCH_LATER);
+    wait_for(|| store.tier_figures().unwrap().objects == 1, &store);
+    drop(store);
+    let (root, archive) = (restored.path(), Directory::new(remote.path()));
+    restore(root, &root.join("commitlog"), &archive, None, |_| ()).unwrap();
+    assert!(send(&open_with(root, settings(remote.path())), "quiet", 0, b"new") > 1);
+}

@@ -1,0 +1,94 @@
+//! Several brokers with one log and one object store.
+
+use super::*;
+
+#[derive(Debug)]
+struct Told(Mutex<Role>);
+
+impl Owner for Told {
+    fn role(&self) -> Role {
+        *self.0.lock()
+    }
+}
+
+fn member(root: &Path, remote: &Path, role: Role) -> (Arc<Store>, Arc<Told>) {
+    let owner = Arc::new(Told(Mutex::new(role)));
+    (open_with(root, Settings { owner: owner.clone(), ..settings(remote) }), owner)
+}
+
+fn replicate(master: &Store, replica: &Store) {
+    replica.follow();
+    let mut position = master.min_position();
+    while let Some(stretch) = master.log(position, 1 << 20, Access::Blocking).unwrap() {
+        position = replica.append_copied(&stretch).unwrap();
+    }
+    replica.flush().unwrap();
+}
+
+#[test]
+fn what_replicas_have_not_confirmed_is_not_uploaded() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open_with(dir.path(), settings(remote.path()));
+    store.wait_for_confirmation();
+    fill(&store, 300, NOW);
+    store.flush().unwrap();
+    store.confirm(store.file_bytes() + 1);
+    wait_for(|| store.tier_figures().unwrap().end > 0, &store);
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(store.tier_figures().unwrap().end, store.file_bytes());
+    store.confirm_always();
+    upload(&store);
+}
+
+#[test]
+fn a_replica_that_has_none_of_the_uploaded_files_goes_on_as_the_master() {
+    for joins_late in [false, true] {
+        let [one, two, remote] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let (master, _) = member(one.path(), remote.path(), Role::Writer { term: 1 });
+        let (replica, role) = member(two.path(), remote.path(), Role::Starting);
+        fill(&master, 300, NOW);
+        upload(&master);
+        if joins_late {
+            delete_local(&master);
+        }
+        replicate(&master, &replica);
+        drop(master);
+        *role.0.lock() = Role::Reader;
+        upload(&replica);
+        delete_local(&replica);
+        replica.lead();
+        *role.0.lock() = Role::Writer { term: 2 };
+        fill(&replica, 200, NOW);
+        upload(&replica);
+        delete_local(&replica);
+        assert_eq!(bodies(&replica, "apples", 0, 0).len(), 500);
+    }
+}
+
+#[test]
+fn a_log_that_went_another_way_is_not_taken_for_uploaded() {
+    for is_elected in [false, true] {
+        let [one, two, remote] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let master = open_with(one.path(), settings(remote.path()));
+        let term = u64::from(is_elected);
+        let (behind, role) = member(two.path(), remote.path(), Role::Starting);
+        let mut sent = fill(&master, 200, NOW);
+        replicate(&master, &behind);
+        fill(&master, 200, NOW);
+        upload(&master);
+        drop(master);
+        behind.lead();
+        for (queue, bodies) in fill(&behind, 400, NOW + HOUR_MS) {
+            sent.entry(queue).or_default().extend(bodies);
+        }
+        behind.flush().unwrap();
+        *role.0.lock() = Role::Writer { term };
+        if is_elected {
+            upload(&behind);
+        } else {
+            wait_for(|| behind.tier_figures().unwrap().trouble.is_some(), &behind);
+        }
+        assert_eq!(delete_local(&behind) > 0, is_elected);
+        assert_all_there(&behind, &sent);
+    }
+}
