@@ -63,6 +63,11 @@ impl std::fmt::Debug for Place {
 }
 
 impl Place {
+    /// The account at Azure, as the first name of the endpoint's host.
+    fn account(&self) -> Option<&str> {
+        Some(self.endpoint.split_once("://")?.1.split_once('.')?.0)
+    }
+
     fn text(&self) -> String {
         let (scheme, at) = match self.kind {
             Kind::S3 => ("s3", &self.endpoint),
@@ -83,6 +88,10 @@ pub enum OpenError {
         "objectStoreAccessKey and objectStoreSecretKey are not set; `objectStoreAccessKey={INSTANCE}` uses the role of the machine"
     )]
     Credentials,
+    #[error(
+        "with the role of the machine, objectStoreEndpoint has to name the account: https://ACCOUNT.blob.core.windows.net"
+    )]
+    Account,
     #[error("the object store cannot be used: {0}")]
     Store(#[from] object_store::Error),
     #[error("cannot start a thread for the object store: {0}")]
@@ -101,6 +110,9 @@ pub fn open(place: &Place) -> Result<Arc<dyn Remote>, OpenError> {
     };
     if !by_role && !has_keys {
         return Err(OpenError::Credentials);
+    }
+    if by_role && place.kind == Kind::Azure && place.account().is_none() {
+        return Err(OpenError::Account);
     }
     // Whoever set another one before wants that.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -165,6 +177,8 @@ fn client(
             if !by_role {
                 builder =
                     builder.with_account(&place.access_key).with_access_key(&place.secret_key);
+            } else if let Some(account) = place.account() {
+                builder = builder.with_account(account);
             }
             Ok(Arc::new(builder.build()?))
         }
@@ -306,5 +320,16 @@ impl Remote for Cloud {
 
     fn place(&self) -> String {
         self.0.place.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_endpoint_names_the_account() {
+        let place = Place { endpoint: "https://ours.blob.invalid".into(), ..Place::default() };
+        assert_eq!((place.account(), Place::default().account()), (Some("ours"), None));
     }
 }

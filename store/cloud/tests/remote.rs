@@ -5,6 +5,9 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+#[path = "remote/google.rs"]
+mod google;
+
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -62,7 +65,9 @@ fn server(kind: Kind) -> Option<Server> {
         Kind::S3 => {
             vec!["--port", &address, "--access", access, "--secret", secret, "posix", &folder]
         }
-        Kind::Azure => vec!["--blobPort", &port_text, "--location", &folder, "--silent"],
+        Kind::Azure => {
+            vec!["--blobPort", &port_text, "--location", &folder, "--silent", "--disableTelemetry"]
+        }
         Kind::Google => Vec::new(),
     };
     let mut command = Command::new(&program);
@@ -204,6 +209,18 @@ fn an_s3_server_does_what_the_store_relies_on() {
 fn an_azure_server_does_what_the_store_relies_on() {
     let Some(server) = server(Kind::Azure) else { return };
     check(&open(&server.place).unwrap());
+}
+
+#[test]
+fn a_model_of_googles_interface_does_what_the_store_relies_on() {
+    let key = Command::new("openssl").args(["genpkey", "-algorithm", "RSA"]).output();
+    let Ok(key) = key else { return println!("openssl is not installed: Google is not tried") };
+    let key = String::from_utf8(key.stdout).unwrap();
+    let mut account = tempfile::NamedTempFile::new().unwrap();
+    write!(account, r#"{{"private_key":{key:?},"private_key_id":"1","client_email":"test"}}"#)
+        .unwrap();
+    let secret_key = account.path().display().to_string();
+    check(&open(&Place { kind: Kind::Google, secret_key, ..place(google::serve()) }).unwrap());
 }
 
 #[test]
