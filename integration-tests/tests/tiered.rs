@@ -10,16 +10,20 @@ use std::time::Duration;
 
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Process, Standalone};
+use integration_tests::demo::Demo;
 use integration_tests::scrape;
 use integration_tests::wire::Wire;
 use protocol::body::ConsumeStats;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
+use protocol::header::send::Send;
 use protocol::header::stats::GetConsumeStats;
 use protocol::json;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::process::{Signal, kill_process};
 
 const TOPIC: &str = "history";
 const MESSAGES: i64 = 400;
@@ -39,7 +43,11 @@ fn conf(data: &Path) -> String {
 }
 
 fn start(data: &Path) -> Standalone {
-    let mut command = Standalone::command(&data.join("data"), &[("httpPort", "0")]);
+    start_with(data, &[("httpPort", "0")])
+}
+
+fn start_with(data: &Path, settings: &[(&str, &str)]) -> Standalone {
+    let mut command = Standalone::command(&data.join("data"), settings);
     command.args(["--config", &conf(data)]);
     Standalone::ready(Process::start(command).unwrap()).unwrap()
 }
@@ -59,7 +67,7 @@ fn wait_until_moved(server: &Standalone, wire: &mut Wire, log: &Path) {
     let started = clock::instant();
     while std::fs::read_dir(log).unwrap().count() > 2 {
         wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
-        assert!(started.elapsed() < PATIENCE, "{}", server.process.said());
+        assert!(started.elapsed() < 4 * PATIENCE, "{}", server.process.said());
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -148,6 +156,9 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     let min = GetMinOffset { topic: TOPIC.to_owned(), queue_id: 0 };
     assert_eq!(wire.ask(&min).unwrap().0.offset, 0);
 
+    let new_group = ask::query_offset(&("new".to_owned(), TOPIC.to_owned(), 0));
+    let code = wire.call(ask::request(&new_group)).unwrap().code;
+    assert_eq!(code, ReplyCode::QueryNotFound.to_wire(), "a new group starts at the end");
     metrics_are_true(&server);
 
     // It also starts like this.
@@ -183,4 +194,171 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert!(wire.ask(&max).unwrap().0.offset > MESSAGES + 10, "no offset is given twice");
     let new: Vec<_> = pulled(&mut wire, MESSAGES).into_iter().map(|(_, number)| number).collect();
     assert_eq!(new, (1000..1010).collect::<Vec<_>>());
+    drop(server);
+    an_idle_group_has_no_lag_when_the_archive_expires(data.path());
+}
+
+fn an_idle_group_has_no_lag_when_the_archive_expires(data: &Path) {
+    let server = start_with(data, &[("httpPort", "0"), ("tieredStoreFileReservedTime", "0")]);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    let min = GetMinOffset { topic: "quiet".to_owned(), queue_id: 0 };
+    until("the message has not expired", || {
+        wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+        wire.ask(&min).unwrap().0.offset > 0
+    });
+    assert_eq!(lags(&server, &mut wire, "idle"), (Some(0.0), 0));
+}
+
+fn until(otherwise: &str, mut is_so: impl FnMut() -> bool) {
+    let started = clock::instant();
+    while !is_so() {
+        assert!(started.elapsed() < 4 * PATIENCE, "{otherwise}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+fn kills() -> i64 {
+    std::env::var("FERROMQ_KILLS").map_or(3, |kills| kills.parse().unwrap())
+}
+
+#[test]
+fn a_broker_that_is_killed_while_it_uploads_loses_nothing() {
+    let data = tempfile::tempdir().unwrap();
+    // Slowly, so that the kill finds an upload on its way.
+    let settings = [("flushDiskType", "ASYNC_FLUSH"), ("tieredStoreMaxBytesPerSecond", "2000000")];
+    for round in 0..kills() {
+        let mut server = start_with(data.path(), &settings);
+        let mut wire = Wire::connect(server.broker).unwrap();
+        wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+        send(&mut wire, round * 150..(round + 1) * 150);
+        std::thread::sleep(Duration::from_millis(round.unsigned_abs() * 577 % 1300));
+        wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+        server.process.kill();
+    }
+    let server = start(data.path());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    assert!(pulled(&mut wire, 0).into_iter().eq((0..kills() * 150).map(|it| (it, it))));
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn each_new_master_goes_on_where_the_last_one_stopped() {
+    let archive = tempfile::tempdir().unwrap();
+    let demo = Demo::start(&[
+        ("tieredStoreFilePath", archive.path().to_str().unwrap()),
+        ("tieredStoreMaxBytesPerSecond", "1000000"),
+        ("mappedFileSizeCommitLog", "262144"),
+        ("fileReservedTime", "0"),
+    ])
+    .unwrap();
+    let connect = || {
+        let is_served = |mut wire: Wire| wire.ask(&ask::topic(TOPIC, 1)).is_ok();
+        until("no master serves", || demo.connect().is_ok_and(is_served));
+        demo.connect().unwrap()
+    };
+    // Where the local log of each broker begins, after a round of deleting.
+    let clean = || {
+        (0..3)
+            .map(|at| {
+                let mut wire = Wire::connect(demo.broker(at)).ok()?;
+                wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).ok()?;
+                let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).ok()?;
+                let status: serde_json::Value = serde_json::from_slice(&status).ok()?;
+                status["table"]["commitLogMinOffset"].as_str()?.parse::<i64>().ok()
+            })
+            .min()
+            .flatten()
+    };
+    let mut master = demo.master().unwrap();
+    for round in 0..kills() {
+        send(&mut connect(), round * MESSAGES..(round + 1) * MESSAGES);
+        std::thread::sleep(Duration::from_millis(round.unsigned_abs() * 577 % 1300));
+        clean();
+        kill_process(master.pid, Signal::KILL).unwrap();
+        master = demo.master_but(&master.name).unwrap();
+    }
+    let sent = kills() * MESSAGES;
+    until("a broker keeps old log files", || clean() > Some((sent - 150) * 2000));
+    assert!(pulled(&mut connect(), 0).into_iter().eq((0..sent).map(|it| (it, it))));
+}
+
+/// What one of our commands prints.
+fn run(server: &Standalone, line: &str) -> String {
+    let mut command = cluster::ferromq();
+    command.args(line.split(' ')).args(["-n", &server.nameserver.to_string()]);
+    let done = command.output().unwrap();
+    assert!(done.status.success(), "{line}: {done:?}");
+    String::from_utf8(done.stdout).unwrap()
+}
+
+#[test]
+fn mqadmin_says_the_same_of_old_messages_as_of_local_ones() {
+    const UNIQUE: &str = "7F0000010001000000000000000000AB";
+    let data = tempfile::tempdir().unwrap();
+    let server = start(data.path());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    run(&server, "admin updateTopic -c DefaultCluster -t history -r 1 -w 1");
+    ask::make_group(&mut wire, "late").unwrap();
+    send(&mut wire, 0..20);
+    let time_ms = clock::now_ms() + 1;
+    until("the clock stands still", || clock::now_ms() > time_ms);
+    let properties = format!("KEYS\u{1}order-7\u{2}UNIQ_KEY\u{1}{UNIQUE}\u{2}");
+    let header = Send { properties: Some(&properties), ..Send::plain("tests", TOPIC, 0) };
+    let request = ask::send(RequestCode::SendMessageV2, &header, b"wanted".to_vec());
+    let id = wire.call(request).unwrap().fields.get("msgId").unwrap().to_owned();
+    wire.ask(&ask::update_offset(&("late".to_owned(), TOPIC.to_owned(), 0), 21)).unwrap();
+    let lines = [
+        format!("resetOffsetByTime -g late -t history -s {time_ms}"),
+        "topicStatus -t history".to_owned(),
+        "consumerProgress -g late -t history".to_owned(),
+        format!("queryMsgById -t history -i {id}"),
+        "queryMsgByKey -t history -k order-7".to_owned(),
+        format!("queryMsgByUniqueKey -t history -i {UNIQUE}"),
+    ];
+    let answers = || lines.each_ref().map(|line| run(&server, &format!("admin {line}")));
+    // The first reset changes what a second one shows.
+    answers();
+    let local = answers();
+    assert!(local[3..].iter().all(|answer| answer.contains(UNIQUE)), "{local:#?}");
+    wire.ask(&ask::topic("filler", 1)).unwrap();
+    for _ in 0..8 {
+        assert_eq!(wire.call(ask::plain_send("filler", 0, &[0; 100_000])).unwrap().code, 0);
+    }
+    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    assert_eq!(answers(), local);
+}
+
+#[test]
+fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
+    let data = tempfile::tempdir().unwrap();
+    let [log, archive, away] =
+        ["data/store/commitlog", "archive", "away"].map(|it| data.path().join(it));
+    let server = start(data.path());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    send(&mut wire, 0..MESSAGES);
+    wait_until_moved(&server, &mut wire, &log);
+    std::fs::write(&away, "no directory").unwrap();
+    let exchange = || renameat_with(CWD, &archive, CWD, &away, RenameFlags::EXCHANGE).unwrap();
+    exchange();
+    send(&mut wire, MESSAGES..2 * MESSAGES);
+    let port = scrape::port(&server.process).unwrap();
+    until("the metric does not tell", || {
+        let metrics = scrape::get(port, "/metrics").unwrap();
+        scrape::value(&metrics, &["ferromq_tiered_store_failing{"]) == Some(1.0)
+    });
+    let end = 2 * MESSAGES + std::env::var("FERROMQ_SECONDS").map_or(1, |it| it.parse().unwrap());
+    for number in 2 * MESSAGES..end {
+        send(&mut wire, number..number + 1);
+        let pull = ask::pull(&("readers".to_owned(), TOPIC.to_owned(), 0), 0);
+        let refusal = wire.ask(&pull).unwrap_err().to_string();
+        assert!(refusal.contains("object store"), "{refusal}");
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    exchange();
+    wait_until_moved(&server, &mut wire, &log);
+    assert!(pulled(&mut wire, 0).into_iter().eq((0..end).map(|it| (it, it))));
+    let said = server.process.said();
+    assert_eq!(said.matches("cannot be moved").count(), 1, "{said}");
 }

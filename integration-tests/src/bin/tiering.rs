@@ -1,0 +1,308 @@
+//! Measures tiered storage over a directory on real brokers: ours, and beside it RocketMQ's if wanted.
+//! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock]`
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use integration_tests::cluster::{self, PATIENCE, Standalone};
+use integration_tests::wire::Wire;
+use integration_tests::{ask, scrape, stock};
+use protocol::frame::Command;
+use protocol::header::pull::PullMessage;
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use remoting::clock;
+use tempfile::TempDir;
+
+const BODY: [u8; 1024] = [b'x'; 1024];
+const MIB: f64 = (1 << 20) as f64;
+const QUEUES: i32 = 8;
+const TOPICS: usize = 10_000;
+/// Sends that are timed, one each millisecond.
+const SENDS: u32 = 10_000;
+/// A reader with a consumer behind it pulls this often: 32 messages each time, about 3 MiB/s.
+const PULL_PAUSE: Duration = Duration::from_millis(10);
+
+/// One of our brokers, with log files of an eighth of what is sent.
+struct Ours {
+    server: Standalone,
+    data: TempDir,
+}
+
+fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let mib: usize = arguments.iter().find_map(|it| it.parse().ok()).unwrap_or(1024);
+    ensure!(mib >= 16, "at least 16 MiB are needed");
+    let messages = mib << 10;
+    row("workload", "goal", "measured");
+    row("---", "---", "---");
+    let local = Ours::start(messages, false)?;
+    fill(local.server.broker, "old", messages)?;
+    let from_disk = speed(local.server.broker, messages)?;
+    let quiet = latencies(local.server.broker, None)?;
+    row("switched off: threads", "0", &local.uploaders_cpu()?.len().to_string());
+    drop(local);
+
+    let tiered = Ours::start(messages, true)?;
+    fill(tiered.server.broker, "old", messages)?;
+    tiered.move_away()?;
+    let gib = tiered.bytes("upload")? / MIB / 1024.0;
+    let cpu = tiered.uploaders_cpu()?.iter().sum::<f64>() / gib;
+    row("CPU of moving 1 GiB, read back included", "≤ 2.5 s", &format!("{cpu:.2} s"));
+    let from_archive = speed(tiered.server.broker, messages)?;
+    let of = |other: f64| {
+        format!("{:.2}× ({from_archive:.0} and {other:.0} MiB/s)", from_archive / other)
+    };
+    row("reading one topic, against the local disk", "≥ 0.7×", &of(from_disk));
+    for (readers, pause) in [("paced", PULL_PAUSE), ("unpaced", Duration::ZERO)] {
+        // These are uploaded meanwhile.
+        fill(tiered.server.broker, "next", messages / 2)?;
+        let busy = latencies(tiered.server.broker, Some(pause))?;
+        for (what, busy, quiet) in [("sends", busy[0], quiet[0]), ("tail pulls", busy[1], quiet[1])]
+        {
+            let measured =
+                format!("{:.2}× ({busy:.0?} and {quiet:.0?})", busy.div_duration_f64(quiet));
+            row(
+                &format!("p99 of {what}, with uploads and 8 {readers} readers"),
+                "≤ 1.2×",
+                &measured,
+            );
+        }
+    }
+    drop(tiered);
+    row(
+        "bytes moved for one topic of 10,000",
+        "≤ 1.1×",
+        &format!("{:.2}×", one_of_many(messages)?),
+    );
+    if arguments.iter().any(|it| it == "stock") {
+        row("reading one topic, against RocketMQ 5.5.0", "≥ 2×", &of(stock_speed(messages)?));
+    }
+    Ok(())
+}
+
+#[expect(clippy::print_stdout, reason = "this is what the command says")]
+fn row(workload: &str, goal: &str, measured: &str) {
+    println!("| {workload} | {goal} | {measured} |");
+}
+
+impl Ours {
+    fn start(messages: usize, is_tiered: bool) -> Result<Self> {
+        let data = tempfile::tempdir()?;
+        let archive = data.path().join("archive").display().to_string();
+        let file_bytes = (messages * BODY.len() / 8).min(1 << 30).to_string();
+        // Half of the messages take longer to upload than the timed sends do.
+        let speed = (messages * BODY.len() / 30).to_string();
+        let mut settings = vec![
+            ("httpPort", "0"),
+            ("flushDiskType", "ASYNC_FLUSH"),
+            ("mappedFileSizeCommitLog", &file_bytes),
+        ];
+        if is_tiered {
+            settings.extend([("tieredStoreFilePath", &*archive), ("fileReservedTime", "0")]);
+            settings.push(("tieredStoreMaxBytesPerSecond", &speed));
+        }
+        Ok(Self { server: Standalone::start(data.path(), &settings)?, data })
+    }
+
+    /// Waits until every message is in the object store alone.
+    fn move_away(&self) -> Result<()> {
+        let mut wire = Wire::connect(self.server.broker)?;
+        let end = status(&mut wire, "commitLogMaxOffset")?;
+        let log = self.data.path().join("store/commitlog");
+        let file_bytes = std::fs::read_dir(log)?
+            .flatten()
+            .filter_map(|it| Some(it.metadata().ok()?.len()))
+            .max();
+        let rest = end.next_multiple_of(file_bytes.context("there is no log")?) - end;
+        fill(self.server.broker, "filler", rest as usize / BODY.len() + 1)?;
+        until("log files stay on the local disk", || {
+            wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new())?;
+            Ok(status(&mut wire, "commitLogMinOffset")? >= end)
+        })
+    }
+
+    /// Bytes of all requests to the object store in one direction.
+    fn bytes(&self, direction: &str) -> Result<f64> {
+        let metrics = scrape::get(scrape::port(&self.server.process)?, "/metrics")?;
+        let name = format!("rocketmq_tiered_store_provider_{direction}_bytes_sum");
+        Ok(metrics.lines().filter_map(|line| scrape::value(line, &[&name])).sum())
+    }
+
+    /// Seconds of CPU of each thread that works for an object store.
+    fn uploaders_cpu(&self) -> Result<Vec<f64>> {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.server.process.id()))?;
+        let seconds = threads.flatten().filter_map(|thread| {
+            let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+            let (_, rest) =
+                stat.split_once("(store-tier) ").or_else(|| stat.split_once("(object-store) "))?;
+            let ticks = rest.split(' ').skip(11).take(2).filter_map(|it| it.parse::<f64>().ok());
+            Some(ticks.sum::<f64>() / 100.0)
+        });
+        Ok(seconds.collect())
+    }
+}
+
+fn status(wire: &mut Wire, key: &str) -> Result<u64> {
+    let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new())?;
+    let status: serde_json::Value = serde_json::from_slice(&status)?;
+    Ok(status["table"][key].as_str().context("the status lacks a number")?.parse()?)
+}
+
+fn until(otherwise: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {
+    let started = clock::instant();
+    while !is_so()? {
+        ensure!(started.elapsed() < 20 * PATIENCE, "{otherwise}");
+        std::thread::sleep(Duration::from_millis(500));
+    }
+    Ok(())
+}
+
+/// Makes many requests, some at a time.
+fn call_all(
+    broker: SocketAddr,
+    count: usize,
+    request: impl Fn(usize) -> Command<'static>,
+) -> Result<()> {
+    let mut wire = Wire::connect(broker)?;
+    for first in (0..count).step_by(64) {
+        let numbers = first..count.min(first + 64);
+        for number in numbers.clone() {
+            wire.push(request(number));
+        }
+        wire.flush()?;
+        for _ in numbers {
+            let reply = wire.receive()?;
+            ensure!(reply.code == 0, "a request was refused: {reply:?}");
+        }
+    }
+    Ok(())
+}
+
+fn fill(broker: SocketAddr, topic: &str, messages: usize) -> Result<()> {
+    Wire::connect(broker)?.ask(&ask::topic(topic, QUEUES))?;
+    call_all(broker, messages, |number| ask::plain_send(topic, number as i32 % QUEUES, &BODY))
+}
+
+/// Reads a queue to its end, or as long as `goes_on`, and checks each message; messages and bytes.
+fn read(
+    broker: SocketAddr,
+    topic: &str,
+    queue_id: i32,
+    goes_on: impl Fn() -> bool,
+) -> Result<(usize, usize)> {
+    let (mut wire, mut next, mut bytes) = (Wire::connect(broker)?, 0, 0);
+    while goes_on() {
+        let pull = PullMessage::everything("readers", topic, queue_id, next, 32);
+        let reply = wire.call(ask::request(&pull))?;
+        if reply.code == ReplyCode::PullNotFound.to_wire() {
+            break;
+        }
+        ensure!(reply.code == 0, "a pull at {next} was refused: {reply:?}");
+        let mut rest = reply.body.as_ref();
+        bytes += rest.len();
+        while !rest.is_empty() {
+            let (record, size) = Record::decode(rest)?;
+            ensure!(record.queue_offset == next && record.body == BODY, "{next} is wrong");
+            (rest, next) = (&rest[size..], next + 1);
+        }
+    }
+    Ok((next as usize, bytes))
+}
+
+/// MiB a second of one reader, in the better of two passes.
+fn speed(broker: SocketAddr, messages: usize) -> Result<f64> {
+    let pass = || {
+        let (started, mut bytes) = (clock::instant(), 0);
+        for queue_id in 0..QUEUES {
+            let (found, more) = read(broker, "old", queue_id, || true)?;
+            ensure!(found == messages / QUEUES as usize, "only {found} messages were read");
+            bytes += more;
+        }
+        Ok(bytes as f64 / MIB / started.elapsed().as_secs_f64())
+    };
+    Ok(pass()?.max(pass()?))
+}
+
+/// The 99th percentile of sends and of pulls of the message just sent; beside readers that pause so long.
+fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<[Duration; 2]> {
+    let runs = AtomicBool::new(true);
+    let goes_on = || {
+        std::thread::sleep(readers.unwrap_or_default());
+        runs.load(Ordering::Relaxed)
+    };
+    let reader = |queue_id| -> Result<()> {
+        while readers.is_some() && goes_on() {
+            read(broker, "old", queue_id, goes_on)?;
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..QUEUES).map(|id| scope.spawn(move || reader(id))).collect();
+        let timed = time_sends(broker);
+        runs.store(false, Ordering::Relaxed);
+        threads.into_iter().try_for_each(|it| it.join().expect("a reader panics"))?;
+        timed
+    })
+}
+
+fn time_sends(broker: SocketAddr) -> Result<[Duration; 2]> {
+    let (mut wire, mut sends, mut pulls) = (Wire::connect(broker)?, Vec::new(), Vec::new());
+    wire.ask(&ask::topic("new", 1))?;
+    for _ in 0..SENDS {
+        let started = clock::instant();
+        let offset = ask::send_one(&mut wire, "new", 0)?.queue_offset;
+        let sent = started.elapsed();
+        wire.ask(&PullMessage::everything("readers", "new", 0, offset, 1))?;
+        pulls.push(started.elapsed() - sent);
+        sends.push(sent);
+        std::thread::sleep(Duration::from_millis(1).saturating_sub(started.elapsed()));
+    }
+    Ok([sends, pulls].map(|mut times| *times.select_nth_unstable(SENDS as usize * 99 / 100).1))
+}
+
+/// Bytes that come from the object store for each byte of a topic.
+fn one_of_many(messages: usize) -> Result<f64> {
+    let ours = Ours::start(messages, true)?;
+    let (broker, topic) = (ours.server.broker, |number| format!("topic-{}", number % TOPICS));
+    call_all(broker, TOPICS, |number| ask::request(&ask::topic(&topic(number), 1)))?;
+    call_all(broker, messages, |number| ask::plain_send(&topic(number), 0, &BODY))?;
+    ours.move_away()?;
+    // Reading back what is uploaded would count as well.
+    let mut wire = Wire::connect(broker)?;
+    until("uploads do not end", || Ok(status(&mut wire, "tieredStoreWaitingFiles")? == 0))?;
+    let before = ours.bytes("download")?;
+    let (_, bytes) = read(broker, &topic(77), 0, || true)?;
+    Ok((ours.bytes("download")? - before) / bytes as f64)
+}
+
+fn stock_speed(messages: usize) -> Result<f64> {
+    let home = tempfile::tempdir()?;
+    let archive = home.path().join("archive");
+    let (_nameserver, address) = cluster::nameserver(&home.path().join("names"))?;
+    let provider = "org.apache.rocketmq.tieredstore.provider.PosixFileSegment";
+    let settings = [
+        ("messageStorePlugIn", "org.apache.rocketmq.tieredstore.TieredMessageStore"),
+        ("tieredBackendServiceProvider", provider),
+        ("tieredStoreFilePath", &archive.display().to_string()),
+        ("tieredStorageLevel", "FORCE"),
+        ("brokerFastFailureEnable", "false"),
+        ("osPageCacheBusyTimeOutMills", "60000"),
+    ];
+    let (_broker, broker) = stock::broker_with(home.path(), address, "stock", &settings)?;
+    fill(broker, "old", messages)?;
+    let sent = status(&mut Wire::connect(broker)?, "commitLogMaxOffset")?;
+    until("the stock broker does not upload", || Ok(bytes_below(&archive) >= sent))?;
+    speed(broker, messages)
+}
+
+fn bytes_below(path: &Path) -> u64 {
+    match std::fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| bytes_below(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
