@@ -3,9 +3,12 @@
 
 mod api;
 mod client;
+mod clusters;
 mod counts;
 mod guards;
 mod history;
+mod job;
+mod keys;
 mod lane;
 mod manage;
 mod members;
@@ -13,6 +16,8 @@ pub(crate) mod needs;
 mod parked;
 mod past;
 mod plan;
+mod positions;
+mod problem;
 mod reader;
 mod ready;
 mod records;
@@ -24,17 +29,15 @@ mod topics;
 mod vault;
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use auth::Credentials;
 use eventbridge::address::Policy;
 use eventbridge::delivery::Exhausted;
 use eventbridge::event::Event;
 use eventbridge::rule::State;
-use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use protocol::id::UniqueIds;
 use protocol::properties::{self, name};
@@ -43,15 +46,16 @@ use remoting::process::Shutdown;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use crate::backend::cluster::{Cluster, Foreign};
-use crate::backend::{Backend, Entry, Failed};
+use crate::backend::{Entry, Failed};
 use crate::proxy::Proxy;
 
 use client::Client;
+use clusters::Clusters;
 use counts::Buses;
 use guards::Unfit;
 use history::History;
-use lane::{Job, Lane};
+use job::Job;
+use lane::Lane;
 use parked::Parked;
 use plan::Plan;
 use ready::Aim;
@@ -79,8 +83,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// Deliveries of a rule that does not work at the moment come back after this.
 const HELD_MS: i64 = 30_000;
 const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-/// Other clusters to which connections are kept.
-const CLUSTERS_MAX: usize = 64;
 
 /// Why an event that was put is not stored.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -100,9 +102,6 @@ impl NotPut {
         matches!(self, Self::Failed(_))
     }
 }
-
-/// Other clusters by their nameservers and our access key there.
-type Clusters = HashMap<(String, Option<String>), (Option<Credentials>, Arc<Backend>)>;
 
 /// The event bridge of one proxy.
 #[derive(Debug)]
@@ -256,7 +255,7 @@ impl Bridge {
             match passed.next().unwrap_or(Ok(())).and_then(|()| self.entry(event)) {
                 Ok(entry) => {
                     places.push(outcomes.len());
-                    messages.push((lane::key(event).map(str::to_owned), entry));
+                    messages.push((job::key(event).map(str::to_owned), entry));
                     // Replaced below by what becomes of it.
                     outcomes.push(Err(NotPut::Failed(topics::nowhere())));
                 }
@@ -369,48 +368,4 @@ impl Bridge {
             }
         }
     }
-
-    /// The brokers of another cluster, for a user there.
-    fn elsewhere(self: &Arc<Self>, nameservers: &str, signer: Option<Credentials>) -> Arc<Backend> {
-        let user = signer.as_ref().map(|signer| signer.access_key.clone());
-        let key = (nameservers.to_owned(), user);
-        let mut clusters = self.clusters.lock();
-        // One that was given another secret is made anew.
-        if let Some((_, backend)) = clusters.get(&key).filter(|(known, _)| *known == signer) {
-            return backend.clone();
-        }
-        // Whoever still sends there has the connections, and whoever comes again makes new ones.
-        if clusters.len() >= CLUSTERS_MAX
-            && let Some(any) = clusters.keys().next().cloned()
-        {
-            clusters.remove(&any);
-        }
-        let addresses = nameservers.split(';').map(str::trim).filter(|one| !one.is_empty());
-        let addresses = addresses.map(str::to_owned).collect();
-        // Brokers are where a foreign nameserver says: all are looked at like any other target.
-        let bridge = Arc::downgrade(self);
-        let finds = move |address: String| -> BoxFuture<'static, Result<SocketAddr, String>> {
-            let bridge = bridge.clone();
-            Box::pin(async move {
-                let bridge = bridge.upgrade().ok_or("the proxy ends")?;
-                let (host, port) = address
-                    .rsplit_once(':')
-                    .and_then(|(host, port)| {
-                        Some((host.trim_matches(['[', ']']), port.parse().ok()?))
-                    })
-                    .ok_or_else(|| format!("`{address}` is not host:port"))?;
-                bridge.client.address(host, port).await.map_err(|error| error.to_string())
-            })
-        };
-        let foreign = Foreign { signer: signer.clone(), finds: Arc::new(finds) };
-        let cluster = Cluster::new(addresses, self.ending.clone(), |_, _| {}).with_foreign(foreign);
-        let backend = Arc::new(Backend::Cluster(Arc::new(cluster)));
-        clusters.insert(key, (signer, backend.clone()));
-        backend
-    }
-}
-
-/// What went wrong between this proxy and brokers, for a client.
-fn unavailable(failed: &Failed) -> String {
-    format!("the brokers cannot do this now: {failed}")
 }

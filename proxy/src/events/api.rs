@@ -10,8 +10,8 @@ use remoting::http::{Method, Reply, Request, Router, StatusCode};
 use serde_json::{Value, json};
 
 use super::Bridge;
-use super::manage::Problem;
 use super::past::Span;
+use super::problem::Problem;
 use super::ready::Ready;
 
 /// Makes an async function one that a table can hold.

@@ -7,7 +7,7 @@ use eventbridge::event::Event;
 use eventbridge::schema::{Checker, ERROR_ATTRIBUTE, Enforce, Fault, Schema, Version, list};
 
 use super::NotPut;
-use super::schemas::kind_of;
+use super::keys::kind_of;
 
 /// A property of messages whose data was looked at when they were put. Clients that write to a topic set none.
 pub(super) const CHECKED: &str = "EB_CHECKED";

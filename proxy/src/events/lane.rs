@@ -6,10 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use eventbridge::delivery::{
-    Breaker, Collector, Exhausted, Line, Next, Pass, Rate, Verdict, Window,
-};
-use eventbridge::event::Event;
+use eventbridge::delivery::{Breaker, Collector, Exhausted, Line, Next, Pass, Rate, Verdict};
 use eventbridge::rule::Order;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -22,6 +19,7 @@ use tracing::error;
 
 use super::Bridge;
 use super::history::{Line as Note, Outcome};
+use super::job::Job;
 use super::ready::Aim;
 use super::target::{self, Ended};
 
@@ -31,55 +29,6 @@ const WAITING_MAX: usize = 16_384;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The shortest time for which a delivery is written down.
 const PARKED_MS_MIN: i64 = 1000;
-
-/// What a reader has read and nobody has settled yet.
-#[derive(Debug)]
-pub(super) struct Place {
-    pub(super) window: Mutex<Window>,
-    /// Set off when something is settled.
-    pub(super) changed: Notify,
-}
-
-/// One event for one target.
-#[derive(Debug, Clone)]
-pub(super) struct Job {
-    pub(super) event: Arc<Event>,
-    /// The same for each attempt.
-    pub(super) id: String,
-    /// The queue of the bus it came from.
-    pub(super) queue: String,
-    pub(super) failures: u32,
-    pub(super) first_ms: i64,
-    pub(super) replay: Option<String>,
-    /// Whose window it is in, and where.
-    pub(super) place: Arc<Place>,
-    pub(super) offset: i64,
-    /// Nobody else is held up if this waits: its reader works for this rule alone.
-    pub(super) alone: bool,
-    /// The reader has ended: nobody hears any more that this is settled.
-    pub(super) stop: Shutdown,
-}
-
-impl Job {
-    pub(super) fn settle(self) {
-        self.place.window.lock().settle(self.offset);
-        self.place.changed.notify_one();
-    }
-
-    fn key(&self, order: Order) -> String {
-        let event = &self.event;
-        match order {
-            Order::Queue | Order::None => self.queue.clone(),
-            // One without a key has nothing to wait for.
-            Order::Key => key(event).unwrap_or(&self.id).to_owned(),
-        }
-    }
-}
-
-/// What keeps events in order: those with the same key are in the same queue.
-pub(super) fn key(event: &Event) -> Option<&str> {
-    event.attribute("partitionkey").or(event.subject.as_deref())
-}
 
 /// What became of the deliveries to one target, since this process started.
 #[derive(Debug, Default, Serialize)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use eventbridge::event::Event;
 use eventbridge::rule::{
-    Bus, Connection, DEFAULT_BUS, Destination, Invalid, Progress, Replay, Rule, Start, State,
+    Bus, Connection, DEFAULT_BUS, Destination, Progress, Replay, Rule, Start, State,
 };
 use http::StatusCode;
 use protocol::header::offset::SearchOffset;
@@ -14,48 +14,18 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tracing::warn;
 
-use super::plan::{CLAIM, Reader, filter_of, key};
-use super::reader::{self, Queue};
+use super::keys::{CLAIM, key};
+use super::plan::filter_of;
+use super::positions::{self, Reader};
+use super::problem::Problem;
 use super::ready::Ready;
 use super::records::NotKept;
-use super::{Bridge, QUEUES, topics, unavailable};
+use super::topics::{self, Queue};
+use super::{Bridge, QUEUES};
 use crate::backend::Failed;
 
 /// How often a change is tried again that met another one.
 const ATTEMPTS_MAX: usize = 5;
-
-/// Why something was not done: for a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Problem {
-    pub(super) status: StatusCode,
-    pub(super) message: String,
-}
-
-impl Problem {
-    pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
-    }
-
-    pub(super) fn bad(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, message)
-    }
-
-    pub(super) fn missing(message: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, message)
-    }
-}
-
-impl From<Invalid> for Problem {
-    fn from(invalid: Invalid) -> Self {
-        Self::bad(invalid.to_string())
-    }
-}
-
-impl From<Failed> for Problem {
-    fn from(failed: Failed) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, unavailable(&failed))
-    }
-}
 
 type Done<T> = Result<T, Problem>;
 
@@ -226,15 +196,17 @@ impl Bridge {
     async fn place(&self, reader: &Reader, queue: &Queue, origin: &Origin) -> Result<(), Failed> {
         let backend = &self.proxy.backend;
         let offset = match origin {
-            Origin::Start(Start::Latest) => reader::end(backend, queue).await?,
-            Origin::Start(Start::Earliest) => reader::begin(backend, queue).await?,
+            Origin::Start(Start::Latest) => positions::end(backend, queue).await?,
+            Origin::Start(Start::Earliest) => positions::begin(backend, queue).await?,
             Origin::Start(Start::Timestamp(at_ms)) => self.at(queue, *at_ms).await?,
-            Origin::Of(other) => match reader::committed(backend, &other.group(), queue).await? {
-                Some(offset) => offset,
-                None => reader::begin(backend, queue).await?,
-            },
+            Origin::Of(other) => {
+                match positions::committed(backend, &other.group(), queue).await? {
+                    Some(offset) => offset,
+                    None => positions::begin(backend, queue).await?,
+                }
+            }
         };
-        reader::commit(backend, &reader.group(), queue, offset).await
+        positions::commit(backend, &reader.group(), queue, offset).await
     }
 
     /// The first offset of a queue that was stored at this time or later.
@@ -418,7 +390,7 @@ impl Bridge {
             let group = Reader::Replay { bus: bus.to_owned(), replay: name.to_owned() }.group();
             for queue in self.queues(&self.need_bus(bus)?).await? {
                 let last = self.at(&queue, replay.until_ms).await?;
-                let position = reader::committed(&self.proxy.backend, &group, &queue).await?;
+                let position = positions::committed(&self.proxy.backend, &group, &queue).await?;
                 if position.unwrap_or(0) < last {
                     return Ok(());
                 }

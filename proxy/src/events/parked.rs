@@ -4,7 +4,7 @@
 use eventbridge::event::Event;
 use protocol::properties::{self, name};
 
-use super::lane::Job;
+use super::job::Job;
 use super::ready::Aim;
 
 /// The delay levels of brokers, in seconds.

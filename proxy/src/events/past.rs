@@ -16,11 +16,12 @@ use serde_json::{Value, json};
 
 use super::guards::CHECKED;
 use super::history::{self, Line, Outcome};
-use super::manage::Problem;
 use super::parked::Parked;
-use super::reader::{self, Queue, read_event};
+use super::problem::Problem;
+use super::reader::read_event;
 use super::ready::Ready;
-use super::{Bridge, DEAD_PREFIX, QUEUES, RETRY_TOPIC, topics};
+use super::topics::{self, Queue};
+use super::{Bridge, DEAD_PREFIX, QUEUES, RETRY_TOPIC, positions};
 use crate::backend::{Entry, Pulled};
 
 /// Properties of a dead letter that say how it came to be one.
@@ -366,7 +367,7 @@ impl Bridge {
                 let group = redriven(&parked);
                 let done = match positions.get(&group) {
                     Some(done) => *done,
-                    None => reader::committed(backend, &group, &queue).await?.unwrap_or(0),
+                    None => positions::committed(backend, &group, &queue).await?.unwrap_or(0),
                 };
                 if offset < done {
                     continue;
@@ -386,7 +387,7 @@ impl Bridge {
                 count += 1;
             }
             for (group, position) in positions {
-                reader::commit(backend, &group, &queue, position).await?;
+                positions::commit(backend, &group, &queue, position).await?;
             }
         }
         Ok(count)

@@ -13,13 +13,11 @@ use serde_json::Value;
 use tracing::warn;
 
 use super::guards::Guards;
+use super::keys::{CLAIM, kind_of};
+use super::positions::Reader;
 use super::ready::{Aim, Ready};
 use super::records;
-use super::schemas::kind_of;
 use super::vault::Vault;
-
-/// What the key of a schedule's last time begins with.
-pub(super) const CLAIM: &str = "claim";
 
 /// Everything, ready for use. Changes come one by one.
 #[derive(Debug, Default)]
@@ -48,69 +46,6 @@ struct OneBus {
     /// The rules that read together.
     matcher: Matcher<String>,
     guards: Arc<Guards>,
-}
-
-/// Somebody who reads a topic with positions of its own.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) enum Reader {
-    /// All rules of a bus that need not wait.
-    Bus(String),
-    /// A rule that was paused or began in the past.
-    Rule {
-        bus: String,
-        rule: String,
-    },
-    /// A target that gets its events in order.
-    Target {
-        bus: String,
-        rule: String,
-        target: String,
-    },
-    Replay {
-        bus: String,
-        replay: String,
-    },
-    /// Deliveries that are to be tried again, or that a schedule has made.
-    Retries,
-    /// Whoever has the queue of the records looks after the schedules.
-    Schedules,
-}
-
-impl Reader {
-    /// The bus whose events it reads.
-    pub(super) fn bus(&self) -> Option<&str> {
-        match self {
-            Self::Bus(bus)
-            | Self::Rule { bus, .. }
-            | Self::Target { bus, .. }
-            | Self::Replay { bus, .. } => Some(bus),
-            Self::Retries | Self::Schedules => None,
-        }
-    }
-
-    /// The consumer group whose offsets say how far it has come.
-    pub(super) fn group(&self) -> String {
-        // Names of rules may have dots, which groups may not, and no `|`.
-        let text = match self {
-            Self::Bus(bus) => format!("EVENTBRIDGE%{bus}"),
-            Self::Rule { bus, rule } => format!("EVENTBRIDGE%{bus}%{rule}"),
-            Self::Target { bus, rule, target } => format!("EVENTBRIDGE%{bus}%{rule}%{target}"),
-            Self::Replay { bus, replay } => format!("EVENTBRIDGE%{bus}%%{replay}"),
-            Self::Retries => "EVENTBRIDGE%%RETRY".to_owned(),
-            Self::Schedules => "EVENTBRIDGE%%SCHEDULES".to_owned(),
-        };
-        let text = text.replace('.', "|");
-        if text.len() <= protocol::name::GROUP_BYTES_MAX {
-            return text;
-        }
-        let hash = eventbridge::delivery::delivery_id(&text, "", 0, "", "");
-        format!("{}{hash}", &text[..protocol::name::GROUP_BYTES_MAX - hash.len()])
-    }
-}
-
-/// The key under which something is kept.
-pub(super) fn key(kind: &str, parts: &[&str]) -> String {
-    format!("{kind}/{}", parts.join("/"))
 }
 
 impl Plan {
@@ -414,6 +349,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::events::keys::key;
 
     fn plan(rules: &[Value]) -> Plan {
         let mut plan = Plan::default();

@@ -8,24 +8,21 @@ use bytes::Bytes;
 use eventbridge::delivery::{Window, delivery_id};
 use eventbridge::event::Event;
 use parking_lot::Mutex;
-use protocol::header::offset::{
-    GetMaxOffset, GetMinOffset, QueryConsumerOffset, UpdateConsumerOffset,
-};
 use protocol::header::pull::PullMessage;
 use protocol::properties;
 use protocol::record::{Record, sys_flag};
-use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
+use super::Bridge;
 use super::guards::CHECKED;
-use super::lane::{Job, Place};
+use super::job::{Job, Place};
 use super::parked::Parked;
-use super::plan::Reader;
-use super::{Bridge, topics};
-use crate::backend::{Backend, Failed, Pulled};
+use super::positions::{Reader, begin, commit, committed};
+use super::topics::{self, Queue};
+use crate::backend::{Failed, Pulled};
 
 /// Events read and not settled; the reader waits then.
 const OPEN_MAX: usize = 4096;
@@ -42,73 +39,6 @@ const GRACE: Duration = Duration::from_millis(1500);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Bytes of a message that was compressed.
 const UNPACKED_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
-/// A queue of a topic.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(super) struct Queue {
-    pub(super) topic: String,
-    pub(super) broker: String,
-    pub(super) id: i32,
-}
-
-impl Queue {
-    /// How deliveries name it.
-    fn text(&self) -> String {
-        format!("{}/{}", self.broker, self.id)
-    }
-}
-
-/// The offset a group has committed, if any.
-pub(super) async fn committed(
-    backend: &Backend,
-    group: &str,
-    queue: &Queue,
-) -> Result<Option<i64>, Failed> {
-    let header = QueryConsumerOffset {
-        consumer_group: group.to_owned(),
-        topic: queue.topic.clone(),
-        queue_id: queue.id,
-        set_zero_if_not_found: Some(false),
-    };
-    match backend.ask(&queue.broker, &header, Vec::new()).await {
-        Ok((reply, _)) => Ok(Some(reply.offset)),
-        Err(Failed::Refused { code, .. }) if code == ReplyCode::QueryNotFound.to_wire() => Ok(None),
-        Err(failed) => Err(failed),
-    }
-}
-
-pub(super) async fn commit(
-    backend: &Backend,
-    group: &str,
-    queue: &Queue,
-    offset: i64,
-) -> Result<(), Failed> {
-    let header = UpdateConsumerOffset {
-        consumer_group: group.to_owned(),
-        topic: queue.topic.clone(),
-        queue_id: queue.id,
-        commit_offset: offset,
-    };
-    match backend.ask(&queue.broker, &header, Vec::new()).await {
-        Err(Failed::Refused { code, .. })
-            if code == ReplyCode::SubscriptionGroupNotExist.to_wire() =>
-        {
-            topics::make_group(backend, &queue.broker, group).await?;
-            backend.ask(&queue.broker, &header, Vec::new()).await.map(|_| ())
-        }
-        outcome => outcome.map(|_| ()),
-    }
-}
-
-pub(super) async fn end(backend: &Backend, queue: &Queue) -> Result<i64, Failed> {
-    let header = GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
-    Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
-}
-
-pub(super) async fn begin(backend: &Backend, queue: &Queue) -> Result<i64, Failed> {
-    let header = GetMinOffset { topic: queue.topic.clone(), queue_id: queue.id };
-    Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
-}
 
 /// Reads until it is told to stop; a replay also stops at its end.
 pub(super) async fn run(bridge: Arc<Bridge>, reader: Reader, queue: Queue, stop: Shutdown) {

@@ -11,7 +11,7 @@ use eventbridge::schedule::{self, Schedule};
 use eventbridge::schema::impact::Asks;
 use eventbridge::transform::{Context, Output, Transform, TransformError};
 
-use super::plan::Reader;
+use super::positions::Reader;
 
 /// A rule whose filter and parameters were read.
 #[derive(Debug, Clone)]

@@ -15,9 +15,9 @@ use remoting::clock;
 use remoting::process::Shutdown;
 use tracing::debug;
 
-use super::manage::Problem;
+use super::keys::{CLAIM, key};
 use super::parked::Parked;
-use super::plan::{CLAIM, key};
+use super::problem::Problem;
 use super::ready::Ready;
 use super::{Bridge, QUEUES, RETRY_TOPIC, history, topics};
 use crate::backend::Entry;

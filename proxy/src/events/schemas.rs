@@ -8,8 +8,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::Bridge;
-use super::manage::Problem;
-use super::plan::key;
+use super::keys::key;
+use super::problem::Problem;
 
 /// Rules that are told to break.
 const BROKEN_MAX: usize = 100;
@@ -45,11 +45,6 @@ pub(super) struct Checked {
 /// The record of a schema. Types may have any characters, keys of records may not.
 fn record(bus: &str, kind: &str) -> String {
     key("schema", &[bus, &utf8_percent_encode(kind, NON_ALPHANUMERIC).to_string()])
-}
-
-/// The type that a part of a key stands for.
-pub(super) fn kind_of(part: &str) -> String {
-    percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
 impl Bridge {

@@ -12,9 +12,9 @@ use remoting::process::Shutdown;
 use tokio::task::JoinSet;
 use tracing::debug;
 
-use super::plan::Reader;
-use super::reader::{self, Queue};
-use super::{Bridge, QUEUES, RETRY_TOPIC, members, schedules, topics};
+use super::positions::Reader;
+use super::topics::{self, Queue};
+use super::{Bridge, QUEUES, RETRY_TOPIC, members, reader, schedules};
 
 /// How often it is looked who is here.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use eventbridge::rule::{Auth, Connection, Kind, check_name};
 use protocol::properties::{self, name as property};
 use tokio::io::AsyncWriteExt as _;
 
-use super::lane::Job;
+use super::job::Job;
 use super::ready::Aim;
 use super::{Bridge, topics};
 use crate::backend::{Backend, Entry, Failed};

@@ -14,7 +14,6 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-use super::reader::Queue;
 use crate::backend::route::{Holder, Route, consistent_hash};
 use crate::backend::{Backend, Entry, Failed, Outgoing, Pulled, Stored, refused};
 
@@ -23,6 +22,21 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of messages that are stored together.
 const TOGETHER_BYTES_MAX: usize = 1024 * 1024;
 const SUSPEND: i32 = 2;
+
+/// A queue of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) struct Queue {
+    pub(super) topic: String,
+    pub(super) broker: String,
+    pub(super) id: i32,
+}
+
+impl Queue {
+    /// How deliveries name it.
+    pub(super) fn text(&self) -> String {
+        format!("{}/{}", self.broker, self.id)
+    }
+}
 
 pub(super) fn nowhere() -> Failed {
     refused(ReplyCode::TopicNotExist, "the topic is on no broker")

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 
 use super::{BYTES_MAX, with};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 
 mod archives;
 mod connections;

@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 use super::put::{hook, put_all, received};
 use super::{BYTES_MAX, EVENTS_BYTES_MAX, with};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 
 mod connections;
 mod sources;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Answer, body, ok};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 
 /// A file that holds everything somebody wants.
 #[derive(Deserialize)]

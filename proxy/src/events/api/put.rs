@@ -7,7 +7,7 @@ use remoting::http::{Reply, Request, StatusCode, header};
 use serde_json::{Value, json};
 
 use super::Answer;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 use crate::events::topics::{self, Placed};
 use crate::events::{Bridge, EVENTS_MAX, NotPut};
 

@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 
 use super::{BYTES_MAX, body, with};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
-use crate::events::schemas::{kind_of, no_version};
+use crate::events::keys::kind_of;
+use crate::events::problem::Problem;
+use crate::events::schemas::no_version;
 
 const PATH: &str = "/v1/registry/{bus}/{*path}";
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Answer, Handler, named, number, ok, span};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 use crate::events::schemas::no_version;
 
 pub(super) fn table() -> Vec<(Method, &'static str, Handler)> {

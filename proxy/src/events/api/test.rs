@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::{Answer, body, number, ok};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
-use crate::events::plan::{CLAIM, key};
+use crate::events::keys::{CLAIM, key};
+use crate::events::problem::Problem;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

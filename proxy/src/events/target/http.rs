@@ -18,7 +18,7 @@ use ring::hmac;
 use super::{Attempt, Ended, again, leaving, never, required, text, together};
 use crate::events::Bridge;
 use crate::events::client::Unanswered;
-use crate::events::lane::Job;
+use crate::events::job::Job;
 use crate::events::ready::Aim;
 
 /// The extension that tells deliveries apart where several events share the headers.

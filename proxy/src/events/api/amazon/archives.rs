@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::{Input, last, milliseconds, page, seconds};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
-use crate::events::plan::key;
+use crate::events::keys::key;
+use crate::events::problem::Problem;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Input, page, seconds};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 
 fn destination_out(destination: &Destination) -> Value {
     let mut out = json!({"Name": destination.name, "HttpMethod": destination.method,

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Input, last};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 
 pub(super) async fn put(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem> {
     let ready = bridge.need_rule(input.bus("EventBusName"), input.need("Rule")?)?;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Input, page};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::problem::Problem;
 
 const PRIVATE: &str = "PrivateNetwork";
 

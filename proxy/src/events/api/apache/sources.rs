@@ -11,9 +11,9 @@ use serde_json::{Map, Value, json};
 
 use super::{Input, page};
 use crate::events::Bridge;
-use crate::events::manage::Problem;
+use crate::events::keys::key;
 use crate::events::past::{Seen, Span};
-use crate::events::plan::key;
+use crate::events::problem::Problem;
 
 /// Types are those of so many days.
 const SEEN_MS: i64 = 7 * 86_400_000;
