@@ -15,9 +15,14 @@ pub(crate) fn bytes(space: u64, bytes: &[u8]) -> u64 {
         hash = mix(hash ^ u64::from_le_bytes(*word), K);
         rest = after;
     }
-    let mut last = [0; 8];
-    last[..rest.len()].copy_from_slice(rest);
-    mix(hash ^ u64::from_le_bytes(last), 0xa076_1d64_78bd_642f)
+    // Copying a few bytes would be a call, and reading them back a stall.
+    let last = match (rest.first_chunk(), rest.last_chunk()) {
+        (Some(low), Some(high)) => {
+            u64::from(u32::from_le_bytes(*low)) | u64::from(u32::from_le_bytes(*high)) << 32
+        }
+        _ => rest.iter().fold(0, |last, byte| last << 8 | u64::from(*byte)),
+    };
+    mix(hash ^ last, 0xa076_1d64_78bd_642f)
 }
 
 /// For keys that are hashes already.

@@ -5,7 +5,7 @@ mod check;
 
 use std::borrow::Cow;
 
-pub(crate) use check::{Keys, check};
+pub(crate) use check::{Keys, check, plain_end};
 
 /// Arrays and objects inside one another.
 pub const DEPTH_MAX: usize = 128;

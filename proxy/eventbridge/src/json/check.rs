@@ -21,6 +21,27 @@ pub(crate) fn check(text: &str) -> Result<Keys, JsonError> {
     Ok(if checker.twins { Keys::Twins } else { Keys::Unique })
 }
 
+/// The first quote, backslash or control character from `at` on, or the end. Looks at eight bytes at a time.
+#[inline]
+pub(crate) fn plain_end(bytes: &[u8], mut at: usize) -> usize {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // Sets the high bit of the first byte that is below a limit; what it does to later ones does not count.
+    let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word;
+    while let Some(word) = bytes.get(at..).and_then(|rest| rest.first_chunk()) {
+        let word = u64::from_le_bytes(*word);
+        let is = |byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+        let found = (is(b'"') | is(b'\\') | below(word, 0x20)) & (ONES << 7);
+        if found != 0 {
+            return at + found.trailing_zeros() as usize / 8;
+        }
+        at += 8;
+    }
+    while bytes.get(at).is_some_and(|byte| !matches!(byte, b'"' | b'\\' | 0..0x20)) {
+        at += 1;
+    }
+    at
+}
+
 struct Checker<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -134,7 +155,7 @@ impl Checker<'_> {
     fn key(&mut self, first: usize, start: usize) {
         let key = &self.bytes[start..self.at];
         // The same key can be written in two ways.
-        self.twins |= memchr::memchr(b'\\', key).is_some();
+        self.twins |= plain_end(self.bytes, start + 1) + 1 < self.at;
         let hash = crate::hash::bytes(0, key);
         let others = &self.keys[first..];
         if others.len() <= FEW_KEYS {
@@ -144,15 +165,15 @@ impl Checker<'_> {
     }
 
     fn string(&mut self) -> Checked {
-        self.at += 1;
+        self.at = plain_end(self.bytes, self.at + 1);
         while let Some(&byte) = self.bytes.get(self.at) {
             self.at += 1;
             match byte {
                 b'"' => return Ok(()),
                 b'\\' => self.escape()?,
-                0..0x20 => return Err(self.error("a control character must be escaped")),
-                _ => {}
+                _ => return Err(self.error("a control character must be escaped")),
             }
+            self.at = plain_end(self.bytes, self.at);
         }
         Err(self.error("it ends inside a string"))
     }
@@ -215,9 +236,7 @@ impl Checker<'_> {
 
     fn digits(&mut self) -> Checked {
         let start = self.at;
-        while self.peek().is_ascii_digit() {
-            self.at += 1;
-        }
+        self.at += self.bytes[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         if self.at == start { Err(self.error("a digit is expected here")) } else { Ok(()) }
     }
 }
@@ -268,6 +287,16 @@ mod tests {
             (format!("{{{},\"50\":1}}", many.join(",")), Keys::Twins),
         ] {
             assert_eq!(check(&text), Ok(keys), "{text}");
+        }
+    }
+
+    #[test]
+    fn plain_text_ends_at_the_same_byte_wherever_that_stands() {
+        for (byte, at) in (0..=255).flat_map(|byte| (0..20).map(move |at| (byte, at))) {
+            let mut text = [0xc3; 20];
+            text[at] = byte;
+            let ends = matches!(byte, b'"' | b'\\' | 0..0x20);
+            assert_eq!(plain_end(&text, 0), if ends { at } else { 20 });
         }
     }
 }

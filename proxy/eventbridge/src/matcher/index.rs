@@ -562,9 +562,11 @@ fn range(bounds: &[(Relation, Decimal)]) -> Option<Range> {
 struct Ranges {
     sorted: Vec<(Range, u32)>,
     highest: Vec<End>,
+    /// The highest end up to each block: the blocks before the first that reaches a number are not looked at.
+    reach: Vec<End>,
 }
 
-const BLOCK: usize = 64;
+const BLOCK: usize = 16;
 
 impl Ranges {
     fn insert(&mut self, range: Range, id: u32) {
@@ -585,15 +587,19 @@ impl Ranges {
     fn measure(&mut self, from: usize) {
         let block = from / BLOCK;
         self.highest.truncate(block);
+        self.reach.truncate(block);
         for block in self.sorted[(block * BLOCK).min(self.sorted.len())..].chunks(BLOCK) {
             self.highest.extend(block.iter().map(|(range, _)| range.to).max());
+            self.reach.extend(self.reach.last().max(self.highest.last()).copied());
         }
     }
 
     fn find(&self, number: &Decimal, found: &mut impl Extend<u32>) {
         let end = self.sorted.partition_point(|(range, _)| range.from <= Some(*number));
         let number = End::At(*number);
-        for (block, highest) in self.sorted[..end].chunks(BLOCK).zip(&self.highest) {
+        let first = self.reach.partition_point(|reach| *reach < number);
+        let blocks = self.sorted[..end].chunks(BLOCK).skip(first);
+        for (block, highest) in blocks.zip(&self.highest[first..]) {
             if *highest >= number {
                 let within = block.iter().filter(|(range, _)| range.to >= number);
                 found.extend(within.map(|(_, id)| *id));

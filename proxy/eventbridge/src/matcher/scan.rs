@@ -176,12 +176,7 @@ impl<'e> Scanner<'e, '_> {
     fn object(&mut self, node: u32, place: Place) {
         self.at += 1;
         while self.next() == b'"' {
-            let key = self.raw_string();
-            let child = if memchr::memchr(b'\\', key.as_bytes()).is_none() {
-                self.paths.child(node, key.as_bytes())
-            } else {
-                self.paths.child(node, json::unescape(key).as_bytes())
-            };
+            let child = self.paths.child(node, self.string().as_bytes());
             self.next();
             self.at += 1;
             match child {
@@ -198,26 +193,25 @@ impl<'e> Scanner<'e, '_> {
         self.at += 1;
     }
 
+    #[inline]
     fn string(&mut self) -> Cow<'e, str> {
-        let raw = self.raw_string();
-        if raw.contains('\\') { json::unescape(raw) } else { Cow::Borrowed(raw) }
+        let start = self.at + 1;
+        let has_escapes = self.skip_string();
+        let raw = self.text.get(start..self.at - 1).unwrap_or_default();
+        if has_escapes { json::unescape(raw) } else { Cow::Borrowed(raw) }
     }
 
-    /// What stands between the quotes.
-    fn raw_string(&mut self) -> &'e str {
-        let (start, bytes) = (self.at + 1, self.text.as_bytes());
-        self.at = start;
-        while let Some(byte) = bytes.get(self.at) {
-            match byte {
-                b'"' => {
-                    self.at += 1;
-                    return &self.text[start..self.at - 1];
-                }
-                b'\\' => self.at += 2,
-                _ => self.at += 1,
-            }
+    /// Goes behind the closing quote, and says whether there were escapes.
+    #[inline]
+    fn skip_string(&mut self) -> bool {
+        let bytes = self.text.as_bytes();
+        let first = json::plain_end(bytes, self.at + 1);
+        let mut end = first;
+        while bytes.get(end) == Some(&b'\\') {
+            end = json::plain_end(bytes, end + 2);
         }
-        ""
+        self.at = end + 1;
+        end != first
     }
 
     /// Numbers and words.
@@ -230,28 +224,29 @@ impl<'e> Scanner<'e, '_> {
     fn skip(&mut self) {
         match self.next() {
             b'"' => {
-                self.raw_string();
+                self.skip_string();
             }
-            b'{' | b'[' => {
-                let mut depth = 0_u32;
-                loop {
-                    match self.peek() {
-                        b'"' => {
-                            self.raw_string();
-                            continue;
-                        }
-                        b'{' | b'[' => depth += 1,
-                        b'}' | b']' => depth -= 1,
-                        0 => return,
-                        _ => {}
-                    }
-                    self.at += 1;
-                    if depth == 0 {
-                        return;
-                    }
-                }
-            }
+            b'{' => self.skip_nested(b'{', b'}'),
+            b'[' => self.skip_nested(b'[', b']'),
             _ => self.skip_plain(),
+        }
+    }
+
+    /// Brackets of the other kind need no counting: they close before these do.
+    fn skip_nested(&mut self, open: u8, close: u8) {
+        let (bytes, mut depth) = (self.text.as_bytes(), 0_u32);
+        let next = |at: usize| Some(at + memchr::memchr3(b'"', open, close, bytes.get(at..)?)?);
+        while let Some(at) = next(self.at) {
+            self.at = at;
+            if bytes[at] == b'"' {
+                self.skip_string();
+                continue;
+            }
+            self.at += 1;
+            depth = if bytes[at] == open { depth + 1 } else { depth - 1 };
+            if depth == 0 {
+                return;
+            }
         }
     }
 

@@ -71,3 +71,24 @@ fn long_arrays_are_judged_element_by_element() {
     let data = format!(r#"{{"e": [{}]}}"#, elements.collect::<Vec<_>>().join(","));
     assert_eq!(matcher.matches(&event(&data)), [700]);
 }
+
+#[test]
+fn many_ranges_are_found_while_some_come_and_go() {
+    let range = |id: u32| (id * 37 % 500, id * 37 % 500 + if id == 7 { 200 } else { 1 + id % 9 });
+    let mut matcher = Matcher::new();
+    for id in 0..300 {
+        let (from, to) = range(id);
+        matcher.insert(
+            id,
+            &pattern(&format!(
+                r#"{{"data": {{"n": [{{"numeric": [">=", {from}, "<=", {to}]}}]}}}}"#
+            )),
+        );
+    }
+    assert!((200..300).all(|id| matcher.remove(&id)));
+    for n in 0..520 {
+        let expected: Vec<u32> =
+            (0..200).filter(|id| range(*id).0 <= n && n <= range(*id).1).collect();
+        assert_eq!(matcher.matches(&event(&format!(r#"{{"n": {n}}}"#))), expected, "{n}");
+    }
+}
