@@ -5,8 +5,8 @@ import software.amazon.event.ruler.Machine;
 
 /** event-ruler with the rules and events of a folder: Figures FOLDER. Rules it has no time for are left out. */
 final class Figures {
-    private static final long BUILD_MAX = 60_000_000_000L;
-    private static final long PASS_MAX = 5_000_000_000L;
+    private static final long BUILD_MAX = 30_000_000_000L;
+    private static final long PASS_MAX = 2_000_000_000L;
 
     public static void main(String[] arguments) throws Exception {
         Path folder = Path.of(arguments[0]);
@@ -38,7 +38,7 @@ final class Figures {
             begun = System.nanoTime();
             machine.addRule("one more", rules.get(0));
             double more = (System.nanoTime() - begun) / 1e3;
-            System.out.printf("event-ruler 2.0.1, %d rules, %s: %.0f events/s, %d B a rule, built in %.1f s, one more rule %.0f µs; "
+            System.out.printf("event-ruler 2.0.1, %d rules, %s: %.0f events/s, %d B a rule, built in %.1f s, one more rule %.0f us; "
                 + "%d matches%n", count, kind, best, memory / count, built, more, matches);
         }
     }

@@ -1,12 +1,14 @@
-//! quamina with the rules and events of a folder: `quamina-figures FOLDER`. Rules it has no time for are left out.
+//! quamina with the rules and events of a folder: `quamina-figures FOLDER KIND…`. Rules it has no time or memory for are left out.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quamina::Quamina;
 
-const BUILD_MAX: Duration = Duration::from_secs(60);
-const PASS_MAX: Duration = Duration::from_secs(5);
+const BUILD_MAX: Duration = Duration::from_secs(30);
+const PASS_MAX: Duration = Duration::from_secs(2);
+/// No further rule is added beyond this, so that a small machine survives.
+const BYTES_MAX: usize = 4 << 30;
 
 fn resident() -> usize {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
@@ -17,13 +19,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = std::env::args().nth(1).ok_or("name a folder")?;
     let folder = Path::new(&folder);
     let events = std::fs::read_to_string(folder.join("events"))?;
-    for kind in ["exact", "mixed"] {
-        let rules = std::fs::read_to_string(folder.join(kind))?;
+    for kind in std::env::args().skip(2) {
+        let rules = std::fs::read_to_string(folder.join(&kind))?;
         let (before, begun) = (resident(), Instant::now());
         let mut matcher = Quamina::new();
         let (mut count, mut refused) = (0, 0);
         for (number, rule) in rules.lines().enumerate() {
-            if begun.elapsed() > BUILD_MAX {
+            if begun.elapsed() > BUILD_MAX || number % 16 == 1 && resident() > BYTES_MAX {
                 break;
             }
             count += 1;
