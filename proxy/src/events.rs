@@ -5,9 +5,11 @@ mod api;
 mod client;
 mod clusters;
 mod counts;
+mod follow;
 mod guards;
 mod history;
 mod job;
+mod keep;
 mod keys;
 mod lane;
 mod manage;
@@ -18,12 +20,15 @@ mod past;
 mod plan;
 mod positions;
 mod problem;
+mod pulse;
 mod reader;
 mod ready;
 mod records;
+mod redrive;
 mod schedules;
 mod schemas;
 mod share;
+mod stored;
 mod target;
 mod topics;
 mod vault;
@@ -31,20 +36,16 @@ mod vault;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::AtomicI64;
 
 use eventbridge::address::Policy;
-use eventbridge::delivery::Exhausted;
 use eventbridge::event::Event;
-use eventbridge::rule::State;
 use parking_lot::{Mutex, RwLock};
 use protocol::id::UniqueIds;
 use protocol::properties::{self, name};
 use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::sync::Notify;
-use tracing::{debug, warn};
 
 use crate::backend::{Entry, Failed};
 use crate::proxy::Proxy;
@@ -52,15 +53,15 @@ use crate::proxy::Proxy;
 use client::Client;
 use clusters::Clusters;
 use counts::Buses;
+use follow::Freshness;
 use guards::Unfit;
 use history::History;
-use job::Job;
 use lane::Lane;
-use parked::Parked;
 use plan::Plan;
+use problem::Problem;
 use ready::Aim;
 use records::Records;
-use target::{Ended, Tokens};
+use target::Tokens;
 use topics::Placed;
 
 pub(crate) use api::routes;
@@ -76,12 +77,6 @@ const DEAD_PREFIX: &str = "EVENTBRIDGE_DLQ_";
 const QUEUES: i32 = 4;
 /// Events in one request.
 const EVENTS_MAX: usize = 1000;
-/// How long changes are waited for at a time.
-const POLLING: Duration = Duration::from_secs(15);
-/// How often it is looked whether somebody has made the first rule.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// Deliveries of a rule that does not work at the moment come back after this.
-const HELD_MS: i64 = 30_000;
 const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
 /// Why an event that was put is not stored.
@@ -108,6 +103,7 @@ impl NotPut {
 pub(crate) struct Bridge {
     proxy: Arc<Proxy>,
     records: Records,
+    freshness: Freshness,
     plan: RwLock<Plan>,
     /// Set off when rules change.
     changed: Notify,
@@ -121,8 +117,8 @@ pub(crate) struct Bridge {
     /// What this proxy is called among those that share the work.
     me: String,
     ending: Shutdown,
-    /// Brokers delay messages by levels, not to the millisecond.
-    levels_only: AtomicBool,
+    /// Until when messages are delayed by levels, not to the millisecond.
+    levels_until_ms: AtomicI64,
 }
 
 impl Bridge {
@@ -134,11 +130,12 @@ impl Bridge {
         };
         let local = listeners.first().map_or(LOOPBACK, |first| first.bind.ip());
         let ids = UniqueIds::new(local, std::process::id(), rand::random());
-        let me = format!("{}@{:08x}", proxy.own_id, rand::random::<u32>());
+        let me = format!("{}@{:08x}{}", proxy.own_id, rand::random::<u32>(), pulse::MARK);
         let ending = proxy.ending.clone();
         Arc::new(Self {
             proxy,
             records: Records::default(),
+            freshness: Freshness::default(),
             plan: RwLock::new(Plan::new(vault)),
             changed: Notify::new(),
             client: Client::new(policy),
@@ -150,7 +147,7 @@ impl Bridge {
             clusters: Mutex::default(),
             me,
             ending,
-            levels_only: AtomicBool::new(false),
+            levels_until_ms: AtomicI64::new(0),
         })
     }
 
@@ -163,61 +160,13 @@ impl Bridge {
         tokio::join!(following, sharing, writing);
     }
 
-    /// Reads what anybody changes.
-    async fn follow(&self) {
-        let backend = &self.proxy.backend;
-        let mut warned = false;
-        loop {
-            let outcome = match self.records.exist(backend).await {
-                Ok(true) => self.records.read(backend, POLLING).await,
-                Ok(false) => {
-                    tokio::time::sleep(LOOK_EVERY).await;
-                    Ok(false)
-                }
-                Err(failed) => Err(failed),
-            };
-            match outcome {
-                Ok(some) => {
-                    warned = false;
-                    if some {
-                        self.learn();
-                    }
-                }
-                Err(failed) => {
-                    if !warned {
-                        debug!(%failed, "the rules of the event bridge cannot be read at the moment");
-                    }
-                    warned = true;
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                }
-            }
-        }
-    }
-
-    /// Puts what was read to use.
-    fn learn(&self) {
-        // The lock is held from the beginning, or an older change could come after a newer one.
-        let mut plan = self.plan.write();
-        let generation = plan.generation;
-        let lanes = self.lanes.lock();
-        for (key, value) in self.records.changes() {
-            for aim in plan.change(&key, value) {
-                if let Some(lane) = lanes.get(&aim.path()) {
-                    lane.change(&aim);
-                }
-            }
-        }
-        let changed = plan.generation != generation;
-        drop((plan, lanes));
-        if changed {
-            self.changed.notify_one();
-        }
-    }
-
     /// What is on its way to a target.
     fn lane(&self, aim: &Arc<Aim>) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
-        lanes.entry(aim.path()).or_insert_with(|| Lane::new(aim.clone())).clone()
+        if let Some(lane) = lanes.get(&aim.path) {
+            return lane.clone();
+        }
+        lanes.entry(aim.path.clone()).or_insert_with(|| Lane::new(aim.clone())).clone()
     }
 
     fn message_id(&self) -> String {
@@ -229,24 +178,22 @@ impl Bridge {
         &self,
         bus: &str,
         mut events: Vec<Event>,
-    ) -> Result<Vec<Result<Placed, NotPut>>, String> {
+    ) -> Result<Vec<Result<Placed, NotPut>>, Problem> {
         let name = bus;
-        let (bus, guards) = {
-            let plan = self.plan.read();
-            (plan.bus(name), plan.guards(name))
-        };
-        let bus = bus.ok_or_else(|| format!("there is no bus `{name}`"))?;
+        self.catch_up_for(name).await;
+        let bus = self.need_bus(name)?;
+        let guards = self.plan.read().guards(name);
         let mut passed = match guards {
             Some(guards) => guards.pass_all(&mut events).await.into_iter(),
             None => Vec::new().into_iter(),
         };
         let backend = &self.proxy.backend;
-        let route = match backend.route(bus.topic()).await.map_err(|failed| failed.to_string())? {
+        let route = match backend.route(bus.topic()).await? {
             Some(route) => route,
             None => {
                 let made = topics::ensure(backend, bus.topic(), QUEUES).await;
                 self.changed.notify_one();
-                made.map_err(|failed| failed.to_string())?
+                made?
             }
         };
         let mut outcomes: Vec<Result<Placed, NotPut>> = Vec::with_capacity(events.len());
@@ -264,7 +211,7 @@ impl Bridge {
         }
         let stored = topics::store(backend, bus.topic(), &route, messages).await;
         for (place, stored) in places.into_iter().zip(stored) {
-            outcomes[place] = stored.map_err(NotPut::Failed);
+            outcomes[place] = stored.and_then(Placed::confirmed).map_err(NotPut::Failed);
         }
         self.buses.received(name, outcomes.iter().filter(|outcome| outcome.is_ok()).count());
         Ok(outcomes)
@@ -284,88 +231,5 @@ impl Bridge {
             return Err(NotPut::Refused(error.to_owned()));
         }
         Ok(Entry { body, properties: stored, reconsume_times: 0 })
-    }
-
-    /// A delivery that was written down is due.
-    fn again(self: &Arc<Self>, aim: &Arc<Aim>, state: State, job: Job) {
-        let lane = self.lane(aim);
-        if state == State::Enabled {
-            return lane.submit(self, job);
-        }
-        let (bridge, aim) = (self.clone(), aim.clone());
-        tokio::spawn(async move {
-            let at_ms = clock::now_ms() + HELD_MS;
-            if bridge
-                .write_down(&aim, &job, at_ms, Some("the rule does not work at the moment"))
-                .await
-            {
-                job.settle();
-            }
-        });
-    }
-
-    /// Keeps a delivery until it is due. False if the process ends before that is done.
-    async fn write_down(&self, aim: &Aim, job: &Job, at_ms: i64, error: Option<&str>) -> bool {
-        let parked = Parked::new(aim, job, error);
-        self.keep(RETRY_TOPIC, &parked, job, |stored| {
-            let levels = self.levels_only.load(Ordering::Relaxed);
-            parked::delay(stored, at_ms - clock::now_ms(), levels);
-        })
-        .await
-    }
-
-    /// Puts an event with the dead letters of its bus.
-    async fn bury(&self, aim: &Aim, job: &Job, why: Exhausted, ended: &Ended) -> bool {
-        let parked = Parked::new(aim, job, Some(&ended.error));
-        let why = match why {
-            Exhausted::Attempts => "ATTEMPTS",
-            Exhausted::Age => "AGE",
-            Exhausted::Refused => "REFUSED",
-        };
-        let status = ended.status.map(|status| status.to_string());
-        self.keep(&format!("{DEAD_PREFIX}{}", aim.bus), &parked, job, |stored| {
-            properties::append(stored, past::WHY, why.as_bytes());
-            if let Some(status) = &status {
-                properties::append(stored, past::STATUS, status.as_bytes());
-            }
-        })
-        .await
-    }
-
-    /// Stores a delivery in a topic of ours, however long it takes.
-    async fn keep(
-        &self,
-        topic: &str,
-        parked: &Parked,
-        job: &Job,
-        more: impl Fn(&mut Vec<u8>),
-    ) -> bool {
-        let backend = &self.proxy.backend;
-        let mut pause = Duration::from_millis(100);
-        loop {
-            let outcome = async {
-                let route = topics::ensure(backend, topic, QUEUES).await?;
-                let (mut stored, body) = parked.message(&job.event);
-                properties::append(&mut stored, name::UNIQ_KEY, self.message_id().as_bytes());
-                more(&mut stored);
-                let entry = Entry { body, properties: stored, reconsume_times: 0 };
-                let mut outcomes = topics::store(backend, topic, &route, vec![(None, entry)]).await;
-                outcomes.pop().unwrap_or_else(|| Err(topics::nowhere()))
-            };
-            match outcome.await {
-                Ok(_) => return true,
-                // Brokers without timers, or with those switched off, know delay levels.
-                Err(Failed::Refused { .. }) if !self.levels_only.swap(true, Ordering::Relaxed) => {
-                    continue;
-                }
-                Err(failed) => {
-                    warn!(topic, target = %job.id, %failed, "a delivery cannot be written down yet");
-                }
-            }
-            tokio::select! {
-                () = tokio::time::sleep(pause) => pause = (pause * 2).min(Duration::from_secs(5)),
-                () = job.stop.cancelled() => return false,
-            }
-        }
     }
 }

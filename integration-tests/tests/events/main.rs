@@ -6,23 +6,21 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
-mod figures;
+mod deliveries;
+mod faults;
 mod schedules;
 mod schemas;
 mod secrets;
 mod target;
 
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::net::SocketAddr;
 use std::process::Command;
-use std::time::Duration;
 
-use integration_tests::cluster::{self, Process, Standalone, ferromq, workspace};
+use integration_tests::cluster::{Standalone, ferromq, workspace};
 use integration_tests::stock;
 use remoting::clock;
 use serde_json::{Value, json};
 
-use target::{FAILS, Got, HANGS, REFUSES, TAKES, Target, ask, event, rule, try_ask, until};
+use target::{FAILS, Got, HANGS, REFUSES, TAKES, Target, ask, dead_letters, event, rule, until};
 
 #[test]
 fn the_lines_of_the_readme_work() {
@@ -76,12 +74,7 @@ fn a_target_that_hangs_or_fails_leaves_the_others_alone() {
     println!("{EVENTS} events past three bad targets after {:?}", started.elapsed());
     assert_eq!(got.len(), EVENTS, "nothing came twice");
     // What is refused is dead at once, with the reason.
-    let dead = until("dead letters", || {
-        let dead =
-            ask(server.proxy, "GET", "/v1/buses/default/dead-letters?limit=1000", &Value::Null);
-        let dead = dead["deadLetters"].as_array().unwrap().clone();
-        (dead.len() >= EVENTS).then_some(dead)
-    });
+    let dead = dead_letters(server.proxy, EVENTS);
     assert!(
         dead.iter().all(|dead| dead["rule"] == "refuses" && dead["status"] == 422),
         "{:?}",
@@ -180,100 +173,4 @@ fn the_clients_of_others_put_and_manage_events() {
         println!("the CloudEvents SDK for {sdk} after {:?}", started.elapsed());
     }
     client("schema", &server, &[]);
-}
-
-/// Puts an event at whichever proxy takes it.
-fn put_somewhere(proxies: &[SocketAddr], id: usize, key: usize) {
-    until("proxy that takes an event", || {
-        proxies.iter().find(|proxy| {
-            let put = try_ask(**proxy, "POST", "/v1/buses/default/events", &event(id, key));
-            put.is_ok_and(|(status, _)| status == 202)
-        })
-    });
-}
-
-#[test]
-fn when_a_proxy_and_a_broker_are_killed_no_event_is_lost_and_keys_stay_in_order() {
-    let events = std::env::var("EVENTS").map_or(600, |events| events.parse::<usize>().unwrap());
-    const KEYS: usize = 11;
-    let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
-    let place = data.path().join("work");
-    let (mut broker, address) = cluster::broker(&place, &nameserver.to_string(), &[]).unwrap();
-    let port = address.port().to_string();
-    let start = || cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
-    let ((one, first), (mut two, second)) = (start(), start());
-    let (any, ordered) = (Target::start(TAKES), Target::start(TAKES));
-    rule(first, "any", &json!({"name": "t", "type": "http", "config": {"url": any.url()}}));
-    rule(
-        first,
-        "ordered",
-        &json!({"name": "t", "type": "http", "config": {"url": ordered.url()},
-        "order": "key"}),
-    );
-    // Both work before one of them dies.
-    let delivered = |proxy| {
-        let counters = ask(proxy, "GET", "/v1/event-counters", &Value::Null);
-        let each = counters["targets"].as_array().unwrap().iter();
-        each.map(|target| target["delivered"].as_u64().unwrap()).sum::<u64>()
-    };
-    let mut begun = 0;
-    until("work for both proxies", || {
-        put_somewhere(&[first], begun, begun % KEYS);
-        begun += 1;
-        (delivered(first) > 0 && delivered(second) > 0).then_some(())
-    });
-    let (third, events) = (begun + events / 3, begun + events);
-    let two_thirds = third + (events - third) / 2;
-    let mut gap = Duration::ZERO;
-    for id in begun..events {
-        if id == third {
-            two.kill();
-            let killed = clock::instant();
-            put_somewhere(&[first], id, id % KEYS);
-            any.wait_for(id + 1);
-            gap = killed.elapsed();
-        } else if id == two_thirds {
-            broker.kill();
-            let settings = [("listenPort", port.as_str())];
-            broker = cluster::broker(&place, &nameserver.to_string(), &settings).unwrap().0;
-            put_somewhere(&[first], id, id % KEYS);
-        } else {
-            let proxies = if id < third { vec![second, first] } else { vec![first] };
-            put_somewhere(&proxies, id, id % KEYS);
-        }
-    }
-    let (all, in_order) = (any.wait_for(events), ordered.wait_for(events));
-    println!(
-        "{events} events: {} and {} deliveries; another proxy went on after {gap:?}",
-        all.len(),
-        in_order.len()
-    );
-    check_ids(&all);
-    check_ids(&in_order);
-    check_order(&in_order);
-    drop::<[Process; 2]>([one, broker]);
-}
-
-/// An event may be stored twice when a put was not answered; then each copy has an id of its own. Otherwise what comes twice
-/// has the same one.
-fn check_ids(got: &[Got]) {
-    let mut ids: BTreeMap<&str, HashSet<&str>> = BTreeMap::new();
-    for one in got {
-        ids.entry(&one.headers["ce-id"]).or_default().insert(&one.headers["eb-delivery-id"]);
-    }
-    assert!(ids.values().filter(|ids| ids.len() > 1).count() <= 1, "{ids:?}");
-}
-
-/// The first time that each event came, those of its key before it had come.
-fn check_order(got: &[Got]) {
-    let mut seen = HashSet::new();
-    let mut last: HashMap<&str, usize> = HashMap::new();
-    for one in got {
-        let id: usize = one.headers["ce-id"].parse().unwrap();
-        if seen.insert(id) {
-            let before = last.insert(&one.headers["ce-partitionkey"], id);
-            assert!(before.is_none_or(|before| before < id), "{id} came after {before:?}");
-        }
-    }
 }

@@ -38,6 +38,12 @@ pub(crate) const REFUSES: u8 = 2;
 pub(crate) const HANGS: u8 = 3;
 /// Takes events of who has the newest token, which `/token` gives.
 pub(crate) const WANTS_TOKEN: u8 = 4;
+/// Takes each event after a while.
+pub(crate) const SLOW: u8 = 5;
+/// By chance takes an event, fails, or takes it and closes the connection without an answer.
+pub(crate) const FLAPS: u8 = 6;
+/// Fails for events of the key `k0`.
+pub(crate) const FAILS_ONE_KEY: u8 = 7;
 
 impl Target {
     pub(crate) fn start(mode: u8) -> Self {
@@ -72,6 +78,14 @@ impl Target {
 
     pub(crate) fn url(&self) -> String {
         format!("{}://{}/hook", self.scheme, self.address)
+    }
+
+    /// How a rule names it, with further options.
+    pub(crate) fn with(&self, options: Value) -> Value {
+        let mut target = json!({"name": "t", "type": "http", "config": {"url": self.url()}});
+        let Value::Object(options) = options else { panic!("options are an object") };
+        target.as_object_mut().unwrap().extend(options);
+        target
     }
 
     pub(crate) fn set(&self, mode: u8) {
@@ -127,7 +141,9 @@ fn serve(stream: impl Read + Write, got: &Mutex<Vec<Got>>, mode: &AtomicU8) {
                 let mut got = got.lock().unwrap();
                 let tokens = got.iter().filter(|got| got.path == "/token").count();
                 if one.path == "/token" {
-                    said = json!({"access_token": format!("T{}", tokens + 1)}).to_string();
+                    said = json!({"access_token": format!("T{}", tokens + 1), "expires_in": "3599",
+                        "id_token": "x".repeat(8000)})
+                    .to_string();
                 }
                 let is_known =
                     one.headers.get("authorization") == Some(&format!("Bearer T{tokens}"));
@@ -138,6 +154,14 @@ fn serve(stream: impl Read + Write, got: &Mutex<Vec<Got>>, mode: &AtomicU8) {
                 std::thread::sleep(PATIENCE);
                 return;
             }
+            SLOW => {
+                std::thread::sleep(Duration::from_millis(100));
+                got.lock().unwrap().push(one);
+                "200 OK"
+            }
+            FLAPS if rand::random_bool(0.05) => return got.lock().unwrap().push(one),
+            FLAPS if rand::random_bool(0.05) => "500 Internal Server Error",
+            FAILS_ONE_KEY if one.headers["ce-partitionkey"] == "k0" => "500 Internal Server Error",
             FAILS => "503 Service Unavailable",
             REFUSES => "422 Unprocessable Entity",
             _ => {
@@ -224,4 +248,18 @@ pub(crate) fn event(id: usize, key: usize) -> Value {
 pub(crate) fn rule(proxy: SocketAddr, name: &str, target: &Value) {
     let rule = json!({"pattern": {"type": ["order"]}, "targets": [target]});
     ask(proxy, "PUT", &format!("/v1/buses/default/rules/{name}"), &rule);
+}
+
+/// Puts events with these ids and as many keys in one request.
+pub(crate) fn put(proxy: SocketAddr, ids: std::ops::Range<usize>, keys: usize) {
+    let events: Value = ids.map(|id| event(id, id % keys)).collect();
+    ask(proxy, "POST", "/v1/buses/default/events", &events);
+}
+
+/// Waits for so many dead letters.
+pub(crate) fn dead_letters(proxy: SocketAddr, count: usize) -> Vec<Value> {
+    until("dead letters", || {
+        let dead = ask(proxy, "GET", "/v1/buses/default/dead-letters?limit=1000", &Value::Null);
+        dead["deadLetters"].as_array().filter(|dead| dead.len() >= count).cloned()
+    })
 }

@@ -1,6 +1,6 @@
 //! When a delivery is tried, again or no more: decisions that take the time and say what to do.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -85,13 +85,31 @@ impl Retry {
         if failures >= self.attempts() {
             return Next::Dead(Exhausted::Attempts);
         }
-        let age_ms = self.age_seconds.unwrap_or(24 * 3600).cast_signed().saturating_mul(1000);
-        let last_ms = first_ms.saturating_add(age_ms);
+        let last_ms = self.expires_ms(first_ms);
         if now_ms >= last_ms {
             return Next::Dead(Exhausted::Age);
         }
+        let pause_ms = self.pause_ms(failures, chance).max(wanted_ms.unwrap_or(0));
+        // One last attempt is made when the time is over, and not long before.
+        Next::Again { at_ms: now_ms.saturating_add(pause_ms).min(last_ms) }
+    }
+
+    /// When a delivery has been tried for long enough.
+    pub fn expires_ms(&self, first_ms: i64) -> i64 {
+        let age_ms = self.age_seconds.unwrap_or(24 * 3600).cast_signed().saturating_mul(1000);
+        first_ms.saturating_add(age_ms)
+    }
+
+    /// When the last attempt would be made if nothing held a delivery back. From then on no circuit breaker does, or the
+    /// events of a dead target would never become dead letters.
+    pub fn overdue_ms(&self, first_ms: i64) -> i64 {
+        let pauses_ms = (1..self.attempts()).map(|failures| self.pause_ms(failures, 0.5)).sum();
+        first_ms.saturating_add(pauses_ms).min(self.expires_ms(first_ms))
+    }
+
+    fn pause_ms(&self, failures: u32, chance: f64) -> i64 {
         let quick = failures.checked_sub(1).and_then(|at| QUICK_MS.get(at as usize));
-        let pause_ms = match (self.profile, quick) {
+        match (self.profile, quick) {
             (Profile::BackoffRetry, _) => 10_000 + (10_000.0 * chance) as i64,
             (Profile::ExponentialDecayRetry, Some(quick)) => *quick,
             (Profile::ExponentialDecayRetry, None) => {
@@ -99,11 +117,27 @@ impl Retry {
                 let whole = 1000_i64 << shift;
                 (whole as f64 * (0.8 + 0.4 * chance)) as i64
             }
-        };
-        let pause_ms = pause_ms.max(wanted_ms.unwrap_or(0));
-        // One last attempt is made when the time is over, and not long before.
-        Next::Again { at_ms: now_ms.saturating_add(pause_ms).min(last_ms) }
+        }
     }
+}
+
+/// How long a delivery is put off for which its target has no room. The pause grows with the time it has waited, so that
+/// a large backlog is not written anew every second; `chance` from 0 to 1 spreads those that came together.
+pub fn put_off_ms(waited_ms: i64, chance: f64) -> i64 {
+    1000 + ((waited_ms / 4).clamp(0, 120_000) as f64 * chance) as i64
+}
+
+/// The pause that a header `Retry-After` asks for: seconds, or a date.
+pub fn retry_after_ms(header: &str, now_ms: i64) -> Option<i64> {
+    let header = header.trim();
+    let pause_ms = match header.parse::<i64>() {
+        Ok(seconds) => seconds.checked_mul(1000)?,
+        Err(_) => {
+            let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(header).ok()?;
+            date.as_millisecond() - now_ms
+        }
+    };
+    (pause_ms >= 0).then_some(pause_ms)
 }
 
 /// How an attempt ended.
@@ -181,6 +215,13 @@ impl Breaker {
         self.open = Some(Open { until_ms: now_ms + pause_ms, pause_ms, probing: false });
     }
 
+    /// An event failed that has failed before. That may be the event's fault, so it does not stop the others.
+    pub fn failed_again(&mut self, now_ms: i64) {
+        if self.is_open() {
+            self.ended(false, now_ms);
+        }
+    }
+
     pub fn is_open(&self) -> bool {
         self.open.is_some()
     }
@@ -215,25 +256,32 @@ impl Rate {
     }
 }
 
+/// Events that are read and not settled, and their bytes.
+const OPEN_MAX: usize = 4096;
+const OPEN_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Events that are read beyond the oldest open one, and would be delivered again if the reader died.
+const SPAN_MAX: i64 = 1_000_000;
+
 /// What was read of a queue and is not settled. The position to go on from is that of the oldest such event.
 #[derive(Debug)]
 pub struct Window {
-    events: VecDeque<(i64, u32)>,
+    /// Deliveries that are left and the size of the event, by offset.
+    open: BTreeMap<i64, (usize, usize)>,
+    bytes: usize,
     next: i64,
-    open: usize,
 }
 
 impl Window {
     pub fn new(position: i64) -> Self {
-        Self { events: VecDeque::new(), next: position, open: 0 }
+        Self { open: BTreeMap::new(), bytes: 0, next: position }
     }
 
     /// An event was read that has to be delivered so many times.
-    pub fn read(&mut self, offset: i64, deliveries: u32) {
-        self.next = self.next.max(offset + 1);
+    pub fn read(&mut self, offset: i64, deliveries: usize, bytes: usize) {
+        self.pass(offset + 1);
         if deliveries > 0 {
-            self.events.push_back((offset, deliveries));
-            self.open += 1;
+            self.open.insert(offset, (deliveries, bytes));
+            self.bytes += bytes;
         }
     }
 
@@ -244,22 +292,17 @@ impl Window {
 
     /// One delivery of an event is settled.
     pub fn settle(&mut self, offset: i64) {
-        let Ok(at) = self.events.binary_search_by_key(&offset, |(offset, _)| *offset) else {
-            return;
-        };
-        let left = &mut self.events[at].1;
-        if *left > 0 {
-            *left -= 1;
-            self.open -= usize::from(*left == 0);
-        }
-        while self.events.front().is_some_and(|(_, left)| *left == 0) {
-            self.events.pop_front();
+        let Some((left, bytes)) = self.open.get_mut(&offset) else { return };
+        *left -= 1;
+        if *left == 0 {
+            self.bytes -= *bytes;
+            self.open.remove(&offset);
         }
     }
 
     /// Everything before this is settled.
     pub fn position(&self) -> i64 {
-        self.events.front().map_or(self.next, |(offset, _)| *offset)
+        self.open.first_key_value().map_or(self.next, |(offset, _)| *offset)
     }
 
     /// Where to read on.
@@ -267,14 +310,16 @@ impl Window {
         self.next
     }
 
-    /// Events between the position and the end of what was read: what is delivered twice if we die now.
-    pub fn span(&self) -> usize {
-        self.events.len()
+    /// Whether more may be read.
+    pub fn has_room(&self) -> bool {
+        self.open() < OPEN_MAX
+            && self.bytes < OPEN_BYTES_MAX
+            && self.next - self.position() < SPAN_MAX
     }
 
     /// Events that are not settled.
     pub fn open(&self) -> usize {
-        self.open
+        self.open.len()
     }
 }
 
@@ -454,16 +499,16 @@ mod tests {
     #[test]
     fn the_position_is_that_of_the_oldest_event_that_is_not_settled() {
         let mut window = Window::new(5);
-        window.read(5, 2);
-        window.read(6, 0);
-        window.read(7, 1);
+        window.read(5, 2, 9);
+        window.read(6, 0, 9);
+        window.read(7, 1, 9);
         window.pass(10);
         assert_eq!((window.position(), window.next(), window.open()), (5, 10, 2));
         window.settle(7);
         window.settle(5);
-        assert_eq!((window.position(), window.open(), window.span()), (5, 1, 2));
+        assert_eq!((window.position(), window.open()), (5, 1));
         window.settle(5);
-        assert_eq!((window.position(), window.open(), window.span()), (10, 0, 0));
+        assert_eq!((window.position(), window.open()), (10, 0));
         window.settle(5);
         assert_eq!(window.position(), 10);
     }
@@ -510,5 +555,56 @@ mod tests {
         assert_eq!(id(7), id(7));
         assert_eq!((id(7).len(), id(7) == id(8)), (32, false));
         assert_ne!(delivery_id("a", "b", 1, "c", "d"), delivery_id("a", "b", 1, "cd", ""));
+    }
+
+    #[test]
+    fn a_window_is_full_by_what_is_open_and_not_by_what_passed_it() {
+        let mut window = Window::new(0);
+        window.read(0, 1, 9);
+        for offset in 1..100_000 {
+            window.read(offset, 1, 1 << 20);
+            window.settle(offset);
+        }
+        assert!(window.has_room());
+        window.read(100_000, 1, OPEN_BYTES_MAX);
+        assert!(!window.has_room());
+        window.settle(100_000);
+        window.pass(SPAN_MAX);
+        assert!(!window.has_room());
+        window.settle(0);
+        assert!(window.has_room());
+    }
+
+    #[test]
+    fn one_event_that_always_fails_opens_no_breaker() {
+        let mut breaker = Breaker::default();
+        breaker.ended(false, 0);
+        (1..100).for_each(|now_ms| breaker.failed_again(now_ms));
+        assert_eq!(breaker.pass(100), Pass::Go);
+    }
+
+    #[test]
+    fn a_delivery_is_overdue_when_its_attempts_or_its_time_would_be_used_up() {
+        assert_eq!(Retry { attempts: Some(3), ..Retry::default() }.overdue_ms(7), 557);
+        assert_eq!(Retry { age_seconds: Some(5), ..Retry::default() }.overdue_ms(7), 5007);
+    }
+
+    #[test]
+    fn an_hour_of_waiting_costs_few_writes() {
+        let times = std::iter::successors(Some(0), |ms| Some(ms + put_off_ms(*ms, 0.5)));
+        assert!(times.take_while(|ms| *ms < 3_600_000).count() < 100);
+    }
+
+    #[test]
+    fn a_pause_is_asked_for_in_seconds_or_by_a_date() {
+        for (header, pause_ms) in [
+            ("120", Some(120_000)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(59_000)),
+            ("Thu, 01 Jan 1970 00:00:00 GMT", None),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            assert_eq!(retry_after_ms(header, 1000), pause_ms, "{header}");
+        }
     }
 }

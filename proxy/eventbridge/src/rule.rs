@@ -235,6 +235,14 @@ impl Replay {
 }
 
 impl Rule {
+    /// Adds a target, or replaces the one of its name.
+    pub fn set_target(&mut self, target: Target) {
+        match self.targets.iter_mut().find(|known| known.name == target.name) {
+            Some(known) => *known = target,
+            None => self.targets.push(target),
+        }
+    }
+
     /// Whether it picks events: all, or those that a filter matches. One with nothing but a schedule picks none.
     pub fn sees_events(&self) -> bool {
         let expressions = [&self.cesql, &self.sql, &self.tags];

@@ -56,13 +56,27 @@ where
             let message = "requests of other web sites are not served";
             return Box::pin(async move { Reply::error(StatusCode::FORBIDDEN, message) });
         }
+        let manages = (!puts_events(&request)).then(|| bridge.clone());
         let answering = handler(bridge.clone(), request);
         Box::pin(async move {
+            // Behind a load balancer, the last change may have gone to another proxy.
+            if let Some(bridge) = manages {
+                bridge.catch_up().await;
+            }
             answering
                 .await
                 .unwrap_or_else(|Problem { status, message }| Reply::error(status, message))
         })
     }
+}
+
+/// Whether a request brings events, by any of the APIs.
+fn puts_events(request: &Request) -> bool {
+    let path = &request.path;
+    request.method == Method::POST && path.ends_with("/events")
+        || path.starts_with("/v1/webhooks/")
+        || path.ends_with("/putEvents")
+        || request.header("x-amz-target") == Some("AWSEvents.PutEvents")
 }
 
 /// Whether a browser sends this for a page of another server: its user has not asked for it.
@@ -311,24 +325,22 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer {
 
 async fn save_target(bridge: Arc<Bridge>, request: Request) -> Answer {
     let target: eventbridge::rule::Target = named(&request, &[("name", request.param("target"))])?;
-    let ready = bridge.need_rule(request.param("bus"), request.param("rule"))?;
-    let mut rule = ready.rule.clone();
-    match rule.targets.iter_mut().find(|known| known.name == target.name) {
-        Some(known) => *known = target,
-        None => rule.targets.push(target),
-    }
-    ok(&bridge.save_rule(rule).await?.rule)
+    let set = |rule: &mut Rule| {
+        rule.set_target(target.clone());
+        Ok(())
+    };
+    ok(&bridge.change_rule(request.param("bus"), request.param("rule"), set).await?.rule)
 }
 
 async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer {
-    let ready = bridge.need_rule(request.param("bus"), request.param("rule"))?;
-    let mut rule = ready.rule.clone();
-    rule.targets.retain(|target| target.name != request.param("target"));
-    if rule.targets.len() == ready.rule.targets.len() {
-        let (rule, target) = (request.param("rule"), request.param("target"));
-        return Err(Problem::missing(format!("the rule `{rule}` has no target `{target}`")));
-    }
-    ok(&bridge.save_rule(rule).await?.rule)
+    let (name, target) = (request.param("rule"), request.param("target"));
+    let remove = |rule: &mut Rule| {
+        let missing = || Problem::missing(format!("the rule `{name}` has no target `{target}`"));
+        let at = rule.targets.iter().position(|known| known.name == target).ok_or_else(missing)?;
+        rule.targets.remove(at);
+        Ok(())
+    };
+    ok(&bridge.change_rule(request.param("bus"), name, remove).await?.rule)
 }
 
 async fn replays(bridge: Arc<Bridge>, request: Request) -> Answer {

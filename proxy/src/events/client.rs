@@ -21,15 +21,13 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 /// Connections kept open to one server while nothing is sent.
-const IDLE_MAX: usize = 64;
+const IDLE_MAX: usize = eventbridge::rule::CONCURRENCY_MAX as usize;
 /// Most servers close a silent connection after a minute or more.
 const IDLE_FOR: Duration = Duration::from_secs(30);
 /// Servers whose connections are kept.
 const SERVERS_MAX: usize = 4096;
-/// Bytes of an answer that are read and shown.
-pub(super) const ANSWER_BYTES_MAX: usize = 4096;
-/// Bytes of an answer that are passed over to use the connection again.
-const REST_BYTES_MAX: usize = 64 * 1024;
+/// Bytes of an answer that are read; a token with many claims has to fit.
+const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 /// The connections of this process to targets.
 pub(super) struct Client {
@@ -81,18 +79,8 @@ impl Client {
         Self { policy, tls: OnceLock::new(), idle: Mutex::default() }
     }
 
-    /// Sends a request and reads the answer, all within `timeout`.
-    pub(super) async fn send(
-        &self,
-        request: Request<Bytes>,
-        timeout: Duration,
-    ) -> Result<Answer, Unanswered> {
-        tokio::time::timeout(timeout, self.exchange(request)).await.unwrap_or_else(|_| {
-            Err(Unanswered::Failed(format!("no answer within {} ms", timeout.as_millis())))
-        })
-    }
-
-    async fn exchange(&self, request: Request<Bytes>) -> Result<Answer, Unanswered> {
+    /// Sends a request and reads the answer. The caller limits the time.
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Answer, Unanswered> {
         let server = Server::of(request.uri())?;
         let mut request = prepared(request, &server)?;
         // One that was idle may have been closed by the other side in this moment.
@@ -105,7 +93,7 @@ impl Client {
                 },
             }
         }
-        let mut sender = self.connect(&server).await?;
+        let mut sender = Box::pin(self.connect(&server)).await?;
         let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         self.read(server, sender, response).await
     }
@@ -140,7 +128,7 @@ impl Client {
             let Ok(data) = frame.into_data() else { continue };
             bytes += data.len();
             shown.extend_from_slice(&data[..data.len().min(ANSWER_BYTES_MAX - shown.len())]);
-            if bytes > REST_BYTES_MAX {
+            if bytes > ANSWER_BYTES_MAX {
                 whole = false;
                 break;
             }
@@ -170,11 +158,7 @@ impl Client {
     }
 
     async fn connect(&self, server: &Server) -> Result<SendRequest<Body>, Unanswered> {
-        let address = self.address(&server.host, server.port).await?;
-        let unreachable =
-            |error: std::io::Error| Unanswered::Failed(format!("cannot reach {address}: {error}"));
-        let stream = TcpStream::connect(address).await.map_err(unreachable)?;
-        stream.set_nodelay(true).map_err(unreachable)?;
+        let stream = dial(&self.addresses(&server.host, server.port).await?).await?;
         if !server.encrypted {
             return shake_hands(TokioIo::new(stream)).await;
         }
@@ -187,8 +171,12 @@ impl Client {
         shake_hands(TokioIo::new(stream)).await
     }
 
-    /// Where a host is, if we may go there.
-    pub(super) async fn address(&self, host: &str, port: u16) -> Result<SocketAddr, Unanswered> {
+    /// The addresses of a host to which we may go: at least one.
+    pub(super) async fn addresses(
+        &self,
+        host: &str,
+        port: u16,
+    ) -> Result<Vec<SocketAddr>, Unanswered> {
         let found: Vec<IpAddr> = match host.parse() {
             Ok(address) => vec![address],
             Err(_) => tokio::net::lookup_host((host, port))
@@ -197,10 +185,19 @@ impl Client {
                 .map(|address| address.ip())
                 .collect(),
         };
-        let chosen = address::choose(host, &found, &self.policy)
-            .map_err(|refused| Unanswered::Never(refused.to_string()))?;
-        Ok(SocketAddr::new(chosen, port))
+        let choose = |among: &[IpAddr]| address::choose(host, among, &self.policy);
+        choose(&found).map_err(|refused| Unanswered::Never(refused.to_string()))?;
+        let allowed = found.iter().filter_map(|address| choose(&[*address]).ok());
+        Ok(allowed.map(|address| SocketAddr::new(address, port)).collect())
     }
+}
+
+/// Connects to the first address that takes it: a server may listen on one of IPv4 and IPv6 alone.
+async fn dial(addresses: &[SocketAddr]) -> Result<TcpStream, Unanswered> {
+    let unreachable = |error| Unanswered::Failed(format!("cannot reach {}: {error}", addresses[0]));
+    let stream = TcpStream::connect(addresses).await.map_err(unreachable)?;
+    stream.set_nodelay(true).map_err(unreachable)?;
+    Ok(stream)
 }
 
 /// Believes whom this machine believes.

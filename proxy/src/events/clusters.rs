@@ -51,7 +51,10 @@ impl Bridge {
                         Some((host.trim_matches(['[', ']']), port.parse().ok()?))
                     })
                     .ok_or_else(|| format!("`{address}` is not host:port"))?;
-                bridge.client.address(host, port).await.map_err(|error| error.to_string())
+                let all =
+                    bridge.client.addresses(host, port).await.map_err(|error| error.to_string())?;
+                // Most brokers listen on IPv4 alone.
+                Ok(*all.iter().find(|address| address.is_ipv4()).unwrap_or(&all[0]))
             })
         };
         let foreign = Foreign { signer: signer.clone(), finds: Arc::new(finds) };

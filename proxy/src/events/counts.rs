@@ -16,7 +16,7 @@ const COMPARED: Metric = Metric::counter(
 );
 const UNFIT: Metric = Metric::counter(
     "ferromq_events_unfit_total",
-    "Messages of a bus that no rule saw, since their data does not fit its schema",
+    "Messages of a bus that no rule saw, since they are no valid events or do not fit a schema",
 );
 const MATCHED: Metric =
     Metric::counter("ferromq_events_matched_total", "Events that a rule has for a target");
@@ -60,12 +60,16 @@ impl Buses {
         self.add(bus, |of_bus| of_bus.compared += events as u64);
     }
 
-    pub(super) fn unfit(&self, bus: &str) {
-        self.add(bus, |of_bus| of_bus.unfit += 1);
+    /// Counts one more, and says how many there were.
+    pub(super) fn unfit(&self, bus: &str) -> u64 {
+        self.add(bus, |of_bus| {
+            of_bus.unfit += 1;
+            of_bus.unfit
+        })
     }
 
     /// Only buses that exist are counted, which are few.
-    fn add(&self, bus: &str, add: impl FnOnce(&mut OfBus)) {
+    fn add<T>(&self, bus: &str, add: impl FnOnce(&mut OfBus) -> T) -> T {
         let mut buses = self.0.lock();
         match buses.get_mut(bus) {
             Some(known) => add(known),

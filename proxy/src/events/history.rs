@@ -1,5 +1,6 @@
 //! What became of events: a line for each attempt, kept in a topic and found by the event's id.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -109,18 +110,18 @@ async fn write(backend: &Backend, lines: &[Line]) -> Result<(), Failed> {
     let route = topics::ensure(backend, TOPIC, 4).await?;
     let mut rest = lines;
     while !rest.is_empty() {
-        let mut keys: Vec<String> = Vec::new();
+        let mut keys = HashSet::with_capacity(LINES_MAX);
         let mut bytes = 0;
         let mut body = Vec::new();
         let mut count = 0;
         for line in rest.iter().take(LINES_MAX) {
             let key = key(&line.event);
-            if !keys.contains(&key) {
+            if !keys.contains(key) {
                 bytes += key.len() + 1;
                 if bytes > KEYS_BYTES_MAX && count > 0 {
                     break;
                 }
-                keys.push(key);
+                keys.insert(key);
             }
             serde_json::to_writer(&mut body, line)
                 .map_err(|e| Failed::Unreadable(e.to_string()))?;
@@ -129,7 +130,7 @@ async fn write(backend: &Backend, lines: &[Line]) -> Result<(), Failed> {
         }
         rest = &rest[count..];
         let mut stored = Vec::new();
-        properties::append(&mut stored, name::KEYS, keys.join(" ").as_bytes());
+        properties::append(&mut stored, name::KEYS, Vec::from_iter(keys).join(" ").as_bytes());
         let entry = Entry { body: body.into(), properties: stored, reconsume_times: 0 };
         for outcome in topics::store(backend, TOPIC, &route, vec![(None, entry)]).await {
             outcome?;
@@ -139,8 +140,9 @@ async fn write(backend: &Backend, lines: &[Line]) -> Result<(), Failed> {
 }
 
 /// An id as brokers index it: keys have no blanks.
-fn key(id: &str) -> String {
-    id.split_whitespace().next().unwrap_or_default().chars().take(256).collect()
+fn key(id: &str) -> &str {
+    let word = id.split_whitespace().next().unwrap_or_default();
+    word.char_indices().nth(256).map_or(word, |(end, _)| &word[..end])
 }
 
 /// Everything that is known of an event, in order of time.
@@ -167,7 +169,7 @@ pub(super) async fn find(
     for holder in &route.brokers {
         let header = QueryMessage {
             topic: topic.to_owned(),
-            key: key(id),
+            key: key(id).to_owned(),
             max_num: FOUND_MAX,
             begin_timestamp: 0,
             end_timestamp: clock::now_ms() + 60_000,

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 #[derive(Debug)]
 pub(super) struct Place {
     pub(super) window: Mutex<Window>,
-    /// Set off when something is settled.
+    /// Set off when everything is settled, and when there is room again.
     pub(super) changed: Notify,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Job {
     /// Whose window it is in, and where.
     pub(super) place: Arc<Place>,
     pub(super) offset: i64,
-    /// Nobody else is held up if this waits: its reader works for this rule alone.
+    /// Nobody else is held up if this waits: its reader works for this target alone.
     pub(super) alone: bool,
     /// The reader has ended: nobody hears any more that this is settled.
     pub(super) stop: Shutdown,
@@ -39,8 +39,12 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn settle(self) {
-        self.place.window.lock().settle(self.offset);
-        self.place.changed.notify_one();
+        let mut window = self.place.window.lock();
+        let was_full = !window.has_room();
+        window.settle(self.offset);
+        if window.open() == 0 || was_full && window.has_room() {
+            self.place.changed.notify_one();
+        }
     }
 
     pub(super) fn key(&self, order: Order) -> String {

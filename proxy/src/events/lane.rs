@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use eventbridge::delivery::{Breaker, Collector, Exhausted, Line, Next, Pass, Rate, Verdict};
+use eventbridge::delivery::{
+    Breaker, Collector, Exhausted, Line, Next, Pass, Rate, Verdict, put_off_ms,
+};
 use eventbridge::rule::Order;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -103,6 +105,14 @@ impl Way {
         })
     }
 
+    fn ended(&self, verdict: Verdict, failures_before: u32, now_ms: i64) {
+        let mut breaker = self.breaker.lock();
+        match verdict {
+            Verdict::Again if failures_before > 0 => breaker.failed_again(now_ms),
+            _ => breaker.ended(verdict != Verdict::Again, now_ms),
+        }
+    }
+
     pub(super) fn is_open(&self) -> bool {
         !self.breaker.lock().is_open()
     }
@@ -127,14 +137,20 @@ impl Lane {
     pub(super) fn change(&self, aim: &Arc<Aim>) {
         let mut way = self.way.write();
         if !Arc::ptr_eq(&way.aim, aim) {
+            way.places.close();
             *way = Way::new(aim.clone());
             self.changed.notify_waiters();
         }
     }
 
+    /// Takes an event that a rule has just matched.
+    pub(super) fn matched(self: &Arc<Self>, bridge: &Arc<Bridge>, job: Job) {
+        count(&self.counts.matched, 1);
+        self.submit(bridge, job);
+    }
+
     /// Takes an event on its way.
     pub(super) fn submit(self: &Arc<Self>, bridge: &Arc<Bridge>, job: Job) {
-        count(&self.counts.matched, 1);
         let way = self.way();
         let order = way.aim.target.order;
         if order != Order::None {
@@ -196,14 +212,18 @@ impl Lane {
             let aim = &way.aim;
             let place = match self.turn(&way, &jobs[0], patient).await {
                 Turn::Go(place) => place,
-                Turn::Later { at_ms } => return self.park(&bridge, aim, jobs, at_ms, None).await,
+                Turn::Later { at_ms } => {
+                    return Box::pin(self.put_off(&bridge, aim, jobs, at_ms)).await;
+                }
                 Turn::Anew => continue,
                 Turn::Never if has_left(&mut jobs) => continue,
                 Turn::Never => return,
             };
             let started_ms = clock::now_ms();
             count(&self.counts.attempts, 1);
-            let attempt = AssertUnwindSafe(target::attempt(&bridge, aim, &jobs)).catch_unwind();
+            // Boxed like the other large steps, since thousands of these tasks only wait.
+            let attempt =
+                AssertUnwindSafe(Box::pin(target::attempt(&bridge, aim, &jobs))).catch_unwind();
             // What comes behind these in their order would wait for ever.
             let ended = attempt.await.unwrap_or_else(|_| {
                 error!(rule = %aim.rule, target = %aim.target.name, "a delivery met a defect");
@@ -211,7 +231,7 @@ impl Lane {
             });
             drop(place);
             let now_ms = clock::now_ms();
-            way.breaker.lock().ended(ended.verdict != Verdict::Again, now_ms);
+            way.ended(ended.verdict, jobs[0].failures, now_ms);
             if ended.verdict == Verdict::Delivered {
                 count(&self.counts.delivered, jobs.len());
                 for job in jobs {
@@ -246,9 +266,11 @@ impl Lane {
                     }
                 }
                 Next::Again { at_ms } => {
-                    return self.park(&bridge, aim, jobs, at_ms, Some(&ended)).await;
+                    return Box::pin(self.park(&bridge, aim, jobs, at_ms, &ended)).await;
                 }
-                Next::Dead(why) => return self.bury(&bridge, aim, jobs, why, &ended).await,
+                Next::Dead(why) => {
+                    return Box::pin(self.bury(&bridge, aim, jobs, why, &ended)).await;
+                }
             }
         }
     }
@@ -270,13 +292,17 @@ impl Lane {
     /// Waits for a place at the target.
     async fn turn(&self, way: &Way, job: &Job, patient: bool) -> Turn {
         let stop = &job.stop;
-        if stop.is_cancelled() {
-            return Turn::Never;
-        }
         let place = tokio::select! {
+            biased;
             place = self.enter(way, patient || job.alone) => place,
             () = stop.cancelled() => return Turn::Never,
         };
+        if stop.is_cancelled() {
+            return Turn::Never;
+        }
+        if way.places.is_closed() {
+            return Turn::Anew;
+        }
         let now_ms = clock::now_ms();
         let Some(place) = place else { return Turn::Later { at_ms: now_ms + PARKED_MS_MIN } };
         let patience_ms = if patient || job.alone { i64::MAX } else { PARKED_MS_MIN };
@@ -285,19 +311,23 @@ impl Lane {
             Ok(0) => {}
             Ok(wait_ms) => tokio::select! {
                 () = sleep_until(now_ms + wait_ms) => {}
+                () = self.changed.notified() => return Turn::Anew,
                 () = stop.cancelled() => return Turn::Never,
             },
             Err(wait_ms) => return Turn::Later { at_ms: now_ms + wait_ms },
         }
-        let pass = way.breaker.lock().pass(clock::now_ms());
-        match pass {
-            Pass::Go => Turn::Go(place),
-            Pass::Wait { until_ms } if !patient => Turn::Later { at_ms: until_ms },
-            Pass::Wait { until_ms } => {
-                drop(place);
-                if self.pause(until_ms, stop).await { Turn::Anew } else { Turn::Never }
-            }
+        let now_ms = clock::now_ms();
+        let pass = way.breaker.lock().pass(now_ms);
+        let Pass::Wait { until_ms } = pass else { return Turn::Go(place) };
+        let at_ms = until_ms.min(way.aim.target.retry.overdue_ms(job.first_ms));
+        if at_ms <= now_ms {
+            return Turn::Go(place);
         }
+        if !patient {
+            return Turn::Later { at_ms };
+        }
+        drop(place);
+        if self.pause(at_ms, stop).await { Turn::Anew } else { Turn::Never }
     }
 
     async fn enter(&self, way: &Way, patient: bool) -> Option<OwnedSemaphorePermit> {
@@ -312,26 +342,29 @@ impl Lane {
         place.ok()?.ok()
     }
 
-    /// Writes deliveries down until they are due; then they are settled where they came from.
-    async fn park(
-        &self,
-        bridge: &Bridge,
-        aim: &Aim,
-        jobs: Vec<Job>,
-        at_ms: i64,
-        ended: Option<&Ended>,
-    ) {
-        count(&self.counts.parked, jobs.len());
+    /// Deliveries that were not tried, since the target has enough to do or fails all the time, come back later.
+    async fn put_off(&self, bridge: &Bridge, aim: &Aim, jobs: Vec<Job>, earliest_ms: i64) {
         let now_ms = clock::now_ms();
+        let ended = Ended::new(Verdict::Again, "the target is busy or left alone for a while");
         for job in jobs {
-            let error = ended.map(|ended| ended.error.as_str());
-            if ended.is_none() {
-                // Nothing was tried: the target has enough to do, or fails all the time.
-                let waits =
-                    Ended::new(Verdict::Again, "the target is busy or left alone for a while");
-                bridge.history.add(note(aim, &job, Outcome::Waits, now_ms, &waits));
+            let expires_ms = aim.target.retry.expires_ms(job.first_ms);
+            if now_ms >= expires_ms {
+                bridge.history.add(note(aim, &job, Outcome::Dead, now_ms, &ended));
+                self.bury(bridge, aim, vec![job], Exhausted::Age, &ended).await;
+            } else {
+                bridge.history.add(note(aim, &job, Outcome::Waits, now_ms, &ended));
+                let at_ms =
+                    earliest_ms.max(now_ms + put_off_ms(now_ms - job.first_ms, rand::random()));
+                self.park(bridge, aim, vec![job], at_ms.min(expires_ms), &ended).await;
             }
-            if bridge.write_down(aim, &job, at_ms, error).await {
+        }
+    }
+
+    /// Writes deliveries down until they are due; then they are settled where they came from.
+    async fn park(&self, bridge: &Bridge, aim: &Aim, jobs: Vec<Job>, at_ms: i64, ended: &Ended) {
+        count(&self.counts.parked, jobs.len());
+        for job in jobs {
+            if bridge.write_down(aim, &job, at_ms, Some(&ended.error)).await {
                 job.settle();
             }
         }

@@ -24,8 +24,8 @@ use super::topics::{self, Queue};
 use super::{Bridge, QUEUES};
 use crate::backend::Failed;
 
-/// How often a change is tried again that met another one.
-const ATTEMPTS_MAX: usize = 5;
+/// How often a change is tried again that met another one: all targets of a rule may be saved at once.
+const ATTEMPTS_MAX: usize = 128;
 
 type Done<T> = Result<T, Problem>;
 
@@ -124,35 +124,48 @@ impl Bridge {
 
     /// Makes a rule, or gives it a new content. When this returns, events that are put are seen by it.
     pub(super) async fn save_rule(&self, rule: Rule) -> Done<Arc<Ready>> {
-        Ready::new(rule.clone())?;
-        let bytes = serde_json::to_vec(&rule).map_or(0, |text| text.len());
-        if bytes > eventbridge::rule::RULE_BYTES_MAX {
-            let max = eventbridge::rule::RULE_BYTES_MAX;
-            return Err(Problem::bad(format!("the rule has {bytes} bytes, at most are {max}")));
-        }
-        let bus = self.need_bus(&rule.bus)?;
+        check(&rule)?;
+        self.write_rule(&rule.bus, &rule.name, &|_| Ok(rule.clone())).await
+    }
+
+    /// Changes a part of a rule, and keeps what others change at the same time.
+    pub(super) async fn change_rule(
+        &self,
+        bus: &str,
+        name: &str,
+        change: impl Fn(&mut Rule) -> Done<()> + Send + Sync,
+    ) -> Done<Arc<Ready>> {
+        let changed = |before: Option<Rule>| {
+            let mut rule = before.ok_or_else(|| no_rule(bus, name))?;
+            change(&mut rule)?;
+            check(&rule).map(|()| rule)
+        };
+        self.write_rule(bus, name, &changed).await
+    }
+
+    async fn write_rule(
+        &self,
+        bus: &str,
+        name: &str,
+        wanted: &(dyn Fn(Option<Rule>) -> Done<Rule> + Sync),
+    ) -> Done<Arc<Ready>> {
+        let bus = self.need_bus(bus)?;
         topics::ensure(&self.proxy.backend, bus.topic(), QUEUES).await?;
-        let record = key("rule", &[&rule.bus, &rule.name]);
-        let mut done = false;
+        let record = key("rule", &[&bus.name, name]);
         for _ in 0..ATTEMPTS_MAX {
             let (before, revision) = self.kept::<Rule>(&record)?;
-            let after = successor(before.as_ref(), &rule, clock::now_ms())?;
+            let after = successor(before.as_ref(), &wanted(before.clone())?, clock::now_ms())?;
             self.prepare(&bus, before.as_ref(), &after).await?;
-            done = self.replace(&record, Some(after), revision).await?;
-            if done {
-                break;
+            if self.replace(&record, Some(after), revision).await? {
+                return self.need_rule(&bus.name, name);
             }
         }
-        if !done {
-            return Err(contended());
-        }
-        let ready = self.plan.read().rule(&rule.bus, &rule.name);
-        ready.ok_or_else(|| Problem::missing(format!("the rule `{}` was deleted", rule.name)))
+        Err(contended())
     }
 
     /// Whether a rule could be saved now, on a bus that is there or is about to be made.
     pub(super) fn try_rule(&self, rule: &Rule) -> Done<()> {
-        Ready::new(rule.clone())?;
+        check(rule)?;
         let before = self.kept(&key("rule", &[&rule.bus, &rule.name]))?.0;
         successor(before.as_ref(), rule, clock::now_ms()).map(|_| ())
     }
@@ -173,6 +186,8 @@ impl Bridge {
                     }
                     Origin::Start(Start::Latest)
                 }
+                // A rule that was made without targets begins where it says with its first one.
+                (_, Some(worked)) if worked.rule.targets.is_empty() => Origin::Start(after.start),
                 (_, Some(worked)) if worked.readers().contains(&reader) => continue,
                 (Reader::Target { target, .. }, Some(worked))
                     if worked.rule.targets.iter().all(|known| known.name != *target) =>
@@ -184,6 +199,13 @@ impl Bridge {
                     Some(before) => Origin::Of(before),
                     None => Origin::Start(Start::Latest),
                 },
+                // What came while it was disabled has passed it by, and what came before it has had.
+                (_, None)
+                    if before.is_some_and(|rule| rule.start == after.start)
+                        && self.has_read(&reader, &queues).await? =>
+                {
+                    Origin::Start(Start::Latest)
+                }
                 (_, None) => Origin::Start(after.start),
             };
             for queue in &queues {
@@ -191,6 +213,11 @@ impl Bridge {
             }
         }
         Ok(())
+    }
+
+    async fn has_read(&self, reader: &Reader, queues: &[Queue]) -> Result<bool, Failed> {
+        let Some(queue) = queues.first() else { return Ok(false) };
+        Ok(positions::committed(&self.proxy.backend, &reader.group(), queue).await?.is_some())
     }
 
     async fn place(&self, reader: &Reader, queue: &Queue, origin: &Origin) -> Result<(), Failed> {
@@ -235,7 +262,7 @@ impl Bridge {
     pub(super) fn need_rule(&self, bus: &str, name: &str) -> Done<Arc<Ready>> {
         self.need_bus(bus)?;
         let ready = self.plan.read().rule(bus, name);
-        ready.ok_or_else(|| Problem::missing(format!("the bus `{bus}` has no rule `{name}`")))
+        ready.ok_or_else(|| no_rule(bus, name))
     }
 
     /// Lets a rule work, wait, or be passed by. One that waited goes on where it was, or with what comes from now on.
@@ -256,7 +283,11 @@ impl Bridge {
                 }
             }
         }
-        self.save_rule(Rule { state, ..ready.rule.clone() }).await
+        let set = |rule: &mut Rule| {
+            rule.state = state;
+            Ok(())
+        };
+        self.change_rule(bus, name, set).await
     }
 
     pub(super) async fn save_connection(&self, connection: Connection) -> Done<Connection> {
@@ -413,6 +444,20 @@ impl Bridge {
     }
 }
 
+fn check(rule: &Rule) -> Done<()> {
+    Ready::new(rule.clone())?;
+    let bytes = serde_json::to_vec(rule).map_or(0, |text| text.len());
+    let max = eventbridge::rule::RULE_BYTES_MAX;
+    if bytes > max {
+        return Err(Problem::bad(format!("the rule has {bytes} bytes, at most are {max}")));
+    }
+    Ok(())
+}
+
+fn no_rule(bus: &str, name: &str) -> Problem {
+    Problem::missing(format!("the bus `{bus}` has no rule `{name}`"))
+}
+
 /// A rule as it is kept, after the one there is.
 fn successor(before: Option<&Rule>, rule: &Rule, now_ms: i64) -> Done<Rule> {
     let mut after = rule.clone();
@@ -421,6 +466,10 @@ fn successor(before: Option<&Rule>, rule: &Rule, now_ms: i64) -> Done<Rule> {
     // What once read by itself goes on to do so: it may be behind the others.
     let own = before.map_or(after.start != Start::Latest, |before| before.own_position);
     after.own_position = own || after.state == State::Paused;
+    for (at, target) in after.targets.iter_mut().enumerate() {
+        let old = before.iter().flat_map(|rule| &rule.targets).find(|old| old.name == target.name);
+        target.succeed(old).map_err(|invalid| Problem::bad(format!("targets[{at}].{invalid}")))?;
+    }
     after.scheduled_ms = 0;
     if after.schedule.is_some() {
         let timing = |rule: &Rule| (rule.schedule.clone(), rule.time_zone.clone());

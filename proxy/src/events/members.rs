@@ -14,7 +14,7 @@ use protocol::request::RequestCode;
 use crate::backend::{Backend, Failed};
 
 /// The group whose members are proxies.
-const GROUP: &str = "EVENTBRIDGE";
+pub(super) const GROUP: &str = "EVENTBRIDGE";
 
 /// Tells a broker that this proxy is here.
 pub(super) async fn join(backend: &Backend, broker: &str, me: &str) -> Result<(), Failed> {

@@ -6,6 +6,7 @@ use protocol::properties::{self, name};
 
 use super::job::Job;
 use super::ready::Aim;
+use super::stored::pack;
 
 /// The delay levels of brokers, in seconds.
 const LEVELS: [i64; 18] =
@@ -36,6 +37,9 @@ const REPLAY: &str = "EB_REPLAY";
 const ERROR: &str = "EB_ERROR";
 /// Bytes of an error that are kept.
 const ERROR_BYTES_MAX: usize = 1024;
+/// An event with more is packed: ours and the broker's properties need room, and brokers limit a body.
+const PROPERTIES_BYTES_MAX: usize = protocol::record::PROPERTIES_BYTES_MAX - 4096;
+const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Parked {
     pub(super) fn new(aim: &Aim, job: &Job, error: Option<&str>) -> Self {
@@ -69,7 +73,10 @@ impl Parked {
 
     /// The message that carries the event and this.
     pub(super) fn message(&self, event: &Event) -> (Vec<u8>, bytes::Bytes) {
-        let (mut stored, body) = event.to_message();
+        let (mut stored, mut body) = event.to_message();
+        if stored.len() > PROPERTIES_BYTES_MAX || body.len() > BODY_BYTES_MAX {
+            (stored, body) = pack(&stored, &body);
+        }
         let (failures, first_ms) = (self.failures.to_string(), self.first_ms.to_string());
         let error = self.error.as_deref().map(clean);
         let pairs = [

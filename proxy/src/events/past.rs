@@ -1,14 +1,13 @@
 //! Looking back: what is on a bus, what became of an event, what a rule would have seen, and dead letters.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use eventbridge::event::Event;
 use eventbridge::schema::infer::Sample;
 use protocol::header::pull::PullMessage;
-use protocol::properties::{self, name};
+use protocol::properties;
 use protocol::record::Record;
 use remoting::clock;
 use serde::Serialize;
@@ -18,11 +17,11 @@ use super::guards::CHECKED;
 use super::history::{self, Line, Outcome};
 use super::parked::Parked;
 use super::problem::Problem;
-use super::reader::read_event;
 use super::ready::Ready;
+use super::stored::read_event;
 use super::topics::{self, Queue};
-use super::{Bridge, DEAD_PREFIX, QUEUES, RETRY_TOPIC, positions};
-use crate::backend::{Entry, Pulled};
+use super::{Bridge, DEAD_PREFIX, RETRY_TOPIC};
+use crate::backend::Pulled;
 
 /// Properties of a dead letter that say how it came to be one.
 pub(super) const WHY: &str = "EB_WHY";
@@ -31,13 +30,11 @@ pub(super) const STATUS: &str = "EB_STATUS";
 /// Events looked at by one request, and how long it may take.
 const LOOKED_AT_MAX: u64 = 2_000_000;
 const LOOKING_MAX: Duration = Duration::from_secs(30);
-const BATCH: i32 = 32;
+pub(super) const BATCH: i32 = 32;
 /// Pairs of a source and a type in one list.
 const TYPES_MAX: usize = 10_000;
 /// Who reads what was stored, without positions.
-const GROUP: &str = "EVENTBRIDGE";
-/// Dead letters that were sent once more are marked by the positions of this group.
-const REDRIVEN: &str = "EVENTBRIDGE%%REDRIVEN";
+pub(super) const GROUP: &str = "EVENTBRIDGE";
 
 /// A stretch of time.
 #[derive(Debug, Clone, Copy)]
@@ -122,7 +119,7 @@ impl Bridge {
         Ok(true)
     }
 
-    async fn queues_of(&self, topic: &str) -> Result<Vec<Queue>, Problem> {
+    pub(super) async fn queues_of(&self, topic: &str) -> Result<Vec<Queue>, Problem> {
         let route = self.proxy.backend.route(topic).await?;
         Ok(route.map(|route| topics::queues(topic, &route)).unwrap_or_default())
     }
@@ -336,71 +333,6 @@ impl Bridge {
         .await?;
         Ok(dead)
     }
-
-    /// Tries dead letters once more that were not since they died: those of a rule or a target, if one is named.
-    pub(super) async fn redrive(
-        self: &Arc<Self>,
-        bus: &str,
-        rule: Option<&str>,
-        target: Option<&str>,
-    ) -> Result<u64, Problem> {
-        self.need_bus(bus)?;
-        let topic = format!("{DEAD_PREFIX}{bus}");
-        let backend = &self.proxy.backend;
-        let span = Span { from_ms: 0, until_ms: clock::now_ms() + 1 };
-        let mut count = 0;
-        for queue in self.queues_of(&topic).await? {
-            let mut found: Vec<(i64, Parked, Event)> = Vec::new();
-            self.look(std::slice::from_ref(&queue), span, |_, record, records| {
-                if let (Some(parked), Ok(event)) =
-                    (Parked::read(record.properties), read_event(&topic, record, records))
-                    && rule.is_none_or(|rule| parked.rule == rule)
-                    && target.is_none_or(|target| parked.target == target)
-                {
-                    found.push((record.queue_offset, parked, event));
-                }
-                if found.len() < REDRIVEN_MAX { More::Yes } else { More::No }
-            })
-            .await?;
-            let mut positions = BTreeMap::new();
-            for (offset, parked, event) in found {
-                let group = redriven(&parked);
-                let done = match positions.get(&group) {
-                    Some(done) => *done,
-                    None => positions::committed(backend, &group, &queue).await?.unwrap_or(0),
-                };
-                if offset < done {
-                    continue;
-                }
-                let fresh =
-                    Parked { failures: 0, first_ms: clock::now_ms(), error: None, ..parked };
-                let route = topics::ensure(backend, RETRY_TOPIC, QUEUES).await?;
-                let (mut stored, body) = fresh.message(&event);
-                properties::append(&mut stored, name::UNIQ_KEY, self.message_id().as_bytes());
-                let entry = Entry { body, properties: stored, reconsume_times: 0 };
-                for outcome in
-                    topics::store(backend, RETRY_TOPIC, &route, vec![(None, entry)]).await
-                {
-                    outcome?;
-                }
-                positions.insert(group, offset + 1);
-                count += 1;
-            }
-            for (group, position) in positions {
-                positions::commit(backend, &group, &queue, position).await?;
-            }
-        }
-        Ok(count)
-    }
-}
-
-/// Dead letters of one queue that one request sends once more.
-const REDRIVEN_MAX: usize = 100_000;
-
-/// The group whose position says which dead letters of a target were sent once more.
-fn redriven(parked: &Parked) -> String {
-    let Parked { bus, rule, target, .. } = parked;
-    format!("{REDRIVEN}%{}", eventbridge::delivery::delivery_id(bus, "", 0, rule, target))
 }
 
 /// What became of an event at each target of a rule: the last that was heard.

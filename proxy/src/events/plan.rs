@@ -1,6 +1,6 @@
 //! What is to be done, as the records say: rules by bus, ready for use, and who reads which topic for them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use eventbridge::event::Event;
@@ -46,6 +46,38 @@ struct OneBus {
     /// The rules that read together.
     matcher: Matcher<String>,
     guards: Arc<Guards>,
+    /// Readers with the number of enabled rules that each works for, so that no change looks at all rules.
+    readers: BTreeMap<Reader, usize>,
+    /// The enabled rules that have a schedule.
+    scheduled: BTreeSet<String>,
+}
+
+impl OneBus {
+    fn add(&mut self, name: &str, ready: Ready) {
+        if ready.reads_with_others() {
+            self.matcher.insert(name.to_owned(), &ready.filter);
+        }
+        if ready.rule.state == State::Enabled {
+            for reader in ready.readers() {
+                *self.readers.entry(reader).or_default() += 1;
+            }
+            if ready.schedule.is_some() {
+                self.scheduled.insert(name.to_owned());
+            }
+        }
+        self.rules.insert(name.to_owned(), Arc::new(ready));
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.matcher.remove(&name.to_owned());
+        self.scheduled.remove(name);
+        let enabled = self.rules.remove(name).filter(|ready| ready.rule.state == State::Enabled);
+        for reader in enabled.iter().flat_map(|ready| ready.readers()) {
+            if let Some(rules @ 2..) = self.readers.remove(&reader) {
+                self.readers.insert(reader, rules - 1);
+            }
+        }
+    }
 }
 
 impl Plan {
@@ -96,9 +128,6 @@ impl Plan {
             warn!(key, error, "a record of the event bridge cannot be used");
         }
         match parts[..] {
-            ["rule", bus, name] => {
-                self.rule(bus, name).map(|ready| ready.targets.clone()).unwrap_or_default()
-            }
             ["destination", name] => {
                 let rules = self.buses.values().flat_map(|entry| entry.rules.values());
                 let rules = rules.filter(|ready| ready.refers_to(name));
@@ -108,8 +137,15 @@ impl Plan {
                     .cloned()
                     .collect()
             }
-            _ => Vec::new(),
+            _ => self.targets_of(key),
         }
+    }
+
+    /// The targets of the rule that is kept under a key; none for other records.
+    pub(super) fn targets_of(&self, key: &str) -> Vec<Arc<Aim>> {
+        let names = key.strip_prefix("rule/").and_then(|names| names.split_once('/'));
+        let ready = names.and_then(|(bus, name)| self.rule(bus, name));
+        ready.map(|ready| ready.targets.clone()).unwrap_or_default()
     }
 
     fn change_connection(&mut self, name: &str, value: Option<Value>) -> Result<(), String> {
@@ -145,15 +181,11 @@ impl Plan {
 
     fn change_rule(&mut self, bus: &str, name: &str, rule: Option<Rule>) -> Result<(), String> {
         let entry = self.buses.entry(bus.to_owned()).or_default();
-        entry.matcher.remove(&name.to_owned());
-        entry.rules.remove(name);
+        entry.remove(name);
         let Some(rule) = rule else { return Ok(()) };
         let mut ready = Ready::new(rule).map_err(|invalid| invalid.to_string())?;
         ready.complete(&self.destinations);
-        if ready.reads_with_others() {
-            entry.matcher.insert(name.to_owned(), &ready.filter);
-        }
-        entry.rules.insert(name.to_owned(), Arc::new(ready));
+        entry.add(name, ready);
         Ok(())
     }
 
@@ -252,16 +284,26 @@ impl Plan {
 
     /// Whether a bus is read for rules that share a position.
     pub(super) fn is_read(&self, bus: &str) -> bool {
-        let mut rules = self.buses.get(bus).into_iter().flat_map(|entry| entry.rules.values());
-        rules.any(|ready| {
-            ready.reads_with_others() && ready.rule.targets.iter().any(|target| !target.waits())
-        })
+        self.is_wanted(&Reader::Bus(bus.to_owned()))
+    }
+
+    /// Whether a reader still has somebody to read for.
+    pub(super) fn is_wanted(&self, reader: &Reader) -> bool {
+        match reader {
+            Reader::Bus(bus) | Reader::Rule { bus, .. } | Reader::Target { bus, .. } => {
+                self.buses.get(bus).is_some_and(|entry| entry.readers.contains_key(reader))
+            }
+            Reader::Replay { bus, replay } => {
+                self.replay(bus, replay).is_some_and(|it| !it.ended())
+            }
+            Reader::Retries | Reader::Schedules => true,
+        }
     }
 
     /// The rules that fire by themselves.
     pub(super) fn scheduled(&self) -> impl Iterator<Item = &Arc<Ready>> {
-        let rules = self.buses.values().flat_map(|entry| entry.rules.values());
-        rules.filter(|ready| ready.schedule.is_some() && ready.rule.state == State::Enabled)
+        let buses = self.buses.values();
+        buses.flat_map(|entry| entry.scheduled.iter().filter_map(|name| entry.rules.get(name)))
     }
 
     /// Everybody who has something to read, with the topic.
@@ -270,10 +312,7 @@ impl Plan {
         let topic = |bus: &str| self.bus(bus).map(|bus| bus.topic().to_owned());
         for (name, entry) in &self.buses {
             let Some(topic) = topic(name) else { continue };
-            let working = entry.rules.values().filter(|ready| ready.rule.state == State::Enabled);
-            for reader in working.flat_map(|ready| ready.readers()) {
-                readers.insert(reader, topic.clone());
-            }
+            readers.extend(entry.readers.keys().map(|reader| (reader.clone(), topic.clone())));
         }
         for ((bus, name), again) in &self.replays {
             let Some(topic) = topic(bus).filter(|_| !again.replay.ended()) else { continue };
@@ -389,7 +428,7 @@ mod tests {
         let event = Event::new("1", "/s", "a");
         let paths = |reader: &Reader| {
             let mut paths: Vec<String> =
-                plan.matching(reader, &event).iter().map(|aim| aim.path()).collect();
+                plan.matching(reader, &event).iter().map(|aim| aim.path.clone()).collect();
             paths.sort();
             paths
         };
@@ -413,7 +452,10 @@ mod tests {
             [Reader::Bus("default".to_owned()), Reader::Retries, Reader::Schedules]
         );
         let matching = plan.matching(&readers[0], &Event::new("1", "/s", "a"));
-        assert_eq!(matching.iter().map(|aim| aim.path()).collect::<Vec<_>>(), ["default/both/t"]);
+        assert_eq!(
+            matching.iter().map(|aim| aim.path.clone()).collect::<Vec<_>>(),
+            ["default/both/t"]
+        );
         let alone = plan.rule("default", "alone").unwrap();
         let fired = eventbridge::schedule::event(&alone.rule, 86_400_000);
         let names = |rule| ("default", rule, "t");

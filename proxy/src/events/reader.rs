@@ -1,6 +1,5 @@
 //! Reads one queue for everybody whom its events may concern, and remembers with the broker how far all is settled.
 
-use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use eventbridge::event::Event;
 use parking_lot::Mutex;
 use protocol::header::pull::PullMessage;
 use protocol::properties;
-use protocol::record::{Record, sys_flag};
+use protocol::record::Record;
 use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::sync::Notify;
@@ -21,13 +20,10 @@ use super::guards::CHECKED;
 use super::job::{Job, Place};
 use super::parked::Parked;
 use super::positions::{Reader, begin, commit, committed};
+use super::stored::read_event;
 use super::topics::{self, Queue};
 use crate::backend::{Failed, Pulled};
 
-/// Events read and not settled; the reader waits then.
-const OPEN_MAX: usize = 4096;
-/// Events that would be delivered again if this process died.
-const SPAN_MAX: usize = 20_000;
 const BATCH: i32 = 32;
 const POLLING: Duration = Duration::from_secs(15);
 /// The same for those who want nothing new.
@@ -36,9 +32,7 @@ const POLLING_PAST: Duration = Duration::from_millis(200);
 const COMMIT_EVERY: Duration = Duration::from_millis(500);
 /// How long deliveries may take that are on their way when the reader ends.
 const GRACE: Duration = Duration::from_millis(1500);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Bytes of a message that was compressed.
-const UNPACKED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Reads until it is told to stop; a replay also stops at its end.
 pub(super) async fn run(bridge: Arc<Bridge>, reader: Reader, queue: Queue, stop: Shutdown) {
@@ -97,18 +91,17 @@ impl Reading {
         loop {
             let (room, position, open) = {
                 let window = self.place.window.lock();
-                let room = window.open() < OPEN_MAX && window.span() < SPAN_MAX;
-                (room, window.position(), window.open())
+                (window.has_room(), window.position(), window.open())
             };
             if ended && open == 0 {
                 self.commit().await;
                 break;
             }
-            let moved = position != self.committed;
+            let moves = position != self.committed || open > 0;
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => break,
-                () = tokio::time::sleep_until(commit_at.into()), if moved => {
+                () = tokio::time::sleep_until(commit_at.into()), if moves => {
                     self.commit().await;
                     commit_at = clock::instant() + COMMIT_EVERY;
                 }
@@ -116,6 +109,10 @@ impl Reading {
                     match pulled {
                         Ok(pulled) => {
                             pause = Duration::from_millis(50);
+                            if matches!(pulled, Pulled::Found { .. }) && !self.is_wanted().await {
+                                self.stop.cancel();
+                                break;
+                            }
                             ended = self.take(pulled);
                         }
                         Err(failed) => {
@@ -140,6 +137,12 @@ impl Reading {
         if ended && let Reader::Replay { bus, replay } = &self.reader {
             bridge.replayed(bus, replay).await;
         }
+    }
+
+    /// Whether somebody wants what was just read, by the newest rules.
+    async fn is_wanted(&self) -> bool {
+        self.bridge.catch_up().await;
+        self.bridge.plan.read().is_wanted(&self.reader)
     }
 
     fn request(&self) -> Asked {
@@ -211,18 +214,29 @@ impl Reading {
         let mut event = match read_event(&self.queue.topic, record, records) {
             Ok(event) => event,
             Err(error) => {
-                debug!(queue = self.queue.text(), offset, error, "a message is no event");
-                self.place.window.lock().read(offset, 0);
+                let bus = self.reader.bus().unwrap_or_default();
+                // A producer that writes nothing else does not fill the log.
+                if self.bridge.buses.unfit(bus).is_power_of_two() {
+                    warn!(
+                        bus,
+                        queue = self.queue.text(),
+                        offset,
+                        error,
+                        "a message is no valid event"
+                    );
+                }
+                self.place.window.lock().pass(offset + 1);
                 return;
             }
         };
         if !self.fits(record, &mut event) {
-            self.place.window.lock().read(offset, 0);
+            self.place.window.lock().pass(offset + 1);
             return;
         }
-        let aims = self.bridge.plan.read().matching(&self.reader, &event);
-        let deliveries = u32::try_from(aims.len()).unwrap_or(u32::MAX);
-        self.place.window.lock().read(offset, deliveries);
+        // Held to the end, or a new lane could begin with a target that was changed meanwhile.
+        let plan = self.bridge.plan.read();
+        let aims = plan.matching(&self.reader, &event);
+        self.place.window.lock().read(offset, aims.len(), bytes(record, &event));
         if aims.is_empty() {
             return;
         }
@@ -231,6 +245,11 @@ impl Reading {
             _ => None,
         };
         let (event, queue, now_ms) = (Arc::new(event), self.queue.text(), clock::now_ms());
+        let alone = match self.reader {
+            Reader::Bus(_) => false,
+            Reader::Rule { .. } => aims.len() == 1,
+            _ => true,
+        };
         for aim in aims {
             let name = &aim.target.name;
             let mut id = delivery_id(&aim.bus, &queue, offset, &aim.rule, name);
@@ -245,12 +264,12 @@ impl Reading {
                 failures: 0,
                 first_ms: now_ms,
                 replay: replay.clone(),
-                alone: !matches!(self.reader, Reader::Bus(_)),
+                alone,
                 place: self.place.clone(),
                 offset,
                 stop: self.stop.clone(),
             };
-            self.bridge.lane(&aim).submit(&self.bridge, job);
+            self.bridge.lane(&aim).matched(&self.bridge, job);
         }
     }
 
@@ -275,17 +294,17 @@ impl Reading {
                 queue = self.queue.text(),
                 offset, "a delivery that was written down is unreadable"
             );
-            self.place.window.lock().read(offset, 0);
+            self.place.window.lock().pass(offset + 1);
             return;
         };
         let names = (parked.bus.as_str(), parked.rule.as_str(), parked.target.as_str());
-        let aim = self.bridge.plan.read().aim(names, &event);
-        let Some((aim, state)) = aim else {
+        let plan = self.bridge.plan.read();
+        let Some((aim, state)) = plan.aim(names, &event) else {
             // Nobody wants it any more.
-            self.place.window.lock().read(offset, 0);
+            self.place.window.lock().pass(offset + 1);
             return;
         };
-        self.place.window.lock().read(offset, 1);
+        self.place.window.lock().read(offset, 1, bytes(record, &event));
         let job = Job {
             event: Arc::new(event),
             id: parked.id,
@@ -309,22 +328,7 @@ async fn pull(bridge: &Bridge, (broker, request, polling): Asked) -> Result<Pull
     topics::pull(&bridge.proxy.backend, &broker, request, polling).await
 }
 
-/// The event in a record, which a client may have compressed.
-pub(super) fn read_event(
-    topic: &str,
-    record: &Record<'_>,
-    records: &Bytes,
-) -> Result<Event, String> {
-    let mut body = records.slice_ref(record.body);
-    if record.sys_flag & sys_flag::COMPRESSED != 0 {
-        // Those that do not say how use zlib.
-        if !matches!(record.sys_flag & sys_flag::COMPRESSION_MASK, 0 | sys_flag::COMPRESSION_ZLIB) {
-            return Err("it is compressed in another way than with zlib".to_owned());
-        }
-        let mut plain = Vec::new();
-        let mut reader = flate2::read::ZlibDecoder::new(record.body).take(UNPACKED_BYTES_MAX);
-        reader.read_to_end(&mut plain).map_err(|error| error.to_string())?;
-        body = plain.into();
-    }
-    Event::from_message(topic, record.properties, body).map_err(|error| error.to_string())
+/// What an event takes of memory, roughly.
+fn bytes(record: &Record<'_>, event: &Event) -> usize {
+    record.properties.len() + event.data.as_ref().map_or(0, |data| data.len())
 }

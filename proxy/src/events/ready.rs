@@ -9,6 +9,7 @@ use eventbridge::pattern::{Dialect, Explanation};
 use eventbridge::rule::{Destination, Invalid, Rule, State, Target, rule_arn};
 use eventbridge::schedule::{self, Schedule};
 use eventbridge::schema::impact::Asks;
+use eventbridge::transform::edit::Edits;
 use eventbridge::transform::{Context, Output, Transform, TransformError};
 
 use super::positions::Reader;
@@ -29,6 +30,10 @@ pub(super) struct Aim {
     pub(super) bus: String,
     pub(super) rule: String,
     pub(super) target: Target,
+    /// Which target this is, for people and tables: BUS/RULE/TARGET.
+    pub(super) path: String,
+    pub(super) edits: Edits,
+    rule_arn: String,
     parameters: Vec<(String, Transform)>,
 }
 
@@ -58,7 +63,7 @@ impl Ready {
         let mut targets = Vec::with_capacity(rule.targets.len());
         for (at, target) in rule.targets.iter().enumerate() {
             let aim = Aim::new(&rule, target.clone()).map_err(|(name, error)| {
-                invalid(&format!("targets[{at}].config.{name}"), error.to_string())
+                invalid(&format!("targets[{at}].{name}"), error.to_string())
             })?;
             targets.push(Arc::new(aim));
         }
@@ -149,15 +154,18 @@ impl Aim {
         let parameters = target.config.iter().map(|(name, parameter)| {
             let transform = parameter.transform(rule.dialect);
             let named = transform.map(|transform| (name.clone(), transform));
-            named.map_err(|error| (name.clone(), error))
+            named.map_err(|error| (format!("config.{name}"), error))
         });
         let parameters = parameters.collect::<Result<_, _>>()?;
-        Ok(Self { bus: rule.bus.clone(), rule: rule.name.clone(), target, parameters })
-    }
-
-    /// Which target this is, for people and tables.
-    pub(super) fn path(&self) -> String {
-        format!("{}/{}/{}", self.bus, self.rule, self.target.name)
+        Ok(Self {
+            bus: rule.bus.clone(),
+            rule: rule.name.clone(),
+            path: format!("{}/{}/{}", rule.bus, rule.name, target.name),
+            edits: Edits::parse(&target.edits).map_err(|error| ("edits".to_owned(), error))?,
+            rule_arn: rule_arn(&rule.bus, &rule.name),
+            target,
+            parameters,
+        })
     }
 
     /// What a parameter is for an event; none if it is not set.
@@ -184,9 +192,8 @@ impl Aim {
     }
 
     fn apply(&self, transform: &Transform, event: &Event) -> Result<Output, TransformError> {
-        let arn = rule_arn(&self.bus, &self.rule);
         let context = Context {
-            rule_arn: &arn,
+            rule_arn: &self.rule_arn,
             rule_name: &self.rule,
             ingestion_time: event.time.as_deref().unwrap_or_default(),
         };

@@ -71,6 +71,10 @@ struct Table {
     changed: Vec<String>,
     /// The broker compares revisions and deletes only what was replaced.
     compacted: bool,
+    /// The end was reached once. Before that nothing is told: events would pass the rules by that are not read yet.
+    is_whole: bool,
+    /// The broker that has the records.
+    holder: Option<String>,
 }
 
 impl Table {
@@ -141,6 +145,12 @@ impl Records {
         self.0.lock().under(prefix).count()
     }
 
+    /// Whether [`Records::changes`] is worth asking.
+    pub(super) fn has_changes(&self) -> bool {
+        let table = self.0.lock();
+        table.is_whole && !table.changed.is_empty()
+    }
+
     /// What changed since this was asked last, with the newest values.
     pub(super) fn changes(&self) -> Vec<(String, Option<Value>)> {
         let mut table = self.0.lock();
@@ -172,7 +182,10 @@ impl Records {
     async fn write(&self, backend: &Backend, change: &Change) -> Result<i64, NotKept> {
         let route = match backend.route(TOPIC).await? {
             Some(route) => route,
-            None => make(backend).await?,
+            None => {
+                let holder = self.0.lock().holder.clone();
+                make(backend, holder).await?
+            }
         };
         let holder = route.brokers.first().ok_or_else(topics::nowhere)?;
         let compacted = is_compacted(backend).await?;
@@ -187,7 +200,7 @@ impl Records {
         let answers = match backend.send(&holder.broker, outgoing).await {
             Err(failed) if compares(&failed) => {
                 // Whoever was faster is known when this returns.
-                while self.read(backend, Duration::ZERO).await? {}
+                self.read_all(backend).await?;
                 return Err(NotKept::Conflict);
             }
             outcome => outcome?,
@@ -197,7 +210,7 @@ impl Records {
             while self.0.lock().next <= offset {
                 self.read(backend, Duration::ZERO).await?;
             }
-            Ok::<_, Failed>(())
+            self.read_all(backend).await
         };
         let seen = tokio::time::timeout(SEEN_WITHIN, reading).await;
         seen.map_err(|_| topics::late("the change was written and cannot be read yet"))??;
@@ -207,17 +220,24 @@ impl Records {
         Ok(offset)
     }
 
+    /// Reads to the end.
+    pub(super) async fn read_all(&self, backend: &Backend) -> Result<(), Failed> {
+        while self.read(backend, Duration::ZERO).await? {}
+        Ok(())
+    }
+
     /// Reads on, waiting for something new for as long as `polling`. Says whether there was anything.
     pub(super) async fn read(&self, backend: &Backend, polling: Duration) -> Result<bool, Failed> {
         let Some(route) = backend.route(TOPIC).await? else { return Ok(false) };
         let holder = route.brokers.first().ok_or_else(topics::nowhere)?;
-        let compacted = is_compacted(backend).await?;
         let from = self.0.lock().next;
         let request = PullMessage::everything(GROUP, TOPIC, 0, from, BATCH);
         match topics::pull(backend, &holder.broker, request, polling).await? {
             Pulled::Found { records, next_offset } => {
+                let compacted = is_compacted(backend).await?;
                 let mut table = self.0.lock();
                 table.compacted = compacted;
+                table.holder = Some(holder.broker.clone());
                 let mut rest = &records[..];
                 while let Ok((record, bytes)) = Record::decode(rest) {
                     rest = &rest[bytes..];
@@ -234,13 +254,19 @@ impl Records {
                 table.next = table.next.max(next_offset);
                 Ok(true)
             }
-            Pulled::Nothing { .. } => Ok(false),
+            Pulled::Nothing { next_offset } => {
+                let mut table = self.0.lock();
+                table.next = table.next.max(next_offset);
+                table.is_whole |= next_offset <= from;
+                Ok(next_offset > from)
+            }
             Pulled::Moved { next_offset } => {
                 let mut table = self.0.lock();
                 // The oldest records are gone, or the whole topic was made anew.
-                let moved = table.next != next_offset;
-                table.next = next_offset;
-                Ok(moved)
+                if table.next == from {
+                    table.next = next_offset;
+                }
+                Ok(from != next_offset)
             }
         }
     }
@@ -309,8 +335,12 @@ async fn is_compacted(backend: &Backend) -> Result<bool, Failed> {
 }
 
 /// Makes the topic: compacted where brokers compare revisions.
-async fn make(backend: &Backend) -> Result<Arc<Route>, Failed> {
+async fn make(backend: &Backend, holder: Option<String>) -> Result<Arc<Route>, Failed> {
     let mut brokers = backend.brokers().await?;
+    // A second topic on another broker would hide the first, or be hidden by it.
+    if let Some(holder) = holder.filter(|holder| !brokers.contains(holder)) {
+        return Err(topics::late(&format!("the broker `{holder}`, which has the rules, is down")));
+    }
     brokers.sort_unstable();
     let broker = brokers.first().ok_or_else(topics::nowhere)?;
     let compacted = |topic| CreateTopic {

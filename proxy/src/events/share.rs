@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tracing::debug;
 
 use super::positions::Reader;
+use super::pulse::Pulse;
 use super::topics::{self, Queue};
 use super::{Bridge, QUEUES, RETRY_TOPIC, members, reader, schedules};
 
@@ -36,6 +37,8 @@ struct Share<'a> {
     /// From when on queues are taken over, by broker.
     calm: HashMap<String, Instant>,
     joined: BTreeMap<String, Instant>,
+    /// For each broker that is shared with others.
+    pulses: HashMap<String, Pulse>,
 }
 
 pub(super) async fn run(bridge: &Arc<Bridge>) {
@@ -47,10 +50,12 @@ pub(super) async fn run(bridge: &Arc<Bridge>) {
         members: HashMap::new(),
         calm: HashMap::new(),
         joined: BTreeMap::new(),
+        pulses: HashMap::new(),
     };
     let mut renewed = clock::instant();
     loop {
-        let idle = share.running.is_empty() && share.joined.is_empty();
+        let idle =
+            share.readers.1.is_empty() && share.running.is_empty() && share.joined.is_empty();
         tokio::select! {
             () = bridge.changed.notified() => {}
             () = tokio::time::sleep(LOOK_EVERY), if !idle => {}
@@ -130,6 +135,7 @@ impl Share<'_> {
                 }
             }
         }
+        self.pulses.retain(|broker, _| answered.contains_key(broker));
         wanted
     }
 
@@ -178,13 +184,19 @@ impl Share<'_> {
         if (!here || !told) && members::join(backend, broker, me).await.is_ok() {
             self.joined.insert(broker.to_owned(), now);
         }
-        let found = match members::of(backend, broker).await {
+        let mut found = match members::of(backend, broker).await {
             Ok(found) => found,
             Err(failed) => {
                 debug!(broker, %failed, "a broker does not say who is here");
                 return false;
             }
         };
+        if found.len() > 1 {
+            let pulse = self.pulses.entry(broker.to_owned());
+            pulse.or_insert_with(|| Pulse::start(self.bridge, broker)).keep_living(&mut found);
+        } else {
+            self.pulses.remove(broker);
+        }
         let before = self.members.insert(broker.to_owned(), found.clone()).unwrap_or_default();
         // Somebody who has just come takes queues from others, who have to let go of them first.
         let grown = found.iter().any(|member| !before.contains(member));
@@ -201,6 +213,7 @@ impl Share<'_> {
             let _ = members::leave(backend, &broker, &self.bridge.me).await;
         }
         self.members.clear();
+        self.pulses.clear();
     }
 
     /// Lets deliveries end that are on their way, and others take over at once.

@@ -1,5 +1,6 @@
 //! One attempt to deliver events, by the kind of the target.
 
+use std::borrow::Cow;
 use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,14 +66,14 @@ pub(super) async fn attempt(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> En
     let timeout = Duration::from_millis(aim.target.timeout_ms);
     let attempt = async {
         match aim.target.kind {
-            Kind::Http => http::deliver(bridge, aim, jobs, timeout).await,
-            Kind::Rocketmq => to_topic(bridge, aim, jobs).await,
-            Kind::Bus => to_bus(bridge, aim, jobs).await,
+            Kind::Http => http::deliver(bridge, aim, jobs).await,
+            Kind::Rocketmq => Box::pin(to_topic(bridge, aim, jobs)).await,
+            Kind::Bus => Box::pin(to_bus(bridge, aim, jobs)).await,
             Kind::File => to_file(bridge, aim, jobs).await,
             Kind::Stdout => to_stdout(aim, jobs),
         }
     };
-    let late = || again(format!("not done within {} ms", timeout.as_millis()));
+    let late = || again(format!("no answer within {} ms", timeout.as_millis()));
     let ended = tokio::time::timeout(timeout, attempt).await.unwrap_or_else(|_| Err(late()));
     ended.unwrap_or_else(|ended| ended)
 }
@@ -95,12 +96,23 @@ fn connection(bridge: &Bridge, aim: &Aim) -> Attempt<Option<Arc<Connection>>> {
     name.map(|name| bridge.plan.read().connection(name).map_err(again)).transpose()
 }
 
-/// The event as it leaves: with the mark of a replay.
-fn leaving(job: &Job) -> Attempt<Event> {
-    let mut event = (*job.event).clone();
+/// The event as it leaves: with the changes that the target wants, and the mark of a replay.
+fn leaving<'j>(aim: &Aim, job: &'j Job) -> Attempt<Cow<'j, Event>> {
+    let mut event = aim.edits.apply(&job.event).map_err(never)?;
     if let Some(replay) = &job.replay {
-        event.set(REPLAY, replay).map_err(never)?;
+        event.to_mut().set(REPLAY, replay).map_err(never)?;
     }
+    Ok(event)
+}
+
+/// The same for a bus, or a topic, which may be one: it counts the hop.
+fn forwarded(aim: &Aim, job: &Job) -> Attempt<Event> {
+    let hops = job.event.attribute(HOPS).and_then(|hops| hops.parse::<u32>().ok()).unwrap_or(0);
+    if hops >= HOPS_MAX {
+        return Err(never(format!("the event has passed {hops} buses: do rules form a circle?")));
+    }
+    let mut event = leaving(aim, job)?.into_owned();
+    event.set(HOPS, &(hops + 1).to_string()).map_err(never)?;
     Ok(event)
 }
 
@@ -113,7 +125,7 @@ async fn to_topic(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ende
         None => None,
     };
     for job in jobs {
-        let event = leaving(job)?;
+        let event = forwarded(aim, job)?;
         let topic = required(aim, "topic", &event)?;
         protocol::name::check_topic(&topic).map_err(never)?;
         if !protocol::name::may_send_to(&topic) || protocol::name::is_system_topic(&topic) {
@@ -165,7 +177,7 @@ async fn send(
 ) -> Result<(), Failed> {
     let route = backend.route(topic).await?.ok_or_else(topics::nowhere)?;
     let mut outcomes = topics::store(backend, topic, &route, vec![(group, entry)]).await;
-    outcomes.pop().unwrap_or_else(|| Err(topics::nowhere())).map(|_| ())
+    outcomes.pop().unwrap_or_else(|| Err(topics::nowhere()))?.confirmed().map(|_| ())
 }
 
 /// Text without the characters that end properties.
@@ -175,20 +187,14 @@ fn clean(text: &str) -> String {
 
 async fn to_bus(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
     for job in jobs {
-        let mut event = leaving(job)?;
-        let hops = event.attribute(HOPS).and_then(|hops| hops.parse::<u32>().ok()).unwrap_or(0);
-        if hops >= HOPS_MAX {
-            return Err(never(format!(
-                "the event has passed {hops} buses: do rules form a circle?"
-            )));
-        }
-        event.set(HOPS, &(hops + 1).to_string()).map_err(never)?;
+        let mut event = forwarded(aim, job)?;
         if let Some(made) = aim.parameter("body", &event).map_err(never)? {
             event.datacontenttype = Some(made.content_type().to_owned());
             event.data = Some(made.text.into());
         }
         let bus = required(aim, "bus", &event)?;
-        let outcomes = bridge.put(&bus, vec![event]).await.map_err(again)?;
+        let outcomes =
+            bridge.put(&bus, vec![event]).await.map_err(|problem| again(problem.message))?;
         if let Some(Err(not_put)) = outcomes.into_iter().next() {
             return Err(if not_put.may_pass() { again(not_put) } else { never(not_put) });
         }
@@ -200,7 +206,7 @@ async fn to_bus(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended>
 fn lines(aim: &Aim, jobs: &[Job]) -> Attempt<Vec<u8>> {
     let mut lines = Vec::new();
     for job in jobs {
-        let event = leaving(job)?;
+        let event = leaving(aim, job)?;
         let line = match text(aim, "body", &event)? {
             Some(made) => made.replace('\n', " "),
             None => event.to_json(),
@@ -216,7 +222,7 @@ async fn to_file(bridge: &Bridge, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
         return Err(never("no files are written here: set `eventFileDirectory` for the proxy"));
     };
     // A name within one folder, which no user's text leads out of.
-    let name = required(aim, "path", &jobs[0].event)?;
+    let name = required(aim, "path", &*leaving(aim, &jobs[0])?)?;
     check_name("path", &name).map_err(never)?;
     if name.starts_with('.') {
         return Err(never("the name of a file does not begin with a dot"));

@@ -136,6 +136,19 @@ pub(super) struct Placed {
     pub(super) broker: String,
     pub(super) queue_id: i32,
     pub(super) offset: i64,
+    /// Not 0 if the broker's disk or its replicas did not confirm it in time.
+    code: i32,
+}
+
+impl Placed {
+    /// Fails unless the message is as safe as its broker promises.
+    pub(super) fn confirmed(self) -> Result<Self, Failed> {
+        if self.code == 0 {
+            return Ok(self);
+        }
+        let remark = "stored, but the disk or a replica has not confirmed it".to_owned();
+        Err(Failed::Refused { code: self.code, remark })
+    }
 }
 
 /// Messages that are stored together.
@@ -189,6 +202,7 @@ pub(super) async fn store(
                     broker: broker.clone(),
                     queue_id: *queue_id,
                     offset: stored[nth].queue_offset,
+                    code: stored[nth].code,
                 }),
                 Err(failed) => Err(failed.clone()),
             };

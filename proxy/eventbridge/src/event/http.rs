@@ -71,12 +71,12 @@ impl Event {
 
     /// The headers of binary mode, the content type among them; the body is the data.
     pub fn to_headers(&self) -> Vec<(String, String)> {
-        let mut headers = Vec::new();
+        let mut headers = Vec::with_capacity(8);
         for (name, value) in self.attributes() {
             if name == "datacontenttype" {
                 headers.push(("content-type".into(), value.into()));
             } else {
-                headers.push((format!("{PREFIX}{name}"), encode(value)));
+                headers.push(([PREFIX, name].concat(), encode(value)));
             }
         }
         // Without a content type a receiver could not tell JSON from anything else.

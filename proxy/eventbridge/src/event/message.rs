@@ -32,6 +32,8 @@ const PRIVATE: &[&str] = &[
 ];
 /// The body of an event without data: RocketMQ has no messages without a body.
 const NO_DATA: &[u8] = &[0];
+/// Marks an event whose data could be misread: it is [`NO_DATA`], or an event itself.
+const HAS_DATA: &str = "EB_HAS_DATA";
 /// The extension by which events are kept in order.
 pub const PARTITION_KEY: &str = "partitionkey";
 /// Extensions that other writers put into properties without the prefix.
@@ -50,7 +52,7 @@ impl Event {
                 // Whoever gets the message finds what its producer set.
                 properties::append(&mut stored, name, value.as_bytes());
             } else {
-                properties::append(&mut stored, &format!("{PREFIX}{name}"), value.as_bytes());
+                properties::append(&mut stored, &[PREFIX, name].concat(), value.as_bytes());
             }
         }
         for (name, value) in &self.others {
@@ -68,12 +70,12 @@ impl Event {
         if let Some(key) = self.attribute(PARTITION_KEY).filter(|key| !key.is_empty()) {
             properties::append(&mut stored, property::SHARDING_KEY, key.as_bytes());
         }
-        (
-            stored,
-            self.data
-                .as_ref()
-                .map_or_else(|| Bytes::from_static(NO_DATA), |data| data.bytes().clone()),
-        )
+        let data =
+            self.data.as_ref().map(|data| data.bytes().clone()).filter(|data| !data.is_empty());
+        if data.as_deref() == Some(NO_DATA) || is_structured(self.datacontenttype.as_deref()) {
+            properties::append(&mut stored, HAS_DATA, if data.is_some() { b"1" } else { b"0" });
+        }
+        (stored, data.unwrap_or_else(|| Bytes::from_static(NO_DATA)))
     }
 
     /// Reads the event that a message carries. `topic` is for messages that nobody meant as events: they are
@@ -81,7 +83,7 @@ impl Event {
     pub fn from_message(topic: &str, stored: &[u8], body: Bytes) -> Result<Self, EventError> {
         let content_type = properties::get_str(stored, CONTENT_TYPE)
             .or_else(|| properties::get_str(stored, "CE_datacontenttype"));
-        if content_type.is_some_and(|text| text.starts_with(http::STRUCTURED)) {
+        if is_structured(content_type) && !properties::contains(stored, HAS_DATA) {
             return Self::from_json(&body);
         }
         if !properties::pairs(stored).any(|(name, _)| name.starts_with(PREFIX.as_bytes())) {
@@ -106,7 +108,8 @@ impl Event {
             event.set(name, value)?;
         }
         event.check()?;
-        event.data = (*body != *NO_DATA && !body.is_empty()).then(|| body.into());
+        let has_data = *body != *NO_DATA || properties::get_str(stored, HAS_DATA) == Some("1");
+        event.data = (has_data && !body.is_empty()).then(|| body.into());
         Ok(event)
     }
 
@@ -174,6 +177,10 @@ impl Event {
             self.others.push((name.to_owned(), value.to_owned()));
         }
     }
+}
+
+fn is_structured(content_type: Option<&str>) -> bool {
+    content_type.is_some_and(|text| text.starts_with(http::STRUCTURED))
 }
 
 /// Whether an attribute of a plain message is a property that its producer set.

@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::{Invalid, check_name, invalid, is_default};
 use crate::delivery::Retry;
 use crate::pattern::Dialect;
+use crate::transform::edit::Edit;
 use crate::transform::{self, Form, Transform, TransformError};
 
 /// Parameters of one target.
@@ -17,6 +18,8 @@ pub const CONCURRENCY_MAX: u32 = 1024;
 /// Events in one batch, and how long it may wait for them.
 pub const BATCH_COUNT_MAX: usize = 10_000;
 pub const BATCH_WINDOW_MS_MAX: u64 = 300_000;
+/// A batch that may wait for longer gets a reader of its own.
+const SHARED_WINDOW_MS_MAX: u64 = 1000;
 
 /// Who gets the events of a rule.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -28,6 +31,9 @@ pub struct Target {
     /// What the target is told, each made from the event in its own way.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, Parameter>,
+    /// Changes to the event, made before its parameters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub edits: Vec<Edit>,
     /// Whose credentials are used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connection: Option<String>,
@@ -36,6 +42,9 @@ pub struct Target {
     pub destination: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub order: Order,
+    /// It reads the bus by itself although it has no order: its backlog waits there.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub own_position: bool,
     #[serde(default)]
     pub retry: Retry,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -136,13 +145,44 @@ fn default_window_ms() -> u64 {
 
 /// A parameter of a target: a constant, or made from each event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, from = "Value")]
 pub enum Parameter {
     Made(transform::Parameter),
     Constant(Value),
 }
 
+impl From<Value> for Parameter {
+    fn from(value: Value) -> Self {
+        Self::made(&value).and_then(Result::ok).map_or(Self::Constant(value), Self::Made)
+    }
+}
+
 impl Parameter {
+    /// Reads an object that names a form. Any other value is a constant.
+    fn made(value: &Value) -> Option<serde_json::Result<transform::Parameter>> {
+        value.get("form").or_else(|| value.get("Form"))?;
+        Some(transform::Parameter::deserialize(value))
+    }
+
+    /// Why a constant cannot be what its author meant.
+    fn mistake(&self, name: &str) -> Option<String> {
+        let Self::Constant(value) = self else { return None };
+        if let Some(Err(error)) = Self::made(value) {
+            return Some(format!("{error}; `form`, `value` and `template` are strings"));
+        }
+        let text = value.as_str().unwrap_or_default();
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        match name {
+            "url" if !matches!(scheme.as_deref(), Some("http" | "https")) => {
+                Some(format!("{value} does not begin with http:// or https://"))
+            }
+            "format" if !matches!(text, "binary" | "structured" | "data") => {
+                Some(format!("binary, structured or data, not {value}"))
+            }
+            _ => None,
+        }
+    }
+
     /// How it is made from an event.
     pub fn transform(&self, dialect: Dialect) -> Result<Transform, TransformError> {
         match self {
@@ -222,7 +262,7 @@ impl Target {
             return invalid("ratePerSecond", "at least 1; pause the rule to stop it");
         }
         if let Some(batch) = &self.batch {
-            if self.waits() {
+            if self.order != Order::None {
                 return invalid("batch", "events that are kept in order go one by one");
             }
             if !(1..=BATCH_COUNT_MAX).contains(&batch.count) {
@@ -237,6 +277,23 @@ impl Target {
 
     /// Whether this target needs a position of its own on the bus, since it may have to wait.
     pub fn waits(&self) -> bool {
-        self.order != Order::None
+        self.order != Order::None || self.own_position
+    }
+
+    /// Makes it ready to be stored in the place of another, or as a new one.
+    pub fn succeed(&mut self, before: Option<&Self>) -> Result<(), Invalid> {
+        // A backlog stays when an order goes, and events that wait for a batch would fill the window of all rules.
+        let collects = self.batch.is_some_and(|batch| batch.window_ms > SHARED_WINDOW_MS_MAX);
+        self.own_position |=
+            self.order == Order::None && (collects || before.is_some_and(Self::waits));
+        for (name, parameter) in &self.config {
+            // What is stored already stays usable, so that its rule can still be paused or changed.
+            if before.is_none_or(|before| before.config.get(name) != Some(parameter))
+                && let Some(reason) = parameter.mistake(name)
+            {
+                return invalid(format!("config.{name}"), reason);
+            }
+        }
+        Ok(())
     }
 }

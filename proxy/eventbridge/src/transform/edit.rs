@@ -14,7 +14,7 @@ pub const EDITS_MAX: usize = 100;
 /// One change. Paths are keys alone, like `$.data.customer.card` or `$.subject`; arrays on the way are gone
 /// through element by element.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "op", rename_all = "lowercase")]
+#[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 pub enum Edit {
     /// Sets a field, whether it is there or not.
     Insert {
@@ -138,6 +138,15 @@ fn data(
     changed: &mut Event,
     edits: &[&(Vec<Box<str>>, Edit)],
 ) -> Result<(), TransformError> {
+    // What was to be masked or removed must not pass because the data is malformed.
+    if matches!(event.data_form(), DataForm::Text(_) | DataForm::Bytes(_))
+        && let Some((_, edit)) = edits.first().filter(|(keys, _)| keys.len() > 1)
+    {
+        return Err(TransformError::Edit {
+            path: edit.path().into(),
+            what: "the data is not JSON",
+        });
+    }
     // Constants of the changes, kept as text for as long as the tree borrows from them.
     let constants: Vec<String> = edits
         .iter()
@@ -210,7 +219,10 @@ fn field<'a>(json: &mut Json<'a>, keys: &[Box<str>], edit: &'a Edit, constant: O
             members.retain(|other| other.key != member.key);
             members.insert(at.min(members.len()), member);
         }
-        (Edit::Mask { keep, .. }, Some(at), _) => mask(&mut members[at].value, *keep),
+        (Edit::Mask { keep, .. }, Some(_), _) => {
+            let named = members.iter_mut().filter(|member| *member.key == **key);
+            named.for_each(|member| mask(&mut member.value, *keep));
+        }
         _ => {}
     }
 }

@@ -205,7 +205,10 @@ async fn put_events(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Proble
                         refused(code, error.to_string())
                     }
                     Ok(None) => refused("InternalFailure", "not stored".to_owned()),
-                    Err(error) => refused("ResourceNotFoundException", error),
+                    Err(Problem { status: StatusCode::NOT_FOUND, message }) => {
+                        refused("ResourceNotFoundException", message)
+                    }
+                    Err(Problem { message, .. }) => refused("InternalFailure", message),
                 }
             }
             Err(Problem { message, .. }) => refused("InvalidArgument", message),

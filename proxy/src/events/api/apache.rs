@@ -229,14 +229,23 @@ async fn serve_rule(
         bridge.save_rule(rule).await?;
         return Ok(json!({ "eventRuleName": name }));
     }
-    let mut rule = bridge.need_rule(bus, name)?.rule.clone();
+    let rule = &bridge.need_rule(bus, name)?.rule;
     match operation {
-        "getEventRule" => return Ok(rule_out(&rule)),
-        "deleteEventRule" => return bridge.delete_rule(bus, name).await.map(|()| json!({})),
+        "getEventRule" => Ok(rule_out(rule)),
+        "deleteEventRule" => bridge.delete_rule(bus, name).await.map(|()| json!({})),
         "listEventTargets" => {
             let targets: Vec<Value> = rule.targets.iter().map(target_out).collect();
-            return Ok(json!({ "eventTargets": targets }));
+            Ok(json!({ "eventTargets": targets }))
         }
+        _ => {
+            bridge.change_rule(bus, name, |rule| change_rule(rule, operation, input)).await?;
+            Ok(json!({}))
+        }
+    }
+}
+
+fn change_rule(rule: &mut Rule, operation: &str, input: &Input) -> Result<(), Problem> {
+    match operation {
         "updateEventRule" => {
             if let Some(pattern) = input.text("filterPattern") {
                 rule.pattern = Some(pattern.into());
@@ -255,16 +264,11 @@ async fn serve_rule(
         _ => {
             let given = input.value("eventTargets").and_then(Value::as_array);
             for target in given.ok_or_else(|| Problem::bad("eventTargets is missing"))? {
-                let target = target_in(&Input::of(target))?;
-                match rule.targets.iter_mut().find(|known| known.name == target.name) {
-                    Some(known) => *known = target,
-                    None => rule.targets.push(target),
-                }
+                rule.set_target(target_in(&Input::of(target))?);
             }
         }
     }
-    bridge.save_rule(rule).await?;
-    Ok(json!({}))
+    Ok(())
 }
 
 fn rule_out(rule: &Rule) -> Value {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use eventbridge::event::{Event, EventError, http as forms};
 use remoting::http::{Reply, Request, StatusCode, header};
 use serde_json::{Value, json};
@@ -41,12 +43,7 @@ pub(super) async fn put_all(
 ) -> Result<Vec<Put>, Problem> {
     let whole: Vec<Event> =
         events.iter().filter_map(|event| event.as_ref().ok()).cloned().collect();
-    if bridge.plan.read().bus(bus).is_none() {
-        return Err(Problem::missing(format!("there is no bus `{bus}`")));
-    }
-    let stored = bridge.put(bus, whole).await;
-    let mut stored =
-        stored.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error))?.into_iter();
+    let mut stored = bridge.put(bus, whole).await?.into_iter();
     let each = events.into_iter().map(|event| match event {
         Ok(event) => {
             let outcome = stored.next().unwrap_or_else(|| Err(NotPut::Failed(topics::nowhere())));
@@ -108,8 +105,11 @@ pub(super) fn hook(request: &Request, source: String, id: String) -> Event {
         request.query.iter().map(|(name, value)| (name.clone(), value.clone().into())).collect();
     let body = serde_json::from_slice::<Value>(&request.body)
         .unwrap_or_else(|_| String::from_utf8_lossy(&request.body).into());
-    let data = json!({"Body": body, "Headers": headers, "HttpMethod": request.method.as_str(),
+    let mut data = json!({"Body": body, "Headers": headers, "HttpMethod": request.method.as_str(),
         "Path": request.path, "QueryString": query});
+    if std::str::from_utf8(&request.body).is_err() {
+        data["BodyBase64"] = BASE64.encode(&request.body).into();
+    }
     event.datacontenttype = Some("application/json".to_owned());
     event.data = Some(data.to_string().into());
     event

@@ -1,12 +1,11 @@
 //! Events as HTTP requests.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use eventbridge::delivery::{Verdict, verdict};
+use eventbridge::delivery::{Verdict, retry_after_ms, verdict};
 use eventbridge::event::{self, Event};
 use eventbridge::rule::Auth;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
@@ -26,18 +25,13 @@ const DELIVERY: &str = "ebdeliveryid";
 /// Bytes of an answer that are kept with a failure.
 const SHOWN_BYTES_MAX: usize = 500;
 
-pub(super) async fn deliver(
-    bridge: &Arc<Bridge>,
-    aim: &Aim,
-    jobs: &[Job],
-    timeout: Duration,
-) -> Attempt<Ended> {
+pub(super) async fn deliver(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
     let connection = super::connection(bridge, aim)?;
     let mut request = request(aim, jobs)?;
     if let Some(connection) = &connection {
         authorize(bridge, &connection.name, &connection.auth, &mut request, &jobs[0].id).await?;
     }
-    let answer = match bridge.client.send(request, timeout).await {
+    let answer = match bridge.client.send(request).await {
         Ok(answer) => answer,
         Err(Unanswered::Never(error)) => return Err(never(error)),
         Err(Unanswered::Failed(error)) => return Err(again(error)),
@@ -61,22 +55,18 @@ pub(super) async fn deliver(
             format!("the target answered {}{what}: {}", answer.status, said.trim())
         }
     };
-    Ok(Ended { verdict, status: Some(status), error, wanted_ms: wanted_ms(&answer.headers) })
-}
-
-/// The pause a server asks for, in seconds.
-fn wanted_ms(headers: &HeaderMap) -> Option<i64> {
-    let seconds: i64 = headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
-    seconds.checked_mul(1000).filter(|wanted| *wanted >= 0)
+    let wanted = answer.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    let wanted_ms = wanted.and_then(|header| retry_after_ms(header, clock::now_ms()));
+    Ok(Ended { verdict, status: Some(status), error, wanted_ms })
 }
 
 fn request(aim: &Aim, jobs: &[Job]) -> Attempt<Request<Bytes>> {
     let job = &jobs[0];
-    let event = leaving(job)?;
+    let event = leaving(aim, job)?;
     let url = address(aim, &event)?;
     let method = text(aim, "method", &event)?.unwrap_or_else(|| "POST".to_owned());
     let method = Method::from_bytes(method.to_ascii_uppercase().as_bytes()).map_err(never)?;
-    let mut headers = HeaderMap::new();
+    let mut headers = HeaderMap::with_capacity(16);
     headers.insert(
         USER_AGENT,
         HeaderValue::from_static(concat!("ferromq/", env!("CARGO_PKG_VERSION"))),
@@ -168,7 +158,7 @@ fn batch(aim: &Aim, jobs: &[Job], headers: &mut HeaderMap) -> Attempt<Bytes> {
     let mut events = Vec::with_capacity(jobs.len());
     let mut made = Vec::new();
     for job in jobs {
-        let mut event = leaving(job)?;
+        let mut event = leaving(aim, job)?.into_owned();
         event.set(DELIVERY, &job.id).map_err(never)?;
         made.extend(aim.parameter("body", &event).map_err(never)?);
         events.push(event);
@@ -208,8 +198,9 @@ async fn authorize(
             request.headers_mut().insert(name, secret(value.clone())?);
         }
         Auth::Oauth { .. } => {
-            let token =
-                bridge.tokens.token(&bridge.client, connection, auth).await.map_err(again)?;
+            let token = Box::pin(bridge.tokens.token(&bridge.client, connection, auth))
+                .await
+                .map_err(again)?;
             request.headers_mut().insert(AUTHORIZATION, secret(format!("Bearer {token}"))?);
         }
         Auth::Hmac { secret } => {
@@ -252,15 +243,5 @@ mod tests {
         let body = br#"{"test": 2432232314}"#;
         let found = signature(secret, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", body);
         assert_eq!(found, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=");
-    }
-
-    #[test]
-    fn a_target_may_ask_for_a_pause() {
-        let headers = |value: &'static str| {
-            HeaderMap::from_iter([(RETRY_AFTER, HeaderValue::from_static(value))])
-        };
-        assert_eq!(wanted_ms(&headers("120")), Some(120_000));
-        assert_eq!(wanted_ms(&headers("-1")), None);
-        assert_eq!(wanted_ms(&headers("soon")), None);
     }
 }

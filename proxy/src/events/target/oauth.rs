@@ -1,7 +1,7 @@
 //! Tokens of OAuth 2 client credentials, asked for when one is needed and used until shortly before they end.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -20,14 +20,13 @@ use crate::events::client::Client;
 const MARGIN_MS: i64 = 30_000;
 /// How long one lives that does not say so.
 const LIFE_SECONDS: i64 = 300;
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Tokens by the name of their connection.
 #[derive(Debug, Default)]
 pub(in crate::events) struct Tokens {
     known: Mutex<HashMap<String, Token>>,
-    /// One asks for all.
-    asking: tokio::sync::Mutex<()>,
+    /// One delivery asks for all of its connection; a server that hangs holds up no other.
+    asking: Mutex<HashMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 #[derive(Clone)]
@@ -47,8 +46,9 @@ impl std::fmt::Debug for Token {
 #[derive(Deserialize)]
 struct Granted {
     access_token: String,
+    /// Seconds, which some servers write as a string.
     #[serde(default)]
-    expires_in: Option<i64>,
+    expires_in: serde_json::Value,
 }
 
 impl Tokens {
@@ -72,12 +72,15 @@ impl Tokens {
         if let Some(token) = self.find(connection, auth) {
             return Ok(token);
         }
-        let _one = self.asking.lock().await;
+        let asking = self.asking.lock().entry(connection.to_owned()).or_default().clone();
+        let _one = asking.lock().await;
         if let Some(token) = self.find(connection, auth) {
             return Ok(token);
         }
         let granted = ask(client, auth).await?;
-        let life_ms = granted.expires_in.unwrap_or(LIFE_SECONDS).saturating_mul(1000);
+        let life = &granted.expires_in;
+        let seconds = life.as_i64().or_else(|| life.as_str()?.parse().ok());
+        let life_ms = seconds.unwrap_or(LIFE_SECONDS).saturating_mul(1000);
         let until_ms = clock::now_ms().saturating_add(life_ms - MARGIN_MS.min(life_ms / 2));
         let token = Token { text: granted.access_token.clone(), until_ms, auth: auth.clone() };
         self.known.lock().insert(connection.to_owned(), token);
@@ -88,7 +91,7 @@ impl Tokens {
 async fn ask(client: &Client, auth: &Auth) -> Result<Granted, String> {
     let request = request(auth)?;
     let endpoint = request.uri().clone();
-    let answer = client.send(request, TIMEOUT).await;
+    let answer = client.send(request).await;
     let answer = answer.map_err(|error| format!("no token from {endpoint}: {error}"))?;
     if !answer.status.is_success() {
         return Err(format!("no token: {endpoint} answered {}", answer.status));

@@ -176,11 +176,15 @@ fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
             .with_context(|| format!("`{attribute}` is not NAME=VALUE"))?;
         event[name] = value.into();
     }
+    let mut event = event.to_string();
     if let Some(data) = data {
-        event["data"] = serde_json::from_str(&data).unwrap_or(Value::String(data));
+        // JSON stays as it was written, with the order of its keys and all digits.
+        let is_json = serde_json::from_str::<Value>(&data).is_ok();
+        let data = if is_json { data } else { Value::String(data).to_string() };
+        event.insert_str(event.len() - 1, &format!(r#","data":{data}"#));
     }
     let kind = "application/cloudevents+json";
-    server.ask("POST", &format!("{base}/events"), kind, &event.to_string())?;
+    server.ask("POST", &format!("{base}/events"), kind, &event)?;
     say(&id)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eventbridge::rule::{ACCOUNT, Kind, Parameter, REGION, Target, arn};
+use eventbridge::rule::{ACCOUNT, Kind, Parameter, REGION, Rule, Target, arn};
 use eventbridge::transform::{self, Form};
 use serde_json::{Value, json};
 
@@ -12,22 +12,22 @@ use crate::events::Bridge;
 use crate::events::problem::Problem;
 
 pub(super) async fn put(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem> {
-    let ready = bridge.need_rule(input.bus("EventBusName"), input.need("Rule")?)?;
-    let mut rule = ready.rule.clone();
+    let mut targets = Vec::new();
     let mut failed: Vec<Value> = Vec::new();
     for given in input.list("Targets") {
         let given = Input(given.as_object().cloned().unwrap_or_default());
         match target_in(&given) {
-            Ok(target) => match rule.targets.iter_mut().find(|known| known.name == target.name) {
-                Some(known) => *known = target,
-                None => rule.targets.push(target),
-            },
+            Ok(target) => targets.push(target),
             Err(Problem { message, .. }) => failed.push(json!({
                 "TargetId": given.text("Id"), "ErrorCode": "ValidationException", "ErrorMessage": message,
             })),
         }
     }
-    bridge.save_rule(rule).await?;
+    let set = |rule: &mut Rule| {
+        targets.iter().for_each(|target| rule.set_target(target.clone()));
+        Ok(())
+    };
+    bridge.change_rule(input.bus("EventBusName"), input.need("Rule")?, set).await?;
     Ok(json!({"FailedEntryCount": failed.len(), "FailedEntries": failed}))
 }
 
@@ -81,7 +81,11 @@ fn target_in(given: &Input) -> Result<Target, Problem> {
     let parts = given.0.get("HttpParameters").map(|parameters| &parameters["PathParameterValues"]);
     let parts = parts.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
     config.extend(parts.enumerate().map(|(at, part)| (format!("path.{}", at + 1), constant(part))));
-    config.insert("body".to_owned(), Parameter::Made(body_in(given)));
+    let body = body_in(given);
+    // Another bus gets the event itself, not an event whose `detail` is this one.
+    if kind != Kind::Bus || body.form != Form::Original {
+        config.insert("body".to_owned(), Parameter::Made(body));
+    }
     let attempts = &given.0.get("RetryPolicy").cloned().unwrap_or_default();
     let mut target = json!({"name": id, "type": kind, "config": config});
     if let Some(destination) = destination {
@@ -160,10 +164,10 @@ pub(super) fn shown(target: &Target) -> Value {
 }
 
 pub(super) async fn remove(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem> {
-    let ready = bridge.need_rule(input.bus("EventBusName"), input.need("Rule")?)?;
-    let mut rule = ready.rule.clone();
-    let ids = input.list("Ids");
-    rule.targets.retain(|target| ids.iter().all(|id| id != target.name.as_str()));
-    bridge.save_rule(rule).await?;
+    let remove = |rule: &mut Rule| {
+        rule.targets.retain(|target| input.list("Ids").iter().all(|id| id != target.name.as_str()));
+        Ok(())
+    };
+    bridge.change_rule(input.bus("EventBusName"), input.need("Rule")?, remove).await?;
     Ok(json!({"FailedEntryCount": 0, "FailedEntries": []}))
 }

@@ -1,0 +1,192 @@
+//! What targets get, and what becomes of events that they do not take.
+
+use std::net::SocketAddr;
+
+use integration_tests::ask::send;
+use integration_tests::cluster::{Standalone, ferromq};
+use integration_tests::wire::Wire;
+use protocol::header::send::Send;
+use protocol::record::sys_flag::{COMPRESSED, COMPRESSION_ZSTD};
+use protocol::request::RequestCode;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::target::{
+    FAILS, FAILS_ONE_KEY, REFUSES, TAKES, Target, ask, dead_letters, event, put, rule, try_ask,
+    until,
+};
+
+const EVENTS: &str = "/v1/buses/default/events";
+const RULE: &str = "/v1/buses/default/rules/r";
+
+/// A server, the address of its proxy, and a target.
+fn start(mode: u8) -> ((Standalone, TempDir), SocketAddr, Target) {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let proxy = server.proxy;
+    ((server, data), proxy, Target::start(mode))
+}
+
+#[test]
+fn fields_are_changed_before_parameters_are_made() {
+    let (_server, proxy, target) = start(TAKES);
+    let mut to = target.with(json!({"edits": [
+        {"op": "mask", "path": "$.data.n", "keep": 2},
+        {"op": "insert", "path": "$.data.vat", "value": 19},
+        {"op": "delete", "path": "$.partitionkey"}]}));
+    to["config"]["header.n"] = json!({"form": "JSONPATH", "value": "$.data.n"});
+    to["config"]["header.constant"] = json!({"a": 1});
+    rule(proxy, "r", &to);
+    put(proxy, 1234..1235, 1);
+    let got = target.wait_for(1).remove(0);
+    assert_eq!(got.body, r#"{"n":"**34","vat":19}"#);
+    assert_eq!([&got.headers["n"], &got.headers["constant"]], ["**34", r#"{"a":1}"#]);
+    assert!(!got.headers.contains_key("ce-partitionkey"));
+    let mut text = event(2, 0);
+    (text["datacontenttype"], text["data"]) = ("text/plain".into(), "n=1234".into());
+    ask(proxy, "POST", EVENTS, &text);
+    assert!(dead_letters(proxy, 1)[0]["error"].as_str().unwrap().contains("not JSON"));
+}
+
+#[test]
+fn a_target_that_cannot_work_is_refused_with_the_place() {
+    let (_server, proxy, target) = start(TAKES);
+    for (options, place) in [
+        (json!({"edits": [{"op": "delete", "path": "$.id"}]}), "edits"),
+        (json!({"config": {"url": "127.0.0.1/hook"}}), "config.url"),
+        (json!({"config": {"url": target.url(), "format": "xml"}}), "config.format"),
+        (json!({"config": {"url": target.url(), "body": {"form": "PATH"}}}), "config.body"),
+    ] {
+        let (status, answer) =
+            try_ask(proxy, "PUT", RULE, &json!({"targets": [target.with(options)]})).unwrap();
+        assert!(
+            status == 400 && answer.to_string().contains(&format!("targets[0].{place}")),
+            "{answer}"
+        );
+    }
+}
+
+#[test]
+fn messages_are_events_however_they_are_compressed() {
+    const GZIP: &[u8] =
+        &[31, 139, 8, 0, 0, 0, 0, 0, 2, 3, 203, 200, 4, 0, 172, 42, 147, 216, 2, 0, 0, 0];
+    let (server, proxy, target) = start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({"targets": [target.with(json!({"order": "queue"}))]}));
+    let mut wire = Wire::connect(server.0.broker).unwrap();
+    for (sys_flag, body) in
+        [(0, &b"plain"[..]), (COMPRESSED, GZIP), (COMPRESSED | COMPRESSION_ZSTD, b"as sent")]
+    {
+        let header = Send { sys_flag, ..Send::plain("tests", "default", 0) };
+        assert_eq!(
+            wire.call(send(RequestCode::SendMessageV2, &header, body.to_vec())).unwrap().code,
+            0
+        );
+    }
+    let got = target.wait_for(3);
+    assert_eq!([&got[0].body, &got[1].body, &got[2].body], ["plain", "hi", "as sent"]);
+    assert_eq!(got[2].headers["ce-contentencoding"], "zstd");
+}
+
+#[test]
+fn all_events_of_a_dead_target_become_dead_letters_in_their_time() {
+    let (_server, proxy, target) = start(FAILS);
+    rule(proxy, "attempts", &target.with(json!({"retry": {"attempts": 3}})));
+    rule(proxy, "age", &target.with(json!({"retry": {"ageSeconds": 2}})));
+    put(proxy, 0..100, 7);
+    for dead in dead_letters(proxy, 200) {
+        assert_eq!(dead["why"], dead["rule"].as_str().unwrap().to_uppercase());
+    }
+    let counters = ask(proxy, "GET", "/v1/event-counters", &Value::Null);
+    assert_eq!(counters["targets"][0]["matched"], 100, "what comes back is not matched again");
+}
+
+#[test]
+fn an_event_at_the_limits_comes_back_from_the_dead_letters_unchanged() {
+    let (_server, proxy, target) = start(REFUSES);
+    rule(proxy, &"r".repeat(64), &target.with(json!({"name": "t".repeat(64)})));
+    let long = "x".repeat(8080);
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/t", "type": "order",
+        "a": long, "b": long, "c": long, "d": long, "data_base64": "AA=="});
+    ask(proxy, "POST", EVENTS, &event);
+    dead_letters(proxy, 1);
+    target.set(TAKES);
+    ask(proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
+    let got = target.wait_for(1).remove(0);
+    assert_eq!((&got.headers["ce-d"], got.body.as_str()), (&long, "\0"));
+}
+
+#[test]
+fn a_failing_key_holds_up_no_other_and_its_backlog_outlives_the_order() {
+    let (_server, proxy, target) = start(FAILS_ONE_KEY);
+    rule(proxy, "r", &target.with(json!({"order": "key"})));
+    put(proxy, 0..100, 10);
+    assert!(target.wait_for(90).iter().all(|got| got.headers["ce-partitionkey"] != "k0"));
+    rule(proxy, "r", &target.with(json!({})));
+    target.set(TAKES);
+    target.wait_for(100);
+}
+
+#[test]
+fn a_backlog_goes_to_a_target_as_it_is_now() {
+    let (_server, proxy, old) = start(TAKES);
+    rule(proxy, "r", &old.with(json!({"ownPosition": true, "ratePerSecond": 1})));
+    put(proxy, 0..300, 7);
+    old.wait_for(1);
+    let new = Target::start(TAKES);
+    rule(proxy, "r", &new.with(json!({})));
+    until("whole backlog", || (old.got().len() + new.got().len() >= 300).then_some(()));
+}
+
+#[test]
+fn targets_that_are_saved_at_the_same_time_all_stay() {
+    let (_server, proxy, target) = start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({}));
+    std::thread::scope(|scope| {
+        for n in 0..20 {
+            let to = target.with(json!({"name": format!("t{n}")}));
+            scope.spawn(move || ask(proxy, "PUT", &format!("{RULE}/targets/t{n}"), &to));
+        }
+    });
+    assert_eq!(ask(proxy, "GET", RULE, &Value::Null)["targets"].as_array().unwrap().len(), 20);
+}
+
+#[test]
+fn a_rule_begins_in_the_past_with_its_first_target_and_only_once() {
+    let ((server, data), proxy, target) = start(TAKES);
+    put(proxy, 0..1, 1);
+    ask(proxy, "PUT", RULE, &json!({"start": "earliest"}));
+    ask(proxy, "PUT", &format!("{RULE}/targets/t"), &target.with(json!({"order": "key"})));
+    target.wait_for(1);
+    ask(proxy, "POST", &format!("{RULE}/disable"), &Value::Null);
+    put(proxy, 1..2, 1);
+    drop(server);
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let proxy = server.proxy;
+    ask(proxy, "POST", &format!("{RULE}/enable"), &Value::Null);
+    put(proxy, 2..3, 1);
+    assert!(target.wait_for(2).iter().all(|got| got.headers["ce-id"] != "1"));
+}
+
+#[test]
+fn a_circle_through_a_topic_ends() {
+    let (_server, proxy, _) = start(TAKES);
+    rule(proxy, "r", &json!({"name": "t", "type": "rocketmq", "config": {"topic": "default"}}));
+    ask(proxy, "POST", EVENTS, &event(1, 1));
+    assert!(dead_letters(proxy, 1)[0]["error"].as_str().unwrap().contains("circle"));
+}
+
+#[test]
+fn data_that_could_be_misread_arrives_as_it_was_put() {
+    const EXACT: &str = r#"{"z": 12345678901234567890123, "a": 1.50}"#;
+    let (_server, proxy, target) = start(TAKES);
+    rule(proxy, "r", &target.with(json!({})));
+    let (mut empty, mut nested) = (event(1, 0), event(2, 0));
+    (empty["datacontenttype"], empty["data"]) = ("text/plain".into(), "".into());
+    nested["datacontenttype"] = "application/cloudevents+json".into();
+    ask(proxy, "POST", EVENTS, &json!([empty, nested]));
+    let put = ["event", "put", "--type", "order", EXACT, "--proxy", &proxy.to_string()];
+    assert!(ferromq().args(put).output().unwrap().status.success());
+    let mut bodies: Vec<String> = target.wait_for(3).into_iter().map(|got| got.body).collect();
+    bodies.sort();
+    assert_eq!(bodies, ["", r#"{"n":2}"#, EXACT]);
+}

@@ -1,0 +1,84 @@
+//! The event in a stored message, whichever client wrote it.
+
+use std::borrow::Cow;
+use std::io::{Read, Write as _};
+
+use bytes::Bytes;
+use eventbridge::event::Event;
+use flate2::read::{GzDecoder, ZlibDecoder};
+use flate2::write::ZlibEncoder;
+use protocol::properties::{self, name};
+use protocol::record::{Record, sys_flag};
+
+/// Bytes of a message that was compressed.
+const UNPACKED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The extension of an event whose data is passed on compressed, as its producer sent it.
+const ENCODING: &str = "contentencoding";
+/// The body holds so many bytes of the event's properties and then its data, compressed together.
+const PACKED: &str = "EB_PACKED";
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// The event in a record, which lies in `records`.
+pub(super) fn read_event(
+    topic: &str,
+    record: &Record<'_>,
+    records: &Bytes,
+) -> Result<Event, String> {
+    let mut stored = Cow::Borrowed(record.properties);
+    let (mut body, encoding) = match decompressed(record) {
+        Ok(Some(plain)) => (plain, None),
+        Ok(None) => (records.slice_ref(record.body), None),
+        Err(encoding) => (records.slice_ref(record.body), Some(encoding)),
+    };
+    let mut has_id = false;
+    for (key, _) in properties::pairs(record.properties) {
+        has_id |= key == name::UNIQ_KEY.as_bytes();
+        if key == PACKED.as_bytes() {
+            let unpacked = unpack(record.properties, &body).ok_or("it cannot be unpacked")?;
+            (stored, body) = (unpacked.0.into(), unpacked.1);
+        }
+    }
+    if !has_id {
+        let id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
+        properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
+    }
+    let mut event = Event::from_message(topic, &stored, body).map_err(|error| error.to_string())?;
+    event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
+    Ok(event)
+}
+
+/// The body if a client has compressed it, or the name of the compression if it cannot be undone here.
+fn decompressed(record: &Record<'_>) -> Result<Option<Bytes>, &'static str> {
+    if record.sys_flag & sys_flag::COMPRESSED == 0 {
+        return Ok(None);
+    }
+    match record.sys_flag & sys_flag::COMPRESSION_MASK {
+        sys_flag::COMPRESSION_LZ4 => Err("lz4"),
+        sys_flag::COMPRESSION_ZSTD => Err("zstd"),
+        // What 5.x clients compress has the same flags as zlib.
+        _ if record.body.starts_with(&GZIP_MAGIC) => {
+            whole(&mut GzDecoder::new(record.body)).map(Some).ok_or("gzip")
+        }
+        _ => whole(&mut ZlibDecoder::new(record.body)).map(Some).ok_or("deflate"),
+    }
+}
+
+fn whole(decoder: &mut dyn Read) -> Option<Bytes> {
+    let mut plain = Vec::new();
+    let bytes = decoder.take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut plain).ok()?;
+    (bytes as u64 <= UNPACKED_BYTES_MAX).then(|| plain.into())
+}
+
+/// A smaller message for one that no broker would take, or that has no room for further properties.
+pub(super) fn pack(stored: &[u8], body: &[u8]) -> (Vec<u8>, Bytes) {
+    let mut encoder = ZlibEncoder::new(Vec::new(), flate2::Compression::default());
+    let written = encoder.write_all(stored).and_then(|()| encoder.write_all(body));
+    let packed = written.and_then(|()| encoder.finish()).expect("memory takes what is written");
+    (properties::encode([(PACKED, stored.len().to_string().as_str())]), packed.into())
+}
+
+fn unpack(stored: &[u8], body: &[u8]) -> Option<(Vec<u8>, Bytes)> {
+    let bytes: usize = properties::get_number(stored, PACKED)?;
+    let both = whole(&mut ZlibDecoder::new(body))?;
+    Some((both.get(..bytes)?.to_vec(), both.slice(bytes..)))
+}
