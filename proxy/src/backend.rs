@@ -4,6 +4,7 @@ pub mod cluster;
 mod commands;
 pub mod faults;
 pub mod local;
+pub mod overdue;
 pub mod route;
 pub mod waiting;
 

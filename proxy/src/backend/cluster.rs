@@ -1,6 +1,7 @@
 //! Brokers behind sockets, found through nameservers.
 
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::ThreadId;
@@ -36,7 +37,7 @@ use remoting::users::{self, Users};
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, sending, stored};
 use super::route::Route;
 use super::waiting::Waiting;
-use super::{ANSWER_TIMEOUT, Failed, Outgoing, Pop, Pulled, Stored, refused};
+use super::{ANSWER_TIMEOUT, Failed, Outgoing, Pop, Pulled, Stored, overdue, refused};
 use crate::handle::Handle;
 
 /// Brokers and the way to them.
@@ -381,7 +382,8 @@ impl Cluster {
         let (count, link, started) = (outgoing.messages.len(), self.link(), clock::instant());
         loop {
             let address = self.address(broker).await?;
-            match link.pool.call(&address, sending(&outgoing)?, ANSWER_TIMEOUT).await {
+            let answer = pin!(link.pool.call(&address, sending(&outgoing)?, ANSWER_TIMEOUT));
+            match overdue::watch(answer, || self.moved()).await {
                 Ok(reply) => {
                     if reply.code == ReplyCode::ServiceNotAvailable.to_wire() {
                         self.moved();

@@ -1,6 +1,7 @@
 //! One remoting client: its connections to brokers, and what brokers have to know of it.
 
 use std::collections::{BTreeSet, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use tokio::sync::OnceCell;
 use tracing::debug;
 
 use super::{Outcome, RemotingService, route, target};
-use crate::backend::Failed;
+use crate::backend::{Failed, overdue};
 use crate::grpc::access;
 
 /// How long a broker may take for what does not wait for messages, and how much longer for what does.
@@ -156,10 +157,17 @@ impl Client {
             link.tell(request, timeout).await?;
             return Ok(Command::reply(&Empty {}));
         }
-        let called = link.call(request, timeout).await;
+        let (backend, answer) =
+            (&self.remoting_service.proxy.backend, pin!(link.call(request, timeout)));
+        let waits_for_messages = timeout > ANSWER_MAX;
+        let called = if waits_for_messages {
+            answer.await
+        } else {
+            overdue::watch(answer, || backend.moved()).await
+        };
         let unavailable = ReplyCode::ServiceNotAvailable.to_wire();
         if called.as_ref().map_or(true, |reply| reply.code == unavailable) {
-            self.remoting_service.proxy.backend.moved();
+            backend.moved();
         }
         called
     }
