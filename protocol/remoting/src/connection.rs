@@ -69,6 +69,12 @@ pub trait Session: Send + 'static {
     fn goes_on_here(&self) -> bool {
         false
     }
+
+    /// Asked at the shutdown, when all that was in flight is answered. If the next server of this address is to take the
+    /// connection over: the requests that it serves first.
+    fn hand_over(&mut self, _: &mut Outbox) -> Option<Vec<Command<'static>>> {
+        None
+    }
 }
 
 /// Why a connection ended, other than by its peer's wish.
@@ -82,15 +88,18 @@ pub(crate) enum Failure {
     Stalled,
 }
 
+/// A connection that its session has handed over, with what was read and not served.
+type LeftOpen<T> = Option<(T, Vec<u8>)>;
+
 /// Serves `stream`, of which `input` has been read already, until it ends or `shutdown` is set off.
-pub(crate) async fn run<S: Session>(
-    stream: impl AsyncRead + AsyncWrite + Unpin,
+pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
+    stream: T,
     input: Vec<u8>,
     mut session: S,
     peer: Arc<Peer>,
     commands: mpsc::Receiver<Command<'static>>,
     shutdown: Shutdown,
-) {
+) -> LeftOpen<T> {
     let now = clock::instant();
     let mut connection = Connection {
         stream,
@@ -102,6 +111,7 @@ pub(crate) async fn run<S: Session>(
         written: 0,
         seen: 0,
         begun: false,
+        handed_over: false,
         busy_poll: BusyPoll::new(now),
         arrived: now,
         meter: Meter::new(session.latencies()),
@@ -114,15 +124,17 @@ pub(crate) async fn run<S: Session>(
     session.closed();
     let Ok(outcome) = outcome else {
         error!(peer = %peer.remote, "a connection met a defect");
-        return;
+        return None;
     };
     match outcome {
+        Ok(()) if connection.handed_over => return Some((connection.stream, connection.input)),
         Ok(()) => debug!(peer = %peer.remote, "connection closed"),
         Err(Failure::Frame(error)) => {
             warn!(peer = %peer.remote, %error, "closing a connection that sent no command");
         }
         Err(error) => debug!(peer = %peer.remote, %error, "connection lost"),
     }
+    None
 }
 
 /// Done when the pause is; never without one.
@@ -164,6 +176,8 @@ struct Connection<T> {
     written: usize,
     /// Whole frames may be left in `input`, their answers to be written after others.
     begun: bool,
+    /// It stays open for the next server.
+    handed_over: bool,
     busy_poll: BusyPoll,
     /// When something was read last.
     arrived: Instant,
@@ -186,7 +200,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             let looks = self.busy_poll.is_on() && self.goes_on_looking(peer);
             tokio::select! {
                 biased;
-                () = shutdown.cancelled() => return self.drain(session.goes_on_here()).await,
+                () = shutdown.cancelled() => return self.drain(session).await,
                 Some(answer) = self.later.next(), if !self.later.is_empty() => self.take(answer),
                 Some(command) = self.commands.recv() => {
                     self.out.now.command(&command);
@@ -415,7 +429,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     }
 
     /// Answers what is in flight, reads nothing more.
-    async fn drain(&mut self, goes_on_here: bool) -> Result<(), Failure> {
+    async fn drain(&mut self, session: &mut impl Session) -> Result<(), Failure> {
         let wait = async {
             while let Some(answer) = self.later.next().await {
                 self.take(answer);
@@ -426,8 +440,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         while let Ok(command) = self.commands.try_recv() {
             self.out.now.command(&command);
         }
+        let unserved = if self.later.is_empty() { session.hand_over(&mut self.out) } else { None };
         tokio::time::timeout(DRAIN_MAX, self.write()).await.unwrap_or(Err(Failure::Stalled))?;
-        if !goes_on_here {
+        if let Some(unserved) = unserved {
+            let unread = std::mem::take(&mut self.input);
+            unserved.iter().for_each(|request| request.encode(&mut self.input));
+            self.input.extend(unread);
+            self.handed_over = true;
+            return Ok(());
+        }
+        if !session.goes_on_here() {
             // Whoever writes even longer will find the connection closed.
             let _ = tokio::time::timeout(LINGER_MAX, self.turn_away()).await;
         }
@@ -543,7 +565,12 @@ mod tests {
 
     fn serve(
         body: usize,
-    ) -> (tokio::io::DuplexStream, Arc<AtomicUsize>, Shutdown, tokio::task::JoinHandle<()>) {
+    ) -> (
+        tokio::io::DuplexStream,
+        Arc<AtomicUsize>,
+        Shutdown,
+        tokio::task::JoinHandle<LeftOpen<tokio::io::DuplexStream>>,
+    ) {
         let (ours, theirs) = tokio::io::duplex(64 * 1024);
         let nobody = ([127, 0, 0, 1], 1).into();
         let (peer, commands) = Peer::new(nobody, nobody);

@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::proxy_header;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
@@ -39,6 +41,17 @@ pub trait Service: Send + Sync + 'static {
 pub struct Place {
     socket: socket2::Socket,
     pub address: SocketAddr,
+    handed_over: Arc<Mutex<Vec<HandedOver>>>,
+}
+
+/// An open connection between two servers of one [`Place`].
+#[derive(Debug)]
+struct HandedOver {
+    stream: Stream,
+    unserved: Vec<u8>,
+    addresses: (SocketAddr, SocketAddr),
+    /// Where its socket is registered.
+    runtime: Handle,
 }
 
 impl Place {
@@ -54,12 +67,13 @@ impl Place {
         socket.bind(&address.into()).map_err(named)?;
         socket.listen(1024).map_err(named)?;
         let address = socket.local_addr()?.as_socket().unwrap_or(address);
-        Ok(Self { socket, address })
+        Ok(Self { socket, address, handed_over: Arc::default() })
     }
 
     pub fn server(&self) -> std::io::Result<Server> {
         let listener = TcpListener::from_std(self.socket.try_clone()?.into())?;
-        Ok(Server { listener, address: self.address, tls: Acceptor::disabled() })
+        let handed_over = self.handed_over.clone();
+        Ok(Server { listener, address: self.address, tls: Acceptor::disabled(), handed_over })
     }
 }
 
@@ -69,6 +83,7 @@ pub struct Server {
     listener: TcpListener,
     pub address: SocketAddr,
     tls: Arc<Acceptor>,
+    handed_over: Arc<Mutex<Vec<HandedOver>>>,
 }
 
 impl Server {
@@ -95,6 +110,7 @@ impl Server {
         shutdown: Shutdown,
     ) {
         let tasks = TaskTracker::new();
+        self.take_over(&tasks, &service, &shutdown);
         loop {
             let stream = tokio::select! {
                 () = shutdown.cancelled() => break,
@@ -110,10 +126,15 @@ impl Server {
                     // A token of its own, as each connection looks at it whenever it has read.
                     let shutdown = shutdown.child_token();
                     let (service, tls) = (service.clone(), self.tls.clone());
+                    let handed_over = self.handed_over.clone();
                     workers.spawn(&tasks, async move {
                         // Known to the runtime of its worker from here on.
                         match TcpStream::from_std(stream) {
-                            Ok(stream) => serve_one(stream, remote, &service, &tls, shutdown).await,
+                            Ok(stream) => {
+                                let open =
+                                    serve_one(stream, remote, &service, &tls, shutdown).await;
+                                handed_over.lock().extend(open);
+                            }
                             Err(error) => warn!(%remote, %error, "cannot serve a connection"),
                         }
                     });
@@ -129,6 +150,20 @@ impl Server {
         tasks.close();
         tasks.wait().await;
     }
+
+    /// Serves the connections that the server before has left open.
+    fn take_over<S: Service>(&self, tasks: &TaskTracker, service: &Arc<S>, shutdown: &Shutdown) {
+        let all = std::mem::take(&mut *self.handed_over.lock());
+        for HandedOver { stream, unserved, addresses, runtime } in all {
+            let (service, shutdown) = (service.clone(), shutdown.child_token());
+            let handed_over = self.handed_over.clone();
+            let serving = async move {
+                let open = run_session(stream, unserved, addresses, &service, shutdown).await;
+                handed_over.lock().extend(open);
+            };
+            tasks.spawn_on(serving, &runtime);
+        }
+    }
 }
 
 async fn serve_one<S: Service>(
@@ -137,28 +172,28 @@ async fn serve_one<S: Service>(
     service: &Arc<S>,
     tls: &Acceptor,
     shutdown: Shutdown,
-) {
+) -> Option<HandedOver> {
     prepare(&stream);
-    let Ok(local) = stream.local_addr() else { return };
+    let local = stream.local_addr().ok()?;
     let opened = tokio::select! {
         opened = opening::open(stream, tls) => opened,
-        () = shutdown.cancelled() => return,
+        () = shutdown.cancelled() => return None,
     };
     let Opened { stream, head, language, origin } = match opened {
         Ok(opened) => opened,
-        Err(Refused::Ended | Refused::Silent) => return,
+        Err(Refused::Ended | Refused::Silent) => return None,
         Err(error) => {
             warn!(%remote, %error, "closing a connection");
-            return;
+            return None;
         }
     };
     if language != Language::Remoting {
         warn!(%remote, "closing a connection that speaks HTTP: this port is for remoting");
-        return;
+        return None;
     }
     // Behind a load balancer everybody would look the same.
     let remote = origin.and_then(|it| it.addresses).map_or(remote, |(client, _)| client);
-    serve_stream(stream, head, (remote, local), service, shutdown).await;
+    run_session(stream, head, (remote, local), service, shutdown).await
 }
 
 /// Serves a connection between `remote` and `local` of which `head` has been read already.
@@ -169,18 +204,31 @@ pub async fn serve_stream<S: Service>(
     service: &Arc<S>,
     shutdown: Shutdown,
 ) {
+    run_session(stream, head, (remote, local), service, shutdown).await;
+}
+
+async fn run_session<S: Service>(
+    stream: Stream,
+    head: Vec<u8>,
+    (remote, local): (SocketAddr, SocketAddr),
+    service: &Arc<S>,
+    shutdown: Shutdown,
+) -> Option<HandedOver> {
     let (peer, commands) = Peer::new(remote, local);
     let peer = Arc::new(peer);
     let session = service.open(&peer);
-    match stream {
+    let (stream, unserved) = match stream {
         Stream::Plain(stream) => {
-            connection::run(stream, head, session, peer, commands, shutdown).await;
+            let open = connection::run(stream, head, session, peer, commands, shutdown).await?;
+            (Stream::Plain(open.0), open.1)
         }
         Stream::Tls(stream) => {
             let running = connection::run(stream, head, session, peer, commands, shutdown);
-            Box::pin(running).await;
+            let open = Box::pin(running).await?;
+            (Stream::Tls(open.0), open.1)
         }
-    }
+    };
+    Some(HandedOver { stream, unserved, addresses: (remote, local), runtime: Handle::current() })
 }
 
 /// How long one address of a name may take while there are others.
