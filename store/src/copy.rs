@@ -159,6 +159,27 @@ impl Store {
         Ok(end)
     }
 
+    /// Writes records over their damaged form. The caller knows that they come from a copy of this log.
+    pub fn repair(&self, position: u64, records: Bytes) -> Result<(), CopyError> {
+        let gone = || CopyError::Gone { position, min: self.min_position() };
+        let segment = self.core.segments.find(position).ok_or_else(gone)?;
+        let file = LogFile { base: segment.base, bytes: segment.bytes };
+        let stretch = Stretch { position, file, bytes: records };
+        if stretch.end() > self.appended_position() {
+            return Err(CopyError::Misplaced { position, bytes: stretch.bytes.len() });
+        }
+        self.core.check_copied(&stretch)?;
+        // A descriptor of its own: a failure of the disk is told once to each, and the flusher must see it.
+        let written = std::fs::OpenOptions::new().write(true).open(&segment.path)?;
+        written.write_all_at(&stretch.bytes, position - file.base)?;
+        Ok(written.sync_data()?)
+    }
+
+    /// Whether the disk has failed to make the log durable, so that nothing more is written.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.core.durable.error(), Some(crate::FlushError::Disk(_)))
+    }
+
     /// Queues whose messages have all expired, so that no copy of the log tells where they go on.
     pub fn queue_ends(&self) -> Vec<QueueEnd> {
         let ended = self.core.queues.all().filter_map(|(_, queue)| {
