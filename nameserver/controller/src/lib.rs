@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod changes;
 pub mod config;
 pub mod election;
 pub mod groups;

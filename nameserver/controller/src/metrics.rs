@@ -5,21 +5,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode as Code;
 use remoting::latency::Times;
-use telemetry::{Counter, Histogram, Metric, Page, Unit};
+use telemetry::{Counter, Metric, Page, Unit};
 
-use crate::raft::NotAgreed;
+use crate::changes::{CHANGE_TIME, CHANGES, TIMES_US};
 use crate::server::{Controller, Elected};
-
-/// Bounds of what a controller takes, in microseconds.
-pub(crate) const TIMES_US: &[u64] = &[
-    1, 3, 5, 10, 30, 50, 100, 300, 500, 1000, 3000, 5000, 10_000, 30_000, 50_000, 100_000, 300_000,
-    500_000, 1_000_000, 3_000_000, 5_000_000, 10_000_000,
-];
 
 const ROLE: Metric =
     Metric::gauge("role", "3 for the leader, 2 for others, 1 in an election, else 0");
@@ -30,11 +23,6 @@ const REQUESTS: Metric =
     Metric::counter("request_total", "Requests to the controller, by kind and outcome");
 const REQUEST_TIME: Metric =
     Metric::histogram("request_latency", TIMES_US, "Time from a request to its answer")
-        .in_unit(Unit::Microseconds);
-const CHANGES: Metric =
-    Metric::counter("dledger_op_total", "Changes that the controllers were to agree on");
-const CHANGE_TIME: Metric =
-    Metric::histogram("dledger_op_latency", TIMES_US, "Time that agreeing on a change took")
         .in_unit(Unit::Microseconds);
 const ELECTIONS: Metric = Metric::counter("election_total", "Elections of masters, by outcome");
 const REPLICAS: Metric = Metric::gauge("ferromq_group_replicas", "Replicas that a group has");
@@ -59,36 +47,6 @@ pub const METRICS: &[Metric] = &[
     HAS_MASTER,
     EPOCH,
 ];
-
-/// What became of changes.
-#[derive(Debug)]
-pub(crate) struct Changes {
-    done: Counter,
-    failed: Counter,
-    timed_out: Counter,
-    times: Histogram,
-}
-
-impl Default for Changes {
-    fn default() -> Self {
-        let times = Histogram::of(&CHANGE_TIME);
-        Self { done: Counter::new(), failed: Counter::new(), timed_out: Counter::new(), times }
-    }
-}
-
-impl Changes {
-    pub(crate) fn ended(&self, outcome: &Result<(), NotAgreed>, took: Duration) {
-        match outcome {
-            // Whoever refuses a change has agreed on that.
-            Ok(()) | Err(NotAgreed::Refused(_)) => {
-                self.done.add(1);
-                self.times.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-            }
-            Err(NotAgreed::Timeout) => self.timed_out.add(1),
-            Err(NotAgreed::NotLeader | NotAgreed::Failed(_)) => self.failed.add(1),
-        }
-    }
-}
 
 /// How elections ended.
 #[derive(Debug, Default)]
@@ -133,14 +91,7 @@ impl Metrics {
         page.one(&DISK, i64::try_from(bytes).unwrap_or(i64::MAX));
         requests(controller, page);
         controller.unsigned.write(page);
-        let Changes { done, failed, timed_out, times } = &controller.agreement.changes;
-        let append = ("dledger_operation", "append");
-        let mut series = page.metric(&CHANGES);
-        for (status, count) in [("success", done), ("failed", failed), ("timeout", timed_out)] {
-            let labels = [append, ("dLedger_operation_status", status)];
-            series.add(&labels, count.get().cast_signed());
-        }
-        page.metric(&CHANGE_TIME).add_histogram(&[append], times);
+        controller.agreement.changes.write(page);
         let Elections { new, kept, none } = &controller.elections_ended;
         let mut series = page.metric(&ELECTIONS);
         for (result, count) in [

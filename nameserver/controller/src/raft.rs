@@ -20,9 +20,9 @@ use tracing::{debug, error, info, warn};
 
 use self::network::{Asked, Envelope, Hello, Links, To};
 use self::storage::{Applied, Log, Machine};
+use crate::changes::Changes;
 use crate::groups::{Change, Groups, Refused};
 use crate::journal;
-use crate::metrics::Changes;
 
 pub(crate) use self::network::CODE;
 

@@ -224,13 +224,16 @@ async fn alter_in_sync(controller: &Controller, request: &Command<'_>) -> Answer
     let header: AlterSyncStateSet = request.fields.read()?;
     let body: SyncStateSet = json::read(&request.body).map_err(unreadable)?;
     let name = header.broker_name.unwrap_or_default();
-    let unknown = |id: &&BrokerId| {
-        let known = controller
-            .agreement
-            .read(|groups| groups.get(&name).is_none_or(|group| group.replicas.contains_key(id)));
-        known && !controller.may_join(&name, **id)
+    // A master of ours must be able to drop one member while the controllers do not hear another.
+    let keeps_in_sync = request.fields.get(KEEPS_IN_SYNC) == Some("true");
+    let is_dead = |id: &&BrokerId| {
+        let must_live = |group: &Group| {
+            group.replicas.contains_key(id) && !(keeps_in_sync && group.in_sync.contains(id))
+        };
+        controller.agreement.read(|groups| groups.get(&name).is_none_or(must_live))
+            && !controller.may_join(&name, **id)
     };
-    if let Some(dead) = body.sync_state_set.iter().find(unknown) {
+    if let Some(dead) = body.sync_state_set.iter().find(is_dead) {
         let remark = format!(
             "Rejecting alter syncStateSet request because the replicas {{{dead}}} don't alive"
         );

@@ -11,6 +11,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::body::SyncStateSet;
 use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::controller::HANDS_OVER;
 use protocol::header::replication::NotifyBrokerRoleChanged;
 use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
@@ -25,17 +27,20 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
+use crate::changes::TIMES_US;
 use crate::config::Config;
 use crate::election::{self, Choice, Wish};
 use crate::groups::{BrokerId, Group, Refused};
 use crate::liveness::Liveness;
-use crate::metrics::{self, Elections, Metrics};
+use crate::metrics::{Elections, Metrics};
 use crate::raft::{Agreement, NotAgreed};
 
 /// Groups that wait for an election; more are found by the next look at all of them.
 const ELECTIONS_MAX: usize = 16_000;
 /// How often an election is decided anew because something changed meanwhile.
 const ATTEMPTS: usize = 5;
+/// How long a planned switch waits for the old master.
+const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Controller {
@@ -99,7 +104,7 @@ pub async fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running
         pool,
         elections,
         elections_ended: Elections::default(),
-        latencies: Arc::new(Latencies::new(metrics::TIMES_US)),
+        latencies: Arc::new(Latencies::new(TIMES_US)),
         unsigned: Unsigned::default(),
     });
     let metrics = Metrics(controller.clone());
@@ -204,9 +209,28 @@ impl Controller {
 
     /// Elects a master if there is none, or one that is wanted instead.
     pub(crate) async fn elect(&self, name: &str, wish: Wish) -> Result<Elected, NotAgreed> {
+        if matches!(wish, Wish::Designated(_)) {
+            self.announce_switch(name, wish).await;
+        }
         let elected = self.try_to_elect(name, wish).await;
         elected.iter().for_each(|elected| self.elections_ended.ended(elected));
         elected
+    }
+
+    /// Lets the master finish the sends it has taken: once its replicas follow another, it cannot acknowledge them.
+    async fn announce_switch(&self, name: &str, wish: Wish) {
+        let Ok((Group { master: Some(master), .. }, Choice::New(_))) = self.decide(name, wish)
+        else {
+            return;
+        };
+        let peer = self.living.lock().peers.get(&(name.to_owned(), master)).cloned();
+        let Some(peer) = peer else { return };
+        let mut command =
+            Command::request(RequestCode::NotifyBrokerRoleChanged.to_wire(), &Empty {});
+        command.fields = command.fields.with(HANDS_OVER, "true");
+        if let Err(error) = peer.call(command, HAND_OVER_MAX).await {
+            info!(group = name, %error, "the master does not hand over and is replaced all the same");
+        }
     }
 
     /// A broker is about to end: another one becomes master, if it is that, and the others stop waiting for it.

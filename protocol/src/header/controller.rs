@@ -140,3 +140,7 @@ pub const KEEPS_IN_SYNC: &str = "keepsInSync";
 /// The field with which a broker of ours says, in heartbeats and when it asks for an election, that it is about to end:
 /// another member of the in-sync set is to be master, and nobody is to wait for it.
 pub const LEAVES: &str = "leaves";
+
+/// The field with which a controller announces a planned switch to a master of ours. The master takes nothing new for a
+/// moment, and answers when all that it has taken is acknowledged.
+pub const HANDS_OVER: &str = "handsOver";
