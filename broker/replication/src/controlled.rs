@@ -1,40 +1,40 @@
 //! The part of a broker that listens to the controllers: it registers, says that it is alive and how far its log is,
 //! becomes what it is told to, and as a master reports who is in sync.
 
+mod identity;
 mod leaving;
+mod links;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::path::{Path, PathBuf};
+use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use std::{fs, io};
 
-use auth::Credentials;
 use parking_lot::Mutex;
-use protocol::body::{BrokerReplicasInfo, ReplicasInfo, SyncStateSet};
+use protocol::body::{ReplicasInfo, SyncStateSet};
 use protocol::frame::Command;
 use protocol::header::controller::{
-    AlterSyncStateSet, AlterSyncStateSetReply, ApplyBrokerId, ElectMaster, GetMetaDataReply,
-    GetNextBrokerId, HeartbeatToControllerReply, KEEPS_IN_SYNC, LEAVES, RegisterBrokerToController,
+    AlterSyncStateSet, AlterSyncStateSetReply, HeartbeatToControllerReply,
+    RegisterBrokerToController,
 };
 use protocol::header::route::BrokerHeartbeat;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode as Code;
 use remoting::clock;
-use remoting::pool::{Failed, Pool, read_reply, successful};
+use remoting::pool::{Failed, successful};
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
+pub use self::links::Settings;
+use self::links::{AGREEMENT, ANSWER, BEAT, Links};
 use crate::replica::{OrderError, Replica, Role, Status};
 use crate::replica_set::InSync;
 
-/// A heartbeat goes out so often, and one more at once when there is news.
-const BEAT: Duration = Duration::from_millis(500);
 /// A master whose heartbeats the leading controller has not answered for so long serves no more, unless its whole in-sync
 /// set still follows it. A controller replaces it after `Settings::timeout` at the earliest.
 const LEASE: Duration = Duration::from_secs(2);
@@ -42,31 +42,8 @@ const LEASE: Duration = Duration::from_secs(2);
 const LOOK: Duration = Duration::from_millis(100);
 /// How often a master asks how many replicas its group has.
 const COUNT: Duration = Duration::from_secs(5);
-/// How long a controller may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
-/// The same for what the controllers have to agree on.
-const AGREEMENT: Duration = Duration::from_secs(5);
 /// A replica that could not become master is silent for so long, so that another is elected.
 const SILENCE: Duration = Duration::from_secs(10);
-
-/// Who this broker is, and whom it listens to.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// `controllerAddr`: `host:port` of each.
-    pub controllers: Vec<String>,
-    pub cluster: String,
-    pub group: String,
-    /// Where clients reach this broker.
-    pub address: String,
-    /// Where the id is kept that the controllers have given; `brokerIdentity` in the store, as with stock.
-    pub identity: PathBuf,
-    /// `controllerHeartBeatTimeoutMills`: silent for so long, it counts as gone.
-    pub timeout: Duration,
-    /// `brokerElectionPriority`: the lower wins among equals.
-    pub priority: i32,
-    /// What requests are signed with.
-    pub credentials: Option<Credentials>,
-}
 
 /// Gets an id for the broker, if its store has none yet, and keeps it what the controllers want it to be. When it is `told`
 /// to end, this returns as soon as its group can do without it, and says whether it has handed over to another master.
@@ -78,7 +55,7 @@ pub async fn run(
 ) -> bool {
     let calls = Shutdown::new();
     let _calls = calls.clone().drop_guard();
-    let mut links = Links::new(&settings, tls, &calls);
+    let mut links = Links::new(&settings, replica.clone(), tls, &calls);
     let heard = Heard::default();
     let lease = watch_lease(replica.clone(), heard.clone());
     let listening = async {
@@ -151,206 +128,6 @@ fn is_followed_by_all(replica: &Replica) -> bool {
     })
 }
 
-/// The controllers, and which of them leads.
-struct Links {
-    settings: Settings,
-    pool: Arc<Pool>,
-    news: Arc<Notify>,
-    leader: Option<String>,
-    told: bool,
-    /// Whether controllers are told that this broker is about to end.
-    leaves: bool,
-}
-
-impl Links {
-    fn new(settings: &Settings, tls: Option<Connector>, shutdown: &Shutdown) -> Self {
-        let news = Arc::new(Notify::new());
-        let wake = news.clone();
-        // Whatever a controller says by itself is a reason to ask.
-        let pool = Pool::serving(shutdown.clone(), move |_, _| wake.notify_one()).with_tls(tls);
-        let pool = pool.signing_as(settings.credentials.clone());
-        let settings = settings.clone();
-        Self { settings, pool: Arc::new(pool), news, leader: None, told: false, leaves: false }
-    }
-
-    async fn leader(&mut self) -> Option<String> {
-        if self.leader.is_none() {
-            for address in &self.settings.controllers {
-                let asked = self.pool.ask_plain(
-                    address,
-                    Code::ControllerGetMetadataInfo,
-                    Vec::new(),
-                    ANSWER,
-                );
-                let Ok(reply) = asked.await else { continue };
-                let Ok(known) = reply.fields.read::<GetMetaDataReply>() else { continue };
-                self.leader = known.controller_leader_address.filter(|address| !address.is_empty());
-                if self.leader.is_some() {
-                    self.told = false;
-                    break;
-                }
-            }
-        }
-        if self.leader.is_none() && !self.told {
-            let controllers = self.settings.controllers.join(";");
-            warn!(controllers, "no controller leads or can be reached; trying on");
-            self.told = true;
-        }
-        self.leader.clone()
-    }
-
-    async fn ask<R: protocol::request::Request>(
-        &mut self,
-        request: &R,
-        body: Vec<u8>,
-        timeout: Duration,
-    ) -> Result<(R::Reply, Command<'static>), Failed> {
-        let command = self.marked(Command::request(R::CODE.to_wire(), request).with_body(body));
-        let reply = self.call(command, timeout).await?;
-        read_reply::<R>(reply)
-    }
-
-    /// Says what kind of broker asks.
-    fn marked(&self, mut command: Command<'static>) -> Command<'static> {
-        command.fields = command.fields.with(KEEPS_IN_SYNC, "true");
-        if self.leaves {
-            command.fields = command.fields.with(LEAVES, "true");
-        }
-        command
-    }
-
-    async fn call(
-        &mut self,
-        command: Command<'static>,
-        timeout: Duration,
-    ) -> Result<Command<'static>, Failed> {
-        let Some(leader) = self.leader().await else {
-            return Err(Failed::Unreadable("no controller leads".to_owned()));
-        };
-        let reply = self.pool.call(&leader, command, timeout).await;
-        let not_leader = ReplyCode::ControllerNotLeader.to_wire();
-        if reply.as_ref().map_or(true, |reply| reply.code == not_leader) {
-            self.leader = None;
-        }
-        Ok(reply?)
-    }
-
-    /// What the controllers have agreed on for this broker's group, if they know it.
-    async fn replicas(&mut self) -> Option<ReplicasInfo> {
-        let name = self.settings.group.clone();
-        let names = json::write(&[&name], Dialect::Fastjson);
-        let code = Code::ControllerGetSyncStateData.to_wire();
-        let command = Command::request(code, &protocol::header::Empty {}).with_body(names);
-        let reply = self.call(command, ANSWER).await.and_then(successful).ok()?;
-        let mut info = json::read::<BrokerReplicasInfo>(&reply.body).ok()?;
-        info.replicas_info_table.remove(&name)
-    }
-
-    /// Whether the group is known without this id. Controllers that do not know the group may have lost all they knew,
-    /// also who has every message: then nobody may come as a new one.
-    async fn have_forgotten(&mut self, id: i64) -> bool {
-        let group = self.replicas().await;
-        group.is_some_and(|group| {
-            let mut all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
-            !all.any(|replica| replica.broker_id == id)
-        })
-    }
-
-    async fn identify(&mut self) -> i64 {
-        loop {
-            match self.try_identify().await {
-                Ok(id) => return id,
-                Err(error) => warn!(%error, "this broker has no id in its group yet"),
-            }
-            tokio::time::sleep(BEAT).await;
-        }
-    }
-
-    async fn try_identify(&mut self) -> Result<i64, NoIdentity> {
-        let Settings { cluster, group, address, identity, .. } = self.settings.clone();
-        let wanted = format!("{cluster}#{group}#");
-        if let Some(text) = read(&identity)? {
-            let id = text.trim().strip_prefix(&wanted).and_then(|id| id.parse().ok());
-            return id.ok_or(NoIdentity::Other { path: identity, text, wanted });
-        }
-        // What was asked for is written down first: whoever asks again with the same code gets the same id.
-        let asked = identity.with_file_name("brokerIdentity-temp");
-        let before = read(&asked)?.and_then(|text| {
-            let (id, code) = text.trim().strip_prefix(&wanted)?.split_once('#')?;
-            Some((id.parse().ok()?, code.to_owned()))
-        });
-        let (cluster_name, broker_name) = (Some(cluster), Some(group));
-        let (id, code) = match before {
-            Some(before) => before,
-            None => {
-                let next = GetNextBrokerId {
-                    cluster_name: cluster_name.clone(),
-                    broker_name: broker_name.clone(),
-                };
-                let (next, _) = self.ask(&next, Vec::new(), ANSWER).await?;
-                let id = next.next_broker_id.unwrap_or(1);
-                let code = format!("{address};{}", clock::now_ms());
-                write(&asked, &format!("{wanted}{id}#{code}"))?;
-                (id, code)
-            }
-        };
-        let apply = ApplyBrokerId {
-            cluster_name,
-            broker_name,
-            applied_broker_id: Some(id),
-            register_check_code: Some(code),
-        };
-        match self.ask(&apply, Vec::new(), AGREEMENT).await {
-            Ok(_) => {}
-            Err(error) => {
-                // Another was quicker: ask for the next.
-                if refused_with(&error, ReplyCode::ControllerBrokerIdInvalid) {
-                    fs::remove_file(&asked)?;
-                }
-                return Err(error.into());
-            }
-        }
-        write(&identity, &format!("{wanted}{id}"))?;
-        fs::remove_file(&asked)?;
-        info!(id, "this broker has its id in its group");
-        Ok(id)
-    }
-}
-
-/// Why a broker does not know its id.
-#[derive(Debug, thiserror::Error)]
-enum NoIdentity {
-    #[error("a controller did not give one: {0}")]
-    Controller(#[from] Failed),
-    #[error("cannot keep it: {0}")]
-    Io(#[from] io::Error),
-    #[error("{} says `{text}`, but the configuration `{wanted}…`: correct the one that is wrong", .path.display())]
-    Other { path: PathBuf, text: String, wanted: String },
-}
-
-fn refused_with(error: &Failed, code: ReplyCode) -> bool {
-    matches!(error, Failed::Refused { code: it, .. } if *it == code.to_wire())
-}
-
-fn read(path: &Path) -> io::Result<Option<String>> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-fn write(path: &Path, text: &str) -> io::Result<()> {
-    let folder = path.parent().unwrap_or_else(|| Path::new("."));
-    fs::create_dir_all(folder)?;
-    let beside = path.with_extension("new");
-    let mut file = fs::File::create(&beside)?;
-    io::Write::write_all(&mut file, text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&beside, path)?;
-    fs::File::open(folder)?.sync_all()
-}
-
 /// What the broker was told last, and whether that is true yet.
 struct Ordered {
     epoch: i32,
@@ -375,7 +152,6 @@ struct Task {
 
 impl Task {
     async fn run(&mut self, told: &Shutdown) -> bool {
-        let mut next = clock::instant();
         loop {
             self.settle().await;
             let now = clock::instant();
@@ -384,13 +160,26 @@ impl Task {
                 self.beat(now).await;
                 self.report_in_sync().await;
             }
-            next = (next + BEAT).max(clock::instant());
+            if self.must_give_way() {
+                error!("the disk of this master has failed: it hands over and ends");
+                told.cancel();
+            }
             tokio::select! {
-                () = tokio::time::sleep_until(next.into()) => {}
+                () = tokio::time::sleep_until((now + BEAT).into()) => {}
                 () = self.links.news.notified() => {}
                 () = told.cancelled() => return self.leave().await,
             }
         }
+    }
+
+    /// Whether this is a master that can write nothing any more, and another one could.
+    fn must_give_way(&self) -> bool {
+        let is_heard = self.heard.lock().is_some_and(|heard| heard.elapsed() <= LEASE);
+        is_heard
+            && self
+                .replica
+                .leader()
+                .is_some_and(|leader| leader.has_failed() && leader.has_successor())
     }
 
     /// Tells the controllers that this broker has started: if it was master, the longest log leads now.
@@ -449,17 +238,20 @@ impl Task {
                 let reply = pool.call(&address, command, ANSWER).await.ok()?;
                 let said: HeartbeatToControllerReply =
                     successful(reply).ok()?.fields.read().ok()?;
-                said.master_epoch.is_some().then(|| answers.send(said))
+                said.master_epoch.is_some().then(|| answers.send((address, said)).ok())
             });
         }
         drop(answers);
-        let known = answered.recv().await;
-        let Some(known) = known else { return };
+        let Some((leader, known)) = answered.recv().await else { return };
+        // Asking one controller after the other would wait for those that hang.
+        self.links.leader = Some(leader);
         *self.heard.lock() = Some(now);
         let (epoch, in_sync_epoch) = (known.master_epoch.unwrap_or(0), known.sync_state_set_epoch);
         let is_new = epoch > self.epoch || in_sync_epoch.unwrap_or(0) > self.in_sync_epoch;
-        if known.master_broker_id.is_none() {
-            self.ask_for_election().await;
+        if known.master_broker_id.is_none()
+            && let Err(error) = self.links.elect(self.id, ANSWER).await
+        {
+            info!(%error, "the group has no master yet");
         }
         // Nobody tells a master of a replica that is new and not in sync, or forgotten.
         let leads = self.ordered.as_ref().is_some_and(|ordered| ordered.leads);
@@ -467,22 +259,6 @@ impl Task {
         if is_new || known.master_broker_id.is_none() || self.ordered.is_none() || is_due {
             self.learned = Some(now);
             self.learn().await;
-        }
-    }
-
-    async fn ask_for_election(&mut self) {
-        let settings = &self.links.settings;
-        let request = ElectMaster {
-            cluster_name: settings.cluster.clone(),
-            broker_name: settings.group.clone(),
-            broker_id: self.id,
-            designate_elect: false,
-            invoke_time: Some(clock::now_ms()),
-        };
-        if let Err(error) = self.links.ask(&request, Vec::new(), ANSWER).await
-            && !refused_with(&error, ReplyCode::ControllerMasterStillExist)
-        {
-            info!(%error, "the group has no master yet");
         }
     }
 

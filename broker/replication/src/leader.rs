@@ -17,6 +17,7 @@ use store::{Access, CopyError, Epoch, Epochs, QueueRef, Store, Stretch};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio::time::Timeout;
 use tracing::{debug, info, warn};
 
 use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
@@ -74,8 +75,10 @@ pub struct Leader {
     next_connection: AtomicU64,
     /// The in-sync set is too small.
     lacks: AtomicBool,
-    /// Another broker is about to lead.
-    hands_over: AtomicBool,
+    /// Another broker is about to lead: until when nothing new is taken, or 0.
+    hands_over_until_ms: AtomicU64,
+    /// Connections that were closed for what they said.
+    refused: AtomicU64,
 }
 
 impl fmt::Debug for Leader {
@@ -115,7 +118,8 @@ impl Leader {
             next_connection: AtomicU64::new(0),
             lacks: AtomicBool::new(false),
             entry: Mutex::new(settings.entry.clone()),
-            hands_over: AtomicBool::new(false),
+            hands_over_until_ms: AtomicU64::new(0),
+            refused: AtomicU64::new(0),
             settings,
         });
         leader.refresh();
@@ -217,19 +221,42 @@ impl Leader {
         }
     }
 
-    /// Another broker is about to lead: whoever wants something written waits for that one. Resolves when those who came
-    /// before have their answers, so that nobody has to send again what is stored.
-    pub async fn hand_over(&self) {
-        self.hands_over.store(true, Ordering::SeqCst);
+    /// Another broker leads `within` this time: whoever wants something written waits for that one. Resolves when those
+    /// who came before have their answers, so that nobody has to send again what is stored.
+    pub async fn hand_over(&self, within: Duration) {
+        let until_ms = self.now_ms() + within.as_millis() as u64;
+        self.hands_over_until_ms.fetch_max(until_ms, Ordering::SeqCst);
         // What is appended at this moment is seen a moment later.
         tokio::time::sleep(A_MOMENT).await;
         let answered = self.until_safe(self.store.appended_position());
         let _ = tokio::time::timeout(HAND_OVER_MAX, answered).await;
     }
 
-    /// Resolves when this master has ended, if it hands over.
-    pub fn handed_over(&self) -> Option<WaitSafe> {
-        self.hands_over.load(Ordering::Relaxed).then(|| self.safe.until(u64::MAX))
+    /// While this master hands over: resolves when it has ended, or goes on after all.
+    pub fn handed_over(&self) -> Option<Timeout<WaitSafe>> {
+        let until_ms =
+            Some(self.hands_over_until_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0)?;
+        let left = Duration::from_millis(until_ms.checked_sub(self.now_ms())?);
+        Some(tokio::time::timeout(left, self.safe.until(u64::MAX)))
+    }
+
+    /// Whether another member of the in-sync set could lead.
+    pub fn has_successor(&self) -> bool {
+        self.ask(|set| set.in_sync().members.len() > 1)
+    }
+
+    /// Whether the disk has failed for good.
+    pub fn has_failed(&self) -> bool {
+        self.store.has_failed()
+    }
+
+    /// How many connections this master has closed for what they said.
+    pub fn refused(&self) -> u64 {
+        self.refused.load(Ordering::Relaxed)
+    }
+
+    fn count_refusal(&self) {
+        self.refused.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Nobody is told any more that something is safe.
@@ -335,14 +362,23 @@ impl Leader {
             self.greet(stream, remote, tls).await
         } else if matches!(*self.entry.lock(), Entry::With(_) | Entry::Nobody) {
             warn!(%remote, "refusing a stock slave: it cannot prove who it is, which auth.enabled wants");
-            return;
+            return self.count_refusal();
         } else if let Ok(position) = u64::try_from(position) {
             info!(%remote, position, "a stock slave follows");
             self.serve_stock(stream, position).await
         } else {
             warn!(%remote, "closing a connection to the replication port that is no follower's");
-            return;
+            return self.count_refusal();
         };
+        if let Err(
+            LeaderError::Frame(_)
+            | LeaderError::Unexpected
+            | LeaderError::Beyond { .. }
+            | LeaderError::Opening(_),
+        ) = outcome
+        {
+            self.count_refusal();
+        }
         match outcome {
             Ok(()) => debug!(%remote, "a follower has left"),
             Err(error) => warn!(%remote, %error, "a follower is lost"),
@@ -392,6 +428,7 @@ impl Leader {
         let unproven = self.ask_who_it_is(&hello, &mut stream, &mut input).await?;
         if let Some(reason) = unproven.map(str::to_owned).or_else(|| self.refusal(&hello)) {
             warn!(%remote, id = hello.id, reason, "refusing a follower");
+            self.count_refusal();
             send(&mut stream, &Frame::Refused(reason)).await?;
             return Ok(());
         }

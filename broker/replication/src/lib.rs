@@ -4,6 +4,7 @@ pub mod controlled;
 pub mod follower;
 pub mod frame;
 pub mod leader;
+mod pace;
 pub mod proof;
 pub mod replica;
 pub mod replica_set;

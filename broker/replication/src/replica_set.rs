@@ -4,6 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::pace::Pace;
+
+/// A follower that had everything so short a time ago is waited for, so that it can join while messages keep coming.
+const NEAR_MS: u64 = 200;
+
 /// How many must have a message before its sender is told that it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rule {
@@ -23,6 +28,12 @@ pub struct Progress {
     pub received: u64,
     /// And everything before this one on its disk.
     pub synced: u64,
+}
+
+impl Progress {
+    fn counted(self, only_synced: bool) -> u64 {
+        if only_synced { self.synced } else { self.received }
+    }
 }
 
 /// Limits of being in sync.
@@ -59,7 +70,7 @@ impl InSync {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Follower {
     progress: Progress,
     connected: bool,
@@ -69,9 +80,14 @@ struct Follower {
     caught_up_ms: u64,
     /// Where the log ended at a time after that.
     mark: (u64, u64),
+    pace: Pace,
+    /// It is no member, and nothing more becomes safe without it: next time it has all that was promised.
+    awaited: bool,
+    /// How often the controller has refused a set in which it was new.
+    refusals: u32,
 }
 
-/// What a master knows of its followers, by broker id.
+/// What a master knows of its followers, by broker id. Stock slaves have none, and get a negative one for each connection.
 #[derive(Clone, Debug)]
 pub struct ReplicaSet {
     me: i64,
@@ -89,6 +105,8 @@ pub struct ReplicaSet {
     /// Where the log ended when this master began: up to there, masters before it may have promised anything.
     begun_at: u64,
     safe: u64,
+    /// What was safe when the set was looked at last.
+    safe_before: u64,
 }
 
 impl ReplicaSet {
@@ -114,6 +132,7 @@ impl ReplicaSet {
             asked: None,
             begun_at,
             safe: 0,
+            safe_before: 0,
         };
         set.agreed(in_sync, now_ms);
         set
@@ -129,39 +148,39 @@ impl ReplicaSet {
     /// Somebody follows, and has this much that is the same.
     pub fn joined(&mut self, id: i64, progress: Progress, now_ms: u64) {
         let mark = (now_ms, self.own.received);
-        let follower = self.followers.entry(id).or_insert(Follower {
-            progress,
-            connected: true,
-            came: true,
-            caught_up_ms: now_ms,
-            mark,
-        });
+        let new = Follower { caught_up_ms: now_ms, ..Follower::default() };
+        let follower = self.followers.entry(id).or_insert(new);
         // It may have been cut since, and have less than it once had.
         *follower = Follower { progress, connected: true, came: true, mark, ..follower.clone() };
     }
 
     pub fn left(&mut self, id: i64) {
-        if let Some(follower) = self.followers.get_mut(&id) {
-            follower.connected = false;
+        if id < 0 {
+            // It comes back under another id, and must not count as two copies then.
+            self.followers.remove(&id);
+        } else if let Some(follower) = self.followers.get_mut(&id) {
+            (follower.connected, follower.awaited) = (false, false);
         }
+        self.settle();
     }
 
     /// A follower says what it has. Returns whether more is safe; nothing for what it cannot have.
     pub fn acked(&mut self, id: i64, progress: Progress, now_ms: u64) -> Option<bool> {
-        let own = self.own;
+        let (own, has) = (self.own, self.counted(progress));
         if progress.received > own.received || progress.synced > progress.received {
             return None;
         }
         let follower = self.followers.get_mut(&id).filter(|follower| follower.connected)?;
         follower.progress.received = follower.progress.received.max(progress.received);
         follower.progress.synced = follower.progress.synced.max(progress.synced);
-        if progress.received >= follower.mark.1 {
+        if has >= follower.mark.1 {
             follower.caught_up_ms = follower.mark.0;
             follower.mark = (now_ms, own.received);
         }
-        if progress.received == own.received {
+        if has == own.received {
             follower.caught_up_ms = now_ms;
         }
+        self.observe_paces(now_ms);
         Some(self.settle())
     }
 
@@ -173,10 +192,8 @@ impl ReplicaSet {
         for id in in_sync.members.iter().filter(|id| **id != self.me) {
             // Who was a member before this master was has its time to come.
             let mark = (now_ms, self.own.received);
-            let progress = Progress::default();
-            let (connected, came) = (false, false);
-            let new = Follower { progress, connected, came, caught_up_ms: now_ms, mark };
-            self.followers.entry(*id).or_insert(new);
+            let new = Follower { caught_up_ms: now_ms, mark, ..Follower::default() };
+            self.followers.entry(*id).or_insert(new).refusals = 0;
         }
         // A group that grows goes on with those it has until enough others have all of the log.
         let min = in_sync.min();
@@ -193,7 +210,9 @@ impl ReplicaSet {
 
     /// The change that was asked for was refused, for certain: it will not be made.
     pub fn refused(&mut self) {
-        self.asked = None;
+        for id in self.asked.take().unwrap_or_default().difference(&self.in_sync.members) {
+            self.followers.entry(*id).and_modify(|it| it.refusals = it.refusals.saturating_add(1));
+        }
         self.settle();
     }
 
@@ -206,27 +225,19 @@ impl ReplicaSet {
         if let Some(asked) = &self.asked {
             return Some(asked.clone());
         }
-        let promised = self.safe.max(self.begun_at);
-        let is_wanted = |(id, follower): (&i64, &Follower)| {
-            let max = match follower {
-                Follower { connected: true, .. } => self.limits.behind_max_ms,
-                Follower { came: true, .. } => self.limits.gone_max_ms,
-                _ => self.limits.away_max_ms,
-            };
-            let late = now_ms.saturating_sub(follower.caught_up_ms) > max;
-            // Nobody joins who lacks what was promised.
-            let has_all = follower.connected && self.counted(follower.progress) >= promised;
-            let member = self.in_sync.members.contains(id);
-            (if member { !late } else { has_all && !late }).then_some(*id)
-        };
-        let wanted: BTreeSet<i64> =
-            self.followers.iter().filter_map(is_wanted).chain([self.me]).collect();
-        if wanted == self.in_sync.members {
-            return None;
+        self.asked = Some(self.wanted(now_ms)).filter(|wanted| *wanted != self.in_sync.members);
+        for (id, follower) in self.followers.range_mut(0..) {
+            let is_near = now_ms.saturating_sub(follower.caught_up_ms) <= NEAR_MS
+                && follower.progress.counted(self.synced) >= self.begun_at.max(self.safe_before);
+            follower.awaited = self.asked.is_none()
+                && !self.in_sync.members.contains(id)
+                && follower.connected
+                && is_near
+                && !follower.pace.is_slow(now_ms);
         }
-        self.asked = Some(wanted.clone());
+        self.safe_before = self.safe;
         self.settle();
-        Some(wanted)
+        self.asked.clone()
     }
 
     /// Everything before this position is kept by as many as the rule wants. Never goes back.
@@ -270,18 +281,73 @@ impl ReplicaSet {
         self.followers.iter().map(move |(id, follower)| (*id, behind(follower)))
     }
 
+    /// The members that stay and the followers that may join, with this master.
+    fn wanted(&self, now_ms: u64) -> BTreeSet<i64> {
+        let (members, promised) = (&self.in_sync.members, self.safe.max(self.begun_at));
+        let mut wanted = BTreeSet::from([self.me]);
+        let (mut slow, mut refused) = (Vec::new(), Vec::new());
+        for (id, follower) in self.followers.range(0..) {
+            let max = match follower {
+                Follower { connected: true, .. } => self.limits.behind_max_ms,
+                Follower { came: true, .. } => self.limits.gone_max_ms,
+                _ => self.limits.away_max_ms,
+            };
+            let late = now_ms.saturating_sub(follower.caught_up_ms) > max;
+            // Nobody joins who lacks what was promised.
+            let has_all = follower.connected && self.has(*id) >= promised;
+            if late || !(has_all || members.contains(id)) {
+                continue;
+            }
+            if follower.refusals > 0 {
+                refused.push((follower.refusals, *id));
+            } else if follower.pace.is_slow(now_ms) {
+                slow.push(*id);
+            } else {
+                wanted.insert(*id);
+            }
+        }
+        slow.sort_by_key(|id| !members.contains(id));
+        slow.truncate(self.enough().saturating_sub(wanted.len()));
+        wanted.extend(slow);
+        // Whom the controller has refused is asked for alone, so that no other change fails with it.
+        if wanted == *members {
+            wanted.extend(refused.iter().min().map(|(_, id)| id));
+        }
+        wanted
+    }
+
+    /// How many members stay however slow they are.
+    fn enough(&self) -> usize {
+        match self.rule {
+            Rule::InSync { min: Some(min) } => min.max(2),
+            _ => 2,
+        }
+    }
+
+    fn observe_paces(&mut self, now_ms: u64) {
+        let members = || self.in_sync.members.iter().map(|id| self.has(*id));
+        let enough = self.enough().min(self.in_sync.members.len());
+        let kept = members().filter(|end| members().filter(|has| has >= end).count() >= enough);
+        let kept = kept.max().unwrap_or(0).min(self.has(self.me));
+        for Follower { progress, pace, .. } in self.followers.values_mut() {
+            pace.observe(progress.counted(self.synced), kept, now_ms);
+        }
+    }
+
+    /// Up to where a replica counts as having the log.
+    fn has(&self, id: i64) -> u64 {
+        if id == self.me {
+            return self.counted(self.own);
+        }
+        self.followers.get(&id).map_or(0, |follower| self.counted(follower.progress))
+    }
+
     fn counted(&self, progress: Progress) -> u64 {
-        if self.synced { progress.synced } else { progress.received }
+        progress.counted(self.synced)
     }
 
     fn settle(&mut self) -> bool {
         let own = self.counted(self.own);
-        let of = |id: &i64| {
-            if *id == self.me {
-                return own;
-            }
-            self.followers.get(id).map_or(0, |follower| self.counted(follower.progress))
-        };
         let safe = match self.rule {
             Rule::Own => own,
             Rule::Copies(copies) => {
@@ -292,7 +358,8 @@ impl ReplicaSet {
             }
             Rule::InSync { .. } => {
                 let members = self.in_sync.members.iter().chain(self.asked.iter().flatten());
-                members.map(of).min().unwrap_or(0).min(own)
+                let awaited = self.followers.iter().filter(|(_, it)| it.awaited).map(|(id, _)| id);
+                members.chain(awaited).map(|id| self.has(*id)).min().unwrap_or(0).min(own)
             }
         };
         let grown = safe > self.safe;
@@ -302,139 +369,4 @@ impl ReplicaSet {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(position: u64) -> Progress {
-        Progress { received: position, synced: position }
-    }
-
-    fn in_sync(members: &[i64], epoch: i32) -> InSync {
-        InSync { members: members.iter().copied().collect(), epoch, replicas: members.len() }
-    }
-
-    fn set(rule: Rule, members: &[i64]) -> ReplicaSet {
-        ReplicaSet::new(1, rule, false, Limits::default(), in_sync(members, 1), 0, 0)
-    }
-
-    #[test]
-    fn a_message_is_safe_when_as_many_have_it_as_the_rule_wants() {
-        for (rule, expected) in [
-            (Rule::Own, 100),
-            (Rule::Copies(1), 100),
-            (Rule::Copies(2), 80),
-            (Rule::Copies(3), 60),
-            (Rule::Copies(4), 0),
-            (Rule::InSync { min: Some(1) }, 60),
-        ] {
-            let mut set = set(rule.clone(), &[1, 3]);
-            set.advanced(at(100));
-            for (id, position) in [(2, 80), (3, 60)] {
-                set.joined(id, at(0), 0);
-                set.acked(id, at(position), 0).unwrap();
-            }
-            assert_eq!(set.safe(), expected, "{rule:?}");
-        }
-    }
-
-    #[test]
-    fn only_what_is_on_disk_counts_where_that_was_promised() {
-        let mut set =
-            ReplicaSet::new(1, Rule::Copies(2), true, Limits::default(), InSync::default(), 0, 0);
-        set.advanced(at(100));
-        set.joined(2, at(0), 0);
-        assert_eq!(set.acked(2, Progress { received: 100, synced: 70 }, 0), Some(true));
-        assert_eq!(set.safe(), 70);
-    }
-
-    #[test]
-    fn who_claims_more_than_there_is_is_not_believed() {
-        let mut set = set(Rule::Copies(2), &[1]);
-        set.advanced(at(100));
-        assert_eq!(set.acked(2, at(50), 0), None, "it does not follow");
-        set.joined(2, at(0), 0);
-        assert_eq!(set.acked(2, at(101), 0), None);
-        assert_eq!(set.acked(2, Progress { received: 5, synced: 6 }, 0), None);
-        assert_eq!(set.safe(), 0);
-    }
-
-    #[test]
-    fn while_a_change_is_open_old_and_new_members_count() {
-        let mut set = set(Rule::InSync { min: Some(1) }, &[1, 2]);
-        set.advanced(at(100));
-        set.joined(2, at(0), 0);
-        set.joined(3, at(0), 0);
-        set.acked(2, at(100), 0);
-        set.acked(3, at(100), 0);
-        assert_eq!(set.ask(10), Some(BTreeSet::from([1, 2, 3])));
-        set.advanced(at(200));
-        set.acked(2, at(200), 20);
-        assert_eq!(set.safe(), 100, "the third may be a member already");
-        set.agreed(in_sync(&[1, 2], 1), 20);
-        assert_eq!(set.safe(), 100, "and may still become one");
-        set.refused();
-        assert_eq!(set.safe(), 200);
-        // One that leaves counts until the controller has agreed.
-        set.acked(2, at(200), 20_000);
-        set.left(2);
-        set.left(3);
-        assert_eq!(set.ask(30_000), Some(BTreeSet::from([1])));
-        set.advanced(at(300));
-        assert_eq!(set.safe(), 200);
-        set.agreed(in_sync(&[1], 2), 30_000);
-        assert_eq!(set.safe(), 300);
-        set.agreed(in_sync(&[1, 2], 1), 30_000);
-        assert_eq!(set.in_sync().epoch, 2, "an old answer changes nothing");
-    }
-
-    #[test]
-    fn who_is_slow_or_away_leaves_and_who_has_caught_up_joins() {
-        let mut set = set(Rule::InSync { min: Some(2) }, &[1, 2]);
-        set.joined(2, at(0), 0);
-        for second in 1..=14 {
-            set.advanced(at(second * 100));
-            // A second behind, always.
-            set.acked(2, at((second - 1) * 100), second * 1000);
-            assert_eq!(set.ask(second * 1000), None);
-        }
-        assert_eq!(set.ask(29_000), Some(BTreeSet::from([1])), "it stopped");
-        set.agreed(in_sync(&[1], 2), 29_000);
-        assert_eq!(set.lacks(), Some((1, 2)));
-        set.acked(2, at(1400), 40_000);
-        assert_eq!(set.ask(40_000), Some(BTreeSet::from([1, 2])));
-        set.agreed(in_sync(&[1, 2], 3), 40_000);
-        set.left(2);
-        assert_eq!(set.ask(40_400), None);
-        assert_eq!(set.ask(40_600), Some(BTreeSet::from([1])));
-    }
-
-    #[test]
-    fn whoever_does_not_come_to_a_new_master_has_longer() {
-        let mut set = set(Rule::InSync { min: Some(1) }, &[1, 2]);
-        assert_eq!(set.ask(2_900), None);
-        assert_eq!(set.ask(3_100), Some(BTreeSet::from([1])));
-    }
-
-    #[test]
-    fn a_group_that_grows_to_three_needs_two_in_sync_from_then_on() {
-        type Lacks = Option<(usize, usize)>;
-        let changes: [(&[i64], usize, Lacks); 7] = [
-            (&[1], 1, None),
-            (&[1], 3, None), // two have come, and copy the log
-            (&[1, 2], 3, None),
-            (&[1], 3, Some((1, 2))),
-            (&[1, 2, 3], 3, None),
-            (&[1], 3, Some((1, 2))),
-            (&[1], 2, None), // one was forgotten
-        ];
-        let mut by_number = set(Rule::InSync { min: None }, &[1]);
-        let mut as_said = set(Rule::InSync { min: Some(1) }, &[1]);
-        for (epoch, (members, replicas, lacks)) in (2..).zip(changes) {
-            let agreed = InSync { replicas, ..in_sync(members, epoch) };
-            by_number.agreed(agreed.clone(), 0);
-            as_said.agreed(agreed, 0);
-            assert_eq!(by_number.lacks(), lacks, "{members:?} of {replicas}");
-            assert_eq!(as_said.lacks(), None);
-        }
-    }
-}
+mod tests;

@@ -171,6 +171,7 @@ async fn with_a_controller_only_followers_of_the_same_epoch_are_taken() {
         let ended = within(follow(&b, &target, &hold, |_| (), &Shutdown::new())).await;
         assert!(matches!(ended, Ended::Refused(_)), "{why}: {ended:?}");
     }
+    assert_eq!(master.leader.refused(), 3);
     let end = put(&a, 100, "x");
     let queue = a.queue("t", 0).unwrap();
     assert_eq!(a.max_offset(queue), 0, "nobody sees what only one has");
@@ -222,6 +223,12 @@ async fn strangers_on_the_port_change_nothing() {
         assert!(rest.len() <= 8, "{rest:?}");
     }
     assert!(master.leader.safe_position() < end);
+    within(async {
+        while master.leader.refused() < 3 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
     master.stop().await;
 }
 

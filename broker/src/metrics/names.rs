@@ -185,6 +185,10 @@ pub const REPLICA_CONNECTED: Metric =
     Metric::gauge("ferromq_replica_connected", "1 while a slave is connected to this master");
 pub const IN_SYNC: Metric =
     Metric::gauge("ferromq_replica_in_sync", "1 for members of the in-sync set, 0 for others");
+pub const REPLICAS_REFUSED: Metric = Metric::counter(
+    "ferromq_replica_refused_total",
+    "Connections to the replication port that this master has refused",
+);
 pub const UNCONFIRMED: Metric = Metric::gauge(
     "ferromq_replica_unconfirmed",
     "Bytes of the log that not all have who are to have them",
@@ -314,6 +318,7 @@ pub const METRICS: &[Metric] = &[
     REPLICA_LAG_TIME,
     REPLICA_CONNECTED,
     IN_SYNC,
+    REPLICAS_REFUSED,
     UNCONFIRMED,
     TIER_CALL_TIME,
     TIER_REQUEST_TIME,

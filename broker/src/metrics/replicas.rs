@@ -44,6 +44,7 @@ pub(super) fn write(replica: Option<&Replica>, broker: Option<&Broker>, page: &m
         let of_replica = [("replica", &*id.to_string())];
         page.metric(&names::REPLICA_LAG_TIME).add_float(&of_replica, seconds);
     }
+    page.one(&names::REPLICAS_REFUSED, leader.refused().cast_signed());
     if leader.waits() {
         let missing = end.saturating_sub(leader.safe_position());
         page.one(&names::UNCONFIRMED, bytes(missing));

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use protocol::body::HARuntimeInfo;
-use protocol::header::controller::ElectMaster;
 use protocol::json;
-use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 use remoting::pool::Pool;
 use tracing::info;
 
-use super::{AGREEMENT, ANSWER, BEAT, Task, refused_with};
+use super::Task;
+use super::links::{AGREEMENT, ANSWER, BEAT};
 use crate::replica::Role;
 
 /// How long a broker waits for its group. Controllers that do not answer and members that cannot lead do not keep it.
@@ -28,26 +27,15 @@ impl Task {
         }
         let led = self.replica.leader().is_some();
         if let Some(leader) = self.replica.leader() {
-            if leader.ask(|set| set.in_sync().members.len() < 2) {
+            if !leader.has_successor() {
                 info!("nobody else can lead the group while this broker is away");
                 return false;
             }
-            leader.hand_over().await;
+            leader.hand_over(LEAVE_MAX).await;
         }
         self.links.leaves = true;
-        let settings = &self.links.settings;
-        let request = ElectMaster {
-            cluster_name: settings.cluster.clone(),
-            broker_name: settings.group.clone(),
-            broker_id: self.id,
-            designate_elect: false,
-            invoke_time: Some(clock::now_ms()),
-        };
         let begun = clock::instant();
-        // That there is a master already is the answer to all but masters.
-        if let Err(error) = self.links.ask(&request, Vec::new(), AGREEMENT).await
-            && !refused_with(&error, ReplyCode::ControllerMasterStillExist)
-        {
+        if let Err(error) = self.links.elect(self.id, AGREEMENT).await {
             info!(%error, "the group is not told that this broker ends");
             return false;
         }

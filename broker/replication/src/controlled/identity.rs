@@ -1,0 +1,114 @@
+//! The id of a broker in its group: given by the controllers once, and kept in its store.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use protocol::header::controller::{ApplyBrokerId, GetNextBrokerId};
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use remoting::pool::Failed;
+use tracing::{info, warn};
+
+use super::links::{AGREEMENT, ANSWER, BEAT, Links, Settings, refused_with};
+
+impl Links {
+    /// Whether the group is known without this id. Controllers that do not know the group may have lost all they knew,
+    /// also who has every message: then nobody may come as a new one.
+    pub(super) async fn have_forgotten(&mut self, id: i64) -> bool {
+        let group = self.replicas().await;
+        group.is_some_and(|group| {
+            let mut all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
+            !all.any(|replica| replica.broker_id == id)
+        })
+    }
+
+    pub(super) async fn identify(&mut self) -> i64 {
+        loop {
+            match self.try_identify().await {
+                Ok(id) => return id,
+                Err(error) => warn!(%error, "this broker has no id in its group yet"),
+            }
+            tokio::time::sleep(BEAT).await;
+        }
+    }
+
+    async fn try_identify(&mut self) -> Result<i64, NoIdentity> {
+        let Settings { cluster, group, address, identity, .. } = self.settings.clone();
+        let wanted = format!("{cluster}#{group}#");
+        if let Some(text) = read(&identity)? {
+            let id = text.trim().strip_prefix(&wanted).and_then(|id| id.parse().ok());
+            return id.ok_or(NoIdentity::Other { path: identity, text, wanted });
+        }
+        // What was asked for is written down first: whoever asks again with the same code gets the same id.
+        let asked = identity.with_file_name("brokerIdentity-temp");
+        let before = read(&asked)?.and_then(|text| {
+            let (id, code) = text.trim().strip_prefix(&wanted)?.split_once('#')?;
+            Some((id.parse().ok()?, code.to_owned()))
+        });
+        let (cluster_name, broker_name) = (Some(cluster), Some(group));
+        let (id, code) = match before {
+            Some(before) => before,
+            None => {
+                let next = GetNextBrokerId {
+                    cluster_name: cluster_name.clone(),
+                    broker_name: broker_name.clone(),
+                };
+                let (next, _) = self.ask(&next, Vec::new(), ANSWER).await?;
+                let id = next.next_broker_id.unwrap_or(1);
+                let code = format!("{address};{}", clock::now_ms());
+                write(&asked, &format!("{wanted}{id}#{code}"))?;
+                (id, code)
+            }
+        };
+        let apply = ApplyBrokerId {
+            cluster_name,
+            broker_name,
+            applied_broker_id: Some(id),
+            register_check_code: Some(code),
+        };
+        match self.ask(&apply, Vec::new(), AGREEMENT).await {
+            Ok(_) => {}
+            Err(error) => {
+                // Another was quicker: ask for the next.
+                if refused_with(&error, ReplyCode::ControllerBrokerIdInvalid) {
+                    fs::remove_file(&asked)?;
+                }
+                return Err(error.into());
+            }
+        }
+        write(&identity, &format!("{wanted}{id}"))?;
+        fs::remove_file(&asked)?;
+        info!(id, "this broker has its id in its group");
+        Ok(id)
+    }
+}
+
+/// Why a broker does not know its id.
+#[derive(Debug, thiserror::Error)]
+enum NoIdentity {
+    #[error("a controller did not give one: {0}")]
+    Controller(#[from] Failed),
+    #[error("cannot keep it: {0}")]
+    Io(#[from] io::Error),
+    #[error("{} says `{text}`, but the configuration `{wanted}…`: correct the one that is wrong", .path.display())]
+    Other { path: PathBuf, text: String, wanted: String },
+}
+
+fn read(path: &Path) -> io::Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    let folder = path.parent().unwrap_or_else(|| Path::new("."));
+    fs::create_dir_all(folder)?;
+    let beside = path.with_extension("new");
+    let mut file = fs::File::create(&beside)?;
+    io::Write::write_all(&mut file, text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&beside, path)?;
+    fs::File::open(folder)?.sync_all()
+}

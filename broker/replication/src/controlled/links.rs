@@ -1,0 +1,191 @@
+//! The connections of a broker to the controllers.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::Credentials;
+use protocol::body::{BrokerReplicasInfo, ReplicasInfo};
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::controller::{
+    ElectMaster, GetMetaDataReply, HANDS_OVER, KEEPS_IN_SYNC, LEAVES,
+};
+use protocol::json::{self, Dialect};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode as Code;
+use remoting::clock;
+use remoting::outbox::{Chunk, ReplyTo};
+use remoting::pool::{Failed, Pool, read_reply, successful};
+use remoting::process::Shutdown;
+use remoting::tls::Connector;
+use tokio::sync::Notify;
+use tracing::warn;
+
+use crate::replica::Replica;
+
+/// A heartbeat goes out so often, and one more at once when there is news.
+pub(super) const BEAT: Duration = Duration::from_millis(500);
+/// How long a controller may take to answer.
+pub(super) const ANSWER: Duration = Duration::from_secs(1);
+/// The same for what the controllers have to agree on.
+pub(super) const AGREEMENT: Duration = Duration::from_secs(5);
+/// A master takes messages again if the switch that was announced has not come in this time.
+const SWITCH_WITHIN: Duration = Duration::from_secs(2);
+
+/// Who this broker is, and whom it listens to.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// `controllerAddr`: `host:port` of each.
+    pub controllers: Vec<String>,
+    pub cluster: String,
+    pub group: String,
+    /// Where clients reach this broker.
+    pub address: String,
+    /// Where the id is kept that the controllers have given; `brokerIdentity` in the store, as with stock.
+    pub identity: PathBuf,
+    /// `controllerHeartBeatTimeoutMills`: silent for so long, it counts as gone.
+    pub timeout: Duration,
+    /// `brokerElectionPriority`: the lower wins among equals.
+    pub priority: i32,
+    /// What requests are signed with.
+    pub credentials: Option<Credentials>,
+}
+
+/// The controllers, and which of them leads.
+pub(super) struct Links {
+    pub(super) settings: Settings,
+    pub(super) pool: Arc<Pool>,
+    pub(super) news: Arc<Notify>,
+    pub(super) leader: Option<String>,
+    told: bool,
+    /// Whether controllers are told that this broker is about to end.
+    pub(super) leaves: bool,
+}
+
+impl Links {
+    pub(super) fn new(
+        settings: &Settings,
+        replica: Replica,
+        tls: Option<Connector>,
+        shutdown: &Shutdown,
+    ) -> Self {
+        let news = Arc::new(Notify::new());
+        let wake = news.clone();
+        let pool = Pool::serving(shutdown.clone(), move |request, out| {
+            if request.fields.get(HANDS_OVER) == Some("true") {
+                out.later(hand_over(replica.clone(), ReplyTo::new(&request)));
+            } else {
+                // Whatever else a controller says by itself is a reason to ask.
+                wake.notify_one();
+            }
+        });
+        let pool = pool.with_tls(tls).signing_as(settings.credentials.clone());
+        let settings = settings.clone();
+        Self { settings, pool: Arc::new(pool), news, leader: None, told: false, leaves: false }
+    }
+
+    pub(super) async fn leader(&mut self) -> Option<String> {
+        if self.leader.is_none() {
+            for address in &self.settings.controllers {
+                let asked = self.pool.ask_plain(
+                    address,
+                    Code::ControllerGetMetadataInfo,
+                    Vec::new(),
+                    ANSWER,
+                );
+                let Ok(reply) = asked.await else { continue };
+                let Ok(known) = reply.fields.read::<GetMetaDataReply>() else { continue };
+                self.leader = known.controller_leader_address.filter(|address| !address.is_empty());
+                if self.leader.is_some() {
+                    self.told = false;
+                    break;
+                }
+            }
+        }
+        if self.leader.is_none() && !self.told {
+            let controllers = self.settings.controllers.join(";");
+            warn!(controllers, "no controller leads or can be reached; trying on");
+            self.told = true;
+        }
+        self.leader.clone()
+    }
+
+    pub(super) async fn ask<R: protocol::request::Request>(
+        &mut self,
+        request: &R,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(R::Reply, Command<'static>), Failed> {
+        let command = self.marked(Command::request(R::CODE.to_wire(), request).with_body(body));
+        let reply = self.call(command, timeout).await?;
+        read_reply::<R>(reply)
+    }
+
+    /// Says what kind of broker asks.
+    pub(super) fn marked(&self, mut command: Command<'static>) -> Command<'static> {
+        command.fields = command.fields.with(KEEPS_IN_SYNC, "true");
+        if self.leaves {
+            command.fields = command.fields.with(LEAVES, "true");
+        }
+        command
+    }
+
+    async fn call(
+        &mut self,
+        command: Command<'static>,
+        timeout: Duration,
+    ) -> Result<Command<'static>, Failed> {
+        let Some(leader) = self.leader().await else {
+            return Err(Failed::Unreadable("no controller leads".to_owned()));
+        };
+        let reply = self.pool.call(&leader, command, timeout).await;
+        let not_leader = ReplyCode::ControllerNotLeader.to_wire();
+        if reply.as_ref().map_or(true, |reply| reply.code == not_leader) {
+            self.leader = None;
+        }
+        Ok(reply?)
+    }
+
+    /// What the controllers have agreed on for this broker's group, if they know it.
+    pub(super) async fn replicas(&mut self) -> Option<ReplicasInfo> {
+        let name = self.settings.group.clone();
+        let names = json::write(&[&name], Dialect::Fastjson);
+        let code = Code::ControllerGetSyncStateData.to_wire();
+        let command = Command::request(code, &Empty {}).with_body(names);
+        let reply = self.call(command, ANSWER).await.and_then(successful).ok()?;
+        let mut info = json::read::<BrokerReplicasInfo>(&reply.body).ok()?;
+        info.replicas_info_table.remove(&name)
+    }
+
+    /// Has a master elected, unless there is one that stays.
+    pub(super) async fn elect(&mut self, id: i64, timeout: Duration) -> Result<(), Failed> {
+        let request = ElectMaster {
+            cluster_name: self.settings.cluster.clone(),
+            broker_name: self.settings.group.clone(),
+            broker_id: id,
+            designate_elect: false,
+            invoke_time: Some(clock::now_ms()),
+        };
+        match self.ask(&request, Vec::new(), timeout).await {
+            Err(error) if !refused_with(&error, ReplyCode::ControllerMasterStillExist) => {
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Answers a controller that announces a switch.
+async fn hand_over(replica: Replica, to: ReplyTo) -> Chunk {
+    if let Some(leader) = replica.leader() {
+        leader.hand_over(SWITCH_WITHIN).await;
+    }
+    let mut chunk = Chunk::default();
+    chunk.answer(to, Command::reply(&Empty {}));
+    chunk
+}
+
+pub(super) fn refused_with(error: &Failed, code: ReplyCode) -> bool {
+    matches!(error, Failed::Refused { code: it, .. } if *it == code.to_wire())
+}
