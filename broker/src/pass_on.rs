@@ -1,5 +1,6 @@
 //! What a slave passes on to its master: clients go on while the route they know is an old one.
 
+pub mod carried;
 pub mod passed_on;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use remoting::peer::CallError;
 use remoting::pool::Pool;
 
 use crate::broker::Broker;
+use carried::Carried;
 
 /// How long a master may take: longer than any client waits, also for messages that are yet to come.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
@@ -20,6 +22,13 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 const FOR_MS: i64 = 60_000;
 /// How long a slave that has just started may take to learn who its master is.
 const FOUND_WITHIN: Duration = Duration::from_secs(1);
+/// How long the broker that was elected may take to learn it, and how often it is asked meanwhile.
+const LEADS_WITHIN: Duration = Duration::from_secs(1);
+const AGAIN: Duration = Duration::from_millis(10);
+/// How long a change of role waits for an answer that is on its way.
+const LAST_ANSWER_MAX: Duration = Duration::from_millis(200);
+/// Why one slave refuses another.
+const BOTH_SLAVES: &str = "so is the one that passed this on";
 /// The remark of a request that was passed on. Signatures do not cover it, and stock clients set none.
 const MARK: &str = "passed on by a slave";
 
@@ -34,19 +43,28 @@ pub fn is_passed_on(request: &Command<'_>) -> bool {
 }
 
 /// Has the master answer. A request is passed on once: two brokers that take each other for the master refuse it.
-pub fn pass_on(broker: &Arc<Broker>, request: &Command<'_>, out: &mut Outbox) {
+pub fn pass_on(broker: &Arc<Broker>, request: &Command<'_>, carried: &Carried, out: &mut Outbox) {
     let to = ReplyTo::new(request);
     if is_passed_on(request) {
-        return out.now.refuse(to, &for_master("so is the one that passed this on"));
+        return out.now.refuse(to, &for_master(BOTH_SLAVES));
     }
     let (broker, request) = (broker.clone(), request.clone().into_owned());
+    let unserved = carried.unserved.clone();
     out.later(async move {
         let on_its_way = broker.passed_on.begin();
-        let answered = tokio::select! {
-            answered = ask_master(&broker, request, to.oneway) => answered,
-            // Another master is there, or this broker is it: the client asks again.
-            () = broker.shutdown.cancelled() => Err("this is about to change".to_owned()),
+        let role_ends = async {
+            broker.shutdown.cancelled().await;
+            tokio::time::sleep(LAST_ANSWER_MAX).await;
         };
+        let answered = tokio::select! {
+            answered = ask_master(&broker, &request, to.oneway) => answered,
+            // Another master is there, or this broker is it: the client asks again.
+            () = role_ends => Err("this is about to change".to_owned()),
+        };
+        if broker.changes_role() && matches!(&answered, Ok(Some(reply)) if is_of_a_slave(reply)) {
+            unserved.lock().push(request);
+            return Chunk::default();
+        }
         if answered.is_ok() {
             on_its_way.answered(clock::now_ms());
         }
@@ -62,11 +80,25 @@ pub fn pass_on(broker: &Arc<Broker>, request: &Command<'_>, out: &mut Outbox) {
 
 async fn ask_master(
     broker: &Broker,
-    request: Command<'static>,
+    request: &Command<'static>,
     oneway: bool,
 ) -> Result<Option<Command<'static>>, String> {
     let master = master_of(broker).await.ok_or("its master is not known")?;
-    ask(&broker.pool, &master, request, oneway).await
+    let begun = clock::instant();
+    loop {
+        let reply = ask(&broker.pool, &master, request.clone(), oneway).await?;
+        let is_over = broker.shutdown.is_cancelled() || begun.elapsed() >= LEADS_WITHIN;
+        if is_over || !reply.as_ref().is_some_and(is_of_a_slave) {
+            return Ok(reply);
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// Whether the broker that was asked is not the master, so that it has done nothing.
+fn is_of_a_slave(reply: &Command<'_>) -> bool {
+    reply.code == ReplyCode::ServiceNotAvailable.to_wire()
+        && reply.remark.as_deref().is_some_and(|remark| remark.contains(BOTH_SLAVES))
 }
 
 /// Has a broker answer what a client asked of this one. There is no answer to what wants none.

@@ -81,6 +81,8 @@ pub(crate) struct Ports {
     tls: Arc<Acceptor>,
     /// Held from one role to the next, until the process ends.
     place: Mutex<Option<Place>>,
+    /// Connections stay on their threads from one role to the next.
+    workers: Arc<Workers>,
     /// What the store asks the broker of the moment.
     pub(crate) answers: Arc<tiering::Answers>,
 }
@@ -127,7 +129,8 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
         warn!(advertised = config.address(), bound = %config.bind_ip, "{doubt}; set brokerIP1");
     }
     let answers = Arc::default();
-    Ok((config, Ports { tls, place: Mutex::new(Some(place)), answers }))
+    let workers = Arc::new(Workers::start().context("cannot start threads")?);
+    Ok((config, Ports { tls, place: Mutex::new(Some(place)), workers, answers }))
 }
 
 pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result<Arc<Store>> {
@@ -211,7 +214,7 @@ pub(crate) async fn serve(
         let _ = broker.leader.set(leader);
         (end, serving)
     });
-    let workers = Arc::new(Workers::start().context("cannot start threads")?);
+    let workers = ports.workers.clone();
     serving.spawn(serve_on(server, &workers, &broker, &shutdown));
     // Old clients send through the port two below; not being able to listen there harms nobody else.
     match fast.map(Server::bind) {
@@ -224,6 +227,7 @@ pub(crate) async fn serve(
     }
     serving.spawn(ports.tls.clone().watch(tls::WATCH_PERIOD, shutdown));
     serving.spawn(registration::run(broker.clone()));
+    serving.spawn(replica::repair::run(broker.clone()));
     serving.spawn(expire_clients(broker.clone()));
     let files = if follows {
         tokio::spawn(read_on(broker.clone()))

@@ -2,6 +2,10 @@
 //! where the log has to be cut or begun anew.
 
 mod between;
+pub(crate) mod epochs;
+mod members;
+pub(crate) mod repair;
+mod seeker;
 mod stock_master;
 
 use std::path::Path;
@@ -10,37 +14,33 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use auth::Mode;
-use protocol::header::replication::ExchangeHaInfo;
 use remoting::clock;
 use remoting::process::{DropGuard, Shutdown};
 use remoting::tls::Connector;
 use replication::controlled;
-use replication::follower::{Ended, News, Target, follow};
 use replication::leader::Settings;
 use replication::proof::Entry;
 use replication::replica::Ordered;
 use replication::replica_set::{Limits, Rule};
 pub use replication::{InSync, Order, OrderError, Replica, Role};
 use store::Store;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
+use self::seeker::Seeker;
 use crate::broker::{Broker, Master};
 use crate::config::Config;
 use crate::config::replicas::BrokerRole;
 use crate::config::tiering::Answers;
 use crate::process::{self, Ports};
 
-/// How soon a master is sought again at first, and at last.
-const AGAIN: Duration = Duration::from_millis(200);
-const AGAIN_MAX: Duration = Duration::from_secs(3);
 /// How long what used a store may take to let go of it.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
 const A_MOMENT: Duration = Duration::from_millis(5);
-/// How long a master may take to say where it replicates.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a broker that ends passes on what clients with an old route want: by then they have asked for a new one.
 const PASSES_ON_MAX: Duration = Duration::from_secs(31);
+/// And how long it waits for the first of them.
+const PASSES_ON_MIN: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Runs a broker that has a role in a group until it is `told` to end and the group can do without it. `begun` is given the
@@ -64,6 +64,9 @@ pub async fn run(
     };
     let first = match host.config.replicas.role {
         _ if host.config.replicas.by_controller => {
+            info!(
+                "allAckInSyncStateSet counts as true: a success means that every replica in sync has the message"
+            );
             info!("waiting for the controller to say who is master");
             let tls = Connector::new(&host.config.tls)?;
             let listening =
@@ -102,6 +105,7 @@ async fn pass_on_the_rest(answers: &Answers) {
     let goes_on =
         || answers.broker().is_some_and(|broker| broker.passed_on.goes_on(clock::now_ms()));
     let begun = clock::instant();
+    tokio::time::sleep(PASSES_ON_MIN).await;
     while goes_on() && begun.elapsed() < PASSES_ON_MAX {
         tokio::time::sleep(LOOK).await;
     }
@@ -304,7 +308,7 @@ impl Host {
         };
         let next = tokio::select! {
             next = self.next_order() => next,
-            cut = seeking => cut,
+            cut = seeking => Next::Cut(cut),
         };
         life.cancel();
         drop(seeker);
@@ -387,128 +391,6 @@ pub(crate) fn settings(config: &Config, epoch: Option<i32>, in_sync: InSync) -> 
         limits: Limits { behind_max_ms: config.replicas.behind_max_ms, ..Limits::default() },
         in_sync,
         entry: entry(config),
-    }
-}
-
-/// Looks for the master and follows it, again and again.
-struct Seeker {
-    broker: Arc<Broker>,
-    replica: Replica,
-    /// The master's address for clients; empty where nameservers or the configuration say it.
-    master: String,
-    epoch: Option<i32>,
-    tls: Option<Connector>,
-}
-
-impl Seeker {
-    /// Returns when the log has to be cut.
-    async fn run(&self, life: &Shutdown) -> Next {
-        let broker = &self.broker;
-        // Until the master has said what it needs itself.
-        let hold = broker.store.hold(u64::MAX);
-        hold.move_to(broker.store.min_position());
-        let mut again = AGAIN;
-        loop {
-            let Some(Master { clients, replicas: address }) = self.find().await else {
-                tokio::time::sleep(again).await;
-                continue;
-            };
-            let config = broker.config.load_full();
-            let target = Target {
-                address: address.clone(),
-                group: config.name.clone(),
-                id: config.id,
-                master_epoch: self.epoch,
-                stock_from: self.stock_from(clients.as_deref()).await,
-                tls: self.tls.clone(),
-                credentials: config.members.clone().filter(|_| config.authenticates),
-                wants_proof: config.mode == Mode::Enforcing,
-            };
-            let is_stocks = Notify::new();
-            let told = |news| match news {
-                News::Following => self.replica.is_connected(true),
-                News::FollowingStock => {
-                    self.replica.is_connected(true);
-                    is_stocks.notify_one();
-                }
-                News::Seen(queues) => broker.seen(&queues),
-            };
-            let tables = async {
-                is_stocks.notified().await;
-                match &clients {
-                    Some(clients) => stock_master::copy_tables(broker, clients).await,
-                    None => std::future::pending().await,
-                }
-            };
-            let ended = tokio::select! {
-                ended = follow(&broker.store, &target, &hold, told, life) => ended,
-                never = tables => match never {},
-            };
-            let role = self.replica.roles().borrow().clone();
-            if matches!(role, Role::Follower { connected: true, .. }) {
-                again = AGAIN;
-            }
-            self.replica.is_connected(false);
-            match ended {
-                // The role ends, and this with it.
-                Ended::Told => return std::future::pending().await,
-                Ended::Cut(position) => {
-                    warn!(
-                        position,
-                        "the master's log goes on otherwise from here; cutting this one"
-                    );
-                    return Next::Cut(Some(position));
-                }
-                Ended::Anew => {
-                    warn!(master = address, "the log is not the master's; copying it anew");
-                    return Next::Cut(None);
-                }
-                Ended::Refused(reason) => {
-                    warn!(master = address, reason, "the master refuses this slave");
-                }
-                Ended::Lost(error) => warn!(master = address, error, "cannot follow the master"),
-            }
-            tokio::time::sleep(again).await;
-            again = (again * 2).min(AGAIN_MAX);
-        }
-    }
-
-    async fn find(&self) -> Option<Master> {
-        if self.master.is_empty() {
-            let found = self.broker.master.borrow().clone();
-            let configured = self.broker.config.load().replicas.master.clone();
-            let clients = found.as_ref().and_then(|master| master.clients.clone());
-            return configured.map(|replicas| Master { clients, replicas }).or(found);
-        }
-        let nothing = ExchangeHaInfo {
-            master_ha_address: None,
-            master_flush_offset: None,
-            master_address: None,
-        };
-        match self.broker.pool.ask(&self.master, &nothing, Vec::new(), ASK_TIMEOUT).await {
-            Ok((reply, _)) => {
-                let replicas = reply.master_ha_address?;
-                let master = Master { clients: Some(self.master.clone()), replicas };
-                self.broker.master.send_replace(Some(master.clone()));
-                Some(master)
-            }
-            Err(error) => {
-                warn!(master = self.master, %error, "the master does not say where it replicates");
-                None
-            }
-        }
-    }
-
-    /// Where the log of the master begins, which a stock one does not say on the connection. With a controller all are ours.
-    async fn stock_from(&self, clients: Option<&str>) -> Option<u64> {
-        let clients = clients.filter(|_| self.epoch.is_none())?;
-        match stock_master::log_begin(&self.broker, clients).await {
-            Ok(begin) => Some(begin),
-            Err(error) => {
-                warn!(master = clients, %error, "the master does not say where its log begins");
-                None
-            }
-        }
     }
 }
 

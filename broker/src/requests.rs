@@ -15,6 +15,7 @@ use crate::consume::{assignment, find, offsets as consume_offsets, pull, send_ba
 use crate::lite;
 use crate::pop::requests as pop;
 use crate::produce::reply;
+use crate::replica::epochs;
 use crate::timer::requests as timers;
 use crate::{clients, transaction};
 
@@ -285,6 +286,7 @@ pub const TABLE: &[Request] = &[
     // Replicas and tools that copy the state
     cluster(UPDATE, Code::ExchangeBrokerHaInfo, AtOnce(runtime::exchange_ha_info)),
     cluster(GET, Code::GetBrokerHaStatus, AtOnce(runtime::ha_status)),
+    cluster(GET, Code::GetBrokerEpochCache, Blocking(epochs::tell)),
     cluster(GET, Code::GetAllDelayOffset, AtOnce(timers::level_offsets)),
     // Of a replica, and of popping that is kept in a RocksDB: a master without one has nothing to do.
     cluster(UPDATE, Code::ResetMasterFlushOffset, AtOnce(|_| Ok(admin::done()))),

@@ -23,7 +23,7 @@ use crate::access::{self, Guard, pace};
 use crate::answer::{Context, THREADS_PER_CONNECTION_MAX};
 use crate::broker::Broker;
 use crate::commit;
-use crate::pass_on;
+use crate::pass_on::{self, carried::Carried};
 use crate::produce::send::{BEHIND_MAX, SendBatch};
 use crate::requests::{Request, Run};
 
@@ -45,6 +45,8 @@ pub struct Session {
     slowed: Option<Instant>,
     /// Among the connections of whoever asked last.
     place: Option<Place>,
+    /// What this broker serves first in its next role.
+    carried: Carried,
 }
 
 impl Service for Broker {
@@ -62,6 +64,7 @@ impl Service for Broker {
             behind_since: None,
             slowed: None,
             place: None,
+            carried: Carried::default(),
         }
     }
 }
@@ -102,6 +105,15 @@ impl connection::Session for Session {
 
     fn goes_on_here(&self) -> bool {
         self.broker.changes_role()
+    }
+
+    fn hand_over(&mut self, out: &mut Outbox) -> Option<Vec<Command<'static>>> {
+        // The port for sends is not held between two roles.
+        if self.fast || !self.broker.changes_role() {
+            return None;
+        }
+        self.sends.abandon(&pass_on::for_master("it has just become one"), out);
+        Some(self.carried.take().chain(self.held.take()).collect())
     }
 }
 
@@ -187,7 +199,7 @@ impl Session {
             let slaves_are_read = self.broker.config.load().replicas.may_be_read();
             let passes_on = row.is_for_all_members() || pass_on::is_due(&self.broker);
             if row.is_for_master(slaves_are_read) && passes_on {
-                return pass_on::pass_on(&self.broker, request, out);
+                return pass_on::pass_on(&self.broker, request, &self.carried, out);
             }
             if row.is_for_master(true) {
                 let refusal = pass_on::for_master("only its master takes this");
@@ -266,6 +278,9 @@ impl Session {
         let Some(row) = row.filter(|row| row.fast_port || !self.fast) else {
             return out.now.refuse(to, &Refusal::unsupported(request.code));
         };
+        if self.broker.process.get().is_some() {
+            self.carried.note(row.code, request);
+        }
         let Self { broker, peer, threads, .. } = self;
         let (needs, needs_copies) = (row.needs, row.needs_copies());
         let context =

@@ -14,13 +14,17 @@ use crate::state::atomic_file::write_atomically;
 use crate::state::files::{DELAYS, GROUPS, MODES, OFFSETS, TOPICS};
 
 /// The tables a stock broker tells, and the files it keeps them in: what it tells is what it writes.
-const TABLES: [(Code, &str); 5] = [
+const TABLES: [(Code, &str); 6] = [
     (Code::GetAllTopicConfig, TOPICS),
     (Code::GetAllSubscriptionGroupConfig, GROUPS),
     (Code::GetAllConsumerOffset, OFFSETS),
     (Code::GetAllDelayOffset, DELAYS),
     (Code::GetAllMessageRequestMode, MODES),
+    // Without it all messages with a time of their own would be delivered once more.
+    (Code::GetTimerCheckPoint, "timercheck"),
 ];
+/// Those that brokers of 4.x do not have.
+const OPTIONAL: [Code; 2] = [Code::GetAllMessageRequestMode, Code::GetTimerCheckPoint];
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// How often they are copied. Offsets that are older than that are consumed again after a switch.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -58,8 +62,7 @@ async fn copy_once(broker: &Broker, master: &str) -> Result<()> {
     for (code, name) in TABLES {
         let reply = match broker.pool.ask_plain(master, code, Vec::new(), TIMEOUT).await {
             Ok(reply) => reply,
-            // Old brokers do not know every table.
-            Err(Failed::Refused { .. }) if code == Code::GetAllMessageRequestMode => continue,
+            Err(Failed::Refused { .. }) if OPTIONAL.contains(&code) => continue,
             Err(error) => return Err(error).with_context(|| format!("{name} of {master}")),
         };
         if !reply.body.is_empty() {

@@ -49,3 +49,23 @@ pub struct ReplicaIdentity {
     pub broker_id: i64,
     pub broker_name: String,
 }
+
+/// The answer to 1007: where each master of a broker's log began.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EpochEntryCache {
+    pub broker_id: i64,
+    pub broker_name: String,
+    pub cluster_name: String,
+    pub epoch_list: Vec<EpochEntry>,
+    pub max_offset: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EpochEntry {
+    /// `i64::MAX` for the newest.
+    pub end_offset: i64,
+    pub epoch: i32,
+    pub start_offset: i64,
+}

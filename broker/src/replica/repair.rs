@@ -1,0 +1,166 @@
+//! Looks for damaged records in the log of a replica, and replaces them with those of another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use protocol::body::EpochEntryCache;
+use protocol::header::query::ViewMessage;
+use protocol::json;
+use protocol::record::Record;
+use protocol::request::RequestCode;
+use remoting::clock;
+use store::{Access, CopyError, Epoch, Epochs, Store};
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{error, warn};
+
+use super::members;
+use crate::broker::Broker;
+
+/// Bytes that are checked at once, and the pause after them: 8 MiB a second at most.
+const STEP_BYTES: usize = 1 << 20;
+const STEP_PAUSE: Duration = Duration::from_millis(125);
+/// Between two passes lies so many times what the last one took, and at least `REST_MIN`.
+const REST_FACTOR: u32 = 10;
+const REST_MIN: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs until the broker's role ends. A broker without replicas reads nothing.
+pub(crate) async fn run(broker: Arc<Broker>) {
+    let both = async { tokio::join!(check_all(&broker), check_for_followers(&broker)) };
+    broker.shutdown.run_until_cancelled(Box::pin(both)).await;
+}
+
+/// Goes through the whole log, again and again.
+async fn check_all(broker: &Broker) {
+    let mut rest = REST_MIN;
+    loop {
+        sleep(rest).await;
+        if !broker.follows && !broker.leader.get().is_some_and(|leader| leader.is_followed()) {
+            continue;
+        }
+        let (begun, end) = (clock::instant(), broker.store.appended_position());
+        let mut position = 0;
+        while position < end {
+            position = step(broker, position).await;
+            sleep(STEP_PAUSE).await;
+        }
+        rest = REST_MIN.max(begun.elapsed() * REST_FACTOR);
+    }
+}
+
+/// A follower takes no damaged record and hangs up, so what it needs next cannot wait for a pass.
+async fn check_for_followers(broker: &Broker) {
+    let Some(leader) = broker.leader.get() else { return };
+    loop {
+        sleep(REST_MIN).await;
+        let ends: Vec<u64> = leader.ask(|set| {
+            let away = set.followers().filter(|(_, _, connected)| !connected);
+            away.map(|(_, progress, _)| progress.received).collect()
+        });
+        for end in ends {
+            step(broker, end).await;
+        }
+    }
+}
+
+/// Checks and repairs one part of the log; returns where the next begins.
+async fn step(broker: &Broker, from: u64) -> u64 {
+    let mut from = from.max(broker.store.min_position());
+    let (until, mut repaired) = (from + STEP_BYTES as u64, None);
+    while from < until {
+        let store = broker.store.clone();
+        let Ok(Checked { damaged, next }) = spawn_blocking(move || check(&store, from)).await
+        else {
+            return u64::MAX;
+        };
+        match damaged {
+            Some(position) if damaged != repaired && repair(broker, position).await => {
+                (from, repaired) = (position, damaged);
+            }
+            _ => return next,
+        }
+    }
+    from
+}
+
+struct Checked {
+    /// Where the first damaged record begins.
+    damaged: Option<u64>,
+    /// Where to go on if it stays so.
+    next: u64,
+}
+
+fn check(store: &Store, from: u64) -> Checked {
+    let next_file = |position: u64| (position + 1).next_multiple_of(store.file_bytes());
+    let stretch = match store.log(from, STEP_BYTES, Access::Blocking) {
+        Ok(Some(stretch)) => stretch,
+        Ok(None) => return Checked { damaged: None, next: u64::MAX },
+        Err(CopyError::Gone { min, .. }) if min > from => {
+            return Checked { damaged: None, next: min };
+        }
+        Err(CopyError::Damaged { position, .. }) => {
+            return Checked { damaged: Some(position), next: next_file(position) };
+        }
+        Err(error) => {
+            warn!(position = from, %error, "cannot check the log");
+            return Checked { damaged: None, next: next_file(from) };
+        }
+    };
+    let (mut position, mut rest) = (stretch.position, &stretch.bytes[..]);
+    while !rest.is_empty() {
+        let Ok((record, size)) = Record::decode(rest) else {
+            return Checked { damaged: Some(position), next: next_file(position) };
+        };
+        let next = position + size as u64;
+        if record.check_body().is_err() || record.physical_offset != position.cast_signed() {
+            return Checked { damaged: Some(position), next };
+        }
+        (position, rest) = (next, &rest[size..]);
+    }
+    Checked { damaged: None, next: position }
+}
+
+/// Whether another replica had the record.
+async fn repair(broker: &Broker, position: u64) -> bool {
+    let mut reasons = Vec::new();
+    for other in members::addresses(broker).await.values() {
+        match copy_record(broker, other, position).await {
+            Ok(()) => {
+                warn!(
+                    position,
+                    from = other,
+                    "a damaged record of the log is repaired; check this disk"
+                );
+                return true;
+            }
+            Err(error) => reasons.push(format!("{other}: {error:#}")),
+        }
+    }
+    error!(position, ?reasons, "a record of the log is damaged, and no other replica gives it");
+    false
+}
+
+async fn copy_record(broker: &Broker, other: &str, position: u64) -> Result<()> {
+    let code = RequestCode::GetBrokerEpochCache;
+    let reply = broker.pool.ask_plain(other, code, Vec::new(), ASK_TIMEOUT).await?;
+    let told: EpochEntryCache = json::read(&reply.body)?;
+    let request = ViewMessage { topic: None, offset: position.cast_signed() };
+    let (_, record) = broker.pool.ask(other, &request, Vec::new(), ASK_TIMEOUT).await?;
+    let store = broker.store.clone();
+    let write = move || {
+        let theirs = told.epoch_list.iter();
+        let theirs =
+            theirs.map(|it| Epoch { number: it.epoch, start: it.start_offset.cast_unsigned() });
+        let (theirs, their_end) = (Epochs::new(theirs), told.max_offset.cast_unsigned());
+        let common =
+            Epochs::read(store.root())?.common(store.appended_position(), &theirs, their_end);
+        ensure!(
+            common >= Some(position + record.body.len() as u64),
+            "its log is another one there"
+        );
+        Ok(store.repair(position, record.body.into_owned().into())?)
+    };
+    spawn_blocking(write).await?
+}

@@ -1,0 +1,169 @@
+//! How a slave finds its master, and finds it again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::Mode;
+use protocol::header::replication::ExchangeHaInfo;
+use remoting::process::Shutdown;
+use remoting::tls::Connector;
+use replication::follower::{Ended, News, Target, follow};
+use replication::{Replica, Role};
+use tokio::sync::Notify;
+use tracing::warn;
+
+use super::{members, stock_master};
+use crate::broker::{Broker, Master};
+
+/// How soon a master is followed again at first, and at last.
+const AGAIN: Duration = Duration::from_millis(200);
+const AGAIN_MAX: Duration = Duration::from_secs(3);
+/// How soon a broker that was elected is asked again at first: senders wait until it has followers.
+const ASK_AGAIN: Duration = Duration::from_millis(10);
+/// How long a master may take to say where it replicates.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Looks for the master and follows it, again and again.
+pub(super) struct Seeker {
+    pub(super) broker: Arc<Broker>,
+    pub(super) replica: Replica,
+    /// The master's address for clients; empty where nameservers or the configuration say it.
+    pub(super) master: String,
+    pub(super) epoch: Option<i32>,
+    pub(super) tls: Option<Connector>,
+}
+
+impl Seeker {
+    /// Returns when the log has to be cut: where, or nothing if all of it goes.
+    pub(super) async fn run(&self, life: &Shutdown) -> Option<u64> {
+        let broker = &self.broker;
+        // Until the master has said what it needs itself.
+        let hold = broker.store.hold(u64::MAX);
+        hold.move_to(broker.store.min_position());
+        let mut again = AGAIN;
+        loop {
+            let Master { clients, replicas: address } = self.until_found().await;
+            let config = broker.config.load_full();
+            let target = Target {
+                address: address.clone(),
+                group: config.name.clone(),
+                id: config.id,
+                master_epoch: self.epoch,
+                stock_from: self.stock_from(clients.as_deref()).await,
+                tls: self.tls.clone(),
+                credentials: config.members.clone().filter(|_| config.authenticates),
+                wants_proof: config.mode == Mode::Enforcing,
+            };
+            let is_stocks = Notify::new();
+            let told = |news| match news {
+                News::Following => self.replica.is_connected(true),
+                News::FollowingStock => {
+                    self.replica.is_connected(true);
+                    is_stocks.notify_one();
+                }
+                News::Seen(queues) => broker.seen(&queues),
+            };
+            let tables = async {
+                is_stocks.notified().await;
+                match &clients {
+                    Some(clients) => stock_master::copy_tables(broker, clients).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let ended = tokio::select! {
+                ended = follow(&broker.store, &target, &hold, told, life) => ended,
+                never = tables => match never {},
+            };
+            let role = self.replica.roles().borrow().clone();
+            if matches!(role, Role::Follower { connected: true, .. }) {
+                again = AGAIN;
+            }
+            self.replica.is_connected(false);
+            match ended {
+                // The role ends, and this with it.
+                Ended::Told => return std::future::pending().await,
+                Ended::Cut(position) => {
+                    warn!(
+                        position,
+                        "the master's log goes on otherwise from here; cutting this one"
+                    );
+                    return Some(position);
+                }
+                Ended::Anew => {
+                    warn!(master = address, "the log is not the master's; copying it anew");
+                    return None;
+                }
+                Ended::Refused(reason) => {
+                    warn!(master = address, reason, "the master refuses this slave");
+                }
+                Ended::Lost(error) => warn!(master = address, error, "cannot follow the master"),
+            }
+            tokio::time::sleep(again).await;
+            again = (again * 2).min(AGAIN_MAX);
+            self.look_up().await;
+        }
+    }
+
+    async fn until_found(&self) -> Master {
+        let mut again = ASK_AGAIN;
+        loop {
+            if let Some(master) = self.find().await {
+                return master;
+            }
+            tokio::time::sleep(again).await;
+            again = (again * 2).min(AGAIN);
+        }
+    }
+
+    /// With fixed roles the master may have started again elsewhere, long before the next registration says so.
+    async fn look_up(&self) {
+        if self.master.is_empty()
+            && let Some(master) = members::addresses(&self.broker).await.get(&0)
+        {
+            self.ask(master).await;
+        }
+    }
+
+    async fn find(&self) -> Option<Master> {
+        if self.master.is_empty() {
+            let found = self.broker.master.borrow().clone();
+            let configured = self.broker.config.load().replicas.master.clone();
+            let clients = found.as_ref().and_then(|master| master.clients.clone());
+            return configured.map(|replicas| Master { clients, replicas }).or(found);
+        }
+        self.ask(&self.master).await
+    }
+
+    /// Has a broker say where it replicates, if it is the master, and keeps that.
+    async fn ask(&self, master: &str) -> Option<Master> {
+        let nothing = ExchangeHaInfo {
+            master_ha_address: None,
+            master_flush_offset: None,
+            master_address: None,
+        };
+        match self.broker.pool.ask(master, &nothing, Vec::new(), ASK_TIMEOUT).await {
+            Ok((reply, _)) => {
+                let replicas = reply.master_ha_address?;
+                let master = Master { clients: Some(master.to_owned()), replicas };
+                self.broker.master.send_replace(Some(master.clone()));
+                Some(master)
+            }
+            Err(error) => {
+                warn!(master, %error, "the master does not say where it replicates");
+                None
+            }
+        }
+    }
+
+    /// Where the log of the master begins, which a stock one does not say on the connection. With a controller all are ours.
+    async fn stock_from(&self, clients: Option<&str>) -> Option<u64> {
+        let clients = clients.filter(|_| self.epoch.is_none())?;
+        match stock_master::log_begin(&self.broker, clients).await {
+            Ok(begin) => Some(begin),
+            Err(error) => {
+                warn!(master = clients, %error, "the master does not say where its log begins");
+                None
+            }
+        }
+    }
+}
