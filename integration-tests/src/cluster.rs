@@ -176,6 +176,18 @@ pub fn a_moment() {
     std::thread::sleep(MOMENT);
 }
 
+/// Asks again and again until there is an answer.
+pub fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> Result<T> {
+    let started = clock::instant();
+    loop {
+        if let Some(found) = ask() {
+            return Ok(found);
+        }
+        ensure!(started.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain for {what}");
+        a_moment();
+    }
+}
+
 /// Our nameserver and broker in one process.
 #[derive(Debug)]
 pub struct Standalone {

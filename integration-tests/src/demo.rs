@@ -242,6 +242,13 @@ pub fn failures(sent: &[Sent]) -> (usize, Duration) {
     (sent.iter().filter(|one| !one.acknowledged).count(), longest)
 }
 
+/// The longest time between two successes, also where no send failed but one was kept waiting.
+pub fn longest_pause(sent: &[Sent]) -> Duration {
+    let ends: Vec<Instant> = sent.iter().filter(|it| it.acknowledged).map(|it| it.ended).collect();
+    let pauses = ends.windows(2).map(|two| (two[1] - two[0]).saturating_sub(BETWEEN_SENDS));
+    pauses.fold(failures(sent).1, Duration::max)
+}
+
 /// The first of a hundred ports, below those that the kernel gives away by itself.
 fn free_ports() -> Result<u16> {
     let own = (std::process::id() % 100) as u16;

@@ -7,11 +7,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use integration_tests::ask::{self, Consumed};
-use integration_tests::cluster::{PATIENCE, a_moment};
-use integration_tests::demo::{Demo, GROUP, master_address};
+use integration_tests::cluster::{PATIENCE, a_moment, until};
+use integration_tests::demo::{Demo, GROUP, master_address, switch_master};
 use integration_tests::wire::{Wire, bodies};
 use protocol::body::{LockBatchRequestBody, LockBatchResponseBody, MessageQueue};
 use protocol::fields::Sink as _;
+use protocol::header::client::GetConsumerListByGroup;
 use protocol::header::pop::{AckMessage, PopMessage, PopMessageReply};
 use protocol::header::send::{Send, SendMessageReply};
 use protocol::header::transaction::EndTransaction;
@@ -192,6 +193,23 @@ impl Remembered {
     }
 }
 
+/// A client stays connected over a planned switch: it is served on, and the new role knows its consumers.
+fn switch_under_a_client(demo: &Demo) {
+    let before = master_address(demo.nameserver).unwrap();
+    let mut wire = Wire::connect(before).unwrap();
+    let heartbeat = br#"{"clientID":"stays","consumerDataSet":[{"groupName":"readers"}]}"#;
+    wire.ask_plain(RequestCode::Heartbeat, heartbeat.to_vec()).unwrap();
+    until("a switch", || switch_master(&demo.controllers).ok()).unwrap();
+    until("a send that is passed on", || {
+        let reply = wire.call(ask::plain_send("switched", 0, b"x")).expect("it stays connected");
+        let stored: SendMessageReply = reply.fields.read().ok()?;
+        (id::decode_offset_id(&stored.msg_id).unwrap().0 != before).then_some(())
+    })
+    .unwrap();
+    let members = wire.ask(&GetConsumerListByGroup { consumer_group: "readers".to_owned() });
+    assert!(String::from_utf8_lossy(&members.unwrap().1).contains("stays"));
+}
+
 #[test]
 fn killed_masters_are_replaced_and_nothing_is_forgotten() {
     let demo = Demo::start(&[]).unwrap();
@@ -220,6 +238,7 @@ fn killed_masters_are_replaced_and_nothing_is_forgotten() {
     }
     gap = gap.max(send(&demo, Some(before), &mut acknowledged, &mut next, 100));
     println!("master told to end: {} ms without an acknowledgement", gap.as_millis());
+    switch_under_a_client(&demo);
     let found: BTreeSet<String> = demo.connect().unwrap().bodies(TOPIC, 0).into_iter().collect();
     let lost: Vec<_> = acknowledged.difference(&found).collect();
     assert!(lost.is_empty(), "{} of {} are lost: {lost:?}", lost.len(), acknowledged.len());

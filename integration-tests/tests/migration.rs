@@ -12,6 +12,7 @@ use integration_tests::demo::{GROUP, Way, failures, produce};
 use integration_tests::wire::Wire;
 use integration_tests::{ask, stock};
 use protocol::body::KVTable;
+use protocol::fields::Sink as _;
 use protocol::json;
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -37,6 +38,25 @@ fn end_of_log(wire: &mut Wire) -> String {
     let figures = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).unwrap();
     let figures: KVTable = json::read(&figures).unwrap();
     figures.table["commitLogMaxOffset"].clone()
+}
+
+/// Sends a message that is delivered in so many seconds.
+fn send_timed(wire: &mut Wire, body: &str, seconds: i64) {
+    let mut request = ask::plain_send("timed", 0, body.as_bytes());
+    request.fields.put("i", format!("TIMER_DELAY_SEC\u{1}{seconds}\u{2}").as_bytes());
+    assert_eq!(wire.call(request).unwrap().code, 0);
+}
+
+/// Leaves one message with a time that the stock broker has delivered and written down as such, and one that waits.
+fn leave_timers(at_old: &mut Wire, slave: &Path) {
+    send_timed(at_old, "before", 1);
+    until("a timer of stock", || at_old.bodies("timed", 0) == ["before"]);
+    let delivered_ms = clock::now_ms();
+    until("copying how far timers are", || {
+        let check = std::fs::read(slave.join("config/timercheck")).unwrap_or_default();
+        check.first_chunk().is_some_and(|until| i64::from_be_bytes(*until) > delivered_ms)
+    });
+    send_timed(at_old, "after", 20);
 }
 
 #[test]
@@ -68,6 +88,7 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
             let all = at_copy.ask_plain(RequestCode::GetAllConsumerOffset, Vec::new()).unwrap();
             String::from_utf8_lossy(&all).contains("t@readers\":{0:7}")
         });
+        leave_timers(&mut at_old, &folder);
         // It takes no more at once, and ends much later; the slave gets the rest meanwhile.
         old.terminate().unwrap();
         until("closing the old port", || TcpStream::connect(address).is_err());
@@ -100,4 +121,6 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
         acknowledged.map(|one| one.number).filter(|it| !found.contains(&it.to_string())).collect();
     assert!(lost.is_empty(), "{} are lost: {lost:?}", lost.len());
     assert_eq!(wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset, 7);
+    until("a timer of ours", || wire.bodies("timed", 0).contains(&"after".to_owned()));
+    assert_eq!(wire.bodies("timed", 0), ["before", "after"]);
 }

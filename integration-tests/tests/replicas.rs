@@ -6,12 +6,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use integration_tests::ask;
-use integration_tests::cluster::{self, PATIENCE, Process, a_moment};
+use integration_tests::cluster::{self, Process};
 use integration_tests::scrape;
 use integration_tests::wire::{Refused, Wire};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use remoting::clock;
 
 const NAME: (&str, &str) = ("brokerName", "broker-a");
 const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "1048576");
@@ -41,15 +40,8 @@ fn slave(data: &Path, namesrv: SocketAddr) -> (Process, SocketAddr) {
 }
 
 /// Asks until an answer is the one wanted.
-fn until<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let started = clock::instant();
-    loop {
-        if let Some(found) = ask() {
-            return found;
-        }
-        assert!(started.elapsed() < PATIENCE, "{what} takes too long");
-        a_moment();
-    }
+fn until<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
+    cluster::until(what, ask).unwrap()
 }
 
 fn bodies(wire: &mut Wire, topic: &str) -> BTreeSet<String> {
@@ -206,4 +198,17 @@ fn a_slave_whose_disk_was_lost_becomes_whole_again() {
     sent.extend(send(&mut wire, "t", 300, 320));
     let mut at_copy = Wire::connect(copy).unwrap();
     until("the copy", || (bodies(&mut at_copy, "t") == sent).then_some(()));
+}
+
+#[test]
+fn a_slave_finds_a_master_that_starts_again_on_other_ports() {
+    let data = tempfile::tempdir().unwrap();
+    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (mut first, address) = master(&data.path().join("a"), namesrv);
+    let _slave = slave(&data.path().join("b"), namesrv);
+    send(&mut Wire::connect(address).unwrap(), "t", 0, 1);
+    first.kill();
+    let (_again, address) = master(&data.path().join("a"), namesrv);
+    // It waits for the copy for less time than lies between two registrations of the slave.
+    send(&mut Wire::connect(address).unwrap(), "t", 1, 2);
 }

@@ -1,23 +1,28 @@
 //! Measures for how long producers have no success when a master is killed, hangs, is switched or is told to end: ours,
 //! and beside it RocketMQ's if wanted. Events that are named are tried alone.
-//! `cargo run --release -p integration-tests --bin failover -- [ROUNDS] [stock] [killed] [hangs] [switched] [ended]`
+//! `cargo run --release -p integration-tests --bin failover -- [ROUNDS] [stock] [mixed] [killed] [hangs] [switched] [ended]`
+//!
+//! `mixed` adds RocketMQ's brokers under our controller. `throughput [stock]` measures what replicas cost instead.
+
+mod stock_group;
+mod throughput;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use integration_tests::ask;
-use integration_tests::cluster::{PATIENCE, Process, a_moment};
+use integration_tests::cluster::a_moment;
 use integration_tests::demo::{
-    Demo, GROUP, Sent, Way, failures, leading_controller, master_address, produce, replicas,
-    switch_master,
+    Demo, Sent, Way, failures, longest_pause, master_address, produce, switch_master,
 };
-use integration_tests::stock;
 use integration_tests::wire::Wire;
 use remoting::clock;
 use rustix::process::{Pid, Signal, kill_process};
+
+use crate::stock_group::{Stock, Under};
 
 /// How long a master hangs.
 const HANGS: Duration = Duration::from_secs(30);
@@ -41,22 +46,20 @@ enum Group {
     Stock(Box<Stock>),
 }
 
-/// A stock nameserver with a controller, and two brokers.
-struct Stock {
-    home: tempfile::TempDir,
-    nameserver: (Process, SocketAddr),
-    controller: SocketAddr,
-    brokers: Vec<(Process, SocketAddr)>,
-}
-
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let has = |word: &str| arguments.iter().any(|it| it == word);
+    if has("throughput") {
+        return throughput::measure(has("stock"), say);
+    }
     let rounds: u32 = arguments.iter().find_map(|it| it.parse().ok()).unwrap_or(3);
     say("| event | client | whose | failed sends | without success, each round | lost |");
     say("| --- | --- | --- | --- | --- | --- |");
     let mut groups = vec![Group::Ours(Box::new(Demo::start(&[])?))];
-    if arguments.iter().any(|it| it == "stock") {
-        groups.push(Group::Stock(Box::new(Stock::start()?)));
+    for (word, under) in [("stock", Under::Stock), ("mixed", Under::Ours)] {
+        if has(word) {
+            groups.push(Group::Stock(Box::new(Stock::start(2, under)?)));
+        }
     }
     let mut events = vec![Event::Killed, Event::Hangs, Event::Switched, Event::Ended];
     let is_named =
@@ -102,6 +105,7 @@ impl Group {
     fn name(&self) -> &'static str {
         match self {
             Self::Ours(_) => "FerroMQ",
+            Self::Stock(stock) if stock.under == Under::Ours => "RocketMQ 5.5.0, our controller",
             Self::Stock(_) => "RocketMQ 5.5.0",
         }
     }
@@ -171,7 +175,7 @@ impl Group {
             let found: BTreeSet<String> = wire.bodies(topic, 0).into_iter().collect();
             let is_lost =
                 |one: &&Sent| one.acknowledged && !found.contains(&one.number.to_string());
-            let (failed, gap) = failures(&sent);
+            let (failed, gap) = (failures(&sent).0, longest_pause(&sent));
             Round { client, failed, gap, lost: sent.iter().filter(is_lost).count() }
         });
         Ok(rounds.collect())
@@ -198,61 +202,6 @@ impl Group {
                 }
             }
         }
-        Ok(())
-    }
-}
-
-impl Stock {
-    fn start() -> Result<Self> {
-        let home = tempfile::tempdir()?;
-        let (nameserver, controller) = stock::nameserver_with_controller(&home.path().join("ns"))?;
-        let mut stock = Self { home, nameserver, controller, brokers: Vec::new() };
-        for at in 0..2 {
-            let broker = stock.broker(at)?;
-            stock.brokers.push(broker);
-        }
-        Ok(stock)
-    }
-
-    fn broker(&self, at: usize) -> Result<(Process, SocketAddr)> {
-        let controller = self.controller.to_string();
-        let settings = [
-            ("brokerId", "-1"),
-            ("brokerRole", "SLAVE"),
-            ("enableControllerMode", "true"),
-            ("controllerAddr", controller.as_str()),
-            ("allAckInSyncStateSet", "true"),
-            ("mappedFileSizeCommitLog", "67108864"),
-            ("timerWheelEnable", "false"),
-            ("brokerIP2", "127.0.0.1"),
-        ];
-        let home = self.home.path().join(format!("broker-{at}"));
-        stock::broker_with(&home, self.nameserver.1, GROUP, &settings)
-    }
-
-    fn master(&self) -> Result<Pid> {
-        let started = clock::instant();
-        loop {
-            let group = leading_controller(&[self.controller]).and_then(|mut it| replicas(&mut it));
-            let address = master_address(self.nameserver.1);
-            if let (Ok(group), Ok(address)) = (group, address)
-                && group.in_sync_replicas.len() == self.brokers.len()
-                && let Some((process, _)) = self.brokers.iter().find(|(_, it)| *it == address)
-            {
-                return Pid::from_raw(process.id().cast_signed()).context("no process");
-            }
-            ensure!(started.elapsed() < 4 * PATIENCE, "the stock group has no master in sync");
-            a_moment();
-        }
-    }
-
-    fn start_again(&mut self, killed: Pid) -> Result<()> {
-        let is_killed = |(process, _): &(Process, SocketAddr)| {
-            Pid::from_raw(process.id().cast_signed()) == Some(killed)
-        };
-        let at = self.brokers.iter().position(is_killed).context("whose process was it?")?;
-        self.brokers[at].0.ended()?;
-        self.brokers[at] = self.broker(at)?;
         Ok(())
     }
 }

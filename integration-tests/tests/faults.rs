@@ -1,0 +1,29 @@
+//! One round of some faults of the program `faults`, which checks what has to hold after each.
+#![allow(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "a test may panic and tell, in its helpers too"
+)]
+
+use std::process::Command;
+
+fn survives(faults: &[&str]) {
+    let output = Command::new(env!("CARGO_BIN_EXE_faults")).args(faults).output().unwrap();
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+fn a_master_that_is_cut_off_acknowledges_and_shows_nothing_that_is_lost() {
+    survives(&["cut"]);
+}
+
+#[test]
+fn damaged_records_are_repaired_from_another_replica_and_not_copied() {
+    survives(&["flipped-bits-at-master"]);
+}
+
+#[test]
+fn a_group_comes_back_by_itself_after_every_process_was_killed() {
+    survives(&["all-killed"]);
+}
