@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use auth::Mode;
 use remoting::clock;
+use remoting::pool::Pool;
 use remoting::process::{DropGuard, Shutdown};
 use remoting::tls::Connector;
 use replication::controlled;
@@ -294,12 +295,15 @@ impl Host {
         self.replica.is_now(role, store, None);
         answer(done, Ok(()));
         info!(epoch, address = %running.address, "broker ready as a slave");
+        let tls = Connector::new(&self.config.tls)?;
+        let pool = Pool::new(life.clone()).with_tls(tls.clone());
         let seeker = Seeker {
             broker: running.broker.clone(),
             replica: self.replica.clone(),
             master: master.to_owned(),
             epoch,
-            tls: Connector::new(&self.config.tls)?,
+            tls,
+            pool: pool.signing_as(self.config.members.clone()),
         };
         // Who is about to end copies no more: the master would wait for it.
         let is_leaving = self.told.is_cancelled();

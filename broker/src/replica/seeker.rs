@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use auth::Mode;
 use protocol::header::replication::ExchangeHaInfo;
+use remoting::pool::Pool;
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
 use replication::follower::{Ended, News, Target, follow};
@@ -31,6 +32,8 @@ pub(super) struct Seeker {
     pub(super) master: String,
     pub(super) epoch: Option<i32>,
     pub(super) tls: Option<Connector>,
+    /// Not the broker's: a new master holds a pull that was passed on, and all behind it, until it has followers.
+    pub(super) pool: Pool,
 }
 
 impl Seeker {
@@ -141,7 +144,7 @@ impl Seeker {
             master_flush_offset: None,
             master_address: None,
         };
-        match self.broker.pool.ask(master, &nothing, Vec::new(), ASK_TIMEOUT).await {
+        match self.pool.ask(master, &nothing, Vec::new(), ASK_TIMEOUT).await {
             Ok((reply, _)) => {
                 let replicas = reply.master_ha_address?;
                 let master = Master { clients: Some(master.to_owned()), replicas };
