@@ -159,12 +159,7 @@ impl Pod {
             let Some(map) = volume.and_then(|it| it["configMap"]["name"].as_str()) else {
                 continue;
             };
-            let map = objects
-                .iter()
-                .find(|it| it["kind"] == "ConfigMap" && it["metadata"]["name"] == map);
-            let files =
-                map.and_then(|it| it["data"].as_object()).context("a ConfigMap is missing")?;
-            for (file, content) in files {
+            for (file, content) in config_map(objects, map).context("a ConfigMap is missing")? {
                 fs::write(folder.join(file), local(text(content)))?;
             }
         }
@@ -172,6 +167,12 @@ impl Pod {
             && items(&container["volumeMounts"]).any(|it| it["mountPath"] == SECRETS);
         let secret = settings(secrets.filter(|_| reads))?;
         let mut environment: Vec<(String, String)> = Vec::new();
+        for source in items(&container["envFrom"]) {
+            let map = config_map(objects, text(&source["configMapRef"]["name"]));
+            environment.extend(
+                map.into_iter().flatten().map(|(name, it)| (name.clone(), text(it).to_owned())),
+            );
+        }
         for variable in items(&container["env"]) {
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
                 Some("metadata.name") => name.clone(),
@@ -266,6 +267,11 @@ impl Pod {
         stream.read_to_string(&mut answer)?;
         Ok(answer)
     }
+}
+
+fn config_map<'o>(objects: &'o [Value], name: &str) -> Option<&'o serde_json::Map<String, Value>> {
+    let map = objects.iter().find(|it| it["kind"] == "ConfigMap" && it["metadata"]["name"] == name);
+    map?["data"].as_object()
 }
 
 /// The variables in a folder that `deploy/secrets` has made.

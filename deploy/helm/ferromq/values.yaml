@@ -3,22 +3,34 @@ image: ferromq:0.1.0
 clusterName: DefaultCluster
 clusterDomain: cluster.local
 flushDiskType: ASYNC_FLUSH
+logFormat: json
+# A PriorityClass that exists in the cluster.
+priorityClassName: ""
+monitoring:
+  # A collector of OpenTelemetry, as in http://collector:4318.
+  otlpEndpoint: ""
 nameserver:
   replicas: 2
   memory: 64Mi
 controller:
   # There are three, which survive the loss of one.
   storage: 1Gi
+  partition: 0
   memory: 64Mi
 broker:
   # Each group is a master and the replicas that take its place. More groups take more load.
   groups: [broker-a]
   replicas: 3
+  # An upgrade replaces only pods with this number or a higher one: 2 tries it on one replica of each group.
+  partition: 0
   storage: 20Gi
   cpu: 500m
   memory: 1Gi
   memoryLimit: 4Gi
 proxy:
   replicas: 2
+  # Above 0, the number of proxies follows their load, from `replicas` up to this.
+  replicasMax: 0
+  serviceType: ClusterIP
   cpu: 250m
   memory: 256Mi

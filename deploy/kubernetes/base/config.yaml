@@ -22,3 +22,9 @@ data:
     namesrvAddr = "nameserver:9876"
     bindAddress = "0.0.0.0"
     httpAddress = "0.0.0.0"
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: ferromq-env}
+data:
+  FERROMQ_LOG_FORMAT: json

@@ -24,6 +24,7 @@ spec:
   # Their addresses stand below and in the ConfigMap.
   replicas: 3
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
@@ -34,17 +35,26 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+      priorityClassName: ""
       topologySpreadConstraints:
         - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
       containers:
         - name: controller
           image: ferromq:0.1.0
           args: [controller, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{secretRef: {name: ferromq, optional: true}}]
+          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:
             - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
             - {name: FERROMQ_NAMESERVER__CONTROLLER_DLEGER_SELF_ID, value: n$(POD_INDEX)}

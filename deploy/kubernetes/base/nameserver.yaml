@@ -38,11 +38,26 @@ spec:
       automountServiceAccountToken: false
       securityContext:
         {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      priorityClassName: ""
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
       containers:
         - name: nameserver
           image: ferromq:0.1.0
           args: [nameserver, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{secretRef: {name: ferromq, optional: true}}]
+          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}

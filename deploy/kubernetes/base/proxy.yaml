@@ -3,6 +3,7 @@ kind: Service
 metadata: {name: proxy}
 spec:
   # Clients outside the cluster need it as type LoadBalancer: a proxy tells them the address that they dialled.
+  type: ClusterIP
   selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
   ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}]
 ---
@@ -29,11 +30,26 @@ spec:
       terminationGracePeriodSeconds: 60
       securityContext:
         {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
+      priorityClassName: ""
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
       containers:
         - name: proxy
           image: ferromq:0.1.0
           args: [proxy, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{secretRef: {name: ferromq, optional: true}}]
+          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}

@@ -24,6 +24,7 @@ spec:
   serviceName: broker
   replicas: {{ $.Values.broker.replicas }}
   podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ $.Values.broker.partition }}}}
   selector:
     matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
@@ -36,17 +37,26 @@ spec:
       terminationGracePeriodSeconds: 60
       securityContext:
         {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+      priorityClassName: "{{ $.Values.priorityClassName }}"
       topologySpreadConstraints:
         - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
+          topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
       containers:
         - name: broker
           image: {{ $.Values.image }}
           args: [broker, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{secretRef: {name: ferromq, optional: true}}]
+          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

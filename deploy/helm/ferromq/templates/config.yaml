@@ -22,3 +22,12 @@ data:
     namesrvAddr = "nameserver:9876"
     bindAddress = "0.0.0.0"
     httpAddress = "0.0.0.0"
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: ferromq-env}
+data:
+  FERROMQ_LOG_FORMAT: {{ .Values.logFormat }}
+  {{- if .Values.monitoring.otlpEndpoint }}
+  OTEL_EXPORTER_OTLP_ENDPOINT: "{{ .Values.monitoring.otlpEndpoint }}"
+  {{- end }}

@@ -3,6 +3,7 @@ kind: Service
 metadata: {name: proxy}
 spec:
   # Clients outside the cluster need it as type LoadBalancer: a proxy tells them the address that they dialled.
+  type: {{ .Values.proxy.serviceType }}
   selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
   ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}]
 ---
@@ -18,7 +19,9 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: proxy}
 spec:
+  {{- if not .Values.proxy.replicasMax }}
   replicas: {{ .Values.proxy.replicas }}
+  {{- end }}
   selector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
   template:
@@ -29,11 +32,26 @@ spec:
       terminationGracePeriodSeconds: 60
       securityContext:
         {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
+      priorityClassName: "{{ $.Values.priorityClassName }}"
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
       containers:
         - name: proxy
           image: {{ .Values.image }}
           args: [proxy, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{secretRef: {name: ferromq, optional: true}}]
+          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}
@@ -53,3 +71,14 @@ spec:
       volumes:
         - {name: config, configMap: {name: ferromq}}
         - {name: secrets, secret: {secretName: ferromq-files, optional: true}}
+{{- if .Values.proxy.replicasMax }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: proxy}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: proxy}
+  minReplicas: {{ .Values.proxy.replicas }}
+  maxReplicas: {{ .Values.proxy.replicasMax }}
+  metrics: [{type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}]
+{{- end }}
