@@ -1,4 +1,4 @@
-# Takes the finished, static program that `deploy/image/build` makes, so that nothing has to be pulled.
+# Takes the finished, static program that `deploy/static-binary` makes, so that nothing has to be pulled.
 FROM scratch
 COPY ferromq /usr/bin/
 COPY --chown=65532:65532 data /var/lib/ferromq
