@@ -11,8 +11,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::config::Given;
+use crate::flags::flag_pairs;
 use crate::monitoring;
-use crate::roles::flag_pairs;
 
 /// How soon a broker is looked for again that changes its role.
 const AGAIN: Duration = Duration::from_millis(100);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use auth::{Credentials, Secret};
 use broker::config::Config;
 use broker::metrics::Metrics;
@@ -12,9 +12,10 @@ use remoting::{clock, process};
 use tracing::{info, warn};
 
 use crate::config::Given;
+use crate::flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, flag_pairs};
 use crate::monitoring::Monitoring;
 use crate::reload::Reloads;
-use crate::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, log, monitoring};
+use crate::{log, monitoring};
 
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
@@ -369,12 +370,4 @@ fn proxy_config(path: Option<&Path>, over: Vec<(String, String)>) -> Result<prox
         warn!(keys = without_effect.join(" "), "keys of the stock proxy that have no effect here");
     }
     Ok(proxy::config::Config { change_log_level: Some(log::change_level), ..config })
-}
-
-pub(crate) fn flag_pairs(settings: &[String]) -> Result<Vec<(String, String)>> {
-    let pair = |text: &String| match text.split_once('=') {
-        Some((key, value)) => Ok((key.trim().to_owned(), value.to_owned())),
-        None => bail!("`{text}` is not KEY=VALUE"),
-    };
-    settings.iter().map(pair).collect()
 }

@@ -41,7 +41,7 @@ enum Command {
 #[derive(Debug, ClapArgs)]
 struct Restore {
     #[command(flatten)]
-    broker: crate::BrokerSettings,
+    broker: crate::flags::BrokerSettings,
     /// Also bring back the log files with messages of the last hours; other old messages are read where they are.
     #[arg(long, value_name = "HOURS")]
     since: Option<u32>,
@@ -141,7 +141,7 @@ fn restore(args: &Restore) -> Result<()> {
 }
 
 fn config(place: &Place) -> Result<Config> {
-    let mut given = crate::roles::flag_pairs(&place.settings)?;
+    let mut given = crate::flags::flag_pairs(&place.settings)?;
     given.push(("storePathRootDir".to_owned(), place.root.display().to_string()));
     Ok(Config::new(given)?)
 }

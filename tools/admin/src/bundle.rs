@@ -9,9 +9,9 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use serde_json::{Value, json};
 
-use crate::Target;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
+use crate::target::Target;
 use crate::{time, transfer};
 
 /// Help for whoever looks for the cause of something.

@@ -9,7 +9,7 @@ use clap_complete::engine::CompletionCandidate;
 use crate::ask::is_internal;
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::{Encryption, Target};
+use crate::target::{Encryption, Target};
 
 /// Whoever presses Tab does not wait for a cluster that is not there.
 const PATIENCE: Duration = Duration::from_millis(800);
@@ -26,7 +26,7 @@ pub(crate) fn topics(begun: &OsStr) -> Vec<CompletionCandidate> {
 pub(crate) fn groups(begun: &OsStr) -> Vec<CompletionCandidate> {
     names(begun, async |cluster| {
         let mut groups = BTreeSet::new();
-        for (_, address) in crate::manage::masters(cluster).await? {
+        for (_, address) in crate::manage::common::masters(cluster).await? {
             groups
                 .extend(cluster.user_groups(&address).await?.subscription_group_table.into_keys());
         }

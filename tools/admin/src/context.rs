@@ -183,7 +183,7 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             return Ok(());
         }
         Command::Set { name, namesrv, access_key, tls, trust } => {
-            let secret_key = access_key.is_some().then(crate::first_line).transpose()?;
+            let secret_key = access_key.is_some().then(crate::terminal::first_line).transpose()?;
             all.current.get_or_insert_with(|| name.clone());
             all.contexts.insert(name, Context { namesrv, access_key, secret_key, tls, trust });
         }

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::cluster::Cluster;
 use crate::failure::{Exit, Failure};
-use crate::manage::Common;
+use crate::manage::common::Common;
 use crate::output::Table;
 
 /// Look a cluster over: every address that clients are told, clocks, settings, disks

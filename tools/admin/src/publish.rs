@@ -18,10 +18,10 @@ use protocol::request::RequestCode;
 use remoting::{clock, pool};
 use tokio::sync::mpsc;
 
-use crate::Target;
 use crate::cluster::{Cluster, PERM_WRITE, Place, queues};
 use crate::complete;
 use crate::failure::{Exit, Failure};
+use crate::target::Target;
 
 /// The group that this command sends for; its name is seen among a broker's producers.
 const GROUP: &str = "TOOLS_PRODUCER";
@@ -58,7 +58,7 @@ pub struct Args {
     #[arg(short, long = "property", value_name = "NAME=VALUE")]
     pub properties: Vec<String>,
     /// Deliver it so much later, as in 10s, 5m, 2h
-    #[arg(long, value_parser = crate::parse_duration_ms)]
+    #[arg(long, value_parser = crate::time::duration_ms)]
     pub delay: Option<i64>,
     /// Messages with the same value stay in order, in one queue
     #[arg(long, value_name = "VALUE")]

@@ -18,8 +18,9 @@ use crate::complete;
 use crate::failure::Failure;
 use crate::message::Message;
 use crate::pull::{Pull, Pulled as Taken};
+use crate::target::Target;
+use crate::terminal::notice;
 use crate::time::{self, Moment};
-use crate::{Target, notice};
 
 /// How long a broker keeps a pull that finds nothing.
 const SUSPEND: Duration = Duration::from_secs(15);

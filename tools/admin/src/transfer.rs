@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
-use crate::manage::{Common, masters};
+use crate::manage::common::{Common, masters};
 use crate::output::Table;
 use crate::stock::{groups, topics};
 

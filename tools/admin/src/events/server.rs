@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::{Encryption, set};
+use crate::target::{Encryption, set};
 
 /// Where the proxy is.
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use protocol::header::route::{AddWritePermOfBroker, WipeWritePermOfBroker};
 use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
-use super::{Common, Done, would};
+use super::common::{Common, Done, would};
 use crate::cluster::{Cluster, address_of};
 use crate::complete;
 use crate::failure::Failure;

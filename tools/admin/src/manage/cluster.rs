@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde_json::json;
 
-use super::{Common, Done};
+use super::common::{Common, Done};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::output::Table;

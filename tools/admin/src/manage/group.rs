@@ -13,7 +13,7 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde_json::json;
 
-use super::{Attributes, Common, Done, masters, would};
+use super::common::{Attributes, Common, Done, masters, would};
 use crate::ask::lag;
 use crate::cluster::{Cluster, body};
 use crate::complete;

@@ -6,7 +6,7 @@ use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
 use serde_json::json;
 
-use super::{Common, Done};
+use super::common::{Common, Done};
 use crate::ask::Wanted;
 use crate::cluster::{Cluster, PERM_READ, queues};
 use crate::complete;

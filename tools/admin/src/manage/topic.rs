@@ -10,7 +10,7 @@ use protocol::name;
 use protocol::reply::ReplyCode;
 use serde_json::json;
 
-use super::{Attributes, Common, Done, masters, would};
+use super::common::{Attributes, Common, Done, masters, would};
 use crate::ask::{attribute, held, is_internal, lag};
 use crate::cluster::{Cluster, PERM_READ, PERM_WRITE};
 use crate::complete;

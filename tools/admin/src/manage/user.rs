@@ -4,7 +4,7 @@ use std::io::Write;
 
 use serde_json::json;
 
-use super::{Common, Done, masters, would};
+use super::common::{Common, Done, masters, would};
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -62,7 +62,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
     let Args { common, command } = args;
     let password = match command {
         Command::Create { .. } | Command::Password { .. } if !common.dry_run => {
-            Some(crate::first_line()?)
+            Some(crate::terminal::first_line()?)
         }
         _ => None,
     };

@@ -1,7 +1,7 @@
 //! Users and permissions.
 
+use super::call::{Call, plain};
 use super::java::{list, or_null};
-use super::{Call, plain};
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::failure::Failure;

@@ -8,7 +8,7 @@ use protocol::header::stats::GetConsumeStatsInBroker;
 use protocol::request::RequestCode;
 use remoting::pool;
 
-use super::Call;
+use super::call::Call;
 use super::java::{self, front};
 use crate::ask::{lag, members};
 use crate::cluster::{Cluster, body};

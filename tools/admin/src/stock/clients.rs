@@ -14,7 +14,8 @@ use protocol::name;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-use super::{Call, java, plain};
+use super::call::{Call, plain};
+use super::java;
 use crate::ask::lag;
 use crate::cluster::{address_of, body};
 use crate::failure::Failure;

@@ -7,7 +7,7 @@ use protocol::body::BrokerStatsData;
 use protocol::name;
 use remoting::clock;
 
-use super::Call;
+use super::call::Call;
 use super::java::front;
 use crate::ask::lag;
 use crate::failure::Failure;

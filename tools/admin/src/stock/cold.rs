@@ -7,7 +7,8 @@ use protocol::request::RequestCode;
 use serde_json::Value;
 
 use super::brokers::headed;
-use super::{Call, java};
+use super::call::Call;
+use super::java;
 use crate::failure::Failure;
 
 /// The brokers of `-b` or `-c`, each with the line above its answer.

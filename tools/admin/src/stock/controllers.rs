@@ -4,8 +4,8 @@ use protocol::body::BrokerMemberGroup;
 use protocol::header::controller::{CleanControllerBrokerData, ElectMaster, GetMetaDataReply};
 use protocol::request::RequestCode;
 
+use super::call::{Call, plain};
 use super::java::{self, or_null};
-use super::{Call, plain};
 use crate::cluster::{Cluster, body};
 use crate::failure::Failure;
 

@@ -13,9 +13,9 @@ use remoting::clock;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::call::{Call, plain};
 use super::clients::write_new;
 use super::clusters::day_sum;
-use super::{Call, plain};
 use crate::failure::Failure;
 
 const FOLDER: &str = "/tmp/rocketmq/export";
@@ -118,7 +118,8 @@ pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
 pub(super) async fn metrics(call: &mut Call<'_>) -> Result<(), Failure> {
     let cluster = call.need("c");
     let info = call.cluster.info().await?;
-    let brokers = info.cluster_addr_table.get(&cluster).ok_or_else(|| plain(super::NO_CLUSTER))?;
+    let brokers =
+        info.cluster_addr_table.get(&cluster).ok_or_else(|| plain(super::call::NO_CLUSTER))?;
     let mut report = BTreeMap::new();
     let (mut rates, mut days) = ([0.0; 4], [0_i64; 4]);
     for broker in brokers {

@@ -13,8 +13,8 @@ use remoting::clock;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::call::{Call, plain};
 use super::clients::write_new;
-use super::{Call, plain};
 use crate::cluster::{Cluster, body};
 use crate::failure::Failure;
 

@@ -10,8 +10,9 @@ use protocol::json::{self, Dialect};
 use protocol::name;
 use protocol::request::RequestCode;
 
+use super::call::Call;
+use super::java;
 use super::topics::{attributes, forget};
-use super::{Call, java};
 use crate::ask::cluster_of;
 use crate::cluster::{Cluster, address_of};
 use crate::failure::Failure;

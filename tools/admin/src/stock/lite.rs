@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::Call;
+use super::call::Call;
 use super::java::{front, list, time_ms};
 use crate::ask::lag;
 use crate::cluster::{address_of, body};

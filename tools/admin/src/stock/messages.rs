@@ -12,9 +12,10 @@ use protocol::name::TRACE_TOPIC;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 
+use super::call::{Call, plain};
 use super::clients::{is_push, write_new};
 use super::java::{self, or_null};
-use super::{Call, plain, sending};
+use super::sending;
 use crate::ask::{Wanted, broker_at};
 use crate::cluster::{Cluster, PERM_READ, address_of, body, queues};
 use crate::failure::Failure;

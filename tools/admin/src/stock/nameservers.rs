@@ -5,8 +5,9 @@ use protocol::header::route::{
 };
 use protocol::request::RequestCode;
 
+use super::call::{Call, plain};
+use super::java;
 use super::topics::ORDER_NAMESPACE;
-use super::{Call, java, plain};
 use crate::failure::Failure;
 
 /// Sets a key in all nameservers.

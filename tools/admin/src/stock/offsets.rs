@@ -12,8 +12,8 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
+use super::call::{Call, plain};
 use super::java::{self, front};
-use super::{Call, plain};
 use crate::ask::lag;
 use crate::cluster::{Cluster, address_of, body};
 use crate::failure::Failure;

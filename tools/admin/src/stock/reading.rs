@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use protocol::body::MessageQueue;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 
+use super::call::{Call, plain};
+use super::java;
 use super::messages::with_positions;
-use super::{Call, java, plain};
 use crate::cluster::{Cluster, PERM_READ, Place, queues};
 use crate::failure::Failure;
 use crate::message::{Message, decode_all};

@@ -8,8 +8,9 @@ use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
 use serde::Deserialize;
 
+use super::call::{Call, plain};
 use super::java::or_null;
-use super::{Call, controllers, java, plain};
+use super::{controllers, java};
 use crate::cluster::body;
 use crate::failure::Failure;
 
@@ -128,7 +129,7 @@ pub(super) async fn in_sync(call: &mut Call<'_>) -> Result<(), Failure> {
             (Some(broker), _) => vec![broker],
             (None, Some(cluster)) => {
                 let info = call.cluster.info().await?;
-                let found = info.cluster_addr_table.get(&cluster).ok_or_else(|| plain(super::NO_CLUSTER))?;
+                let found = info.cluster_addr_table.get(&cluster).ok_or_else(|| plain(super::call::NO_CLUSTER))?;
                 found.iter().cloned().collect()
             }
             (None, None) => return call.usage(),

@@ -5,7 +5,8 @@ use std::time::Duration;
 use protocol::properties::{self, name};
 use remoting::clock;
 
-use super::{Call, java};
+use super::call::Call;
+use super::java;
 use crate::cluster::{Cluster, PERM_WRITE, Place, queues};
 use crate::failure::Failure;
 use crate::message::Message;
@@ -24,7 +25,7 @@ impl<'c> Sender<'c> {
         let route = cluster.route_for_sending(topic).await?;
         let places = queues(topic, &route.0, PERM_WRITE);
         if places.is_empty() {
-            return Err(super::plain(format!("No route info of this topic: {topic}")));
+            return Err(super::call::plain(format!("No route info of this topic: {topic}")));
         }
         Ok(Self { cluster, places, next: 0, ids: publish::ids(clock::now_ms()) })
     }
@@ -68,7 +69,7 @@ pub(super) async fn one(call: &mut Call<'_>) -> Result<(), Failure> {
     if let (Some(broker), Some(queue_id)) = (call.get("b"), call.number::<i32>("i")?) {
         sender.places.retain(|it| it.queue.broker_name == broker && it.queue.queue_id == queue_id);
         if sender.places.is_empty() {
-            return Err(super::plain(format!("The broker[{broker}] not exist")));
+            return Err(super::call::plain(format!("The broker[{broker}] not exist")));
         }
     }
     let (key, tag) = (call.get("k").unwrap_or_default(), call.get("c").unwrap_or_default());

@@ -3,20 +3,12 @@
 //! `t!topic` is an option that must be given, `c:cluster` one that may, `l-list` one without a value;
 //! `-h` and `-n` belong to every command.
 
+use super::call::{Call, Command};
 use super::{
-    Call, access, brokers, clients, clusters, cold, controllers, exports, fixed, groups, lite,
-    messages, nameservers, offsets, reading, replicas, sending, topics,
+    access, brokers, clients, clusters, cold, controllers, exports, fixed, groups, lite, messages,
+    nameservers, offsets, reading, replicas, sending, topics,
 };
 use crate::failure::Failure;
-
-/// One command.
-#[derive(Debug, Clone, Copy)]
-pub struct Command {
-    pub name: &'static str,
-    pub class: &'static str,
-    pub options: &'static str,
-    pub about: &'static str,
-}
 
 macro_rules! commands {
     ($($name:ident $class:ident $options:literal $about:literal => $group:ident::$function:ident;)*) => {

@@ -9,8 +9,8 @@ use protocol::json::{self, Dialect};
 use protocol::name;
 use protocol::request::RequestCode;
 
+use super::call::{Call, plain};
 use super::java::{self, front};
-use super::{Call, plain};
 use crate::ask::{broker_at, cluster_of};
 use crate::cluster::{Cluster, PERM_READ, address_of, queues};
 use crate::failure::Failure;
@@ -31,7 +31,8 @@ pub(super) async fn update(call: &mut Call<'_>) -> Result<(), Failure> {
         create(&call.cluster, &address, &config).await?;
         if config.order {
             let info = call.cluster.info().await?;
-            let broker = broker_at(&info, &address).ok_or_else(|| plain(super::NO_CLUSTER))?;
+            let broker =
+                broker_at(&info, &address).ok_or_else(|| plain(super::call::NO_CLUSTER))?;
             let order = format!("{}:{}", broker.broker_name, config.write_queue_nums);
             set_order(call, &config.topic_name, &order, false).await?;
             writeln!(call.out, "set broker orderConf. isOrder=true, orderConf=[{order}]")?;
@@ -44,8 +45,10 @@ pub(super) async fn update(call: &mut Call<'_>) -> Result<(), Failure> {
         }
         if config.order {
             let info = call.cluster.info().await?;
-            let names =
-                info.cluster_addr_table.get(&cluster).ok_or_else(|| plain(super::NO_CLUSTER))?;
+            let names = info
+                .cluster_addr_table
+                .get(&cluster)
+                .ok_or_else(|| plain(super::call::NO_CLUSTER))?;
             let order: Vec<_> =
                 names.iter().map(|name| format!("{name}:{}", config.write_queue_nums)).collect();
             let order = order.join(";");

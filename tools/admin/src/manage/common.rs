@@ -1,0 +1,170 @@
+//! What these commands share: flags, printing, and the question before something is destroyed.
+
+use std::io::{IsTerminal as _, Write};
+use std::time::Duration;
+
+use protocol::reply::ReplyCode;
+
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+use crate::output::{Format, Table};
+use crate::target::Target;
+
+/// What every command takes.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Common {
+    #[command(flatten)]
+    pub target: Target,
+    /// How to print
+    #[arg(short, long, global = true, value_enum, default_value_t, help_heading = "Output")]
+    pub output: Format,
+    /// Print again every so many seconds
+    #[arg(long, global = true, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", help_heading = "Output")]
+    pub watch: Option<u64>,
+    /// Say what would be changed, and change nothing
+    #[arg(long, global = true, help_heading = "Changes")]
+    pub dry_run: bool,
+    /// Do not ask before something is destroyed
+    #[arg(short, long, global = true, help_heading = "Changes")]
+    pub yes: bool,
+}
+
+/// Rules that have no flags of their own, as brokers are told of them: what is set and what goes.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub(crate) struct Attributes {
+    /// Set an attribute; NAME= takes it away
+    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = attribute)]
+    pub(super) attributes: Vec<(String, String)>,
+}
+
+fn attribute(text: &str) -> Result<(String, String), &'static str> {
+    match text.split_once('=') {
+        Some(("", _)) | None => Err("write NAME=VALUE"),
+        Some((name, "")) => Ok((format!("-{name}"), String::new())),
+        Some((name, value)) => Ok((format!("+{name}"), value.to_owned())),
+    }
+}
+
+/// What a command came to.
+#[derive(Debug)]
+pub(crate) enum Done {
+    Table(Table),
+    /// Something was changed; a sentence that says what.
+    Changed(String),
+}
+
+impl Common {
+    /// Runs a command and prints what it came to, again and again if it is watched.
+    pub(crate) async fn run(
+        &self,
+        out: &mut dyn Write,
+        command: impl AsyncFn(&Cluster) -> Result<Done, Failure>,
+    ) -> Result<(), Failure> {
+        let cluster = self.target.cluster()?;
+        let clear = std::io::stdout().is_terminal();
+        loop {
+            let done = command(&cluster).await.map_err(plainly)?;
+            if self.watch.is_some() && clear {
+                // The screen is cleared only when there is something new to show.
+                write!(out, "\x1b[H\x1b[2J")?;
+            }
+            match (done, self.watch) {
+                (Done::Changed(said), _) => {
+                    writeln!(out, "{said}")?;
+                    return Ok(());
+                }
+                (Done::Table(table), watch) => {
+                    table.print(self.output, out)?;
+                    let Some(seconds) = watch else { return Ok(()) };
+                    out.flush()?;
+                    tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
+                }
+            }
+        }
+    }
+
+    /// Whether to go on with something that cannot be undone; `what` is the sentence without its end.
+    ///
+    /// Nothing is done in a dry run, nor where nobody can be asked and `--yes` is missing.
+    pub(crate) fn confirm(&self, what: &str) -> Result<bool, Failure> {
+        if self.dry_run {
+            return Ok(false);
+        }
+        if self.yes {
+            return Ok(true);
+        }
+        if !std::io::stdin().is_terminal() {
+            return Err(Failure::Wrong(format!(
+                "{what}: say --yes if this is meant, as nobody can be asked"
+            )));
+        }
+        let mut err = std::io::stderr().lock();
+        write!(err, "{what}? [y/N] ")?;
+        err.flush()?;
+        let mut answer = String::new();
+        std::io::stdin().read_line(&mut answer)?;
+        if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(true) } else { Err(Failure::Declined) }
+    }
+}
+
+/// A route that no nameserver has, in the words of who asked for the topic.
+fn plainly(failure: Failure) -> Failure {
+    let topic = match &failure {
+        Failure::Refused { remark, .. } if failure.is(ReplyCode::TopicNotExist) => remark
+            .split_once("in name server for the topic: ")
+            .and_then(|(_, topic)| topic.lines().next()),
+        _ => None,
+    };
+    match topic {
+        Some(topic) => Failure::NotFound(format!("the topic `{}` does not exist", topic.trim())),
+        None => failure,
+    }
+}
+
+/// The sentence of a change that was not made.
+pub(crate) fn would(what: &str) -> Done {
+    Done::Changed(format!("dry run, nothing was changed: {what}"))
+}
+
+/// All masters, by the name of their broker group.
+pub(crate) async fn masters(cluster: &Cluster) -> Result<Vec<(String, String)>, Failure> {
+    let info = cluster.info().await?;
+    let of = |(name, data): (&String, &protocol::body::BrokerData)| {
+        Some((name.clone(), data.broker_addrs.get(&0)?.clone()))
+    };
+    let masters: Vec<_> = info.broker_addr_table.iter().filter_map(of).collect();
+    if masters.is_empty() {
+        return Err(Failure::NotFound(format!(
+            "{} knows no broker",
+            cluster.nameservers.join(";")
+        )));
+    }
+    Ok(masters)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_without_a_route_is_one_that_does_not_exist() {
+        let refused = |code: ReplyCode, remark: &str| {
+            let (address, remark) = ("10.0.0.1:9876".to_owned(), remark.to_owned());
+            plainly(Failure::Refused { address, request: 105, code: code.to_wire(), remark })
+                .to_string()
+        };
+        let no_route =
+            "No topic route info in name server for the topic: order\nSee https://x for it.";
+        assert_eq!(refused(ReplyCode::TopicNotExist, no_route), "the topic `order` does not exist");
+        let other = refused(ReplyCode::TopicNotExist, "topic[order] not exist");
+        assert!(other.ends_with("code 17: topic[order] not exist"), "{other}");
+    }
+
+    #[test]
+    fn attributes_are_set_or_taken_away() {
+        let read = |text| attribute(text).map(|(name, value)| format!("{name} {value}"));
+        assert_eq!(read("lite.bind.topic=chats").unwrap(), "+lite.bind.topic chats");
+        assert_eq!(read("lite.bind.topic=").unwrap(), "-lite.bind.topic ");
+        assert!(read("lite.bind.topic").is_err() && read("=chats").is_err());
+    }
+}

@@ -1,0 +1,160 @@
+//! A command under way: its options, the brokers that they name, and where it prints.
+
+use std::io::Write;
+use std::str::FromStr;
+
+use protocol::reply::ReplyCode;
+
+use super::exception::print_failure;
+use super::java;
+use super::options::{self, Given, Opt};
+use crate::ask::{self, masters, members};
+use crate::cluster::Cluster;
+use crate::failure::Failure;
+
+/// What stock says of a cluster that nameservers do not know.
+pub(super) const NO_CLUSTER: &str =
+    "Make sure the specified clusterName exists or the name server connected to is correct.";
+
+/// One command.
+#[derive(Debug, Clone, Copy)]
+pub struct Command {
+    pub name: &'static str,
+    pub class: &'static str,
+    pub options: &'static str,
+    pub about: &'static str,
+}
+
+/// One command under way: what it was given, whom it asks, where it prints.
+pub(crate) struct Call<'a> {
+    pub(super) cluster: Cluster,
+    pub(super) command: &'static Command,
+    pub(super) given: Given,
+    pub(super) out: &'a mut dyn Write,
+    /// Where stock prints the traces of exceptions that it goes on after.
+    pub(super) err: &'a mut dyn Write,
+}
+
+impl Call<'_> {
+    /// The value of an option, without blanks around it.
+    pub(super) fn get(&self, name: &str) -> Option<String> {
+        self.given.get(name).map(|value| value.trim().to_owned())
+    }
+
+    /// The value of an option that the table requires.
+    pub(super) fn need(&self, name: &str) -> String {
+        self.get(name).unwrap_or_default()
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.given.contains_key(name)
+    }
+
+    pub(super) fn number<N: FromStr>(&self, name: &str) -> Result<Option<N>, Failure> {
+        let read = |text: String| {
+            text.parse().map_err(|_| Failure::Wrong(format!("For input string: \"{text}\"")))
+        };
+        self.get(name).map(read).transpose()
+    }
+
+    pub(super) fn truth(&self, name: &str) -> Option<bool> {
+        self.get(name).map(|text| java::truth(&text))
+    }
+
+    /// Prints how the command is used: some need one of two options.
+    pub(super) fn usage(&mut self) -> Result<(), Failure> {
+        usage(self.command, &options::options(self.command.options), self.out)
+    }
+
+    /// Prints a failure that the command goes on after.
+    pub(super) fn complain(&mut self, failure: &Failure) -> Result<(), Failure> {
+        print_failure(failure, self.err)
+    }
+
+    /// The masters of a cluster; none, and a word, if it is not there.
+    pub(super) async fn masters(&mut self, cluster: &str) -> Result<Vec<String>, Failure> {
+        let found = masters(&self.cluster.info().await?, cluster);
+        self.or_no_cluster(found)
+    }
+
+    /// All brokers of a cluster, likewise.
+    pub(super) async fn members(&mut self, cluster: &str) -> Result<Vec<String>, Failure> {
+        let found = members(&self.cluster.info().await?, cluster);
+        self.or_no_cluster(found)
+    }
+
+    pub(super) fn or_no_cluster<T>(&mut self, found: Option<Vec<T>>) -> Result<Vec<T>, Failure> {
+        if found.is_none() {
+            write!(self.out, "[error] {NO_CLUSTER}")?;
+        }
+        Ok(found.unwrap_or_default())
+    }
+
+    /// The broker of `-b`, or the masters of the cluster of `-c`, or neither.
+    pub(super) async fn aimed(&mut self) -> Result<Option<Vec<String>>, Failure> {
+        if let Some(address) = self.get("b") {
+            return Ok(Some(vec![address]));
+        }
+        match self.get("c") {
+            Some(cluster) => self.masters(&cluster).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The masters of a cluster, each with its replicas.
+    pub(super) async fn groups_of_brokers(
+        &mut self,
+        cluster: &str,
+    ) -> Result<Vec<(Option<String>, Vec<String>)>, Failure> {
+        let info = self.cluster.info().await?;
+        let split = |name: &String| {
+            let mut addresses = info.broker_addr_table.get(name)?.broker_addrs.clone();
+            let master = addresses.remove(&0);
+            Some((master, addresses.into_values().collect()))
+        };
+        let found = info.cluster_addr_table.get(cluster);
+        let found = found.map(|names| names.iter().filter_map(split).collect());
+        self.or_no_cluster(found)
+    }
+
+    /// Does one thing to one broker, or to all brokers of a cluster, and goes on after one that refuses.
+    pub(super) async fn each_master(
+        &mut self,
+        act: impl AsyncFn(&Cluster, &str) -> Result<(), Failure>,
+        said: impl Fn(&str) -> String,
+    ) -> Result<(), Failure> {
+        let Some(addresses) = self.aimed().await? else { return self.usage() };
+        let one = self.has("b");
+        for address in addresses {
+            match act(&self.cluster, &address).await {
+                Ok(()) => writeln!(self.out, "{}", said(&address))?,
+                Err(failure) if one => return Err(failure),
+                Err(failure) => self.complain(&failure)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A refusal in the words of a client library that has no code for it.
+pub(super) fn plain(text: impl Into<String>) -> Failure {
+    ask::refusal(ReplyCode::SystemError, text)
+}
+
+pub(super) fn usage(command: &Command, known: &[Opt], out: &mut dyn Write) -> Result<(), Failure> {
+    write!(out, "usage: mqadmin {}", command.name)?;
+    for option in known {
+        let dashes = if option.short.is_empty() { "--" } else { "-" };
+        let value = if option.takes_value { " <arg>" } else { "" };
+        let text = format!("{dashes}{}{value}", option.name());
+        if option.required { write!(out, " {text}")? } else { write!(out, " [{text}]")? }
+    }
+    writeln!(out, "\n{}", command.about)?;
+    for option in known {
+        let short =
+            if option.short.is_empty() { String::new() } else { format!("-{},", option.short) };
+        let value = if option.takes_value { " <arg>" } else { "" };
+        writeln!(out, " {short}--{}{value}", option.long)?;
+    }
+    Ok(())
+}

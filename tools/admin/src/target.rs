@@ -1,0 +1,87 @@
+//! Which cluster is meant, who asks there, and whether that is encrypted.
+
+use std::path::PathBuf;
+
+use remoting::tls;
+
+use crate::cluster::{self, Cluster};
+use crate::context::{self, Context, Contexts};
+use crate::failure::Failure;
+
+/// Which cluster is meant.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Target {
+    /// Nameservers, `host:port` between semicolons [default: $NAMESRV_ADDR, the current context, 127.0.0.1:9876]
+    #[arg(short, long, global = true, value_name = "ADDRESSES", help_heading = "Cluster")]
+    pub namesrv: Option<String>,
+    /// A cluster by its name, see `ferromq context`
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
+    pub context: Option<String>,
+    #[command(flatten)]
+    pub encryption: Encryption,
+}
+
+/// Whether connections are encrypted, and whom to believe.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Encryption {
+    /// Encrypt connections [default: $FERROMQ_TLS, or what the context says]
+    #[arg(long, global = true, help_heading = "Cluster")]
+    pub tls: bool,
+    /// Encrypt, and believe only servers that these certificates stand for, in PEM [default: $FERROMQ_TRUST]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
+    pub trust: Option<PathBuf>,
+}
+
+impl Encryption {
+    /// What the flags, the environment and the context say, in this order.
+    pub(crate) fn connector(&self, context: &Context) -> Result<Option<tls::Connector>, Failure> {
+        let trust = self.trust.clone().or_else(|| set("FERROMQ_TRUST").map(PathBuf::from));
+        let encrypts = match set("FERROMQ_TLS").as_deref() {
+            _ if self.tls || trust.is_some() => true,
+            None => context.tls,
+            Some("true") => true,
+            Some("false") => false,
+            Some(other) => {
+                let error = format!("$FERROMQ_TLS is true or false, not `{other}`");
+                return Err(Failure::Wrong(error));
+            }
+        };
+        let trust_path = trust.or_else(|| context.trust.clone());
+        let client = tls::Party { verify: trust_path.is_some(), trust_path, ..Default::default() };
+        let settings = tls::Settings {
+            client_enabled: encrypts,
+            test_mode: !client.verify,
+            client,
+            ..tls::Settings::default()
+        };
+        tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))
+    }
+}
+
+/// A variable of the environment that says something.
+pub(crate) fn set(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+impl Target {
+    /// The cluster that the flags, the environment, the current context or the default name, in this order.
+    pub fn cluster(&self) -> Result<Cluster, Failure> {
+        let given =
+            self.namesrv.clone().or_else(|| set("NAMESRV_ADDR").filter(|_| self.context.is_none()));
+        let contexts = if given.is_some() && self.context.is_none() {
+            Contexts::default()
+        } else {
+            Contexts::load()?
+        };
+        let context = contexts.find(self.context.as_deref())?.cloned().unwrap_or_default();
+        let of_context = Some(context.namesrv.clone()).filter(|it| !it.is_empty());
+        let nameservers =
+            given.or(of_context).unwrap_or_else(|| cluster::DEFAULT_NAMESERVER.to_owned());
+        let from_environment =
+            || Some(auth::Credentials::new(set("FERROMQ_ACCESS_KEY")?, set("FERROMQ_SECRET_KEY")?));
+        let credentials =
+            context.credentials().or_else(from_environment).or_else(context::of_stock_tools);
+        let connector = self.encryption.connector(&context)?;
+        Cluster::new(&nameservers, credentials, connector)
+    }
+}

@@ -1,0 +1,32 @@
+//! What is said to a person, and asked of one, beside the output of a command.
+
+use std::io::{IsTerminal as _, Write as _};
+
+use crate::failure::Failure;
+
+/// Tells a person something that is not part of the output.
+pub fn notice(text: &str) {
+    let mut err = std::io::stderr().lock();
+    // Nobody may be there to read it.
+    let _ = if err.is_terminal() {
+        writeln!(err, "\x1b[2m{text}\x1b[0m")
+    } else {
+        writeln!(err, "{text}")
+    };
+}
+
+/// A secret: the first line of standard input, as everybody on a machine can read arguments.
+pub(crate) fn first_line() -> Result<String, Failure> {
+    if std::io::stdin().is_terminal() {
+        notice("the secret, then Enter:");
+    }
+    let mut line = String::new();
+    std::io::stdin().read_line(&mut line)?;
+    let secret = line.trim_end_matches(['\r', '\n']);
+    if secret.is_empty() {
+        return Err(Failure::Wrong(
+            "the secret is read from standard input, and nothing came".to_owned(),
+        ));
+    }
+    Ok(secret.to_owned())
+}
