@@ -18,10 +18,9 @@ use protocol::body::{
 use protocol::frame::Command;
 use protocol::json;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::request::RequestCode::{self, self as Code};
+use protocol::request::RequestCode as Code;
 use remoting::unsigned;
 use serde::Deserialize;
-use tracing::info;
 
 use crate::config::Config;
 use crate::error::invalid;
@@ -95,16 +94,11 @@ impl Guard {
     }
 }
 
-/// Writes down who has changed something, or tried to.
-pub fn audit(user: &str, source: IpAddr, code: RequestCode, outcome: &str) {
-    info!(target: "audit", user, %source, request = ?code, outcome, "a change was asked for");
-}
-
 /// Whether a request changes what others rely on.
 pub fn is_change(row: &Request) -> bool {
     use Action::{Create, Delete, Update};
     row.needs.any.iter().any(|action| matches!(action, Create | Delete | Update))
-        && row.code != Code::UpdateConsumerOffset
+        && !matches!(row.code, Code::UpdateConsumerOffset | Code::ExchangeBrokerHaInfo)
 }
 
 fn unproven(wrong: Wrong) -> Refusal {

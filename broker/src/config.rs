@@ -246,8 +246,12 @@ const PROMISES: [(&str, &str, &str); 7] = [
 ];
 
 /// Keys whose values nobody is told.
-pub const SECRETS: [&str; 3] =
-    ["initAuthenticationUser", "innerClientAuthenticationCredentials", "objectStoreSecretKey"];
+pub const SECRETS: [&str; 4] = [
+    "initAuthenticationUser",
+    "innerClientAuthenticationCredentials",
+    "objectStoreSecretKey",
+    "metricsGrpcExporterHeader",
+];
 
 /// Keys that nobody may change over the network, whatever `configBlackList` says.
 const PROTECTED: [&str; 3] = ["brokerConfigPath", "configBlackList", "rocketmqHome"];
@@ -290,6 +294,19 @@ pub fn read_file(text: &str) -> Result<settings::file::Accepted, ConfigError> {
     settings::file::read(text, check, promises)
 }
 
+/// Lets `auth.enabled` set both of stock's keys, wherever they stand. It never switches off what they switch on.
+fn switch_access(values: &mut BTreeMap<String, String>, value: String) -> Result<(), ConfigError> {
+    if value.eq_ignore_ascii_case("false")
+        && values["authenticationEnabled"].eq_ignore_ascii_case("true")
+    {
+        let expected = "it contradicts authenticationEnabled=true; take one of them away";
+        return Err(ConfigError::BadValue { key: ONE_SWITCH.to_owned(), value, expected });
+    }
+    values.insert("authenticationEnabled".to_owned(), value.clone());
+    values.insert("authorizationEnabled".to_owned(), value);
+    Ok(())
+}
+
 const TRUE_OR_FALSE: &str = "true or false";
 
 impl Config {
@@ -301,17 +318,15 @@ impl Config {
             .chain([("brokerName".to_owned(), name_of_host(&host_name()))])
             .collect();
         let (tls, given): (Vec<_>, Vec<_>) =
-            given.into_iter().partition(|(key, _)| key.starts_with("tls."));
+            given.into_iter().partition(|(key, _)| tls::is_key(key));
         let tls = tls::Settings::read(tls)?;
         let (old, given): (Vec<_>, Vec<_>) = given.into_iter().partition(|(key, _)| is_old(key));
         let (mut bound, mut for_replicas, mut has_replica_port) = (false, false, false);
-        let mut access_is_decided = false;
+        let (mut access_is_decided, mut one_switch) = (false, None);
         for (key, value) in given {
             access_is_decided |= key == ONE_SWITCH || key == "authenticationEnabled";
             if key == ONE_SWITCH {
-                for key in ["authenticationEnabled", "authorizationEnabled"] {
-                    values.insert(key.to_owned(), value.trim().to_owned());
-                }
+                one_switch = Some(value.trim().to_owned());
                 continue;
             }
             let key = known(&values, &key)?;
@@ -319,6 +334,9 @@ impl Config {
             for_replicas |= key == "brokerIP2";
             has_replica_port |= key == "haListenPort";
             values.insert(key, value.trim().to_owned());
+        }
+        if let Some(value) = one_switch {
+            switch_access(&mut values, value)?;
         }
         if !for_replicas {
             values.insert("brokerIP2".to_owned(), values["brokerIP1"].clone());
@@ -416,7 +434,7 @@ impl Config {
         let mut values = self.values.clone();
         let mut later = Vec::new();
         for (key, value) in changes {
-            if is_old(&key) || key.starts_with("tls.") || key == ONE_SWITCH {
+            if is_old(&key) || tls::is_key(&key) || key == ONE_SWITCH {
                 later.push(key);
                 continue;
             }
@@ -494,7 +512,9 @@ impl Config {
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         let pairs = self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         pairs.filter(|(key, value)| {
-            *value != "null" && !value.starts_with(['$', '(']) && !SECRETS.contains(key)
+            *value != "null"
+                && !value.starts_with(['$', '('])
+                && (value.is_empty() || !SECRETS.contains(key))
         })
     }
 

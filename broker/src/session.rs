@@ -9,6 +9,7 @@ use protocol::frame::Command;
 use protocol::header::send::Send;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use remoting::audit;
 use remoting::clock;
 use remoting::connection;
 use remoting::latency::Latencies;
@@ -109,18 +110,20 @@ impl Session {
     fn admit(&self, request: &Command<'_>, row: &Request) -> Result<Option<Principal>, Refusal> {
         let (broker, peer) = (&self.broker, &self.peer);
         let (config, users, source) = (broker.config.load(), &broker.state.users, peer.remote.ip());
-        let admitted = if self.guard.passes_over(&config, users, request, row) {
+        if self.guard.passes_over(&config, users, request, row) {
             broker.unsigned.served_remoting(source, request);
-            Ok(None)
-        } else {
-            self.guard.admit(users, &config.cluster, source, request, row)
-        };
-        if access::is_change(row) {
-            let outcome = admitted.as_ref().err().map_or("admitted", |refusal| &refusal.remark);
-            let user = request.fields.get("AccessKey").unwrap_or_default();
-            access::audit(user, source, row.code, outcome);
+            return Ok(None);
         }
-        admitted
+        self.guard.admit(users, &config.cluster, source, request, row)
+    }
+
+    /// The request signed for the user whom the certificate of the connection names, if that applies.
+    fn certified(&self, request: &Command<'_>) -> Option<Command<'static>> {
+        let user = self.peer.certified_user(request)?;
+        let credentials = self.broker.state.users.access().credentials_of(user)?;
+        let mut signed = request.clone().into_owned();
+        credentials.sign(&mut signed);
+        Some(signed)
     }
 
     /// One connection more for whoever asks.
@@ -173,6 +176,27 @@ impl Session {
 
     fn serve(&mut self, request: &Command<'_>, to: ReplyTo, out: &mut Outbox) {
         let row = RequestCode::from_wire(request.code).and_then(Request::find);
+        if !self.guard.authenticates || self.peer.is_inside {
+            return self.serve_row(request, row, to, out);
+        }
+        let certified = self.certified(request);
+        let request = certified.as_ref().unwrap_or(request);
+        if !row.is_some_and(access::is_change) {
+            return self.serve_row(request, row, to, out);
+        }
+        audit::Entry::of(request, self.peer.remote.ip()).watch(request.code, out, |out| {
+            self.serve_row(request, row, to, out);
+            self.held.is_none()
+        });
+    }
+
+    fn serve_row(
+        &mut self,
+        request: &Command<'_>,
+        row: Option<&'static Request>,
+        to: ReplyTo,
+        out: &mut Outbox,
+    ) {
         // A proxy in this process has asked its clients.
         let principal = match row.filter(|_| self.guard.authenticates && !self.peer.is_inside) {
             None => None,

@@ -3,11 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use auth::nameserver::changes_mode;
 use auth::{Access, signature};
 use protocol::frame::Command;
-use protocol::java_properties;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::request::RequestCode;
 use remoting::pool::{Failed, Pool};
 use remoting::users::{Brokers, Users};
 
@@ -54,6 +53,27 @@ impl Guard {
         Some(members.authenticate(&claim).map(drop).map_err(|wrong| unproven(&wrong)))
     }
 
+    /// Signs for a user who has shown a certificate, if there is such a user.
+    pub(crate) async fn sign_for(
+        &self,
+        server: &NameServer,
+        user: &str,
+        request: &mut Command<'static>,
+    ) {
+        let access = self.user(server, user).await;
+        if let Some(credentials) = access.ok().and_then(|access| access.credentials_of(user)) {
+            credentials.sign(request);
+        }
+    }
+
+    async fn user(&self, server: &NameServer, name: &str) -> Result<Arc<Access>, Failed> {
+        let brokers = || {
+            let masters = server.routes.read().masters();
+            Box::pin(std::future::ready(Ok(masters))) as Brokers
+        };
+        self.users.of(name, brokers).await
+    }
+
     /// Refuses a request that is not signed by a user who may send it.
     pub(crate) async fn admit(
         &self,
@@ -61,12 +81,11 @@ impl Guard {
         request: &Command<'_>,
         source: IpAddr,
     ) -> Result<(), Refusal> {
+        if let Some(admitted) = self.admit_at_once(server, request, source) {
+            return admitted;
+        }
         let claim = signature::of_request(request).map_err(|wrong| unproven(&wrong))?;
-        let brokers = || {
-            let masters = server.routes.read().masters();
-            Box::pin(std::future::ready(Ok(masters))) as Brokers
-        };
-        let access = self.users.of(claim.user, brokers).await;
+        let access = self.user(server, claim.user).await;
         // Brokers that ask nobody yet do not say who their users are.
         let is_known = access.as_ref().is_ok_and(|access| access.knows(claim.user));
         if server.is_permissive() && !is_known && !changes_mode(request) {
@@ -97,12 +116,6 @@ impl Guard {
         }
         outcome.map_err(|denied| Refusal::new(ReplyCode::NoPermission, denied.to_string()))
     }
-}
-
-fn changes_mode(request: &Command<'_>) -> bool {
-    request.code == RequestCode::UpdateNamesrvConfig.to_wire()
-        && std::str::from_utf8(&request.body)
-            .is_ok_and(|text| java_properties::read(text).contains_key(auth::MODE))
 }
 
 fn unproven(wrong: &auth::Wrong) -> Refusal {

@@ -161,7 +161,7 @@ impl Config {
     pub fn read_file(text: &str) -> Result<settings::file::Accepted, settings::Problem> {
         let check = |pairs: &[(String, String)]| {
             let given = pairs.iter().filter(|(key, _)| {
-                !key.starts_with("tls.") && !auth::Settings::KEYS.contains(&key.as_str())
+                !tls::is_key(key) && !auth::Settings::KEYS.contains(&key.as_str())
             });
             for (key, value) in given {
                 if let Err(error) = settings::judge(KEYS, key, value) {
@@ -180,7 +180,7 @@ impl Config {
     pub fn read(text: &str, data: &Path) -> Result<(Self, Vec<&'static str>), Refused> {
         let pairs = java_properties::read(text).into_iter();
         let (tls, mut given): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            pairs.partition(|(key, _)| key.starts_with("tls."));
+            pairs.partition(|(key, _)| tls::is_key(key));
         let mut tls = tls::Settings::read(tls)?;
         let access = auth::Settings::take(&mut given)?;
         let (of_controller, given) = given.into_iter().partition(|(key, _)| is_of_controller(key));

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use protocol::frame::Command;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode as Code;
+use remoting::audit;
 use remoting::connection::Session;
 use remoting::latency::Latencies;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
@@ -43,6 +44,7 @@ impl Session for Asking {
         let to = ReplyTo::new(&request);
         let (server, source) = (&self.0.server, self.0.peer.remote.ip());
         let admitted = match &server.guard {
+            Some(_) if self.0.peer.certified_user(&request).is_some() => None,
             Some(guard) => guard.admit_at_once(server, &request, source),
             None => Some(Ok(())),
         };
@@ -50,11 +52,11 @@ impl Session for Asking {
             let (connection, request) = (self.0.clone(), request.into_owned());
             return out.later(async move {
                 let mut chunk = Chunk::default();
-                put(&mut chunk, to, connection.admit_and_answer(&request).await);
+                put(&mut chunk, to, connection.admit_and_answer(request).await);
                 chunk
             });
         };
-        put(&mut out.now, to, admitted.and_then(|()| self.0.answer(&request)));
+        put(&mut out.now, to, self.0.answer_if(admitted, &request));
     }
 
     fn flush(&mut self, _: &mut Outbox) {}
@@ -78,11 +80,21 @@ fn put(chunk: &mut Chunk, to: ReplyTo, answer: Answer) {
 }
 
 impl Connection {
-    async fn admit_and_answer(&self, request: &Command<'_>) -> Answer {
-        if let Some(guard) = &self.server.guard {
-            guard.admit(&self.server, request, self.peer.remote.ip()).await?;
+    async fn admit_and_answer(&self, mut request: Command<'static>) -> Answer {
+        let Some(guard) = &self.server.guard else { return self.answer(&request) };
+        if let Some(user) = self.peer.certified_user(&request) {
+            guard.sign_for(&self.server, user, &mut request).await;
         }
-        self.answer(request)
+        let admitted = guard.admit(&self.server, &request, self.peer.remote.ip()).await;
+        self.answer_if(admitted, &request)
+    }
+
+    fn answer_if(&self, admitted: Result<(), Refusal>, request: &Command<'_>) -> Answer {
+        let answer = admitted.and_then(|()| self.answer(request));
+        if self.server.guard.is_some() && auth::nameserver::is_change(request) {
+            audit::Entry::of(request, self.peer.remote.ip()).ended(&answer);
+        }
+        answer
     }
 
     fn answer(&self, request: &Command<'_>) -> Answer {

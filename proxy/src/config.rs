@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use auth::quota::{Quotas, WrongQuota};
 use eventbridge::address::Network;
 use remoting::http;
 use remoting::settings::closest;
@@ -68,6 +70,8 @@ pub struct Config {
     pub tls: tls::Settings,
     /// Whether callers are asked who they are, and who this proxy is to brokers.
     pub access: auth::Settings,
+    /// What users may send over gRPC. Brokers elsewhere cannot count that: they are asked in the name of the cluster.
+    pub quotas: Arc<Quotas>,
     /// How often the files of the certificate are looked at.
     pub certificate_watch: Duration,
     /// Pauses of the delay levels, when delays are to be rounded up to one of them.
@@ -137,6 +141,7 @@ impl Default for Config {
             certificate: None,
             tls: tls::Settings::default(),
             access: auth::Settings::default(),
+            quotas: Arc::default(),
             certificate_watch: Duration::from_secs(3600),
             delay_levels_ms: None,
             heartbeat_period: Duration::from_secs(20),
@@ -170,6 +175,8 @@ pub enum ConfigError {
     Tls(#[from] tls::TlsError),
     #[error(transparent)]
     Access(#[from] auth::Refused),
+    #[error("`quotas`: {0}")]
+    Quotas(#[from] WrongQuota),
     #[error(transparent)]
     Http(#[from] http::NotAPlace),
     #[error("`{key}` cannot be `{value}`: {reason}")]
@@ -177,7 +184,8 @@ pub enum ConfigError {
 }
 
 /// Keys of ours, which no stock file has.
-const OWN_KEYS: [&str; 8] = [
+const OWN_KEYS: [&str; 9] = [
+    "quotas",
     "bindAddress",
     "listeners",
     "enableEventBridge",
@@ -208,7 +216,7 @@ impl Config {
             let is_known = names.contains(&key.as_str())
                 || OWN_KEYS.contains(&key.as_str())
                 || auth::Settings::KEYS.contains(&key.as_str())
-                || key.starts_with("tls.");
+                || tls::is_key(key);
             if !is_known {
                 let meant = closest(names.iter().copied().chain(OWN_KEYS), key);
                 warn!(key, meant, "a key that nobody knows is passed over");
@@ -226,12 +234,13 @@ impl Config {
         }
         values.extend(over);
         let (tls, mut values): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            values.into_iter().partition(|(key, _)| key.starts_with("tls."));
+            values.into_iter().partition(|(key, _)| tls::is_key(key));
         let tls = tls::Settings::read(tls)?;
         let access = auth::Settings::take(&mut values)?;
+        let quotas = Arc::new(Quotas::read(&values.remove("quotas").unwrap_or_default())?);
         let without_effect = known(&values)?;
         let config = Values(values).config()?;
-        Ok((Config { tls, access, ..config }, without_effect))
+        Ok((Config { tls, access, quotas, ..config }, without_effect))
     }
 }
 
@@ -288,6 +297,7 @@ impl Values {
         let nameservers = self.text("namesrvAddr").unwrap_or_default().split(';');
         let nameservers = nameservers.map(str::trim).filter(|one| !one.is_empty());
         Ok(Config {
+            quotas: Arc::default(),
             cluster: self.get("rocketMQClusterName", d.cluster)?,
             name: self.get("proxyName", d.name)?,
             listeners: self.listeners()?,

@@ -21,7 +21,8 @@ pub(crate) fn routes(
     let proxy = proxy.clone();
     let events = events::routes(events).guarded(move |request| {
         let (proxy, asked) = (proxy.clone(), Asked::by(&proxy, request));
-        async move { asked?.refusal(&proxy).await }
+        let entry = asked.as_ref().and_then(Asked::audit);
+        (async move { asked?.refusal(&proxy).await }, entry)
     });
     health.routes().merge(&events)
 }

@@ -149,6 +149,14 @@ async fn serve_one(
     remoting_service: &Arc<RemotingService>,
     shutdown: Shutdown,
 ) -> Result<(), String> {
+    let remote = connection.remote;
+    let _counted = match acceptor.admission.admit(remote.ip()) {
+        Ok(counted) => counted,
+        Err(error) => {
+            warn!(%remote, %error, "closing a connection");
+            return Ok(());
+        }
+    };
     // Known to the runtime of its worker from here on.
     let stream = TcpStream::from_std(stream).map_err(|error| error.to_string())?;
     if let Err(error) = stream.set_nodelay(true) {
@@ -165,8 +173,14 @@ async fn serve_one(
     }
     if opened.language == Language::Remoting {
         let between = (connection.remote, connection.local);
-        let serving =
-            server::serve_stream(opened.stream, opened.head, between, remoting_service, shutdown);
+        let serving = server::serve_stream(
+            opened.stream,
+            opened.head,
+            between,
+            opened.certified,
+            remoting_service,
+            shutdown,
+        );
         Box::pin(serving).await;
         return Ok(());
     }
@@ -178,6 +192,7 @@ async fn serve_one(
         Box::pin(serving).await;
         return Ok(());
     }
+    let service = Services { certified: opened.certified.clone(), ..service };
     serve_http(opened.into_io(), Arc::new(connection), service, shutdown, drain_max).await
 }
 
@@ -231,6 +246,8 @@ struct Services {
     reflection: Arc<OnceLock<[Reflection; 2]>>,
     /// Whatever is not gRPC.
     routes: Arc<Router>,
+    /// The user whom the certificate of the connection names.
+    certified: Option<Arc<str>>,
 }
 
 impl Services {
@@ -249,10 +266,14 @@ impl Services {
             reading: Reading::new(limit),
             reflection: Arc::default(),
             routes,
+            certified: None,
         }
     }
 
-    async fn call(&mut self, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    async fn call(&mut self, mut request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+        if let Some(user) = self.certified.as_ref().filter(|_| is_grpc(&request)) {
+            Box::pin(access::sign_for(&self.proxy, user, request.headers_mut())).await;
+        }
         let path = request.uri().path();
         if let Some(rpc) = path.strip_prefix("/apache.rocketmq.v2.MessagingService/") {
             let large = matches!(rpc, "SendMessage" | "Telemetry");

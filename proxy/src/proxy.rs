@@ -45,6 +45,8 @@ pub struct Proxy {
     pub turn: AtomicUsize,
     pub stats: Stats,
     pub started_ms: i64,
+    /// The same by a clock that nobody sets.
+    pub started: Instant,
     /// As brokers know us.
     pub own_id: String,
     /// The process ends: nobody waits for messages any more.
@@ -103,6 +105,7 @@ impl Proxy {
         let own_id = format!("ferromq-proxy@{}@{}", config.name, std::process::id());
         Arc::new(Self {
             own_id,
+            started: clock::instant(),
             ending,
             config,
             backend,

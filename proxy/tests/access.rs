@@ -198,6 +198,7 @@ async fn whoever_sends_too_fast_has_to_wait(stage: Stage) {
         stage.admin(Command { fields: send.clone(), ..request }.with_body("x")).await;
     }
     let took = started.elapsed();
-    assert!(took.as_millis() >= 750, "5 messages took {took:?}");
+    // Two may pass at once, if the quota has recovered meanwhile.
+    assert!(took.as_millis() >= 590, "5 messages took {took:?}");
     stage.end().await;
 }

@@ -344,7 +344,8 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
                     else {
                         continue;
                     };
-                    let is_secret = SECRETS.contains(&key.as_str()) && !value.is_empty();
+                    let is_secret = (SECRETS.contains(&key.as_str()) || key.ends_with("Password"))
+                        && !value.is_empty();
                     let value = if is_secret { "(hidden)" } else { value };
                     table.row([section, key.as_str(), value, from].map(serde_json::Value::from));
                 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use parking_lot::Mutex;
-use remoting::clock;
+use remoting::{audit, clock};
 use tracing::callsite::Identifier;
-use tracing::{Event, Subscriber};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::fmt::format::{JsonFields, Writer, format};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, layer};
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -32,9 +32,10 @@ pub(crate) fn change_level(level: &str) -> Result<(), String> {
     filter.reload(filter_of(level)).map_err(|error| error.to_string())
 }
 
-/// How controllers agree fills the log with what only its authors understand; the outcome is logged here.
+/// How controllers agree fills the log with what only its authors understand; the outcome is logged here. The audit
+/// trail stays at any level, unless it is named.
 fn filter_of(level: &str) -> EnvFilter {
-    EnvFilter::new(format!("openraft=error,{level}"))
+    EnvFilter::new(format!("openraft=error,{}=info,{level}", audit::TARGET))
 }
 
 /// Logs from now on.
@@ -81,6 +82,10 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
+        // The audit trail has every change, however many there are.
+        if event.metadata().target() == audit::TARGET && *event.metadata().level() == Level::INFO {
+            return self.inner.format_event(context, writer, event);
+        }
         let now = clock::instant();
         let place = event.metadata().callsite();
         let Some(left_out) = self.lines.lock().entry(place).or_default().pass(now) else {

@@ -200,7 +200,9 @@ impl Config {
 
     /// All keys and values, sorted.
     pub fn text(&self) -> String {
-        java_properties::write(self.values.iter().map(|(key, value)| (*key, value.as_str())))
+        // The header for a collector usually holds a token.
+        let shown = self.values.iter().filter(|(key, _)| **key != "metricsGrpcExporterHeader");
+        java_properties::write(shown.map(|(key, value)| (*key, value.as_str())))
     }
 }
 

@@ -21,6 +21,7 @@ use protocol::java_properties;
 use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode as Code;
+use remoting::audit;
 use remoting::connection::Session;
 use remoting::latency::Latencies;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
@@ -59,8 +60,16 @@ impl Service for Controller {
 impl Session for Connection {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
+        let entry =
+            self.is_audited(&request).then(|| audit::Entry::of(&request, self.peer.remote.ip()));
+        let audited = |answer: Answer| {
+            if let Some(entry) = entry {
+                entry.ended(&answer);
+            }
+            answer
+        };
         if let Err(refusal) = self.admit(&request) {
-            return out.now.refuse(to, &refusal);
+            return put(&mut out.now, to, audited(Err(refusal)));
         }
         // Heartbeats are many and wait for nobody.
         if request.code == Code::BrokerHeartbeat.to_wire() {
@@ -70,7 +79,7 @@ impl Session for Connection {
         let (controller, request) = (self.controller.clone(), request.into_owned());
         out.later(async move {
             let mut chunk = Chunk::default();
-            put(&mut chunk, to, answer(&controller, &request).await);
+            put(&mut chunk, to, audited(answer(&controller, &request).await));
             chunk
         });
     }
@@ -92,10 +101,18 @@ impl Session for Connection {
 }
 
 impl Connection {
+    fn is_audited(&self, request: &Command<'_>) -> bool {
+        let changes =
+            [Code::UpdateControllerConfig, Code::ControllerElectMaster, Code::CleanBrokerData];
+        changes.map(Code::to_wire).contains(&request.code)
+            && self.controller.config.load().credentials.is_some()
+    }
+
     fn admit(&self, request: &Command<'_>) -> Result<(), Refusal> {
         let config = self.controller.config.load();
         let Some(own) = &config.credentials else { return Ok(()) };
         if config.mode == Mode::Permissive
+            && !auth::nameserver::changes_mode(request)
             && signature::signer(request) != Some(own.access_key.as_str())
         {
             self.controller.unsigned.served_remoting(self.peer.remote.ip(), request);

@@ -98,6 +98,13 @@ impl Access {
         self.users.get(name)
     }
 
+    /// What to sign with for a user who has shown a certificate. A request is signed where it comes in, so that it is
+    /// checked, counted and passed on like any other. The credentials of the cluster are never given.
+    pub fn credentials_of(&self, name: &str) -> Option<Credentials> {
+        let user = self.user(name)?;
+        Some(Credentials { access_key: user.name.clone(), secret: user.secret.clone() })
+    }
+
     pub fn users(&self) -> impl Iterator<Item = &User> {
         self.users.values()
     }

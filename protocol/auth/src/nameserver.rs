@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use protocol::frame::Command;
-use protocol::name;
 use protocol::request::RequestCode::{self, self as Code};
+use protocol::{java_properties, name};
 
 use crate::access::{Access, Denied};
 use crate::need::{Action, Kind, Named, Need};
 use crate::principal::Principal;
+use crate::settings::MODE;
 
 const fn cluster(any: &'static [Action]) -> Need {
     Need { kind: Kind::Cluster, any }
@@ -47,6 +48,22 @@ pub const fn need(code: RequestCode) -> Option<Need> {
 
         _ => return None,
     })
+}
+
+/// Whether a request is an operator's change. Registrations come again and again, and are logged by themselves.
+pub fn is_change(request: &Command<'_>) -> bool {
+    let is_routine = |code: &Code| matches!(code, Code::RegisterBroker | Code::BrokerHeartbeat);
+    let code = Code::from_wire(request.code).filter(|code| !is_routine(code));
+    code.and_then(need).is_some_and(|need| need.any.contains(&Action::Update))
+}
+
+/// Whether a request sets `auth.mode` of a nameserver or a controller, which takes more than other settings do.
+pub fn changes_mode(request: &Command<'_>) -> bool {
+    matches!(
+        Code::from_wire(request.code),
+        Some(Code::UpdateNamesrvConfig | Code::UpdateControllerConfig)
+    ) && std::str::from_utf8(&request.body)
+        .is_ok_and(|text| java_properties::read(text).contains_key(MODE))
 }
 
 /// Whether a user may send this request, in a network of this cluster.

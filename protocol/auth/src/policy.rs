@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::need::{Action, Kind, Named};
+use crate::network::Network;
 
 /// The policies of one subject, as tools send and show them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,7 +111,7 @@ impl Entry {
         if let Some(action) = self.actions.iter().find(|name| Action::named(name).is_none()) {
             return Err(WrongPolicy::Action(action.clone()));
         }
-        match self.source_ips.iter().find(|text| network(text).is_none()) {
+        match self.source_ips.iter().find(|text| Network::read(text).is_none()) {
             Some(source) => Err(WrongPolicy::Source(source.clone())),
             None => Ok(()),
         }
@@ -120,7 +121,7 @@ impl Entry {
         let action = |name: &String| {
             Action::named(name).is_some_and(|it| it == Action::All || any.contains(&it))
         };
-        let from = |text: &String| network(text).is_some_and(|net| contains(net, source));
+        let from = |text: &String| Network::read(text).is_some_and(|net| net.contains(source));
         self.actions.iter().any(action)
             && (self.source_ips.is_empty() || self.source_ips.iter().any(from))
     }
@@ -190,26 +191,6 @@ impl Pattern<'_> {
             Self::Any => true,
         }
     }
-}
-
-fn network(text: &str) -> Option<(IpAddr, u8)> {
-    let (ip, bits) = text
-        .trim()
-        .split_once('/')
-        .map_or_else(|| (text.trim(), None), |(ip, bits)| (ip, Some(bits)));
-    let ip: IpAddr = ip.parse().ok()?;
-    let all = if ip.is_ipv4() { 32 } else { 128 };
-    let bits = bits.map_or(Some(all), |bits| bits.parse().ok().filter(|bits| *bits <= all))?;
-    Some((ip, bits))
-}
-
-fn contains((net, bits): (IpAddr, u8), ip: IpAddr) -> bool {
-    let number = |ip: IpAddr| match ip {
-        IpAddr::V4(ip) => (u128::from(u32::from(ip)) << 96, 4),
-        IpAddr::V6(ip) => (u128::from(ip), 6),
-    };
-    let (net, ip) = (number(net), number(ip.to_canonical()));
-    net.1 == ip.1 && (bits == 0 || (net.0 ^ ip.0) >> (128 - u32::from(bits)) == 0)
 }
 
 #[cfg(test)]

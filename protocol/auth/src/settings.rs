@@ -76,6 +76,8 @@ pub enum Refused {
     Idle,
     #[error("`{AUTHORIZATION}` needs {AUTHENTICATION}=true; {ONE_SWITCH}=true sets both")]
     Unproven,
+    #[error("`{ONE_SWITCH}`=false contradicts {AUTHENTICATION}=true; take one of them away")]
+    Contradiction,
 }
 
 impl Asks {
@@ -102,6 +104,9 @@ impl Settings {
         };
         let [whole, authentication, authorization] =
             [flag(ONE_SWITCH)?, flag(AUTHENTICATION)?, flag(AUTHORIZATION)?];
+        if (whole, authentication) == (Some(false), Some(true)) {
+            return Err(Refused::Contradiction);
+        }
         let authenticates = whole.or(authentication).unwrap_or(false);
         let authorizes = whole.or(authorization).unwrap_or(false);
         if authorizes && !authenticates {

@@ -27,6 +27,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 
+use crate::audit;
+
 mod body;
 mod health;
 mod place;
@@ -250,22 +252,27 @@ impl Router {
         self
     }
 
-    /// The same routes, behind a check that may answer in their place.
+    /// The same routes, behind a check that may answer in their place. It may also give an entry of the audit trail,
+    /// which is told how the request ended.
     pub fn guarded<F, A>(mut self, guard: F) -> Self
     where
-        F: Fn(&Request) -> A + Send + Sync + 'static,
+        F: Fn(&Request) -> (A, Option<audit::Entry>) + Send + Sync + 'static,
         A: Future<Output = Option<Reply>> + Send + 'static,
     {
         let guard = Arc::new(guard);
         for route in &mut self.routes {
             let (handler, guard) = (route.handler.clone(), guard.clone());
             route.handler = Arc::new(move |request| {
-                let (asked, handler) = (guard(&request), handler.clone());
+                let ((asked, entry), handler) = (guard(&request), handler.clone());
                 Box::pin(async move {
-                    match asked.await {
+                    let reply = match asked.await {
                         Some(reply) => reply,
                         None => handler(request).await,
+                    };
+                    if let Some(entry) = entry {
+                        entry.answered_over_http(reply.status);
                     }
+                    reply
                 })
             });
         }

@@ -75,6 +75,12 @@ impl Tally {
         self.before.extend(other.last.take());
     }
 
+    /// The code that a request of this kind was answered with.
+    pub(crate) fn reply_to(&self, request: i32) -> Option<i32> {
+        let mut answers = self.last.iter().chain(&self.before).map(|(answer, _)| answer);
+        answers.find(|answer| answer.request == request).map(|answer| answer.reply)
+    }
+
     fn take(&mut self) -> impl Iterator<Item = (Answer, u64)> + '_ {
         self.before.drain(..).chain(self.last.take())
     }

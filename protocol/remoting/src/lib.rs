@@ -1,5 +1,7 @@
 #![doc = include_str!("../README.md")]
 
+pub mod admission;
+pub mod audit;
 mod busy_poll;
 pub mod cache;
 pub mod clock;

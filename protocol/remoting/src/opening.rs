@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub struct Opened {
     pub language: Language,
     /// What a load balancer said, if one did.
     pub origin: Option<Origin>,
+    /// The user whom the verified certificate of the client names.
+    pub certified: Option<Arc<str>>,
 }
 
 /// A connection of either kind.
@@ -76,7 +79,8 @@ pub async fn open(mut stream: TcpStream, acceptor: &Acceptor) -> Result<Opened, 
     let mut origin = None;
     if let Some((len, said)) = quickly(introduction(&mut stream, &mut head)).await? {
         head.drain(..len);
-        origin = Some(said);
+        let is_trusted = acceptor.admission.trusts(stream.peer_addr()?.ip());
+        origin = Some(if is_trusted { said } else { Origin::default() });
         if head.is_empty() {
             first(&mut stream, &mut head).await?;
         }
@@ -88,7 +92,7 @@ pub async fn open(mut stream: TcpStream, acceptor: &Acceptor) -> Result<Opened, 
         return Err(Refused::Plain);
     }
     let language = quickly(language(&mut stream, &mut head)).await?;
-    Ok(Opened { stream: Stream::Plain(stream), head, language, origin })
+    Ok(Opened { stream: Stream::Plain(stream), head, language, origin, certified: None })
 }
 
 /// What a load balancer says first, and how long that is.
@@ -120,7 +124,8 @@ async fn shake_hands(
         first(&mut stream, &mut head).await?;
     }
     let language = quickly(language(&mut stream, &mut head)).await?;
-    Ok(Opened { stream: Stream::Tls(Box::new(stream)), head, language, origin })
+    let certified = acceptor.user(stream.get_ref().1);
+    Ok(Opened { stream: Stream::Tls(Box::new(stream)), head, language, origin, certified })
 }
 
 async fn first(stream: &mut (impl AsyncRead + Unpin), head: &mut Vec<u8>) -> Result<(), Refused> {

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ pub struct Peer {
     pub local: SocketAddr,
     /// It is part of this process, and speaks for clients that it has asked who they are.
     pub is_inside: bool,
+    /// The user whom its verified certificate names.
+    pub(crate) certified: Option<Arc<str>>,
     outgoing: mpsc::Sender<Command<'static>>,
     waiting: Mutex<HashMap<i32, oneshot::Sender<Command<'static>>>>,
     next_opaque: AtomicI32,
@@ -64,6 +67,7 @@ impl Peer {
             remote,
             local,
             is_inside: false,
+            certified: None,
             outgoing,
             waiting: Mutex::default(),
             next_opaque: AtomicI32::new(1),
@@ -77,6 +81,11 @@ impl Peer {
         let (mut peer, commands) = Self::new(nowhere, nowhere);
         peer.is_inside = true;
         (peer, commands)
+    }
+
+    /// The user of a request that is not signed, if the certificate of the connection names one.
+    pub fn certified_user(&self, request: &Command<'_>) -> Option<&str> {
+        self.certified.as_deref().filter(|_| auth::signature::signer(request).is_none())
     }
 
     /// Sends a request that nobody answers.

@@ -138,13 +138,17 @@ async fn serve_one<S: Service>(
     tls: &Acceptor,
     shutdown: Shutdown,
 ) {
+    let _counted = match tls.admission.admit(remote.ip()) {
+        Ok(counted) => counted,
+        Err(error) => return warn!(%remote, %error, "closing a connection"),
+    };
     prepare(&stream);
     let Ok(local) = stream.local_addr() else { return };
     let opened = tokio::select! {
         opened = opening::open(stream, tls) => opened,
         () = shutdown.cancelled() => return,
     };
-    let Opened { stream, head, language, origin } = match opened {
+    let Opened { stream, head, language, origin, certified } = match opened {
         Ok(opened) => opened,
         Err(Refused::Ended | Refused::Silent) => return,
         Err(error) => {
@@ -156,9 +160,11 @@ async fn serve_one<S: Service>(
         warn!(%remote, "closing a connection that speaks HTTP: this port is for remoting");
         return;
     }
+    // The certificate of a proxy says nothing of the client whose requests it passes on.
+    let certified = certified.filter(|_| origin.is_none());
     // Behind a load balancer everybody would look the same.
     let remote = origin.and_then(|it| it.addresses).map_or(remote, |(client, _)| client);
-    serve_stream(stream, head, (remote, local), service, shutdown).await;
+    serve_stream(stream, head, (remote, local), certified, service, shutdown).await;
 }
 
 /// Serves a connection between `remote` and `local` of which `head` has been read already.
@@ -166,10 +172,12 @@ pub async fn serve_stream<S: Service>(
     stream: Stream,
     head: Vec<u8>,
     (remote, local): (SocketAddr, SocketAddr),
+    certified: Option<Arc<str>>,
     service: &Arc<S>,
     shutdown: Shutdown,
 ) {
-    let (peer, commands) = Peer::new(remote, local);
+    let (mut peer, commands) = Peer::new(remote, local);
+    peer.certified = certified;
     let peer = Arc::new(peer);
     let session = service.open(&peer);
     match stream {

@@ -1,17 +1,21 @@
 //! Encryption on the wire: what a stock configuration says of it, and both ends of a handshake.
 //!
 //! The keys are those of the stock programs (`tls.server.mode` and its kin). They may stand in a role's own
-//! configuration file or in the file that `tls.config.file` names, which wins.
+//! configuration file or in the file that `tls.config.file` names, which wins. The keys `listener.*` are ours; they are
+//! read here as they, too, apply before the first request of a connection.
 
 use std::path::PathBuf;
 
+use auth::Network;
 use protocol::java_properties;
 
+use crate::admission::{self, CONNECTIONS_PER_ADDRESS, TRUSTED_PROXIES};
 use crate::settings;
 
 mod acceptor;
 mod connector;
 mod material;
+mod subject;
 
 pub use acceptor::{Acceptor, WATCH_PERIOD};
 pub use connector::Connector;
@@ -35,7 +39,17 @@ pub const KEYS: &[(&str, &str)] = &[
     ("tls.client.trustCertPath", ""),
     ("tls.ciphers", ""),
     ("tls.protocols", ""),
+    (CLIENT_IS_USER, "false"),
+    (CONNECTIONS_PER_ADDRESS, "0"),
+    (TRUSTED_PROXIES, ""),
 ];
+
+const CLIENT_IS_USER: &str = "tls.server.clientIsUser";
+
+/// Whether a key is for [`Settings::read`], known there or misspelt.
+pub fn is_key(key: &str) -> bool {
+    key.starts_with("tls.") || key.starts_with("listener.")
+}
 
 /// Whether a server takes encrypted connections, plain ones, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +92,9 @@ pub struct Settings {
     /// Names of cipher suites and of protocol versions; nothing means all.
     pub ciphers: Vec<String>,
     pub protocols: Vec<String>,
+    /// Whether the common name of a verified client is the user of its unsigned requests.
+    pub client_is_user: bool,
+    pub admission: admission::Rules,
 }
 
 /// Why there is no encryption as configured.
@@ -110,12 +127,14 @@ impl Default for Settings {
             client: Party::default(),
             ciphers: Vec::new(),
             protocols: Vec::new(),
+            client_is_user: false,
+            admission: admission::Rules::default(),
         }
     }
 }
 
 impl Settings {
-    /// Reads the pairs of a configuration, all of them under keys that begin with `tls.`, and over them
+    /// Reads the pairs of a configuration, those that [`is_key`] selects, and over them
     /// the file they name or stock's usual one.
     pub fn read(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, TlsError> {
         let mut given: Vec<(String, String)> = pairs.into_iter().collect();
@@ -129,6 +148,11 @@ impl Settings {
             Err(_) => {}
         }
         Self::from_pairs(&given)
+    }
+
+    /// Whether a certificate that a client shows is checked against an authority.
+    fn verifies_clients(&self) -> bool {
+        self.client_auth != ClientAuth::None && self.server.verify && !self.test_mode
     }
 
     fn from_pairs(given: &[(String, String)]) -> Result<Self, TlsError> {
@@ -147,7 +171,7 @@ impl Settings {
                 trust_path: read.path(trust),
             })
         };
-        let server = party(
+        let mut server = party(
             "tls.server.keyPath",
             "tls.server.certPath",
             "tls.server.authClient",
@@ -166,6 +190,7 @@ impl Settings {
         }
         // Whoever names a certificate or an authority wants it used, unless the opposite is said.
         let bare = server.cert_path.is_none() && !server.verify && !client.verify;
+        server.verify |= server.trust_path.is_some() && !read.is_given("tls.server.authClient");
         Ok(Self {
             mode: read.one_of(
                 "tls.server.mode",
@@ -191,6 +216,8 @@ impl Settings {
             client,
             ciphers: read.list("tls.ciphers"),
             protocols: read.list("tls.protocols"),
+            client_is_user: read.flag(CLIENT_IS_USER)?.unwrap_or_default(),
+            admission: read.admission()?,
         })
     }
 }
@@ -198,6 +225,29 @@ impl Settings {
 struct Reader<'a>(&'a [(String, String)]);
 
 impl Reader<'_> {
+    fn admission(&self) -> Result<admission::Rules, TlsError> {
+        let bad =
+            |key, expected| TlsError::BadValue { key, value: self.text(key).to_owned(), expected };
+        let count = self.text(CONNECTIONS_PER_ADDRESS).parse();
+        let connections_per_address =
+            count.map_err(|_| bad(CONNECTIONS_PER_ADDRESS, "a number, 0 for no limit"))?;
+        let trusted_proxies = match self.text(TRUSTED_PROXIES) {
+            "" => None,
+            "none" => Some(Vec::new()),
+            list => {
+                let networks: Option<_> = list.split(',').map(Network::read).collect();
+                Some(networks.ok_or_else(|| {
+                    bad(TRUSTED_PROXIES, "addresses or networks between commas, or none")
+                })?)
+            }
+        };
+        Ok(admission::Rules { connections_per_address, trusted_proxies })
+    }
+
+    fn is_given(&self, key: &str) -> bool {
+        self.0.iter().any(|(given, _)| given == key)
+    }
+
     /// The last value given, or the default.
     fn text(&self, key: &str) -> &str {
         let given = self.0.iter().rev().find(|(given, _)| given == key);

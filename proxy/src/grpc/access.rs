@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 
+use auth::quota::Of;
 use auth::signature::{self, Wrong};
-use auth::{Access, Action, Asks, Kind, Named, Principal, nameserver};
+use auth::{Access, Action, Asks, Credentials, Kind, Named, Principal, nameserver};
+use http::HeaderMap;
 use protocol::frame::Command;
 use protocol::grpc::*;
 use protocol::reply::{Refusal, ReplyCode};
@@ -44,7 +46,7 @@ pub(super) async fn admit(
     let (messages, bytes) = request.sent();
     let may = |access: &Access, principal: &Principal| -> Result<(), Failure> {
         if messages > 0 {
-            proxy.backend.count_sent(principal.name(), messages, bytes)?;
+            count_sent(proxy, principal.name(), messages, bytes)?;
         }
         if asks < Asks::Whether || principal.is_super() {
             return Ok(());
@@ -67,6 +69,40 @@ pub(super) async fn admit(
         proxy.stats.unsigned.served(source, &group, &name_of(request));
         Ok(())
     })
+}
+
+/// Counts what a user sends, unless it comes too soon.
+fn count_sent(proxy: &Proxy, user: &str, messages: u64, bytes: u64) -> Result<(), Failure> {
+    let quotas = &proxy.config.quotas;
+    if !quotas.is_empty() {
+        let now = proxy.started.elapsed();
+        quotas
+            .check(Of::User, user, now)
+            .map_err(|spent| Failure::new(Code::TooManyRequests, spent.to_string()))?;
+        quotas.take(Of::User, user, messages, bytes, now);
+    }
+    Ok(proxy.backend.count_sent(user, messages, bytes)?)
+}
+
+/// What to sign with for a user who has shown a certificate, if there is such a user.
+pub(crate) async fn credentials_of(proxy: &Proxy, user: &str) -> Option<Credentials> {
+    if proxy.backend.asks() == Asks::Nothing {
+        return None;
+    }
+    proxy.backend.user(user, |access| access.credentials_of(user)).await.ok()?
+}
+
+/// Signs a call for such a user, unless it is signed.
+pub(crate) async fn sign_for(proxy: &Proxy, user: &str, headers: &mut HeaderMap) {
+    if headers.get("authorization").is_some_and(|value| !value.is_empty()) {
+        return;
+    }
+    let Some(credentials) = credentials_of(proxy, user).await else { return };
+    let now = signature::date_time(clock::now_ms());
+    if let (Ok(authorization), Ok(now)) = (credentials.authorization(&now).parse(), now.parse()) {
+        headers.insert("authorization", authorization);
+        headers.insert("x-mq-date-time", now);
+    }
 }
 
 /// The name of a kind of request, without where it stands.
@@ -143,7 +179,9 @@ pub(crate) async fn admit_remoting(
         return Ok(());
     }
     let refused = |remark: String| Refusal::new(ReplyCode::NoPermission, remark);
-    let is_permissive = proxy.backend.is_permissive();
+    // The nameserver is asked in the name of the cluster, so it cannot see to this itself.
+    let changes_mode = nameserver::changes_mode(request);
+    let is_permissive = proxy.backend.is_permissive() && !changes_mode;
     if is_permissive && signature::signer(request).is_none() {
         proxy.stats.unsigned.served_remoting(source, request);
         return Ok(());
@@ -155,6 +193,9 @@ pub(crate) async fn admit_remoting(
             return Ok(());
         }
         let principal = access.authenticate(&claim).map_err(|wrong| refused(wrong.to_string()))?;
+        if changes_mode && !principal.is_super() {
+            return Err(refused("auth.mode can only be changed by a super user".to_owned()));
+        }
         if asks < Asks::Whether {
             return Ok(());
         }

@@ -3,14 +3,13 @@
 use std::net::IpAddr;
 
 use auth::signature::{self, AMAZON, Posted};
-use auth::{Access, Asks, Named, Principal, Secret, Wrong};
+use auth::{Access, Asks, Claim, Named, Principal, Secret, Wrong};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use remoting::clock;
 use remoting::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use remoting::http::{HeaderMap, Method, Reply, Request, StatusCode};
-use tracing::info;
+use remoting::{audit, clock};
 
 use crate::events::needs::{self, Need};
 use crate::proxy::Proxy;
@@ -47,6 +46,28 @@ impl Asked {
         })
     }
 
+    /// The entry of the audit trail, if this is a change.
+    pub(super) fn audit(&self) -> Option<audit::Entry> {
+        let request = self.change.as_ref()?;
+        let given = self.header(AUTHORIZATION.as_str()).unwrap_or_default();
+        let user = match basic(given) {
+            Some((name, _)) => Some(name),
+            None => self.claim_of_amazon(given).ok().map(|claim| claim.user.to_owned()),
+        };
+        // Where the path names nothing, the body does.
+        let body: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
+        let fields = ["EventBusName", "Rule", "Name", "eventBusName", "eventRuleName"];
+        let named = |field: &&str| Some(format!("{field}={}", body[*field].as_str()?));
+        let object: Vec<_> = fields.iter().filter_map(named).collect();
+        Some(audit::Entry::new(&user.unwrap_or_default(), self.source, request, &object.join(" ")))
+    }
+
+    fn claim_of_amazon<'a>(&'a self, authorization: &'a str) -> Result<Claim<'a>, Wrong> {
+        let date_time = self.header("x-amz-date").unwrap_or_default();
+        let posted = Posted { authorization, date_time, body: &self.body };
+        signature::of_amazon(posted, |name| self.header(name), clock::now_ms())
+    }
+
     /// The answer to somebody who may not ask this.
     pub(super) async fn refusal(&self, proxy: &Proxy) -> Option<Reply> {
         let given = self.header(AUTHORIZATION.as_str()).unwrap_or_default();
@@ -57,13 +78,11 @@ impl Asked {
         let whether = proxy.backend.asks() == Asks::Whether;
         // Their signature says nothing of the path.
         let answer = if given.starts_with(AMAZON) && self.operation.is_some() {
-            let date_time = self.header("x-amz-date").unwrap_or_default();
-            let posted = Posted { authorization: given, date_time, body: &self.body };
-            match signature::of_amazon(posted, |name| self.header(name), clock::now_ms()) {
+            match self.claim_of_amazon(given) {
                 Ok(claim) => {
                     let may = |access: &Access| {
                         let who = access.authenticate(&claim);
-                        self.judge(access, who, claim.user, whether)
+                        self.judge(access, who, whether)
                     };
                     proxy.backend.user(claim.user, may).await
                 }
@@ -75,8 +94,7 @@ impl Asked {
                 let reply = self.refused(StatusCode::UNAUTHORIZED, message.to_owned());
                 return Some(reply.with_header(WWW_AUTHENTICATE, "Basic realm=\"ferromq\""));
             };
-            let may =
-                |access: &Access| self.judge(access, access.log_in(&name, &secret), &name, whether);
+            let may = |access: &Access| self.judge(access, access.log_in(&name, &secret), whether);
             proxy.backend.user(&name, may).await
         };
         answer.unwrap_or_else(|unknown| {
@@ -92,7 +110,6 @@ impl Asked {
         &self,
         access: &Access,
         who: Result<Principal, Wrong>,
-        name: &str,
         whether: bool,
     ) -> Option<Reply> {
         let refusal = match who {
@@ -102,10 +119,6 @@ impl Asked {
             Ok(principal) => self.forbidden(access, &principal),
             Err(wrong) => Some((StatusCode::UNAUTHORIZED, wrong.to_string())),
         };
-        if let Some(request) = &self.change {
-            let outcome = if refusal.is_none() { "admitted" } else { "refused" };
-            info!(target: "audit", user = name, source = %self.source, request, outcome, "a change was asked for");
-        }
         refusal.map(|(status, message)| self.refused(status, message))
     }
 

@@ -13,6 +13,7 @@ use protocol::header::Empty;
 use protocol::json;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::{RequestCode, Server};
+use remoting::audit;
 use remoting::connection;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use remoting::peer::{CallError, Peer};
@@ -71,8 +72,14 @@ impl Client {
         self.ended.cancel();
     }
 
-    pub(super) async fn serve(&self, request: Command<'static>) -> Outcome {
+    pub(super) async fn serve(&self, mut request: Command<'static>) -> Outcome {
         use RequestCode as Code;
+        if let Some(user) = self.peer.certified_user(&request)
+            && let Some(credentials) =
+                access::credentials_of(&self.remoting_service.proxy, user).await
+        {
+            credentials.sign(&mut request);
+        }
         let Some(code) = Code::from_wire(request.code) else {
             return Err(Refusal::unsupported(request.code));
         };
@@ -97,9 +104,18 @@ impl Client {
     /// What a nameserver answers to this client.
     pub(super) async fn ask_nameserver(&self, request: Command<'static>) -> Outcome {
         let proxy = &self.remoting_service.proxy;
-        access::admit_remoting(proxy, &request, self.peer.remote.ip()).await?;
-        let admitted = proxy.backend.asks() > Asks::Nothing;
-        proxy.backend.nameserver(request, admitted).await.map_err(failed)
+        let (asks, source) = (proxy.backend.asks() > Asks::Nothing, self.peer.remote.ip());
+        // The nameserver sees this proxy, and not the user.
+        let is_audited = asks && auth::nameserver::is_change(&request);
+        let entry = is_audited.then(|| audit::Entry::of(&request, source));
+        let answer = match access::admit_remoting(proxy, &request, source).await {
+            Ok(()) => proxy.backend.nameserver(request, asks).await.map_err(failed),
+            Err(refusal) => Err(refusal),
+        };
+        if let Some(entry) = entry {
+            entry.ended(&answer);
+        }
+        answer
     }
 
     /// Everything that brokers do for a client depends on this: it goes to all that have its topics.

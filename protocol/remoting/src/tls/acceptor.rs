@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
-use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
+use rustls::{ServerConfig, ServerConnection};
 use tracing::{info, warn};
 
-use super::{Mode, Settings, TlsError, material};
+use super::material::contents;
+use super::{CLIENT_IS_USER, ClientAuth, Mode, Settings, TlsError, material, subject};
+use crate::admission::Admission;
 use crate::process::Shutdown;
 
 /// How often certificate files are looked at.
@@ -20,6 +22,7 @@ pub const WATCH_PERIOD: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub struct Acceptor {
     pub mode: Mode,
+    pub admission: Admission,
     settings: Settings,
     /// The protocols that are offered inside (ALPN).
     offers: Vec<Vec<u8>>,
@@ -32,7 +35,18 @@ pub struct Acceptor {
 impl Acceptor {
     /// Reads the files that are named. Without any, a certificate is made when the first client needs it.
     pub fn new(settings: Settings, offers: &[&[u8]]) -> Result<Arc<Self>, TlsError> {
+        const NEEDED: &str = "tls.server.certPath, tls.server.trustCertPath and tls.server.need.client.auth, \
+                              without tls.server.authClient=false and tls.test.mode.enable=true";
+        if !settings.verifies_clients() {
+            if settings.client_is_user {
+                return Err(TlsError::Unusable(format!("`{CLIENT_IS_USER}` needs {NEEDED}")));
+            }
+            if settings.client_auth != ClientAuth::None {
+                warn!("certificates of clients are not checked: that needs {NEEDED}");
+            }
+        }
         let acceptor = Self {
+            admission: Admission::new(settings.admission.clone()),
             mode: settings.mode,
             offers: offers.iter().map(|it| it.to_vec()).collect(),
             seen: Mutex::new(contents(&files(&settings))),
@@ -55,6 +69,7 @@ impl Acceptor {
     pub fn disabled() -> Arc<Self> {
         Arc::new(Self {
             mode: Mode::Disabled,
+            admission: Admission::default(),
             settings: Settings::default(),
             offers: Vec::new(),
             seen: Mutex::default(),
@@ -74,6 +89,12 @@ impl Acceptor {
         // Two first clients may come at once; both are shown the same certificate.
         self.current.compare_and_swap(&None::<Arc<ServerConfig>>, Some(made));
         self.config()
+    }
+
+    /// The user whom the certificate of a client names, where certificates stand for users.
+    pub(crate) fn user(&self, connection: &ServerConnection) -> Option<Arc<str>> {
+        let chain = connection.peer_certificates().filter(|_| self.settings.client_is_user)?;
+        subject::common_name(chain.first()?).map(Arc::from)
     }
 
     fn build(&self) -> Result<Arc<ServerConfig>, TlsError> {
@@ -138,8 +159,4 @@ fn files(settings: &Settings) -> Vec<PathBuf> {
     let server = &settings.server;
     let named = [&server.cert_path, &server.key_path, &server.trust_path];
     named.into_iter().flatten().cloned().collect()
-}
-
-fn contents(paths: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
-    paths.iter().map(|path| std::fs::read(path).ok()).collect()
 }

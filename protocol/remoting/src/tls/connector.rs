@@ -1,18 +1,35 @@
 //! The client's end, for our own connections to other processes.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tracing::{info, warn};
 
 use super::{Settings, TlsError, material};
 
 /// What our handshakes are made with.
 #[derive(Clone)]
-pub struct Connector(tokio_rustls::TlsConnector);
+pub struct Connector(Arc<Shared>);
+
+struct Shared {
+    settings: Settings,
+    /// Certificate, key and authorities, as far as they are named.
+    files: Vec<PathBuf>,
+    current: Mutex<Current>,
+}
+
+struct Current {
+    /// What the files held when they were last looked at.
+    seen: Vec<Option<Vec<u8>>>,
+    config: Arc<ClientConfig>,
+}
 
 impl std::fmt::Debug for Connector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -26,32 +43,25 @@ impl Connector {
         if !settings.client_enabled {
             return Ok(None);
         }
-        let provider = material::provider(settings)?;
-        let verifier = material::servers(&settings.client, settings.test_mode, &provider)?;
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_protocol_versions(&material::versions(settings)?)
-            .map_err(|error| TlsError::Unusable(error.to_string()))?
-            .dangerous()
-            .with_custom_certificate_verifier(verifier);
-        let party = &settings.client;
-        let config = match (&party.cert_path, &party.key_path) {
-            (Some(cert), Some(key)) if !settings.test_mode => {
-                let identity = material::identity(cert, key, &provider)?;
-                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
-            }
-            _ => builder.with_no_client_auth(),
-        };
-        Ok(Some(Self(Arc::new(config).into())))
+        let client = &settings.client;
+        let named = [&client.cert_path, &client.key_path, &client.trust_path];
+        let files: Vec<_> = named.into_iter().flatten().cloned().collect();
+        let current = Current { seen: material::contents(&files), config: build(settings)? }.into();
+        Ok(Some(Self(Arc::new(Shared { settings: settings.clone(), files, current }))))
     }
 
-    /// Shakes hands with the server behind `host`.
+    /// Shakes hands with the server behind `host`, with the certificates as they are in their files now.
     pub async fn connect(
         &self,
         host: &str,
         stream: TcpStream,
     ) -> std::io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
-        self.0.connect(name, stream).await
+        if !self.0.files.is_empty() {
+            let shared = self.0.clone();
+            tokio::task::spawn_blocking(move || shared.refresh()).await?;
+        }
+        TlsConnector::from(self.0.config()).connect(name, stream).await
     }
 
     /// The same for who has nothing else to do meanwhile; shakes hands with the first byte.
@@ -61,7 +71,47 @@ impl Connector {
         stream: std::net::TcpStream,
     ) -> std::io::Result<StreamOwned<ClientConnection, std::net::TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
-        let connection = ClientConnection::new(self.0.config().clone(), name);
+        let connection = ClientConnection::new(self.0.config(), name);
         Ok(StreamOwned::new(connection.map_err(std::io::Error::other)?, stream))
     }
+}
+
+impl Shared {
+    fn config(&self) -> Arc<ClientConfig> {
+        self.current.lock().config.clone()
+    }
+
+    /// Takes files that have changed; what cannot be used changes nothing.
+    fn refresh(&self) {
+        let now = material::contents(&self.files);
+        if now == self.current.lock().seen {
+            return;
+        }
+        match build(&self.settings) {
+            Ok(config) => {
+                *self.current.lock() = Current { seen: now, config };
+                info!(files = ?self.files, "the client certificate is read again");
+            }
+            Err(error) => warn!(%error, "the client certificate in use stays"),
+        }
+    }
+}
+
+fn build(settings: &Settings) -> Result<Arc<ClientConfig>, TlsError> {
+    let provider = material::provider(settings)?;
+    let verifier = material::servers(&settings.client, settings.test_mode, &provider)?;
+    let builder = ClientConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&material::versions(settings)?)
+        .map_err(|error| TlsError::Unusable(error.to_string()))?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    let party = &settings.client;
+    let config = match (&party.cert_path, &party.key_path) {
+        (Some(cert), Some(key)) if !settings.test_mode => {
+            let identity = material::identity(cert, key, &provider)?;
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
+        _ => builder.with_no_client_auth(),
+    };
+    Ok(Arc::new(config))
 }

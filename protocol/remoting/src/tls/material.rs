@@ -1,6 +1,6 @@
 //! Certificates and keys out of their files, and whom to believe.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -50,6 +50,11 @@ pub(super) fn versions(
         return Err(TlsError::Unusable("`tls.protocols` names neither TLSv1.2 nor TLSv1.3".into()));
     }
     Ok(versions)
+}
+
+/// What files hold, to see later whether they have changed.
+pub(super) fn contents(paths: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
+    paths.iter().map(|path| std::fs::read(path).ok()).collect()
 }
 
 fn unusable(path: &Path, reason: impl std::fmt::Display) -> TlsError {

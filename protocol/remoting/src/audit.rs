@@ -1,0 +1,165 @@
+//! The audit trail: a log line for each change, with who asked, from where, for what, and how it ended.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+
+use auth::signature::ACCESS_KEY;
+use http::StatusCode;
+use protocol::body::{CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList};
+use protocol::frame::Command;
+use protocol::reply::{Refusal, ReplyCode};
+use protocol::request::RequestCode as Code;
+use protocol::{java_properties, json};
+use tracing::{info, warn};
+
+use crate::outbox::{Chunk, Outbox};
+
+/// The target of these lines in the log.
+pub const TARGET: &str = "audit";
+/// Of a text that a client chose.
+const CHARS_MAX: usize = 1000;
+/// Larger bodies are not searched for names: this happens before their sender is known.
+const BODY_BYTES_MAX: usize = 64 * 1024;
+/// Header fields that say what is changed. Others may hold secrets.
+const NAMING: &str = "topic group groupName consumerGroup srcGroup destGroup username subject resource brokerName \
+                      brokerId brokerControllerIdsToClean namespace key timestamp";
+
+/// A change that was asked for. Its line is written when this is dropped, so also for a client that does not wait.
+#[derive(Debug)]
+pub struct Entry {
+    user: String,
+    source: IpAddr,
+    request: String,
+    object: String,
+    outcome: OnceLock<Outcome>,
+}
+
+#[derive(Debug)]
+enum Outcome {
+    Done,
+    Denied,
+    Failed(String),
+    /// It is served later, with another entry.
+    Postponed,
+}
+
+impl Entry {
+    pub fn new(user: &str, source: IpAddr, request: &str, object: &str) -> Self {
+        let [user, request, object] =
+            [user, request, object].map(|text| text.chars().take(CHARS_MAX).collect());
+        Self { user, source, request, object, outcome: OnceLock::new() }
+    }
+
+    /// The entry of a remoting request.
+    pub fn of(request: &Command<'_>, source: IpAddr) -> Self {
+        let code = Code::from_wire(request.code);
+        let field = |name| Some(format!("{name}={}", request.fields.get(name)?));
+        let mut named: Vec<_> = NAMING.split(' ').filter_map(field).collect();
+        named.extend(code.and_then(|code| named_in_body(code, &request.body)).unwrap_or_default());
+        let name = code.map_or_else(|| request.code.to_string(), |code| format!("{code:?}"));
+        Self::new(
+            request.fields.get(ACCESS_KEY).unwrap_or_default(),
+            source,
+            &name,
+            &named.join(" "),
+        )
+    }
+
+    /// This is its answer.
+    pub fn ended(self, answer: &Result<Command<'_>, Refusal>) {
+        self.answered(
+            answer.as_ref().map_or_else(|refusal| refusal.code.to_wire(), |reply| reply.code),
+        );
+    }
+
+    fn answered(&self, reply: i32) {
+        self.outcome.get_or_init(|| match ReplyCode::from_wire(reply) {
+            Some(ReplyCode::Success) => Outcome::Done,
+            Some(ReplyCode::NoPermission) => Outcome::Denied,
+            Some(code) => Outcome::Failed(format!("{code:?}")),
+            None => Outcome::Failed(reply.to_string()),
+        });
+    }
+
+    /// It was answered with this HTTP status.
+    pub(crate) fn answered_over_http(&self, status: StatusCode) {
+        self.outcome.get_or_init(|| match status {
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Denied,
+            status if status.is_success() => Outcome::Done,
+            status => Outcome::Failed(status.to_string()),
+        });
+    }
+
+    /// Takes the outcome from what `serve` answers to a request of this code, now or later. `serve` returns false
+    /// if it has put the request aside.
+    pub fn watch(self, code: i32, out: &mut Outbox, serve: impl FnOnce(&mut Outbox) -> bool) {
+        let (earlier, waiting) = (std::mem::take(&mut out.now.answered), out.later.len());
+        if !serve(out) {
+            self.outcome.get_or_init(|| Outcome::Postponed);
+        }
+        self.look_at(code, &out.now);
+        out.now.answered.append(earlier);
+        let entry = Arc::new(self);
+        for (bytes, answer) in out.later.split_off(waiting) {
+            let entry = entry.clone();
+            let watched = async move {
+                let chunk = answer.await;
+                entry.look_at(code, &chunk);
+                chunk
+            };
+            out.later.push((bytes, Box::pin(watched)));
+        }
+    }
+
+    fn look_at(&self, code: i32, chunk: &Chunk) {
+        if let Some(reply) = chunk.answered.reply_to(code) {
+            self.answered(reply);
+        }
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let Self { user, source, request, object, outcome } = &*self;
+        let outcome = match outcome.get() {
+            Some(Outcome::Postponed) => return,
+            Some(Outcome::Denied) => {
+                // Anybody can cause these, so the log limits them as it does other warnings.
+                return warn!(target: TARGET, user, %source, request, object, outcome = "denied", "a change was asked for");
+            }
+            Some(Outcome::Done) => "done",
+            Some(Outcome::Failed(why)) => &format!("failed: {why}"),
+            None => "unknown",
+        };
+        info!(target: TARGET, user, %source, request, object, outcome, "a change was asked for");
+    }
+}
+
+/// What a request changes, where its body says that. Of settings only the keys are taken.
+fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
+    if body.len() > BODY_BYTES_MAX {
+        return None;
+    }
+    let group = |config: &SubscriptionGroupConfig| format!("group={}", config.group_name);
+    Some(match code {
+        Code::UpdateBrokerConfig | Code::UpdateNamesrvConfig | Code::UpdateControllerConfig => {
+            let settings = java_properties::read(std::str::from_utf8(body).ok()?);
+            settings.keys().map(|key| format!("key={key}")).collect()
+        }
+        Code::UpdateSubscriptionGroup => vec![group(&json::read(body).ok()?)],
+        Code::UpdateSubscriptionGroupList => {
+            let list: SubscriptionGroupList = json::read(body).ok()?;
+            list.group_config_list.iter().map(group).collect()
+        }
+        Code::UpdateTopicList => {
+            let list: CreateTopicListRequestBody = json::read(body).ok()?;
+            list.topic_config_list.iter().map(|it| format!("topic={}", it.topic_name)).collect()
+        }
+        Code::AuthCreateAcl | Code::AuthUpdateAcl => {
+            let acl: auth::Acl = json::read(body).ok()?;
+            let entries = acl.policies.iter().flat_map(|policy| &policy.entries);
+            entries.map(|entry| format!("resource={}", entry.resource)).collect()
+        }
+        _ => return None,
+    })
+}
