@@ -72,6 +72,21 @@ impl Reloads {
     }
 }
 
+/// For roles that read their file at the start only: a SIGHUP that is meant for all processes must not end them.
+pub(crate) fn decline(path: Option<&Path>) -> Result<()> {
+    if path.is_some() {
+        let mut hangup = signal(SignalKind::hangup())?;
+        tokio::spawn(async move {
+            while hangup.recv().await.is_some() {
+                warn!(
+                    "only brokers read their configuration file again; restart this process for that"
+                );
+            }
+        });
+    }
+    Ok(())
+}
+
 fn read(path: &Path, flags: &[(String, String)]) -> Result<Given> {
     let mut given = Given::load(Some(path), "broker")?;
     monitoring::take(&mut given.pairs, monitoring::BROKER_PORT)?;

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use crate::config::Given;
 use crate::flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, flag_pairs};
 use crate::monitoring::Monitoring;
-use crate::reload::Reloads;
+use crate::reload::{self, Reloads};
 use crate::{log, monitoring};
 
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
@@ -204,6 +204,7 @@ fn greet(map: SocketAddr, work: SocketAddr, door: &[SocketAddr], store: &Path, t
 
 /// A nameserver.
 pub(crate) async fn nameserver(args: Role) -> Result<()> {
+    reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let (mut given, home) =
         (nameserver_settings(args.config.as_deref(), &args.settings)?, args.data);
@@ -223,6 +224,7 @@ pub(crate) async fn nameserver(args: Role) -> Result<()> {
 
 /// A controller that is alone in its process. Its settings are those it has in a nameserver's.
 pub(crate) async fn controller(args: ControllerRole) -> Result<()> {
+    reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let mut given = nameserver_settings(args.config.as_deref(), &args.settings)?;
     let place = monitoring::take(&mut given.pairs, monitoring::CONTROLLER_PORT)?;
@@ -338,6 +340,7 @@ fn default_store(stock: bool) -> String {
 
 /// A proxy.
 pub(crate) async fn proxy(args: ProxyRole) -> Result<()> {
+    reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let mut over = flag_pairs(&args.settings)?;
     if let Some(namesrv) = args.namesrv {

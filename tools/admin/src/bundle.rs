@@ -87,8 +87,15 @@ async fn collect(cluster: &Cluster) -> Value {
 
 /// Settings whose names promise a secret keep their names only.
 fn without_secrets(settings: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    const SECRET: [&str; 6] =
-        ["password", "secret", "token", "accesskey", "credential", "authenticationuser"];
+    const SECRET: [&str; 7] = [
+        "password",
+        "secret",
+        "token",
+        "accesskey",
+        "credential",
+        "authenticationuser",
+        "exporterheader",
+    ];
     let hide = |(key, value): (String, String)| {
         let lower = key.to_lowercase();
         let hidden = !value.is_empty() && SECRET.iter().any(|word| lower.contains(word));

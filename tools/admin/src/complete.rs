@@ -67,6 +67,8 @@ fn target(words: &[String]) -> Target {
         encryption: Encryption {
             tls: words.iter().any(|word| word == "--tls"),
             trust: after(["--trust", "--trust"]).map(Into::into),
+            tls_cert: after(["--tls-cert"; 2]).map(Into::into),
+            tls_key: after(["--tls-key"; 2]).map(Into::into),
         },
     }
 }

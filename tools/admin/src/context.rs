@@ -38,6 +38,14 @@ pub struct Context {
     /// Whom to believe, in PEM; without it servers are not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<PathBuf>,
+    /// The certificate that is shown to servers, and its key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_cert: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_key: Option<PathBuf>,
+    /// A proxy, `host:port`, for what is about events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
 }
 
 impl std::fmt::Debug for Context {
@@ -156,6 +164,15 @@ enum Command {
         /// A file of certificates to believe
         #[arg(long, requires = "tls")]
         trust: Option<PathBuf>,
+        /// A certificate to show to servers
+        #[arg(long, requires = "tls")]
+        tls_cert: Option<PathBuf>,
+        /// Its private key, unless that is in the same file
+        #[arg(long, requires = "tls_cert")]
+        tls_key: Option<PathBuf>,
+        /// A proxy, `host:port`, for the commands about events
+        #[arg(long)]
+        proxy: Option<String>,
     },
     /// Make a context the current one
     Use { name: String },
@@ -182,10 +199,16 @@ pub fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             table.print(args.output, out)?;
             return Ok(());
         }
-        Command::Set { name, namesrv, access_key, tls, trust } => {
+        Command::Set { name, namesrv, access_key, tls, trust, tls_cert, tls_key, proxy } => {
             let secret_key = access_key.is_some().then(crate::terminal::first_line).transpose()?;
+            // A context is used from any folder.
+            let whole = |path: Option<PathBuf>| path.map(std::path::absolute).transpose();
+            let (trust, tls_cert, tls_key) = (whole(trust)?, whole(tls_cert)?, whole(tls_key)?);
             all.current.get_or_insert_with(|| name.clone());
-            all.contexts.insert(name, Context { namesrv, access_key, secret_key, tls, trust });
+            all.contexts.insert(
+                name,
+                Context { namesrv, access_key, secret_key, tls, trust, tls_cert, tls_key, proxy },
+            );
         }
         Command::Use { name } => {
             all.find(Some(&name))?;

@@ -118,7 +118,7 @@ async fn nameservers(cluster: &Cluster, findings: &mut Vec<Finding>) -> ClusterI
                 findings.push(Finding::fine(
                     about,
                     format!(
-                        "answers in {took} ms, brokers known: {}",
+                        "answers in {took} ms, broker groups known: {}",
                         info.broker_addr_table.len()
                     ),
                 ));
@@ -321,6 +321,10 @@ fn safety(info: &ClusterInfo, seen: &[Seen]) -> Vec<Finding> {
         } else if elects && group.broker_addrs.len() < 2 {
             let todo = "start its other brokers: nobody can take its place, and of three one alone takes no messages";
             findings.push(Finding::new(Grade::Warning, about, "has one broker left", todo));
+        } else if elects && group.broker_addrs.len() == 2 {
+            let said = "has two brokers: after one more loss no message has a copy";
+            let todo = "start a third; `ferromq admin getSyncStateSet` names one that is gone";
+            findings.push(Finding::new(Grade::Warning, about, said, todo));
         }
     }
     for it in seen {
@@ -442,6 +446,7 @@ mod tests {
         };
         assert_eq!(graded(&[0, 2, 3]), None);
         assert_eq!(graded(&[2, 3]), Some(Grade::Problem));
+        assert_eq!(graded(&[0, 2]), Some(Grade::Warning));
         assert_eq!(graded(&[0]), Some(Grade::Warning));
     }
 

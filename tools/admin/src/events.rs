@@ -1,22 +1,23 @@
 //! The event bridge from the command line: everything goes through the HTTP interface of a proxy.
 
 mod event;
+mod flags;
 mod print;
 mod rule;
 mod schema;
-mod server;
+pub(crate) mod server;
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use remoting::clock;
 use serde_json::{Value, json};
 
 use event::EventArgs;
-use print::{list, say, show, table, text, time};
+use flags::json_of;
+use print::{say, text, time};
 use rule::{RuleArgs, TargetArgs};
-use server::{JSON, Server};
+use server::{DryRun, JSON, Server};
 
 /// What can be done to and with events.
 #[derive(Debug, Subcommand)]
@@ -38,7 +39,7 @@ pub enum Command {
 }
 
 pub fn run(command: Command) -> Result<()> {
-    match command {
+    let done = match command {
         Command::Event(args) => event::run(args),
         Command::Bus(args) => bus(args),
         Command::Rule(args) => rule::run(args),
@@ -46,16 +47,8 @@ pub fn run(command: Command) -> Result<()> {
         Command::Connection(args) => connection(args),
         Command::Schema(args) => schema::run(args),
         Command::Apply(args) => apply(args),
-    }
-}
-
-/// Which bus is meant.
-#[derive(Debug, Args)]
-pub struct OnBus {
-    #[arg(short, long, global = true, default_value = "default")]
-    bus: String,
-    #[command(flatten)]
-    server: Server,
+    };
+    done.or_else(|error| say(&error.downcast::<DryRun>()?.to_string()))
 }
 
 #[derive(Debug, Args)]
@@ -117,14 +110,6 @@ pub struct ApplyArgs {
     file: PathBuf,
 }
 
-fn json_of(text: &str, what: &str) -> Result<Value> {
-    serde_json::from_str(text).with_context(|| format!("the {what} is no JSON"))
-}
-
-fn ago(hours: f64) -> i64 {
-    clock::now_ms() - (hours * 3_600_000.0) as i64
-}
-
 fn bus(args: BusArgs) -> Result<()> {
     let server = &args.server;
     match args.command {
@@ -135,15 +120,15 @@ fn bus(args: BusArgs) -> Result<()> {
                 let topic = bus["topic"].as_str().map_or_else(|| name.clone(), str::to_owned);
                 [name, topic, text(&bus["description"])]
             };
-            table(["BUS", "TOPIC", "DESCRIPTION"], list(&answer["buses"]).map(row))
+            server.out.table(["BUS", "TOPIC", "DESCRIPTION"], &answer["buses"], row)
         }
-        BusCommand::Show { name } => show(&server.get(&format!("/v1/buses/{name}"))?),
+        BusCommand::Show { name } => server.out.show(&server.get(&format!("/v1/buses/{name}"))?),
         BusCommand::Create { name, topic, description } => {
             let mut bus = json!({ "description": description });
             if let Some(topic) = topic {
                 bus["topic"] = topic.into();
             }
-            show(&server.put(&format!("/v1/buses/{name}"), &bus)?)
+            server.out.show(&server.put(&format!("/v1/buses/{name}"), &bus)?)
         }
         BusCommand::Delete { name } => {
             server.ask("DELETE", &format!("/v1/buses/{name}"), JSON, "").map(|_| ())
@@ -159,12 +144,14 @@ fn connection(args: ConnectionArgs) -> Result<()> {
             let row = |one: &Value| {
                 [text(&one["name"]), text(&one["auth"]["type"]), time(&one["createdMs"])]
             };
-            table(["CONNECTION", "TYPE", "CREATED"], list(&answer["connections"]).map(row))
+            server.out.table(["CONNECTION", "TYPE", "CREATED"], &answer["connections"], row)
         }
         ConnectionCommand::Save { name } => {
             let auth = std::io::read_to_string(std::io::stdin())?;
             let auth = json_of(&auth, "text on standard input")?;
-            show(&server.put(&format!("/v1/connections/{name}"), &json!({ "auth": auth }))?)
+            server
+                .out
+                .show(&server.put(&format!("/v1/connections/{name}"), &json!({ "auth": auth }))?)
         }
         ConnectionCommand::Delete { name } => {
             server.ask("DELETE", &format!("/v1/connections/{name}"), JSON, "").map(|_| ())
@@ -179,7 +166,9 @@ fn apply(args: ApplyArgs) -> Result<()> {
     let applied = &answer["applied"];
     let (buses, rules) = (&applied["buses"], &applied["rules"]);
     let (connections, schemas) = (&applied["connections"], &applied["schemas"]);
-    say(&format!(
-        "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas"
-    ))
+    args.server.out.tell(applied, || {
+        say(&format!(
+            "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas"
+        ))
+    })
 }

@@ -55,7 +55,7 @@ pub enum Command {
     Doctor(doctor::Args),
     /// Collect what helps to find a cause, without secrets
     Debug(bundle::Args),
-    /// Write topics, groups and users into one file
+    /// Write topics, groups, users and event rules into one file
     Export(transfer::Export),
     /// Make a cluster like such a file, or compare it with one
     Import(transfer::Import),
@@ -81,8 +81,8 @@ pub fn run(command: Command) -> ExitCode {
         Command::Context(args) => Ok(context::run(args, out).map(|()| None)?),
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),
         Command::Debug(args) => Ok(bundle::run(args, out).await.map(|()| None)?),
-        Command::Export(args) => Ok(transfer::export(args, out).await.map(|()| None)?),
-        Command::Import(args) => Ok(transfer::import(args, out).await.map(|()| None)?),
+        Command::Export(args) => transfer::export(args, out).await.map(|()| None),
+        Command::Import(args) => transfer::import(args, out).await.map(|()| None),
         Command::Admin { words } => {
             Ok(stock::run(&words, &Target::default(), out, &mut std::io::stderr()).await?)
         }

@@ -30,14 +30,24 @@ pub struct Encryption {
     /// Encrypt, and believe only servers that these certificates stand for, in PEM [default: $FERROMQ_TRUST]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub trust: Option<PathBuf>,
+    /// Encrypt, and show this certificate to servers, in PEM [default: $FERROMQ_TLS_CERT]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
+    pub tls_cert: Option<PathBuf>,
+    /// Its private key, unless that is in the same file [default: $FERROMQ_TLS_KEY]
+    #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
+    pub tls_key: Option<PathBuf>,
 }
 
 impl Encryption {
     /// What the flags, the environment and the context say, in this order.
     pub(crate) fn connector(&self, context: &Context) -> Result<Option<tls::Connector>, Failure> {
-        let trust = self.trust.clone().or_else(|| set("FERROMQ_TRUST").map(PathBuf::from));
+        let file =
+            |flag: &Option<PathBuf>, name| flag.clone().or_else(|| set(name).map(PathBuf::from));
+        let trust = file(&self.trust, "FERROMQ_TRUST");
+        let (cert, key) =
+            (file(&self.tls_cert, "FERROMQ_TLS_CERT"), file(&self.tls_key, "FERROMQ_TLS_KEY"));
         let encrypts = match set("FERROMQ_TLS").as_deref() {
-            _ if self.tls || trust.is_some() => true,
+            _ if self.tls || trust.is_some() || cert.is_some() => true,
             None => context.tls,
             Some("true") => true,
             Some("false") => false,
@@ -47,10 +57,15 @@ impl Encryption {
             }
         };
         let trust_path = trust.or_else(|| context.trust.clone());
-        let client = tls::Party { verify: trust_path.is_some(), trust_path, ..Default::default() };
+        let (cert_path, key) = match cert {
+            Some(cert) => (Some(cert), key),
+            None => (context.tls_cert.clone(), context.tls_key.clone()),
+        };
+        let key_path = key.or_else(|| cert_path.clone());
+        let client = tls::Party { verify: trust_path.is_some(), trust_path, cert_path, key_path };
         let settings = tls::Settings {
             client_enabled: encrypts,
-            test_mode: !client.verify,
+            test_mode: false,
             client,
             ..tls::Settings::default()
         };
@@ -66,22 +81,29 @@ pub(crate) fn set(name: &str) -> Option<String> {
 impl Target {
     /// The cluster that the flags, the environment, the current context or the default name, in this order.
     pub fn cluster(&self) -> Result<Cluster, Failure> {
-        let given =
-            self.namesrv.clone().or_else(|| set("NAMESRV_ADDR").filter(|_| self.context.is_none()));
-        let contexts = if given.is_some() && self.context.is_none() {
-            Contexts::default()
-        } else {
-            Contexts::load()?
-        };
-        let context = contexts.find(self.context.as_deref())?.cloned().unwrap_or_default();
+        let context = self.context()?;
         let of_context = Some(context.namesrv.clone()).filter(|it| !it.is_empty());
         let nameservers =
-            given.or(of_context).unwrap_or_else(|| cluster::DEFAULT_NAMESERVER.to_owned());
-        let from_environment =
-            || Some(auth::Credentials::new(set("FERROMQ_ACCESS_KEY")?, set("FERROMQ_SECRET_KEY")?));
-        let credentials =
-            context.credentials().or_else(from_environment).or_else(context::of_stock_tools);
-        let connector = self.encryption.connector(&context)?;
-        Cluster::new(&nameservers, credentials, connector)
+            self.given().or(of_context).unwrap_or_else(|| cluster::DEFAULT_NAMESERVER.to_owned());
+        Cluster::new(&nameservers, credentials(&context), self.encryption.connector(&context)?)
     }
+
+    /// The context that applies; an empty one where nameservers are named instead.
+    pub(crate) fn context(&self) -> Result<Context, Failure> {
+        if self.given().is_some() && self.context.is_none() {
+            return Ok(Context::default());
+        }
+        Ok(Contexts::load()?.find(self.context.as_deref())?.cloned().unwrap_or_default())
+    }
+
+    fn given(&self) -> Option<String> {
+        self.namesrv.clone().or_else(|| set("NAMESRV_ADDR").filter(|_| self.context.is_none()))
+    }
+}
+
+/// Who asks: the user of the context, of the environment, or of the stock tool.
+fn credentials(context: &Context) -> Option<auth::Credentials> {
+    let from_environment =
+        || Some(auth::Credentials::new(set("FERROMQ_ACCESS_KEY")?, set("FERROMQ_SECRET_KEY")?));
+    context.credentials().or_else(from_environment).or_else(context::of_stock_tools)
 }

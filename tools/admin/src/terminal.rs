@@ -30,3 +30,13 @@ pub(crate) fn first_line() -> Result<String, Failure> {
     }
     Ok(secret.to_owned())
 }
+
+/// Asks whether to go on; `what` is the sentence without its end.
+pub(crate) fn confirm(what: &str) -> Result<(), Failure> {
+    let mut err = std::io::stderr().lock();
+    write!(err, "{what}? [y/N] ")?;
+    err.flush()?;
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(()) } else { Err(Failure::Declined) }
+}

@@ -5,6 +5,7 @@ use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use protocol::header::auth::DeleteAcl;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::header::topic::DeleteTopic;
 use serde::{Deserialize, Serialize};
@@ -12,18 +13,30 @@ use serde_json::json;
 
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
+use crate::events::server::Server;
 use crate::failure::Failure;
 use crate::manage::common::{Common, masters};
 use crate::output::Table;
 use crate::stock::{groups, topics};
 
-/// The file: topics, groups and users by name. Passwords are not in it.
+mod bridge;
+
+use bridge::{Definition, Kind};
+
+/// The file: everything by name. Passwords are not in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Setup {
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Group>,
     pub users: BTreeMap<String, Account>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub buses: BTreeMap<String, Definition>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub destinations: BTreeMap<String, Definition>,
+    /// By `BUS/RULE`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub rules: BTreeMap<String, Definition>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +93,35 @@ pub struct Account {
     pub permissions: Vec<PolicyEntry>,
 }
 
+impl Setup {
+    fn definitions(&self, kind: Kind) -> &BTreeMap<String, Definition> {
+        match kind {
+            Kind::Bus => &self.buses,
+            Kind::Destination => &self.destinations,
+            Kind::Rule => &self.rules,
+        }
+    }
+
+    /// The event bridge looks after its own topics and groups; with them it would lose its rules and positions.
+    fn without_those_of_the_bridge(mut self) -> Self {
+        let is_own = |name: &str| name.split(['_', '%']).next() == Some("EVENTBRIDGE");
+        self.topics.retain(|name, _| !is_own(name));
+        self.groups.retain(|name, _| !is_own(name));
+        self
+    }
+
+    fn has_events(&self) -> bool {
+        Kind::ALL.iter().any(|kind| !self.definitions(*kind).is_empty())
+    }
+
+    /// The same with what the event bridge has, if there is a proxy to ask.
+    fn with_events(self, proxy: Option<&Server>) -> anyhow::Result<Self> {
+        let Some(proxy) = proxy else { return Ok(self) };
+        let [buses, destinations, rules] = bridge::load(proxy)?;
+        Ok(Self { buses, destinations, rules, ..self })
+    }
+}
+
 impl From<&TopicConfig> for Topic {
     fn from(it: &TopicConfig) -> Self {
         Self {
@@ -105,11 +147,14 @@ impl From<&SubscriptionGroupConfig> for Group {
     }
 }
 
-/// Write the topics, groups and users of a cluster into one file.
+/// Write the topics, groups, users and event rules of a cluster into one file.
 #[derive(Debug, clap::Args)]
 pub struct Export {
     /// The file; without it, standard output
     file: Option<PathBuf>,
+    /// A proxy, `host:port`, for event buses, destinations and rules [default: that of the context]
+    #[arg(long)]
+    proxy: Option<String>,
     #[command(flatten)]
     common: Common,
 }
@@ -123,12 +168,16 @@ pub struct Import {
     /// Also delete what is not in the file
     #[arg(long)]
     prune: bool,
+    /// A proxy, `host:port`, for event buses, destinations and rules [default: that of the context]
+    #[arg(long)]
+    proxy: Option<String>,
     #[command(flatten)]
     common: Common,
 }
 
-pub async fn export(args: Export, out: &mut dyn Write) -> Result<(), Failure> {
-    let setup = load(&args.common.target.cluster()?).await?;
+pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
+    let proxy = Server::of(&args.common.target, args.proxy)?;
+    let setup = load(&args.common.target.cluster()?).await?.with_events(proxy.as_ref())?;
     let text = toml::to_string_pretty(&setup).map_err(|error| Failure::Wrong(error.to_string()))?;
     match args.file {
         Some(file) => std::fs::write(&file, text)
@@ -155,9 +204,7 @@ pub(crate) async fn load(cluster: &Cluster) -> Result<Setup, Failure> {
         for user in cluster.users(&address, None).await.unwrap_or_default() {
             let acl = cluster
                 .acl(&address, &format!("User:{}", user.username))
-                .await
-                .ok()
-                .flatten()
+                .await?
                 .unwrap_or_default();
             setup.users.entry(user.username.clone()).or_insert_with(|| Account {
                 admin: user.user_type.is_some_and(|it| it.eq_ignore_ascii_case("super")),
@@ -166,7 +213,7 @@ pub(crate) async fn load(cluster: &Cluster) -> Result<Setup, Failure> {
             });
         }
     }
-    Ok(setup)
+    Ok(setup.without_those_of_the_bridge())
 }
 
 fn read(file: &Path) -> Result<Setup, Failure> {
@@ -220,28 +267,45 @@ fn changes<'s>(wanted: &'s Setup, there: &'s Setup, prune: bool) -> Vec<Change<'
     of("topic", &wanted.topics, &there.topics, prune, &mut all);
     of("group", &wanted.groups, &there.groups, prune, &mut all);
     of("user", &wanted.users, &there.users, prune, &mut all);
+    let mut events = Vec::new();
+    for kind in Kind::ALL {
+        of(kind.name(), wanted.definitions(kind), there.definitions(kind), prune, &mut events);
+    }
+    // What others refer to is made first, and deleted last.
+    let (gone, made): (Vec<_>, Vec<_>) = events.into_iter().partition(|it| it.how == How::Delete);
+    all.extend(made.into_iter().chain(gone.into_iter().rev()));
     all
 }
 
-pub async fn import(args: Import, out: &mut dyn Write) -> Result<(), Failure> {
-    let Import { file, prune, common } = args;
-    let wanted = read(&file)?;
+pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
+    let Import { file, prune, proxy, common } = args;
+    let wanted = read(&file)?.without_those_of_the_bridge();
     let cluster = common.target.cluster()?;
-    let there = load(&cluster).await?;
+    // A file that was exported without a proxy says nothing of events, so none of them are pruned.
+    let proxy = Server::of(&common.target, proxy)?.filter(|_| wanted.has_events());
+    if wanted.has_events() && proxy.is_none() {
+        return Err(Failure::Wrong(
+            "the file has event buses or rules: add --proxy HOST:PORT".to_owned(),
+        )
+        .into());
+    }
+    let there = load(&cluster).await?.with_events(proxy.as_ref())?;
     let changes = changes(&wanted, &there, prune);
     let deleted = changes.iter().filter(|it| it.how == How::Delete).count();
     if deleted > 0 {
         common.confirm(&format!(
-            "delete {deleted} topics, groups and users that are not in the file"
+            "delete {deleted} topics, groups, users, buses and rules that are not in the file"
         ))?;
     }
     let mut table = Table::new("kind name change");
     for change in &changes {
         let mut said = format!("{:?}", change.how).to_lowercase();
-        if !common.dry_run
-            && let Some(hint) = apply(&cluster, change, &wanted, &there).await?
-        {
-            said = hint;
+        match Kind::named(change.kind).zip(proxy.as_ref()) {
+            _ if common.dry_run => {}
+            Some((kind, proxy)) => {
+                bridge::apply(proxy, kind, change.name, wanted.definitions(kind).get(change.name))?
+            }
+            None => said = apply(&cluster, change, &wanted, &there).await?.unwrap_or(said),
         }
         table.row([json!(change.kind), json!(change.name), json!(said)]);
     }
@@ -303,7 +367,9 @@ async fn apply(
             }
             (_, How::Delete) => cluster.delete_user(&address, name).await?,
             (_, How::Create) => {
-                return Ok(Some(format!("needs a password: ferromq user create {name}")));
+                return Ok(Some(format!(
+                    "needs a password: ferromq user create {name}, then import again"
+                )));
             }
             (_, How::Change) => change_user(cluster, &address, name, &wanted.users[name]).await?,
         }
@@ -328,9 +394,25 @@ async fn change_user(
     };
     cluster.put_user(address, &user, false).await?;
     let subject = format!("User:{name}");
-    let new = cluster.acl(address, &subject).await?.is_none();
-    let policies = vec![Policy { policy_type: None, entries: it.permissions.clone() }];
-    cluster.put_acl(address, &Acl { subject, policies }, new).await
+    let old = cluster.acl(address, &subject).await?;
+    if !it.permissions.is_empty() {
+        let policies = vec![Policy { policy_type: None, entries: it.permissions.clone() }];
+        cluster
+            .put_acl(address, &Acl { subject: subject.clone(), policies }, old.is_none())
+            .await?;
+    }
+    // Brokers add to what a user may do, so what the file no longer has must be taken away.
+    for policy in old.unwrap_or_default().policies {
+        for PolicyEntry { resource, .. } in policy.entries {
+            if it.permissions.iter().all(|kept| kept.resource != resource) {
+                let (subject, policy_type) = (Some(subject.clone()), policy.policy_type.clone());
+                cluster
+                    .ask(address, &DeleteAcl { subject, policy_type, resource: Some(resource) })
+                    .await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Attributes travel as what is added and what goes.

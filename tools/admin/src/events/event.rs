@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use remoting::clock;
 use serde_json::{Value, json};
 
-use super::print::{list, say, show, table, text, time};
+use super::flags::{OnBus, ago, json_of};
+use super::print::{list, say, text, time};
 use super::server::{JSON, Server, encoded};
-use super::{OnBus, ago, json_of};
 
 #[derive(Debug, Args)]
 pub struct EventArgs {
@@ -97,7 +97,8 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
     match args.command {
         EventCommand::Put(put) => put_event(server, &base, put),
         EventCommand::Show { id } => {
-            say(&fate(&server.get(&format!("{base}/events/{}", encoded(&id)))?))
+            let answer = server.get(&format!("{base}/events/{}", encoded(&id)))?;
+            server.out.tell(&answer, || say(&fate(&answer)))
         }
         EventCommand::List { r#type, source, hours, limit } => {
             let mut path = format!("{base}/events?limit={limit}&fromMs={}", ago(hours));
@@ -116,7 +117,7 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                     text(&event["source"]),
                 ]
             };
-            table(["STORED", "ID", "TYPE", "SOURCE"], list(&found["events"]).map(row))
+            server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row)
         }
         EventCommand::Dead { hours, limit } => {
             let found =
@@ -125,7 +126,7 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 let target = format!("{}/{}", text(&dead["rule"]), text(&dead["target"]));
                 [time(&dead["diedMs"]), text(&dead["event"]["id"]), target, text(&dead["error"])]
             };
-            table(["DIED", "ID", "TARGET", "ERROR"], list(&found["deadLetters"]).map(row))
+            server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row)
         }
         EventCommand::Redrive { rule, target } => {
             let mut path = format!("{base}/redrive?");
@@ -135,14 +136,16 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 }
             }
             let answer = server.ask("POST", &path, JSON, "")?;
-            say(&format!("{} events are tried once more", answer["redriven"]))
+            server.out.tell(&answer, || {
+                say(&format!("{} events are tried once more", answer["redriven"]))
+            })
         }
         EventCommand::Replay { name, rules, pattern, hours, until } => {
             let pattern = pattern.map(|text| json_of(&text, "pattern")).transpose()?;
             let replay = json!({"rules": rules, "pattern": pattern, "fromMs": ago(hours),
                 "untilMs": ago(until)});
             let answer = server.put(&format!("{base}/replays/{name}"), &replay)?;
-            show(&answer)
+            server.out.show(&answer)
         }
         EventCommand::Counters => {
             let answer = server.get("/v1/event-counters")?;
@@ -157,7 +160,7 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 [target, number("matched"), number("delivered"), number("failed"), number("dead")]
             };
             let head = ["TARGET", "MATCHED", "DELIVERED", "FAILED", "DEAD"];
-            table(head, list(&answer["targets"]).map(row))
+            server.out.table(head, &answer["targets"], row)
         }
     }
 }
@@ -181,7 +184,7 @@ fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
     }
     let kind = "application/cloudevents+json";
     server.ask("POST", &format!("{base}/events"), kind, &event.to_string())?;
-    say(&id)
+    server.out.tell(&json!({ "id": id }), || say(&id))
 }
 
 fn rand_id() -> u128 {

@@ -1,10 +1,62 @@
-//! What a proxy answered, for people.
+//! What a proxy answered, for people and for programs.
 
 use std::io::Write as _;
 
 use anyhow::Result;
 use remoting::clock;
 use serde_json::Value;
+
+use crate::output::{Format, quoted};
+
+/// How answers are printed. Programs get the fields of the HTTP interface.
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct Output {
+    /// How to print
+    #[arg(short, long, global = true, value_enum, default_value_t, help_heading = "Output")]
+    output: Format,
+}
+
+impl Output {
+    /// Prints an answer as it is for programs, and in its own way for people.
+    pub(super) fn tell(
+        &self,
+        answer: &Value,
+        for_people: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
+        let fields = || answer.as_object().into_iter().flatten();
+        match self.output {
+            Format::Table | Format::Wide => for_people(),
+            // JSON is YAML as well.
+            Format::Json | Format::Yaml => say(&format!("{answer:#}")),
+            Format::Csv => {
+                csv(fields().map(|(name, _)| name.clone()))?;
+                csv(fields().map(|(_, value)| text(value)))
+            }
+        }
+    }
+
+    pub(super) fn show(&self, answer: &Value) -> Result<()> {
+        self.tell(answer, || say(&format!("{answer:#}")))
+    }
+
+    pub(super) fn table<const N: usize>(
+        &self,
+        head: [&str; N],
+        items: &Value,
+        row: impl Fn(&Value) -> [String; N],
+    ) -> Result<()> {
+        let mut rows = list(items).map(row);
+        if self.output == Format::Csv {
+            csv(head.map(str::to_lowercase))?;
+            return rows.try_for_each(csv);
+        }
+        self.tell(items, || table(head, rows))
+    }
+}
+
+fn csv(cells: impl IntoIterator<Item = String>) -> Result<()> {
+    say(&cells.into_iter().map(|cell| quoted(&cell)).collect::<Vec<_>>().join(","))
+}
 
 pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
@@ -26,14 +78,7 @@ pub(super) fn say(text: &str) -> Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{text}")?)
 }
 
-pub(super) fn show(value: &Value) -> Result<()> {
-    say(&serde_json::to_string_pretty(value)?)
-}
-
-pub(super) fn table<const N: usize>(
-    head: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-) -> Result<()> {
+fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Result<()> {
     let mut all: Vec<[String; N]> = vec![head.map(str::to_owned)];
     all.extend(rows);
     let width =

@@ -4,9 +4,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::print::{list, say, show, table, text};
+use super::flags::{OnBus, ago, json_of};
+use super::print::{list, say, text};
 use super::server::JSON;
-use super::{OnBus, ago, json_of};
 
 #[derive(Debug, Args)]
 pub struct RuleArgs {
@@ -244,7 +244,9 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
     let base = format!("/v1/buses/{}", args.on.bus);
     let state = |name: &str, state: &str| -> Result<()> {
         let rule = server.ask("POST", &format!("{base}/rules/{name}/{state}"), JSON, "")?;
-        say(&format!("{} is {}", text(&rule["name"]), text(&rule["state"])))
+        server
+            .out
+            .tell(&rule, || say(&format!("{} is {}", text(&rule["name"]), text(&rule["state"]))))
     };
     match args.command {
         RuleCommand::List => {
@@ -262,11 +264,13 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
                 };
                 [text(&rule["name"]), text(&rule["state"]), targets.join(" "), filter]
             };
-            table(["RULE", "STATE", "TARGETS", "FILTER"], list(&answer["rules"]).map(row))
+            server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)
         }
-        RuleCommand::Show { name } => show(&server.get(&format!("{base}/rules/{name}"))?),
+        RuleCommand::Show { name } => {
+            server.out.show(&server.get(&format!("{base}/rules/{name}"))?)
+        }
         RuleCommand::Create(args) => {
-            show(&server.put(&format!("{base}/rules/{}", args.name), &args.rule()?)?)
+            server.out.show(&server.put(&format!("{base}/rules/{}", args.name), &args.rule()?)?)
         }
         RuleCommand::Delete { name } => {
             server.ask("DELETE", &format!("{base}/rules/{name}"), JSON, "").map(|_| ())
@@ -279,35 +283,43 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
         }
         RuleCommand::Times { name, limit } => {
             let times = server.get(&format!("{base}/rules/{name}/times?limit={limit}"))?;
-            if let Some(last) = times["last"].as_str() {
-                say(&format!("last  {last}"))?;
-            }
-            list(&times["next"]).try_for_each(|next| say(&format!("next  {}", text(next))))
+            server.out.tell(&times, || say_times(&times))
         }
         RuleCommand::Test { timing, event: None, .. } => {
             let mut test = json!({});
             timing.write(&mut test);
-            let times = server.ask("POST", "/v1/test-schedule", JSON, &test.to_string())?;
-            if list(&times["next"]).next().is_none() {
-                return say("never");
-            }
-            list(&times["next"]).try_for_each(|next| say(&text(next)))
+            let times = server.query("/v1/test-schedule", &test.to_string())?;
+            server.out.tell(&times, || {
+                if list(&times["next"]).next().is_none() {
+                    return say("never");
+                }
+                list(&times["next"]).try_for_each(|next| say(&text(next)))
+            })
         }
         RuleCommand::Test { filter, event: Some(event), .. } => {
             let mut test = filter.rule()?;
             test["event"] = event.into();
-            let answer = server.ask("POST", "/v1/test-pattern", JSON, &test.to_string())?;
+            let answer = server.query("/v1/test-pattern", &test.to_string())?;
             let verdict = if answer["matched"] == true { "yes" } else { "no" };
-            say(&format!("{verdict}: {}", text(&answer["reason"])))
+            server.out.tell(&answer, || say(&format!("{verdict}: {}", text(&answer["reason"]))))
         }
         RuleCommand::DryRun { filter, hours } => {
             let rule = filter.rule()?;
             let path = format!("{base}/dry-run?limit=5&fromMs={}", ago(hours));
-            let answer = server.ask("POST", &path, JSON, &rule.to_string())?;
-            say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
-            list(&answer["samples"]).try_for_each(|found| say(&found["event"].to_string()))
+            let answer = server.query(&path, &rule.to_string())?;
+            server.out.tell(&answer, || {
+                say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
+                list(&answer["samples"]).try_for_each(|found| say(&found["event"].to_string()))
+            })
         }
     }
+}
+
+fn say_times(times: &Value) -> Result<()> {
+    if let Some(last) = times["last"].as_str() {
+        say(&format!("last  {last}"))?;
+    }
+    list(&times["next"]).try_for_each(|next| say(&format!("next  {}", text(next))))
 }
 
 pub(super) fn run_target(args: TargetArgs) -> Result<()> {
@@ -321,7 +333,7 @@ pub(super) fn run_target(args: TargetArgs) -> Result<()> {
                 let order = target["order"].as_str().unwrap_or("none").to_owned();
                 [text(&target["name"]), text(&target["type"]), order, text(&target["config"])]
             };
-            table(["TARGET", "TYPE", "ORDER", "CONFIG"], list(&answer["targets"]).map(row))
+            server.out.table(["TARGET", "TYPE", "ORDER", "CONFIG"], &answer["targets"], row)
         }
         TargetCommand::Create { name, receiver, with } => {
             let mut target = receiver.target(&name).unwrap_or_else(|| json!({"name": name}));
@@ -335,7 +347,7 @@ pub(super) fn run_target(args: TargetArgs) -> Result<()> {
                     }
                 }
             }
-            show(&server.put(&format!("{rule}/targets/{name}"), &target)?)
+            server.out.show(&server.put(&format!("{rule}/targets/{name}"), &target)?)
         }
         TargetCommand::Delete { name } => {
             server.ask("DELETE", &format!("{rule}/targets/{name}"), JSON, "").map(|_| ())

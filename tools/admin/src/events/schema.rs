@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::print::{list, say, show, table, text, time};
+use super::flags::{OnBus, ago, json_of};
+use super::print::{list, say, text, time};
 use super::server::{JSON, encoded};
-use super::{OnBus, ago, json_of};
 
 const COMPATIBILITIES: [&str; 7] = [
     "none",
@@ -131,7 +131,7 @@ fn rules(answer: &Value) -> Result<()> {
         .try_for_each(|one| say(&format!("breaks the rule {}: {}", text(&one["rule"]), fault(one))))
 }
 
-fn saved(schema: &Value) -> Result<()> {
+fn say_saved(schema: &Value) -> Result<()> {
     rules(schema)?;
     let cell = |name: &str| text(&schema[name]);
     say(&format!(
@@ -147,6 +147,7 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
     let server = &args.on.server;
     let all = format!("/v1/buses/{}/schemas", args.on.bus);
     let one = |kind: &str| format!("{all}/{}", encoded(kind));
+    let saved = |schema: &Value| server.out.tell(schema, || say_saved(schema));
     match args.command {
         SchemaCommand::List => {
             let answer = server.get(&all)?;
@@ -156,13 +157,13 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
                 [cell("type"), cell("version"), cell("enforce"), cell("compatibility"), changed]
             };
             let head = ["TYPE", "VERSION", "ENFORCE", "COMPATIBILITY", "CHANGED"];
-            table(head, list(&answer["schemas"]).map(row))
+            server.out.table(head, &answer["schemas"], row)
         }
         SchemaCommand::Show { r#type, version } => {
             let version =
                 version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
             let answer = server.get(&format!("{}/versions/{version}", one(&r#type)))?;
-            show(&answer["schema"])
+            server.out.show(&answer["schema"])
         }
         SchemaCommand::Save { r#type, file, settings } => {
             let schema = file.as_deref().map(read).transpose()?;
@@ -174,19 +175,22 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
                 saving["compatibility"] = compatibility.into();
             }
             let path = format!("{}/check", one(&r#type));
-            let answer = server.ask("POST", &path, JSON, &saving.to_string())?;
-            rules(&answer)?;
+            let answer = server.query(&path, &saving.to_string())?;
             let faults: Vec<String> = list(&answer["faults"]).map(fault).collect();
+            server.out.tell(&answer, || {
+                rules(&answer)?;
+                if faults.is_empty() { say("compatible") } else { Ok(()) }
+            })?;
             ensure!(faults.is_empty(), "not compatible: {}", faults.join("; "));
-            say("compatible")
+            Ok(())
         }
         SchemaCommand::Infer { r#type, hours, limit, save } => {
             let path = format!("{}/infer?limit={limit}&fromMs={}", one(&r#type), ago(hours));
-            let answer = server.ask("POST", &path, JSON, "")?;
+            let answer = server.query(&path, "")?;
             if save {
                 return saved(&server.put(&one(&r#type), &json!({"schema": answer["schema"]}))?);
             }
-            show(&answer["schema"])
+            server.out.show(&answer["schema"])
         }
         SchemaCommand::Delete { r#type, version } => {
             let path = version.map_or_else(

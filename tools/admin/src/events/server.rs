@@ -1,7 +1,7 @@
 //! The HTTP interface of a proxy.
 
 use std::fmt::Write as _;
-use std::io::{Read, Write};
+use std::io::{IsTerminal as _, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -10,21 +10,39 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
 use serde_json::Value;
 
-use crate::context::Context;
+use super::print::Output;
+use crate::context::{Context, Contexts};
 use crate::failure::Failure;
-use crate::target::{Encryption, set};
+use crate::target::{Encryption, Target, set};
+use crate::terminal;
 
-/// Where the proxy is.
-#[derive(Debug, Args)]
-pub(super) struct Server {
-    /// A proxy, `host:port`.
-    #[arg(long, global = true, default_value = "127.0.0.1:8081")]
-    proxy: String,
+/// Where the proxy is, and what every command about events takes.
+#[derive(Debug, Default, Args)]
+pub(crate) struct Server {
+    /// A proxy, `host:port` [default: that of the context, 127.0.0.1:8081]
+    #[arg(long, global = true)]
+    proxy: Option<String>,
+    /// A cluster by its name, see `ferromq context`
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
+    context: Option<String>,
     #[command(flatten)]
     encryption: Encryption,
+    #[command(flatten)]
+    pub(super) out: Output,
+    /// Say what would be changed, and change nothing
+    #[arg(long, global = true, help_heading = "Changes")]
+    dry_run: bool,
+    /// Do not ask before something is deleted
+    #[arg(short, long, global = true, help_heading = "Changes")]
+    yes: bool,
 }
 
-pub(super) fn encoded(text: &str) -> String {
+/// Ends a command at its first change.
+#[derive(Debug, thiserror::Error)]
+#[error("dry run, nothing was changed: {0}")]
+pub(super) struct DryRun(String);
+
+pub(crate) fn encoded(text: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     text.bytes().fold(String::new(), |mut out, byte| {
         if plain(byte) {
@@ -36,16 +54,17 @@ pub(super) fn encoded(text: &str) -> String {
     })
 }
 
-/// The header that says who asks, if the environment knows a user, as for every other command.
-fn authorization() -> String {
-    let user = set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY"));
+/// The header that says who asks, if the context or the environment knows a user.
+fn authorization(context: &Context) -> String {
+    let of_context = context.access_key.clone().zip(context.secret_key.clone());
+    let user = of_context.or_else(|| set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY")));
     let header = |(name, secret)| {
         format!("authorization: Basic {}\r\n", BASE64_STANDARD.encode(format!("{name}:{secret}")))
     };
     user.map(header).unwrap_or_default()
 }
 
-pub(super) const JSON: &str = "application/json";
+pub(crate) const JSON: &str = "application/json";
 /// How long a proxy may take.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
@@ -55,17 +74,64 @@ trait Stream: Read + Write {}
 impl<T: Read + Write> Stream for T {}
 
 impl Server {
-    pub(super) fn get(&self, path: &str) -> Result<Value> {
+    /// A proxy of the cluster that another command is about, if the flag or the context names one.
+    pub(crate) fn of(target: &Target, proxy: Option<String>) -> Result<Option<Self>, Failure> {
+        let known = target.context()?;
+        let is_current = target.context.is_none() && known != Context::default();
+        let context = if is_current { Contexts::load()?.current } else { target.context.clone() };
+        let proxy = proxy.or(known.proxy);
+        Ok(proxy.is_some().then(|| Self {
+            proxy,
+            context,
+            encryption: target.encryption.clone(),
+            yes: true,
+            ..Self::default()
+        }))
+    }
+
+    /// The secret of the current context goes to its own proxy only, unless the context is named.
+    fn context(&self) -> Result<Context, Failure> {
+        let is_meant = |it: &&Context| {
+            self.context.is_some()
+                || (it.proxy.is_some() && (self.proxy.is_none() || self.proxy == it.proxy))
+        };
+        Ok(Contexts::load()?
+            .find(self.context.as_deref())?
+            .filter(is_meant)
+            .cloned()
+            .unwrap_or_default())
+    }
+
+    pub(crate) fn get(&self, path: &str) -> Result<Value> {
         self.ask("GET", path, JSON, "")
     }
 
-    pub(super) fn put(&self, path: &str, body: &Value) -> Result<Value> {
+    pub(crate) fn put(&self, path: &str, body: &Value) -> Result<Value> {
         self.ask("PUT", path, JSON, &body.to_string())
     }
 
+    /// A POST that changes nothing.
+    pub(super) fn query(&self, path: &str, body: &str) -> Result<Value> {
+        self.exchange("POST", path, JSON, body)
+    }
+
+    /// A request that is a change unless it is a GET.
+    pub(crate) fn ask(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
+        if self.dry_run && method != "GET" {
+            return Err(DryRun(format!("{method} {path}")).into());
+        }
+        if method == "DELETE" && !self.yes && std::io::stdin().is_terminal() {
+            terminal::confirm(&format!("delete {}", path.trim_start_matches("/v1/")))?;
+        }
+        self.exchange(method, path, kind, body)
+    }
+
     /// One request on a connection of its own; an answer that is no success is an error.
-    pub(super) fn ask(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
-        let address = self.proxy.trim_start_matches("http://").trim_start_matches("https://");
+    fn exchange(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
+        let context = self.context()?;
+        let address =
+            self.proxy.as_deref().or(context.proxy.as_deref()).unwrap_or("127.0.0.1:8081");
+        let address = address.trim_start_matches("http://").trim_start_matches("https://");
         let address = address.trim_end_matches('/');
         let unreachable = |error: std::io::Error| {
             let (address, reason) = (address.to_owned(), error.to_string());
@@ -74,7 +140,7 @@ impl Server {
         let stream = TcpStream::connect(address).map_err(unreachable)?;
         stream.set_read_timeout(Some(ANSWER_MAX))?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let tls = self.encryption.connector(&Context::default())?;
+        let tls = self.encryption.connector(&context)?;
         let hint = if tls.is_none() {
             "; if it serves encrypted connections alone, add --tls"
         } else {
@@ -85,7 +151,7 @@ impl Server {
             Some(tls) => Box::new(tls.connect_blocking(host.trim_matches(['[', ']']), stream)?),
             None => Box::new(stream),
         };
-        let (length, user) = (body.len(), authorization());
+        let (length, user) = (body.len(), authorization(&context));
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: {address}\r\ncontent-type: {kind}\r\n\
              content-length: {length}\r\n{user}connection: close\r\n\r\n{body}"

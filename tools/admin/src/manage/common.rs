@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::output::{Format, Table};
 use crate::target::Target;
+use crate::terminal;
 
 /// What every command takes.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -69,10 +70,7 @@ impl Common {
                 write!(out, "\x1b[H\x1b[2J")?;
             }
             match (done, self.watch) {
-                (Done::Changed(said), _) => {
-                    writeln!(out, "{said}")?;
-                    return Ok(());
-                }
+                (Done::Changed(said), _) => return Ok(self.print_change(&said, out)?),
                 (Done::Table(table), watch) => {
                     table.print(self.output, out)?;
                     let Some(seconds) = watch else { return Ok(()) };
@@ -81,6 +79,15 @@ impl Common {
                 }
             }
         }
+    }
+
+    fn print_change(&self, said: &str, out: &mut dyn Write) -> std::io::Result<()> {
+        if matches!(self.output, Format::Table | Format::Wide) {
+            return writeln!(out, "{said}");
+        }
+        let mut table = Table::new("changed message");
+        table.row([(!self.dry_run).into(), said.into()]);
+        table.print(self.output, out)
     }
 
     /// Whether to go on with something that cannot be undone; `what` is the sentence without its end.
@@ -98,12 +105,7 @@ impl Common {
                 "{what}: say --yes if this is meant, as nobody can be asked"
             )));
         }
-        let mut err = std::io::stderr().lock();
-        write!(err, "{what}? [y/N] ")?;
-        err.flush()?;
-        let mut answer = String::new();
-        std::io::stdin().read_line(&mut answer)?;
-        if matches!(answer.trim(), "y" | "Y" | "yes") { Ok(true) } else { Err(Failure::Declined) }
+        terminal::confirm(what).map(|()| true)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use clap_complete::engine::ArgValueCompleter;
-use protocol::body::{ConsumeStatsList, SubscriptionGroupConfig};
+use protocol::body::{ConsumeStatsList, MessageQueue, SubscriptionGroupConfig};
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::header::stats::GetConsumeStatsInBroker;
 use protocol::language::version;
@@ -15,10 +15,11 @@ use serde_json::json;
 
 use super::common::{Attributes, Common, Done, masters, would};
 use crate::ask::lag;
-use crate::cluster::{Cluster, body};
+use crate::cluster::{Cluster, PERM_READ, body, queues};
 use crate::complete;
 use crate::failure::Failure;
 use crate::output::Table;
+use crate::pull::Pull;
 use crate::stock::groups::create;
 use crate::stock::offsets::{clients, reset_all, reset_offline};
 use crate::subscribe::From;
@@ -200,10 +201,13 @@ async fn lags(cluster: &Cluster, group: &str, topic: Option<&str>) -> Result<Don
         .filter(|(queue, _)| topic.is_none_or(|topic| topic == queue.topic))
     {
         let behind = lag(offsets).max(0);
-        // The time of the last message consumed says how old the next one is at most.
-        let seconds = (behind > 0 && offsets.last_timestamp > 0)
-            .then(|| (now - offsets.last_timestamp) / 1000);
-        let seconds = if behind == 0 { Some(0) } else { seconds };
+        let since = match (behind, offsets.last_timestamp) {
+            (0, _) => Some(now),
+            // The time of the last message consumed says how old the next one is at most.
+            (_, last @ 1..) => Some(last),
+            _ => stored_at(cluster, queue, offsets.consumer_offset).await,
+        };
+        let seconds = since.map(|since| (now - since).max(0) / 1000);
         table.row([
             json!(queue.topic),
             json!(queue.broker_name),
@@ -217,6 +221,16 @@ async fn lags(cluster: &Cluster, group: &str, topic: Option<&str>) -> Result<Don
         ]);
     }
     Ok(Done::Table(table))
+}
+
+/// When a message was stored, if whoever asks may read it.
+async fn stored_at(cluster: &Cluster, queue: &MessageQueue, offset: i64) -> Option<i64> {
+    let route = cluster.route(&queue.topic).await.ok()?;
+    let place =
+        queues(&queue.topic, &route, PERM_READ).into_iter().find(|it| it.queue == *queue)?;
+    let pulled =
+        cluster.pull(&place, offset, Pull { messages: 1, ..Pull::default() }).await.ok()?;
+    pulled.messages.first().map(|message| message.store_timestamp)
 }
 
 async fn members(cluster: &Cluster, group: &str) -> Result<Done, Failure> {
