@@ -304,7 +304,7 @@ pub fn proxy(namesrv: SocketAddr, settings: &[(&str, &str)]) -> Result<(Process,
 }
 
 /// `address=…` of a log line with this sentence.
-fn logged_address(line: &str, sentence: &str) -> Option<SocketAddr> {
+pub fn logged_address(line: &str, sentence: &str) -> Option<SocketAddr> {
     let (_, rest) = line.split_once(sentence)?;
     rest.split_whitespace().find_map(|word| word.strip_prefix("address=")?.parse().ok())
 }

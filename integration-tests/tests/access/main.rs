@@ -5,8 +5,14 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+mod audit;
+mod certificates;
+mod commands;
+mod guards;
+mod roles;
+mod secrets;
+
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -16,25 +22,13 @@ use integration_tests::access::{members, of_broker, of_others};
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Process, Standalone, ferromq};
 use integration_tests::stock;
-use integration_tests::wire::Wire;
 use protocol::header::route::GetRouteInfo;
 use protocol::java_properties;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-fn admin() -> Credentials {
-    Credentials::new("admin", "a secret of the first user")
-}
-
-fn pairs<'a>(settings: &'a [(&'a str, String)]) -> Vec<(&'a str, &'a str)> {
-    settings.iter().map(|(key, value)| (*key, value.as_str())).collect()
-}
-
-/// A connection of this user, or of nobody.
-fn wire(address: SocketAddr, user: Option<&Credentials>) -> Wire {
-    Wire::connect(address).unwrap().signing_as(user.cloned())
-}
+use roles::{admin, files, pairs, wire};
 
 /// What `ferromq admin` prints when this user calls it.
 fn tool(user: &Credentials, nameserver: SocketAddr, args: &[&str]) -> String {
@@ -46,13 +40,6 @@ fn tool(user: &Credentials, nameserver: SocketAddr, args: &[&str]) -> String {
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{args:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
     said
-}
-
-/// Every file below a folder.
-fn files(folder: &Path, found: &mut Vec<std::path::PathBuf>) {
-    for entry in std::fs::read_dir(folder).unwrap().flatten() {
-        if entry.path().is_dir() { files(&entry.path(), found) } else { found.push(entry.path()) }
-    }
 }
 
 #[test]

@@ -1,0 +1,48 @@
+//! The audit trail.
+
+use integration_tests::access::members;
+use integration_tests::ask;
+use protocol::request::RequestCode;
+
+use crate::roles::{More, Roles, admin, wire};
+
+#[test]
+fn every_role_logs_who_changed_what_and_how_it_ended() {
+    // More than the log lets through of other lines.
+    const TOPICS: usize = 150;
+    let roles = Roles::start(&More::default());
+    let mut own = wire(roles.broker, Some(&admin()));
+    for number in 0..TOPICS {
+        own.push(ask::request(&ask::topic(&format!("many-{number}"), 1)));
+    }
+    own.ask(&ask::topic("no name", 1)).unwrap_err();
+    wire(roles.broker, None).ask(&ask::topic("theirs", 1)).unwrap_err();
+    roles.run("group create billing", "");
+    roles.run("admin updateKvConfig -s space -k colour -v red", "");
+    roles.run("bus create shop", "");
+    roles.http("DELETE /v1/buses/nothing", "");
+    let setting = b"notifyBrokerRoleChanged=false".to_vec();
+    wire(roles.controller, Some(&members()))
+        .ask_plain(RequestCode::UpdateControllerConfig, setting)
+        .unwrap();
+
+    let [map, work, door] = &roles.processes;
+    let many: Vec<_> = (0..TOPICS).map(|number| format!("topic=many-{number}\"")).collect();
+    let others = [
+        (work, "admin", "topic=no name", "failed"),
+        (work, "", "topic=theirs", "denied"),
+        (work, "admin", "group=billing", "done"),
+        (map, "admin", "namespace=space key=colour", "done"),
+        (map, "cluster", "key=notifyBrokerRoleChanged", "done"),
+        (door, "admin", "PUT /v1/buses/shop", "done"),
+        (door, "admin", "DELETE /v1/buses/nothing", "failed: 404"),
+    ];
+    for (process, user, what, outcome) in
+        many.iter().map(|it| (work, "admin", it.as_str(), "done")).chain(others)
+    {
+        let is_it = |line: &str| line.contains("a change was asked for") && line.contains(what);
+        let line = process.line(|line| is_it(line).then(|| line.to_owned())).unwrap();
+        assert!(line.contains(&format!("user=\"{user}\" source=127.0.0.1")), "{line}");
+        assert!(line.contains(&format!("outcome=\"{outcome}")), "{line}");
+    }
+}
