@@ -11,8 +11,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::config::Given;
+use crate::flags::flag_pairs;
 use crate::monitoring;
-use crate::roles::flag_pairs;
 
 /// How soon a broker is looked for again that changes its role.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -70,6 +70,21 @@ impl Reloads {
             }
         }
     }
+}
+
+/// For roles that read their file at the start only: a SIGHUP that is meant for all processes must not end them.
+pub(crate) fn decline(path: Option<&Path>) -> Result<()> {
+    if path.is_some() {
+        let mut hangup = signal(SignalKind::hangup())?;
+        tokio::spawn(async move {
+            while hangup.recv().await.is_some() {
+                warn!(
+                    "only brokers read their configuration file again; restart this process for that"
+                );
+            }
+        });
+    }
+    Ok(())
 }
 
 fn read(path: &Path, flags: &[(String, String)]) -> Result<Given> {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use auth::{Credentials, Secret};
 use broker::config::Config;
 use broker::metrics::Metrics;
@@ -12,9 +12,10 @@ use remoting::{clock, process};
 use tracing::{info, warn};
 
 use crate::config::Given;
+use crate::flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, flag_pairs};
 use crate::monitoring::Monitoring;
-use crate::reload::Reloads;
-use crate::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, log, monitoring};
+use crate::reload::{self, Reloads};
+use crate::{log, monitoring};
 
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
@@ -203,6 +204,7 @@ fn greet(map: SocketAddr, work: SocketAddr, door: &[SocketAddr], store: &Path, t
 
 /// A nameserver.
 pub(crate) async fn nameserver(args: Role) -> Result<()> {
+    reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let (mut given, home) =
         (nameserver_settings(args.config.as_deref(), &args.settings)?, args.data);
@@ -222,6 +224,7 @@ pub(crate) async fn nameserver(args: Role) -> Result<()> {
 
 /// A controller that is alone in its process. Its settings are those it has in a nameserver's.
 pub(crate) async fn controller(args: ControllerRole) -> Result<()> {
+    reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let mut given = nameserver_settings(args.config.as_deref(), &args.settings)?;
     let place = monitoring::take(&mut given.pairs, monitoring::CONTROLLER_PORT)?;
@@ -337,6 +340,7 @@ fn default_store(stock: bool) -> String {
 
 /// A proxy.
 pub(crate) async fn proxy(args: ProxyRole) -> Result<()> {
+    reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let mut over = flag_pairs(&args.settings)?;
     if let Some(namesrv) = args.namesrv {
@@ -369,12 +373,4 @@ fn proxy_config(path: Option<&Path>, over: Vec<(String, String)>) -> Result<prox
         warn!(keys = without_effect.join(" "), "keys of the stock proxy that have no effect here");
     }
     Ok(proxy::config::Config { change_log_level: Some(log::change_level), ..config })
-}
-
-pub(crate) fn flag_pairs(settings: &[String]) -> Result<Vec<(String, String)>> {
-    let pair = |text: &String| match text.split_once('=') {
-        Some((key, value)) => Ok((key.trim().to_owned(), value.to_owned())),
-        None => bail!("`{text}` is not KEY=VALUE"),
-    };
-    settings.iter().map(pair).collect()
 }

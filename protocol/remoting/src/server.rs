@@ -51,6 +51,7 @@ struct HandedOver {
     stream: Stream,
     unserved: Vec<u8>,
     addresses: (SocketAddr, SocketAddr),
+    certified: Option<Arc<str>>,
     /// Where its socket is registered.
     runtime: Handle,
 }
@@ -154,11 +155,14 @@ impl Server {
     /// Serves the connections that the server before has left open.
     fn take_over<S: Service>(&self, tasks: &TaskTracker, service: &Arc<S>, shutdown: &Shutdown) {
         let all = std::mem::take(&mut *self.handed_over.lock());
-        for HandedOver { stream, unserved, addresses, runtime } in all {
+        for HandedOver { stream, unserved, addresses, certified, runtime } in all {
             let (service, shutdown) = (service.clone(), shutdown.child_token());
-            let handed_over = self.handed_over.clone();
+            let (handed_over, tls) = (self.handed_over.clone(), self.tls.clone());
             let serving = async move {
-                let open = run_session(stream, unserved, addresses, &service, shutdown).await;
+                // It was admitted before, and counts again.
+                let _counted = stream.tcp().peer_addr().map(|from| tls.admission.admit(from.ip()));
+                let open =
+                    run_session(stream, unserved, addresses, certified, &service, shutdown).await;
                 handed_over.lock().extend(open);
             };
             tasks.spawn_on(serving, &runtime);
@@ -173,13 +177,16 @@ async fn serve_one<S: Service>(
     tls: &Acceptor,
     shutdown: Shutdown,
 ) -> Option<HandedOver> {
+    let counted = tls.admission.admit(remote.ip());
+    let _counted =
+        counted.inspect_err(|error| warn!(%remote, %error, "closing a connection")).ok()?;
     prepare(&stream);
     let local = stream.local_addr().ok()?;
     let opened = tokio::select! {
         opened = opening::open(stream, tls) => opened,
         () = shutdown.cancelled() => return None,
     };
-    let Opened { stream, head, language, origin } = match opened {
+    let Opened { stream, head, language, origin, certified } = match opened {
         Ok(opened) => opened,
         Err(Refused::Ended | Refused::Silent) => return None,
         Err(error) => {
@@ -191,9 +198,11 @@ async fn serve_one<S: Service>(
         warn!(%remote, "closing a connection that speaks HTTP: this port is for remoting");
         return None;
     }
+    // The certificate of a proxy says nothing of the client whose requests it passes on.
+    let certified = certified.filter(|_| origin.is_none());
     // Behind a load balancer everybody would look the same.
     let remote = origin.and_then(|it| it.addresses).map_or(remote, |(client, _)| client);
-    run_session(stream, head, (remote, local), service, shutdown).await
+    run_session(stream, head, (remote, local), certified, service, shutdown).await
 }
 
 /// Serves a connection between `remote` and `local` of which `head` has been read already.
@@ -201,20 +210,23 @@ pub async fn serve_stream<S: Service>(
     stream: Stream,
     head: Vec<u8>,
     (remote, local): (SocketAddr, SocketAddr),
+    certified: Option<Arc<str>>,
     service: &Arc<S>,
     shutdown: Shutdown,
 ) {
-    run_session(stream, head, (remote, local), service, shutdown).await;
+    run_session(stream, head, (remote, local), certified, service, shutdown).await;
 }
 
 async fn run_session<S: Service>(
     stream: Stream,
     head: Vec<u8>,
     (remote, local): (SocketAddr, SocketAddr),
+    certified: Option<Arc<str>>,
     service: &Arc<S>,
     shutdown: Shutdown,
 ) -> Option<HandedOver> {
-    let (peer, commands) = Peer::new(remote, local);
+    let (mut peer, commands) = Peer::new(remote, local);
+    peer.certified.clone_from(&certified);
     let peer = Arc::new(peer);
     let session = service.open(&peer);
     let (stream, unserved) = match stream {
@@ -228,7 +240,13 @@ async fn run_session<S: Service>(
             (Stream::Tls(open.0), open.1)
         }
     };
-    Some(HandedOver { stream, unserved, addresses: (remote, local), runtime: Handle::current() })
+    Some(HandedOver {
+        stream,
+        unserved,
+        addresses: (remote, local),
+        certified,
+        runtime: Handle::current(),
+    })
 }
 
 /// How long one address of a name may take while there are others.
