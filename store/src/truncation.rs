@@ -21,7 +21,6 @@ use crate::queue::files::Extent;
 use crate::queue::{QueueRef, State};
 use crate::read::types::Access;
 use crate::recovery::Walked;
-use crate::segment::sync_dir;
 use crate::shared::{Core, Store};
 use crate::state::{StateFile, Witness};
 

@@ -147,22 +147,20 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
             let answer = server.put(&format!("{base}/replays/{name}"), &replay)?;
             server.out.show(&answer)
         }
-        EventCommand::Counters => {
-            let answer = server.get("/v1/event-counters")?;
-            let row = |one: &Value| {
-                let target = format!(
-                    "{}/{}/{}",
-                    text(&one["bus"]),
-                    text(&one["rule"]),
-                    text(&one["target"])
-                );
-                let number = |name: &str| one[name].to_string();
-                [target, number("matched"), number("delivered"), number("failed"), number("dead")]
-            };
-            let head = ["TARGET", "MATCHED", "DELIVERED", "FAILED", "DEAD"];
-            server.out.table(head, &answer["targets"], row)
-        }
+        EventCommand::Counters => counters(server),
     }
+}
+
+fn counters(server: &Server) -> Result<()> {
+    let answer = server.get("/v1/event-counters")?;
+    let row = |one: &Value| {
+        let target =
+            format!("{}/{}/{}", text(&one["bus"]), text(&one["rule"]), text(&one["target"]));
+        let number = |name: &str| one[name].to_string();
+        [target, number("matched"), number("delivered"), number("failed"), number("dead")]
+    };
+    let head = ["TARGET", "MATCHED", "DELIVERED", "FAILED", "DEAD"];
+    server.out.table(head, &answer["targets"], row)
 }
 
 fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {

@@ -249,23 +249,7 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             .tell(&rule, || say(&format!("{} is {}", text(&rule["name"]), text(&rule["state"]))))
     };
     match args.command {
-        RuleCommand::List => {
-            let answer = server.get(&format!("{base}/rules"))?;
-            let row = |rule: &Value| {
-                let targets: Vec<String> =
-                    list(&rule["targets"]).map(|one| text(&one["name"])).collect();
-                let filter =
-                    ["pattern", "cesql", "sql", "tags"].iter().find_map(|name| rule.get(name));
-                let filter = match (filter, rule["schedule"].as_str()) {
-                    (None, None) => "all events".to_owned(),
-                    (None, Some(schedule)) => schedule.to_owned(),
-                    (Some(filter), None) => text(filter),
-                    (Some(filter), Some(schedule)) => format!("{schedule} or {}", text(filter)),
-                };
-                [text(&rule["name"]), text(&rule["state"]), targets.join(" "), filter]
-            };
-            server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)
-        }
+        RuleCommand::List => list_rules(server, &base),
         RuleCommand::Show { name } => {
             server.out.show(&server.get(&format!("{base}/rules/{name}"))?)
         }
@@ -313,6 +297,22 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             })
         }
     }
+}
+
+fn list_rules(server: &Server, base: &str) -> Result<()> {
+    let answer = server.get(&format!("{base}/rules"))?;
+    let row = |rule: &Value| {
+        let targets: Vec<String> = list(&rule["targets"]).map(|one| text(&one["name"])).collect();
+        let filter = ["pattern", "cesql", "sql", "tags"].iter().find_map(|name| rule.get(name));
+        let filter = match (filter, rule["schedule"].as_str()) {
+            (None, None) => "all events".to_owned(),
+            (None, Some(schedule)) => schedule.to_owned(),
+            (Some(filter), None) => text(filter),
+            (Some(filter), Some(schedule)) => format!("{schedule} or {}", text(filter)),
+        };
+        [text(&rule["name"]), text(&rule["state"]), targets.join(" "), filter]
+    };
+    server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)
 }
 
 fn say_times(times: &Value) -> Result<()> {
