@@ -6,27 +6,22 @@ use std::path::Path;
 
 use integration_tests::cluster::workspace;
 
-/// Folders of crates, and how many of their files may import each other. Where it is more than three, a type and what
-/// serves it still share a file.
-const CRATES: [(&str, usize); 5] = [
-    ("broker", 3),
-    ("broker/compaction", 3),
-    ("broker/timer", 3),
-    ("nameserver", 3),
-    ("protocol/auth", 3),
-];
+/// Files of a crate that may import each other.
+const CIRCLE_MAX: usize = 3;
 
 /// Modules by their path below `crate`, with the modules that each names.
 type Modules = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn few_files_import_each_other() {
-    for (folder, most) in CRATES {
+    let manifest = std::fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
+    let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
+    for folder in members.split('"').skip(1).step_by(2) {
         let modules = modules(&workspace().join(folder).join("src"));
         assert!(modules.len() > 1, "{folder} has one file");
         for name in modules.keys() {
             let circle = circle(&modules, name);
-            assert!(circle.len() <= most, "files of {folder} import each other: {circle:?}");
+            assert!(circle.len() <= CIRCLE_MAX, "files of {folder} import each other: {circle:?}");
         }
     }
 }
@@ -76,7 +71,7 @@ fn modules(root: &Path) -> Modules {
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let below = path.strip_prefix(root).unwrap().with_extension("");
                 let name = below.to_str().unwrap().replace('/', "::");
-                let name = if name == "lib" { String::new() } else { name };
+                let name = if name == "lib" || name == "main" { String::new() } else { name };
                 files.insert(name, std::fs::read_to_string(&path).unwrap());
             }
         }
