@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::flags::{OnBus, ago, json_of};
 use super::print::{list, say, text};
-use super::server::JSON;
+use super::server::{JSON, Server};
 
 #[derive(Debug, Args)]
 pub struct RuleArgs {
