@@ -157,9 +157,7 @@ impl<'a> Iterator for Pairs<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         while !self.rest.is_empty() {
-            let end = position(self.rest, VALUE_END).unwrap_or(self.rest.len());
-            let pair = &self.rest[..end];
-            self.rest = self.rest.get(end + 1..).unwrap_or_default();
+            let pair = next_pair(&mut self.rest);
             if let Some(middle) = position(pair, NAME_END)
                 && middle > 0
                 && middle + 1 < pair.len()
@@ -173,7 +171,7 @@ impl<'a> Iterator for Pairs<'a> {
 
 /// The value of a name. Of several the last counts, so that what is appended overrides.
 pub fn get<'a>(properties: &'a [u8], name: &str) -> Option<&'a [u8]> {
-    pairs(properties).filter(|(key, _)| *key == name.as_bytes()).last().map(|(_, value)| value)
+    values(properties, name).last()
 }
 
 /// As [`get`], for values that are to be text.
@@ -187,7 +185,7 @@ pub fn get_number<N: std::str::FromStr>(properties: &[u8], name: &str) -> Option
 }
 
 pub fn contains(properties: &[u8], name: &str) -> bool {
-    pairs(properties).any(|(key, _)| key == name.as_bytes())
+    values(properties, name).next().is_some()
 }
 
 /// Adds a pair at the end, closing a last pair that was left open. Does not look for an older value.
@@ -232,13 +230,71 @@ pub fn encode<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<u8
     properties
 }
 
+/// The values of a name, as [`pairs`] finds them. Others are not taken apart: most names have another length.
+fn values<'a>(properties: &'a [u8], name: &str) -> impl Iterator<Item = &'a [u8]> {
+    let mut rest = properties;
+    std::iter::from_fn(move || {
+        while !rest.is_empty() && !name.is_empty() {
+            let pair = next_pair(&mut rest);
+            if let Some((key, [NAME_END, value @ ..])) = pair.split_at_checked(name.len())
+                && key == name.as_bytes()
+                && !value.is_empty()
+                && !key.contains(&NAME_END)
+            {
+                return Some(value);
+            }
+        }
+        None
+    })
+}
+
+/// Takes what stands before the next separator of pairs off `rest`.
+#[inline]
+fn next_pair<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+    let end = position(rest, VALUE_END).unwrap_or(rest.len());
+    let pair = &rest[..end];
+    *rest = rest.get(end + 1..).unwrap_or_default();
+    pair
+}
+
+/// Looks at eight bytes at a time, without a call: names and values are short.
+#[inline]
 fn position(bytes: &[u8], wanted: u8) -> Option<usize> {
-    bytes.iter().position(|byte| *byte == wanted)
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let (words, rest) = bytes.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word) ^ (ONES * u64::from(wanted));
+        // The lowest bit that is set lies in the first byte that is zero.
+        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
+        if zeros != 0 {
+            return Some(index * 8 + zeros.trailing_zeros() as usize / 8);
+        }
+    }
+    rest.iter().position(|byte| *byte == wanted).map(|at| words.len() * 8 + at)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_is_found_as_by_splitting_wherever_it_stands() {
+        for (number, shift) in (0..4usize.pow(7)).zip((0..11).cycle()) {
+            let letters =
+                (0..7).map(|place| [b'a', 0x82, NAME_END, VALUE_END][number >> (2 * place) & 3]);
+            let bytes = [vec![3; shift], vec![VALUE_END], letters.collect()].concat();
+            let split = bytes.split(|byte| *byte == VALUE_END);
+            let expected = split
+                .filter_map(|pair| pair.strip_prefix(b"a\x01"))
+                .rfind(|value| !value.is_empty());
+            assert_eq!(get(&bytes, "a"), expected, "{bytes:?}");
+            assert_eq!(
+                pairs(&bytes).any(|(name, _)| name == b"a"),
+                expected.is_some(),
+                "{bytes:?}"
+            );
+        }
+    }
 
     #[test]
     fn pairs_are_read_as_stock_reads_them() {
