@@ -356,7 +356,16 @@ fn cargo(arguments: &[&str]) -> Result<PathBuf> {
     let target = folder.parent().context("no target folder")?;
     let profile = if profile == "debug" { "dev" } else { profile };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let built = Command::new(cargo)
+    let mut command = Command::new(cargo);
+    // Cargo has set these for this program. The build script of `ring` watches them, and all that uses it would be
+    // compiled again: now, and once more by the next command of the user.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    let built = command
         .args(arguments)
         .args(["--quiet", "--profile", profile])
         .arg("--target-dir")
