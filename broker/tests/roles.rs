@@ -118,6 +118,8 @@ async fn bodies(pool: &Pool, from: &str) -> Vec<String> {
             rest = &rest[size..];
         }
         if reply.code != 0 || reply.body.is_empty() {
+            // The end of the queue, or of a topic that nothing was sent to.
+            assert!(matches!(reply.code, 17 | 19), "{reply:?}");
             return found;
         }
         offset = i64::try_from(found.len()).unwrap();

@@ -16,7 +16,7 @@ use remoting::tls::Connector;
 use replication::Replica;
 use tracing::warn;
 
-use crate::pass_on;
+use crate::pass_on::{self, carried::Carried};
 use crate::process::Ports;
 use crate::requests::Request;
 
@@ -45,22 +45,29 @@ pub(super) async fn serve(
     let _calls = calls.clone().drop_guard();
     let pool = Arc::new(Pool::new(calls).with_tls(tls));
     match ports.listen() {
-        Ok(server) => server.serve(Arc::new(Between { replica, pool }), life).await,
+        Ok(server) => server.serve(Arc::new(Between::new(replica, pool)), life).await,
         Err(error) => warn!(%error, "clients are not served while this broker has no role"),
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Between {
     replica: Replica,
     pool: Arc<Pool>,
+    carried: Carried,
+}
+
+impl Between {
+    fn new(replica: Replica, pool: Arc<Pool>) -> Self {
+        Self { replica, pool, carried: Carried::default() }
+    }
 }
 
 impl Service for Between {
     type Session = Self;
 
     fn open(self: &Arc<Self>, _: &Arc<Peer>) -> Self {
-        Self::clone(self)
+        Self::new(self.replica.clone(), self.pool.clone())
     }
 }
 
@@ -68,6 +75,9 @@ impl Session for Between {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
         let row = RequestCode::from_wire(request.code).and_then(Request::find);
+        if let Some(row) = row {
+            self.carried.note(row.code, &request);
+        }
         let is_passed_on =
             row.is_some_and(|row| row.is_for_master(false)) && !pass_on::is_passed_on(&request);
         let Some(master) = self.replica.elected().filter(|_| is_passed_on) else {
@@ -89,4 +99,8 @@ impl Session for Between {
     fn flush(&mut self, _: &mut Outbox) {}
 
     fn closed(&mut self) {}
+
+    fn hand_over(&mut self, _: &mut Outbox) -> Option<Vec<Command<'static>>> {
+        Some(self.carried.take().collect())
+    }
 }

@@ -9,6 +9,7 @@ use protocol::proxy_header;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
@@ -42,7 +43,23 @@ pub trait Service: Send + Sync + 'static {
 pub struct Place {
     socket: socket2::Socket,
     pub address: SocketAddr,
-    handed_over: Arc<Mutex<Vec<HandedOver>>>,
+    handed_over: Arc<LeftOpen>,
+}
+
+/// The connections that wait for the next server of a [`Place`], which may have begun already.
+#[derive(Debug, Default)]
+struct LeftOpen {
+    connections: Mutex<Vec<HandedOver>>,
+    added: Notify,
+}
+
+impl LeftOpen {
+    fn add(&self, connection: Option<HandedOver>) {
+        if let Some(connection) = connection {
+            self.connections.lock().push(connection);
+            self.added.notify_waiters();
+        }
+    }
 }
 
 /// An open connection between two servers of one [`Place`].
@@ -85,7 +102,7 @@ pub struct Server {
     listener: TcpListener,
     pub address: SocketAddr,
     tls: Arc<Acceptor>,
-    handed_over: Arc<Mutex<Vec<HandedOver>>>,
+    handed_over: Arc<LeftOpen>,
 }
 
 impl Server {
@@ -112,10 +129,13 @@ impl Server {
         shutdown: Shutdown,
     ) {
         let tasks = TaskTracker::new();
-        self.take_over(&tasks, &service, &shutdown);
         loop {
+            let added = self.handed_over.added.notified();
+            self.take_over(&tasks, &service, &shutdown);
             let stream = tokio::select! {
+                biased;
                 () = shutdown.cancelled() => break,
+                () = added => continue,
                 accepted = self.listener.accept() => accepted,
             };
             match stream {
@@ -134,7 +154,7 @@ impl Server {
                             Ok(stream) => {
                                 let open =
                                     serve_one(stream, remote, &service, &tls, shutdown).await;
-                                handed_over.lock().extend(open);
+                                handed_over.add(open);
                             }
                             Err(error) => warn!(%remote, %error, "cannot serve a connection"),
                         }
@@ -154,7 +174,7 @@ impl Server {
 
     /// Serves the connections that the server before has left open.
     fn take_over<S: Service>(&self, tasks: &TaskTracker, service: &Arc<S>, shutdown: &Shutdown) {
-        let all = std::mem::take(&mut *self.handed_over.lock());
+        let all = std::mem::take(&mut *self.handed_over.connections.lock());
         for HandedOver { stream, unserved, addresses, certified, runtime } in all {
             let (service, shutdown) = (service.clone(), shutdown.child_token());
             let (handed_over, tls) = (self.handed_over.clone(), self.tls.clone());
@@ -163,7 +183,7 @@ impl Server {
                 let _counted = stream.tcp().peer_addr().map(|from| tls.admission.admit(from.ip()));
                 let open =
                     run_session(stream, unserved, addresses, certified, &service, shutdown).await;
-                handed_over.lock().extend(open);
+                handed_over.add(open);
             };
             tasks.spawn_on(serving, &runtime);
         }
