@@ -301,6 +301,9 @@ async fn a_client_that_goes_away_gives_back_what_it_did_not_read(stage: Stage) {
     let request = stage.request(receive("t", "g", 20_000), None);
     let gone = stage.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request);
     assert!(tokio::time::timeout(Duration::from_millis(300), gone).await.is_err());
+    // The reset is sent by a task of its own, which the next request may overtake, but not one after that.
+    let (status, _) = stage.receive(receive("t", "g", 300), None).await;
+    assert_eq!(status.code(), Code::MessageNotFound);
     stage.send(vec![message("t", "kept")]).await;
     // Hidden for 30 s if it were lost; given back it comes within one or two, later on a busy machine.
     let (status, got) = stage.receive(receive("t", "g", 15_000), None).await;
