@@ -16,8 +16,9 @@ const QUEUES: i32 = 8;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// A broker that delivers nothing for so long has lost the rest.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Messages a second that every server takes.
-const ACCEPTED_PER_SECOND: u64 = 20_000;
+/// Messages a second that every server takes, once it has had so many milliseconds: a cold JVM on slow cores, too.
+const ACCEPTED_PER_SECOND: u64 = 5_000;
+const WARM_AFTER_MS: u64 = 8_000;
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
@@ -41,7 +42,7 @@ pub(super) fn run(args: &Args) -> Result<Figures> {
         ends.map(|ends| ends.map(|(_, end)| end.unsigned_abs())).sum()
     };
     let before = delivered(&mut wire)?;
-    let wait_ms = 3000 + args.count * 1000 / ACCEPTED_PER_SECOND;
+    let wait_ms = WARM_AFTER_MS + args.count * 1000 / ACCEPTED_PER_SECOND;
     let due_ms = clock::now_ms() + wait_ms.cast_signed();
     let load = send::Load {
         size: args.size,
