@@ -8,10 +8,10 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use integration_tests::ask::{self, Consumed};
 use integration_tests::cluster::{PATIENCE, Process, Standalone, a_moment};
 use integration_tests::wire::Wire;
@@ -40,20 +40,38 @@ const GROUP: usize = 512;
 struct Sent {
     /// What has not arrived, by number: when it is due.
     waiting: HashMap<u64, i64>,
-    /// What arrived last before the last kill.
-    lately: HashSet<u64>,
-    /// What arrived since.
-    now: HashSet<u64>,
-    /// What of it had arrived before.
-    twice: HashSet<u64>,
+    /// What has, by number: when it was stored in its queue last. A group has one such time.
+    arrived: HashMap<u64, i64>,
+    /// All these times, with how many messages of each came again.
+    groups: BTreeMap<i64, usize>,
+    /// When the broker was gone.
+    kills_ms: Vec<i64>,
 }
 
 impl Sent {
     fn killed(&mut self) {
-        if !self.now.is_empty() {
-            self.lately = std::mem::take(&mut self.now);
-        }
-        self.twice.clear();
+        self.kills_ms.push(clock::now_ms());
+    }
+
+    /// Only the last group before a kill may come again, however many short lives of the broker later.
+    fn arrives(&mut self, number: u64, stored_ms: i64) -> Result<()> {
+        self.groups.entry(stored_ms).or_default();
+        let Some(before_ms) = self.arrived.insert(number, stored_ms) else {
+            let due_ms = self.waiting.remove(&number).context("one came that was not sent")?;
+            ensure!(stored_ms >= due_ms, "{number} came early");
+            return Ok(());
+        };
+        let kill_ms =
+            self.kills_ms.iter().find(|kill_ms| (before_ms..stored_ms).contains(*kill_ms));
+        let kill_ms = kill_ms.with_context(|| format!("{number} came again without a kill"))?;
+        let (last_ms, again) = self.groups.range_mut(..=*kill_ms).next_back().unwrap();
+        ensure!(
+            *last_ms == before_ms,
+            "{number} came again, though others were delivered after it"
+        );
+        *again += 1;
+        ensure!(*again <= GROUP, "too many came again");
+        Ok(())
     }
 }
 
@@ -91,7 +109,8 @@ fn kills_lose_nothing_that_waits_and_bring_nothing_early() {
         assert!(started.elapsed() < PATIENCE, "{} never came", all.waiting.len());
         a_moment();
     }
-    println!("{next} messages, none is missing");
+    let again: usize = all.groups.values().sum();
+    println!("{next} messages, none is missing, {again} came again");
 }
 
 fn start(data: &tempfile::TempDir) -> Standalone {
@@ -138,14 +157,7 @@ fn arrived(wire: &mut Wire, all: &mut Sent, seen: &mut [i64]) -> Result<()> {
             while !rest.is_empty() {
                 let (record, size) = Record::decode(rest)?;
                 let number = u64::from_be_bytes(record.body.try_into()?);
-                if let Some(due_ms) = all.waiting.remove(&number) {
-                    ensure!(record.store_timestamp >= due_ms, "{number} came early");
-                } else {
-                    let is_known = all.lately.contains(&number) || all.now.contains(&number);
-                    ensure!(is_known && all.twice.insert(number), "{number} came again");
-                    ensure!(all.twice.len() <= GROUP, "too many came again");
-                }
-                all.now.insert(number);
+                all.arrives(number, record.store_timestamp)?;
                 ensure!(record.queue_id == (number % 3) as i32, "{number} came to another queue");
                 (*next, rest) = (record.queue_offset + 1, &rest[size..]);
             }
