@@ -57,7 +57,10 @@ final class LiteCases {
         send(stage, producer, "red", "3");
         send(stage, producer, "blue", "2");
         await(received, "blue:2");
-        send(stage, producer, "blue", "3", "fails", "4");
+        send(stage, producer, "blue", "3", "fails");
+        // A message that follows the failing one in the same delivery would come again with it.
+        Check.eventually(Stage.PATIENCE_SECONDS, "the failing message comes", () -> received.contains("blue:fails"));
+        send(stage, producer, "blue", "4");
         await(received, "blue:3", "blue:4", "blue:fails", "blue:fails");
     }
 }
