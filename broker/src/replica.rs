@@ -31,6 +31,7 @@ use crate::config::Config;
 use crate::config::replicas::BrokerRole;
 use crate::config::tiering::Answers;
 use crate::process::{self, Ports};
+use crate::state::files;
 use crate::state::inherited::Inherited;
 
 /// How long what used a store may take to let go of it.
@@ -394,15 +395,9 @@ fn forget_derived(root: &Path) {
     {
         warn!(path = %timers.display(), %error, "cannot remove what the log does not say any more");
     }
-    let tables = [
-        "topics.json",
-        "subscriptionGroup.json",
-        "consumerOffset.json",
-        "delayOffset.json",
-        "messageRequestMode.json",
-    ];
-    let tables =
-        tables.iter().flat_map(|name| [format!("config/{name}"), format!("config/{name}.bak")]);
+    let tables = files::FILES
+        .iter()
+        .flat_map(|name| [format!("config/{name}"), format!("config/{name}.bak")]);
     let ours = [
         "config/ferromq.files",
         "config/ferromq.snapshot",
@@ -445,4 +440,24 @@ fn put_aside(config: &Config) -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_keeps_no_offsets_from_its_time_as_master() {
+        for name in ["consumerOffset.json", "lmqConsumerOffset.json", "lmqConsumerOffset.json.bak"]
+        {
+            let root = tempfile::tempdir().unwrap();
+            let folder = root.path().join("config");
+            std::fs::create_dir(&folder).unwrap();
+            std::fs::write(folder.join(name), r#"{"offsetTable":{"t@g":{"0":7}}}"#).unwrap();
+            let offsets = || files::read(root.path()).offsets.value.offset_table;
+            assert_eq!(offsets()["t@g"][&0], 7, "{name}");
+            forget_derived(root.path());
+            assert!(offsets().is_empty(), "{name}");
+        }
+    }
 }

@@ -23,7 +23,7 @@ pub(crate) const OFFSETS: &str = "consumerOffset.json";
 const LIGHT_OFFSETS: &str = "lmqConsumerOffset.json";
 pub(crate) const DELAYS: &str = "delayOffset.json";
 pub(crate) const MODES: &str = "messageRequestMode.json";
-const FILES: [&str; 6] = [TOPICS, GROUPS, OFFSETS, LIGHT_OFFSETS, DELAYS, MODES];
+pub(crate) const FILES: [&str; 6] = [TOPICS, GROUPS, OFFSETS, LIGHT_OFFSETS, DELAYS, MODES];
 
 /// Checksums of the files as we left them, and of their backups: whatever else is there, somebody else has
 /// written, a stock broker that ran on the directory in between.
