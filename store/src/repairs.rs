@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use protocol::record::{BLANK_BYTES, Record, RecordError};
 
-use crate::read::is_sound;
-
 /// Records that wait at a time. A reader that meets one more asks again.
 const WANTED_MAX: usize = 1024;
 
@@ -80,8 +78,9 @@ pub fn damaged_in(log: &[u8], base: u64) -> Vec<Damaged> {
     while log.len() - from >= BLANK_BYTES {
         let position = base + from as u64;
         match Record::decode(&log[from..]) {
-            Ok((_, size)) => {
-                if !is_sound(&log[from..from + size], position) {
+            Ok((record, size)) => {
+                if record.physical_offset != position.cast_signed() || record.check_body().is_err()
+                {
                     damaged.push(Damaged { position, end: Some(position + size as u64) });
                 }
                 from += size;
