@@ -122,20 +122,58 @@ pub(crate) fn would(what: &str) -> Done {
     Done::Changed(format!("dry run, nothing was changed: {what}"))
 }
 
+/// The broker groups that the nameserver knows.
+#[derive(Debug, Default)]
+pub(crate) struct BrokerGroups {
+    /// The name of each group that has a master, and its address.
+    pub(crate) masters: Vec<(String, String)>,
+    without_master: Vec<String>,
+}
+
+impl BrokerGroups {
+    /// Fails if there is none.
+    pub(crate) async fn of(cluster: &Cluster) -> Result<Self, Failure> {
+        let known = cluster.info().await?.broker_addr_table;
+        if known.is_empty() {
+            return Err(no_broker(cluster));
+        }
+        let mut groups = Self::default();
+        for (name, mut group) in known {
+            match group.broker_addrs.remove(&0) {
+                Some(address) => groups.masters.push((name, address)),
+                None => groups.without_master.push(name),
+            }
+        }
+        Ok(groups)
+    }
+
+    /// Fails if a group has no master; `said` is what was done on the others.
+    pub(crate) fn require_masters(&self, said: &str) -> Result<(), Failure> {
+        if self.without_master.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::NoMaster { groups: self.without_master.clone(), said: said.to_owned() })
+    }
+
+    /// Names the groups without a master on standard error.
+    pub(crate) fn warn(&self) {
+        for name in &self.without_master {
+            terminal::notice(&format!("{name} is left out: it has no master"));
+        }
+    }
+}
+
 /// All masters, by the name of their broker group.
 pub(crate) async fn masters(cluster: &Cluster) -> Result<Vec<(String, String)>, Failure> {
-    let info = cluster.info().await?;
-    let of = |(name, data): (&String, &protocol::body::BrokerData)| {
-        Some((name.clone(), data.broker_addrs.get(&0)?.clone()))
-    };
-    let masters: Vec<_> = info.broker_addr_table.iter().filter_map(of).collect();
+    let masters = BrokerGroups::of(cluster).await?.masters;
     if masters.is_empty() {
-        return Err(Failure::NotFound(format!(
-            "{} knows no broker",
-            cluster.nameservers.join(";")
-        )));
+        return Err(no_broker(cluster));
     }
     Ok(masters)
+}
+
+pub(crate) fn no_broker(cluster: &Cluster) -> Failure {
+    Failure::NotFound(format!("{} knows no broker", cluster.nameservers.join(";")))
 }
 
 #[cfg(test)]

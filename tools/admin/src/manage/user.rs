@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::json;
 
-use super::common::{Common, Done, masters, would};
+use super::common::{BrokerGroups, Common, Done, no_broker, would};
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -111,18 +111,20 @@ async fn everywhere(
     said: &str,
     act: impl AsyncFn(&str) -> Result<(), Failure>,
 ) -> Result<Done, Failure> {
-    let masters = masters(cluster).await?;
+    let groups = BrokerGroups::of(cluster).await?;
+    groups.warn();
     if common.dry_run {
         return Ok(would(said));
     }
-    change(&masters, said, act).await
+    change(&groups, said, act).await
 }
 
 async fn change(
-    masters: &[(String, String)],
+    groups: &BrokerGroups,
     said: &str,
     act: impl AsyncFn(&str) -> Result<(), Failure>,
 ) -> Result<Done, Failure> {
+    let masters = &groups.masters;
     // A broker that is down, or new and without the user, must not keep a change from the others.
     let mut failures = Vec::new();
     for (_, address) in masters {
@@ -131,7 +133,10 @@ async fn change(
     let changed = masters.len() - failures.len();
     let said = format!("{said} on {changed} brokers");
     match failures.into_iter().next() {
-        None => Ok(Done::Changed(said)),
+        None => {
+            groups.require_masters(&said)?;
+            Ok(Done::Changed(said))
+        }
         Some(Failure::Refused { address, request, code, remark }) if changed > 0 => {
             let remark = format!("{remark}; {said} of {}", masters.len());
             Err(Failure::Refused { address, request, code, remark })
@@ -141,24 +146,35 @@ async fn change(
 }
 
 async fn delete(cluster: &Cluster, common: &Common, user: &str) -> Result<Done, Failure> {
+    let mut groups = BrokerGroups::of(cluster).await?;
+    groups.warn();
     // Brokers answer the deletion of an unknown user with success. One that does not say whether it has the user is tried.
     let mut holders = Vec::new();
-    for (name, address) in masters(cluster).await? {
+    for (name, address) in std::mem::take(&mut groups.masters) {
         if !matches!(cluster.user(&address, user).await, Ok(None)) {
             holders.push((name, address));
         }
     }
     if holders.is_empty() {
+        groups.require_masters(&format!("`{user}` was not found on any master"))?;
         return Err(missing(user));
     }
     let what = format!("delete the user {user}");
     if !common.confirm(&what)? {
         return Ok(would(&what));
     }
-    change(&holders, &format!("deleted {user}"), async |address| {
+    groups.masters = holders;
+    let done = change(&groups, &format!("deleted {user}"), async |address| {
         cluster.delete_user(address, user).await
     })
-    .await
+    .await?;
+    // The nameserver forgets a group whose brokers are all down: only the operator can tell that one is missing.
+    let names: Vec<_> = groups.masters.iter().map(|(name, _)| name.as_str()).collect();
+    crate::terminal::notice(&format!(
+        "deleted on {}; if another broker group is down now, run this again when it is back",
+        names.join(", ")
+    ));
+    Ok(done)
 }
 
 fn missing(user: &str) -> Failure {
@@ -189,9 +205,7 @@ impl<T> Answers<T> {
             }
         }
         if answers.given.is_empty() {
-            let none =
-                || Failure::NotFound(format!("{} knows no broker", cluster.nameservers.join(";")));
-            return Err(answers.failure.unwrap_or_else(none));
+            return Err(answers.failure.unwrap_or_else(|| no_broker(cluster)));
         }
         Ok(answers)
     }
