@@ -1,6 +1,7 @@
 //! Writing down what is derived, so that the next start begins where the last checkpoint ended.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use crate::keys::RunInfo;
@@ -102,7 +103,7 @@ impl Core {
         if pressed {
             self.seal_the_rest(covered, &mut frame, &mut changes)?;
         }
-        let run = self.collect_keys(covered, &mut frame)?;
+        let (run, unsaved) = self.collect_keys(covered, &mut frame)?;
         let witness = changes.iter().map(|change| change.witness).max().unwrap_or_default();
         file.witness = file.witness.max(witness);
         let witness = file.witness;
@@ -111,7 +112,12 @@ impl Core {
         self.files.write_out()?;
         self.files.sync()?;
         self.wait_for_deletion(deleted_at)?;
-        file.append(&mut frame)?;
+        let keys = self.keys.copies(unsaved).map(|items| {
+            let mut part = Frame::default();
+            items.into_iter().for_each(|item| part.add(&Fact::Key(item)));
+            part
+        });
+        file.append(keys.chain([frame]))?;
         changes.into_iter().for_each(|change| self.settle(change));
         self.settle_keys(run);
         Ok(())
@@ -209,23 +215,24 @@ impl Core {
         Ok(())
     }
 
-    fn collect_keys(&self, covered: u64, frame: &mut Frame) -> io::Result<Option<RunInfo>> {
+    /// Writes the keys as a run if they are enough. Otherwise says which of those in memory the frame has to hold.
+    fn collect_keys(
+        &self,
+        covered: u64,
+        frame: &mut Frame,
+    ) -> io::Result<(Option<RunInfo>, Range<usize>)> {
         let mut saved = self.keys.saved.lock();
         let buffer = self.keys.buffer.lock();
         let count = buffer.before(covered);
         if !buffer.makes_run(covered, self.config.key_items_max) {
-            let known = (*saved).min(count);
-            frame.reserve_keys(count - known);
-            for item in buffer.iter().take(count).skip(known) {
-                frame.add(&Fact::Key(*item));
-            }
+            let unsaved = *saved..count;
             *saved = count.max(*saved);
-            return Ok(None);
+            return Ok((None, unsaved));
         }
         let run = self.keys.write_run(buffer, count)?;
         frame.add(&Fact::Run(run));
         *saved = 0;
-        Ok(Some(run))
+        Ok((Some(run), 0..0))
     }
 
     fn settle_keys(&self, run: Option<RunInfo>) {
@@ -279,13 +286,10 @@ impl Core {
         for run in self.keys.runs.read().iter() {
             account.add(&Fact::Run(run.info))?;
         }
-        {
-            let mut saved = self.keys.saved.lock();
-            let buffer = self.keys.buffer.lock();
-            *saved = buffer.before(covered);
-            for item in buffer.iter().take(*saved) {
-                account.add(&Fact::Key(*item))?;
-            }
+        let saved = self.keys.buffer.lock().before(covered);
+        *self.keys.saved.lock() = saved;
+        for item in self.keys.copies(0..saved).flatten() {
+            account.add(&Fact::Key(item))?;
         }
         let witness = file.witness;
         account.add(&Fact::Covered { position: covered, store_timestamp, witness })?;
@@ -382,6 +386,34 @@ mod tests {
         let queue = store.queue("t", 0).unwrap();
         assert_eq!((store.min_offset(queue), store.max_offset(queue)), (min, 2000));
         assert_eq!(store.units(queue, 0, 2000).unwrap().1.len() as i64, 2000 - min);
+    }
+
+    #[test]
+    fn keys_that_are_saved_in_many_parts_come_back_once_each() {
+        let dir = tempfile::tempdir().unwrap();
+        let keys =
+            |store: &Store| store.core.keys.buffer.lock().iter().copied().collect::<Vec<_>>();
+        let store = Store::open(config(dir.path(), 16 << 20)).unwrap();
+        let tagged = NewMessage { properties: &[b"KEYS\x01a b c\x02"], ..message() };
+        let (queue, mut batch) = (store.queue("t", 0).unwrap(), Batch::new());
+        (0..5000).for_each(|_| store.push(&mut batch, queue, &tagged).unwrap());
+        // A full account, then two frames of changes.
+        store.core.state.lock().give_up();
+        for _ in 0..3 {
+            store.append(&mut batch, 0).unwrap();
+            store.flush().unwrap();
+            store.checkpoint().unwrap();
+        }
+        let mut saved = Vec::new();
+        let folder = store.core.state.lock().path().parent().unwrap().to_path_buf();
+        let see = |fact: Fact<'_>| {
+            if let Fact::Key(item) = fact {
+                saved.push(item);
+            }
+        };
+        StateFile::find(folder).unwrap().load(see).unwrap();
+        assert_eq!(saved.len(), 45_000);
+        assert!(saved == keys(&store));
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod recent;
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -202,6 +203,16 @@ impl Keys {
         file.into_inner()?.sync_data()?;
         sync_dir(&self.dir)?;
         Ok(info)
+    }
+
+    /// These items of the buffer, a few at a time: appends wait while it is locked. For the writer of checkpoints,
+    /// as nobody else takes items out.
+    pub(crate) fn copies(&self, items: Range<usize>) -> impl Iterator<Item = Vec<KeyItem>> {
+        const AT_ONCE: usize = WRITE_BYTES / KeyItem::BYTES;
+        let end = items.end;
+        items.step_by(AT_ONCE).map(move |first| {
+            self.buffer.lock().iter().skip(first).take(AT_ONCE.min(end - first)).copied().collect()
+        })
     }
 
     /// What was written last is found in its run now.

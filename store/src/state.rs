@@ -88,14 +88,6 @@ impl Frame {
         self.bytes.is_empty()
     }
 
-    /// Makes room for so many keys, which may be most of the frame.
-    pub(crate) fn reserve_keys(&mut self, count: usize) {
-        const OTHERS: usize = 4096;
-        if count > 0 {
-            self.bytes.reserve_exact(count * (1 + KeyItem::BYTES) + OTHERS);
-        }
-    }
-
     pub(crate) fn add(&mut self, fact: &Fact<'_>) {
         let out = &mut self.bytes;
         if out.is_empty() {
@@ -164,18 +156,23 @@ impl Frame {
         }
     }
 
+    fn body(&self) -> &[u8] {
+        self.bytes.get(FRAME_HEAD..).unwrap_or_default()
+    }
+
     /// The frame as it is written; the next facts begin a new one.
     fn take(&mut self) -> Vec<u8> {
-        let mut bytes = std::mem::take(&mut self.bytes);
-        if !bytes.is_empty() {
-            let length = u32::try_from(bytes.len() - FRAME_HEAD).expect("frames are limited");
-            let crc = crc32fast::hash(&bytes[FRAME_HEAD..]);
-            bytes[..4].copy_from_slice(&FRAME_MAGIC.to_be_bytes());
-            bytes[4..8].copy_from_slice(&length.to_be_bytes());
-            bytes[8..12].copy_from_slice(&crc.to_be_bytes());
+        if !self.is_empty() {
+            let head = head(self.body().len() as u64, crc32fast::hash(self.body()));
+            self.bytes[..FRAME_HEAD].copy_from_slice(head.as_flattened());
         }
-        bytes
+        std::mem::take(&mut self.bytes)
     }
+}
+
+/// What stands before the facts of a frame.
+fn head(length: u64, crc: u32) -> [[u8; 4]; 3] {
+    [FRAME_MAGIC, u32::try_from(length).expect("frames are limited"), crc].map(u32::to_be_bytes)
 }
 
 /// Reads the facts of a frame; `None` when the bytes are not facts, which a checksum does not let happen.
@@ -339,13 +336,19 @@ impl StateFile {
         self.file.is_none() || self.end > 32 << 20 && self.end > 3 * self.account_bytes
     }
 
-    /// Adds a frame and makes it durable. After an error the file is not used any more.
-    pub(crate) fn append(&mut self, frame: &mut Frame) -> io::Result<()> {
+    /// Adds the facts of all parts as one frame and makes it durable. After an error the file is not used any more.
+    pub(crate) fn append(&mut self, parts: impl IntoIterator<Item = Frame>) -> io::Result<()> {
         let Some(file) = self.file.take() else { return Err(io::ErrorKind::NotFound.into()) };
-        let bytes = frame.take();
-        file.write_all_at(&bytes, self.end)?;
+        let start = self.end + FRAME_HEAD as u64;
+        let (mut end, mut crc) = (start, crc32fast::Hasher::new());
+        for part in parts {
+            file.write_all_at(part.body(), end)?;
+            crc.update(part.body());
+            end += part.body().len() as u64;
+        }
+        file.write_all_at(head(end - start, crc.finalize()).as_flattened(), self.end)?;
         file.sync_data()?;
-        self.end += bytes.len() as u64;
+        self.end = end;
         self.file = Some(file);
         Ok(())
     }
@@ -396,7 +399,7 @@ impl Account {
     pub(crate) fn extend(&mut self, frame: &Frame) {
         if !frame.is_empty() {
             self.frame.bytes.resize(self.frame.bytes.len().max(FRAME_HEAD), 0);
-            self.frame.bytes.extend_from_slice(&frame.bytes[FRAME_HEAD..]);
+            self.frame.bytes.extend_from_slice(frame.body());
         }
     }
 
@@ -449,11 +452,14 @@ mod tests {
         }
         state.finish_account(account).unwrap();
         let whole = state.end;
-        let mut frame = Frame::default();
-        frame.add(&Fact::Reset { id: 2 });
-        state.append(&mut frame).unwrap();
+        let parts = [2, 3].map(|id| {
+            let mut part = Frame::default();
+            part.add(&Fact::Reset { id });
+            part
+        });
+        state.append(parts).unwrap();
         let path = state.path();
-        for length in [state.end, state.end - 1, whole + 13, whole + 1, whole, whole - 1, 3, 0] {
+        for length in [state.end, state.end - 1, whole + 17, whole + 1, whole, whole - 1, 3, 0] {
             std::fs::File::options().write(true).open(&path).unwrap().set_len(length).unwrap();
             let mut state = StateFile::find(dir.path().to_path_buf()).unwrap();
             let mut told = Vec::new();
@@ -461,8 +467,8 @@ mod tests {
             let mut expected: Vec<_> = all_facts().iter().map(|f| format!("{f:?}")).collect();
             if length < whole {
                 expected.clear();
-            } else if length == whole + 17 {
-                expected.push("Reset { id: 2 }".into());
+            } else if length == whole + 22 {
+                expected.extend(["Reset { id: 2 }".into(), "Reset { id: 3 }".into()]);
             }
             assert_eq!(told, expected, "{length}");
             assert_eq!(state.file.is_some(), length >= whole);

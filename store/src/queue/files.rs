@@ -15,6 +15,8 @@ use crate::segment::{read_cached, sync_dir};
 
 /// A file is closed when it has grown to this size.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Bytes that are gathered for one write.
+const WRITE_BYTES: usize = 128 << 10;
 const BLOCK_MAGIC: u32 = 0xFE44_0CB1;
 const BLOCK_HEAD: usize = 24;
 
@@ -99,7 +101,12 @@ impl Files {
         writer.buffer.extend_from_slice(&base.to_be_bytes());
         writer.buffer.extend_from_slice(&count.to_be_bytes());
         writer.buffer.extend_from_slice(&crc.finalize().to_be_bytes());
-        units.clone().for_each(|piece| writer.buffer.extend_from_slice(piece));
+        for piece in units.clone() {
+            writer.buffer.extend_from_slice(piece);
+            if writer.buffer.len() >= WRITE_BYTES {
+                self.flush_buffer(&mut writer)?;
+            }
+        }
         let extent = Extent {
             base,
             first_position: units.map(first_position).find(|it| *it < u64::MAX).unwrap_or(u64::MAX),
@@ -107,9 +114,6 @@ impl Files {
             at: u32::try_from(at).expect("files are smaller than 4 GiB"),
             count,
         };
-        if writer.buffer.len() > 1 << 20 {
-            self.flush_buffer(&mut writer)?;
-        }
         self.refer(&extent);
         Ok(extent)
     }
