@@ -4,11 +4,13 @@ use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use rustix::buffer::spare_capacity;
+use rustix::io::{pread, retry_on_intr};
 
 use crate::segment::sync_dir;
 
@@ -137,11 +139,20 @@ impl Remote for Directory {
         };
         let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let file = File::open(self.root.join(name))?;
+        let too_short = || RemoteError::Failed(format!("{name} ends before {}", range.end));
         if file.metadata()?.len() < range.end {
-            return Err(RemoteError::Failed(format!("{name} ends before {}", range.end)));
+            return Err(too_short());
         }
-        let mut bytes = vec![0; length];
-        file.read_exact_at(&mut bytes, range.start)?;
+        // Unlike `read_exact`, this does not fill the buffer with zeros first.
+        let mut bytes = Vec::with_capacity(length);
+        while bytes.len() < length {
+            let at = range.start + bytes.len() as u64;
+            let read = retry_on_intr(|| pread(&file, spare_capacity(&mut bytes), at));
+            if read.map_err(io::Error::from)? == 0 {
+                return Err(too_short());
+            }
+        }
+        bytes.truncate(length);
         Ok(bytes.into())
     }
 

@@ -23,6 +23,7 @@ const KEYS_AT_ONCE: usize = 2 << 20;
 struct Row {
     /// Where it stands in the log file.
     at: u32,
+    size: u32,
     /// Its run, and once that has been written, its place in the object.
     to: u32,
 }
@@ -36,6 +37,7 @@ struct Scanned {
     rest: Vec<(u32, u32)>,
     keys: Vec<KeyItem>,
     keys_total: usize,
+    file_crc: u32,
 }
 
 /// What the index of the store makes of a record: how many offsets it has in its queue, and its keys.
@@ -61,7 +63,7 @@ pub(crate) fn pack(
     for row in &mut scanned.rows {
         let place = &mut next[row.to as usize];
         row.to = *place;
-        *place += size_of_record(&log[row.at as usize..]) as u32;
+        *place += row.size;
     }
     let keys_at = out.at;
     out.pages = Some(Pages::default());
@@ -84,7 +86,7 @@ pub(crate) fn pack(
     let index = Index {
         position,
         file_bytes: log.len() as u32,
-        file_crc: crc32fast::hash(log),
+        file_crc: scanned.file_crc,
         whole: true,
         first_ms: times.clone().map(|run| run.first_ms).min().unwrap_or(0),
         newest_ms: times.map(|run| run.newest_ms).max().unwrap_or(0),
@@ -119,7 +121,14 @@ fn scan(log: &[u8], position: u64, meaning: &mut Meaning<'_>) -> Scanned {
     let mut open = Open::default();
     let mut hashes = Vec::new();
     let mut from = 0;
+    let (mut crc, mut summed) = (crc32fast::Hasher::new(), 0);
     while from < log.len() {
+        // The checksum goes just ahead, so that the records are in the processor's cache when they are decoded.
+        if from >= summed {
+            let ahead = log.len().min(from + BLOCK_BYTES as usize);
+            crc.update(&log[summed..ahead]);
+            summed = ahead;
+        }
         let here = position + from as u64;
         let (record, size) = match Record::decode(&log[from..]) {
             Ok((record, size)) if u64::try_from(record.physical_offset) == Ok(here) => {
@@ -158,10 +167,11 @@ fn scan(log: &[u8], position: u64, meaning: &mut Meaning<'_>) -> Scanned {
                 scanned.keys.push(light::item(name, offset, row));
             }
         }
-        scanned.rows.push(Row { at: from as u32, to: run });
+        scanned.rows.push(Row { at: from as u32, size: size as u32, to: run });
         from += size;
     }
-    scanned
+    crc.update(&log[summed..]);
+    Scanned { file_crc: crc.finalize(), ..scanned }
 }
 
 impl Open {
