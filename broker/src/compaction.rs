@@ -126,6 +126,7 @@ impl Compaction {
             entries: Vec::new(),
             bytes: 0,
             is_remote: false,
+            ahead: None,
         };
         if !follow(store, queue, &mut keys, access)? {
             return Ok(cold);

@@ -161,6 +161,7 @@ impl Core {
             entries: Vec::new(),
             bytes: 0,
             is_remote: false,
+            ahead: None,
         };
         if let Some((status, next_offset)) = self.out_of_range(&read, offset) {
             return Ok(Read { status, next_offset, ..read });

@@ -142,6 +142,7 @@ pub fn settings(config: &Config, owner: Arc<Answers>) -> Result<Option<Settings>
         delete_interval_ms: given.number("tieredStoreDeleteFileInterval", HOUR_MS)?,
         roll_after_ms: hours("commitLogRollingInterval", 24)?,
         roll_bytes_min: given.number("commitLogRollingMinimumSize", 16 << 20)?.cast_unsigned(),
+        reads_ahead: read_ahead,
         read_ahead_bytes_max: if read_ahead { ahead_bytes.max(64 << 10) } else { 256 << 10 },
         cache_bytes: ((defaults.cache_bytes as f64 * share) as u64).max(16 << 20),
         cache_expiry_ms: given.number("readAheadCacheExpireDuration", 15_000)?,

@@ -37,7 +37,14 @@ impl<'b> Readable<'b> {
         if self.is_compacted {
             return state.compaction.read(store, self.queue, offset, limits, access, filter);
         }
-        store.read(self.queue, offset, limits, access, filter)
+        let read = store.read(self.queue, offset, limits, access, filter)?;
+        if let Some(offset) = read.ahead
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (store, queue) = (store.clone(), self.queue);
+            runtime.spawn_blocking(move || store.read_ahead(queue, offset));
+        }
+        Ok(read)
     }
 
     pub fn min_offset(self) -> i64 {

@@ -62,6 +62,9 @@ pub struct Read {
     pub bytes: usize,
     /// The messages lie in the object store.
     pub is_remote: bool,
+    /// The reader goes through the queue, and what follows from this offset is not in memory: the owner may call
+    /// [`Store::read_ahead`](crate::Store::read_ahead) meanwhile. Said once for each piece.
+    pub ahead: Option<i64>,
 }
 
 impl Read {

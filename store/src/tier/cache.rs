@@ -1,6 +1,6 @@
 //! Indexes and records of objects that were read lately.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -100,6 +100,8 @@ pub(crate) struct Chunks {
     pub(crate) ahead: HashMap<QueueRef, (i64, u64)>,
     /// For whom a large piece was read, and when: they share the memory.
     readers: HashMap<QueueRef, i64>,
+    /// Pieces whose successor was read ahead, or is being read.
+    continued: HashSet<(QueueRef, i64)>,
 }
 
 impl Chunks {
@@ -109,7 +111,35 @@ impl Chunks {
             return None;
         }
         *used_ms = now_ms;
-        Some(chunk.clone())
+        let chunk = chunk.clone();
+        // What was read ahead for a slow reader must not expire before its turn.
+        if let Some((_, used_ms)) = self.by_offset.get_mut(&(queue, chunk.end)) {
+            *used_ms = now_ms;
+        }
+        Some(chunk)
+    }
+
+    /// Whether the caller is to read the piece behind this one ahead. That is for a reader who came from the piece
+    /// before, while there is room for the pieces of all readers.
+    pub(crate) fn claim_next(
+        &mut self,
+        queue: QueueRef,
+        chunk: &Chunk,
+        settings: &Settings,
+    ) -> bool {
+        let key = (queue, chunk.first);
+        let before = self.by_offset.range((queue, i64::MIN)..key).next_back();
+        before.is_some_and(|(_, (before, _))| before.end == chunk.first)
+            && self.share(settings) >= FIRST_BYTES
+            && self.by_offset.contains_key(&key)
+            && !self.by_offset.contains_key(&(queue, chunk.end))
+            && self.continued.insert(key)
+    }
+
+    /// Each reader has a piece that it has finished, one that it reads, and the next. Larger ones than this would
+    /// push each other out unread.
+    fn share(&self, settings: &Settings) -> u64 {
+        settings.cache_bytes / (3 * self.readers.len().max(1) as u64)
     }
 
     pub(crate) fn put(&mut self, queue: QueueRef, chunk: Arc<Chunk>, now_ms: i64, bytes_max: u64) {
@@ -125,6 +155,7 @@ impl Chunks {
     }
 
     fn remove(&mut self, key: (QueueRef, i64)) {
+        self.continued.remove(&key);
         if let Some((chunk, _)) = self.by_offset.remove(&key) {
             self.bytes -= chunk.bytes();
         }
@@ -156,11 +187,9 @@ impl Chunks {
 
     /// How much to read for who wants this offset.
     pub(crate) fn window(&self, queue: QueueRef, offset: i64, settings: &Settings) -> u64 {
-        // Each reader has a piece that it has finished and a new one. Larger ones would push each other out unread.
-        let share = settings.cache_bytes / (2 * self.readers.len().max(1) as u64);
         let bytes_max = settings
             .read_ahead_bytes_max
-            .min(share.max(FIRST_BYTES))
+            .min(self.share(settings).max(FIRST_BYTES))
             .min(settings.remote.piece_bytes());
         match self.ahead.get(&queue) {
             Some((next, bytes)) if *next == offset => (bytes * 4).min(bytes_max),

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use crate::queue::QueueRef;
 use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
-use crate::shared::Core;
+use crate::shared::{Core, Store};
 use crate::tier::cache::{Chunk, Place};
 use crate::tier::catalog::{Span, is_own};
 use crate::tier::damaged::Damaged;
@@ -25,6 +25,37 @@ use crate::tier::state::{Failure, Tier};
 const READERS_MAX: usize = 64;
 /// A topic that takes no more than this in an object is read at once, with all of its queues.
 const WHOLE_TOPIC_BYTES: u64 = 1 << 20;
+
+impl Store {
+    /// Brings old messages into memory before they are asked for; see [`Read::ahead`]. Waits for the object store.
+    /// A failure is left to the read that needs them.
+    pub fn read_ahead(&self, queue_ref: QueueRef, offset: i64) {
+        let Some(tier) = &self.core.tier else { return };
+        let queue = self.core.queues.queue(queue_ref);
+        let is_local = offset >= queue.state.lock().min && tier.settings.level != Level::Force;
+        // Readers that wait keep half of the threads.
+        if is_local || tier.loading.lock().len() >= READERS_MAX / 2 {
+            return;
+        }
+        let topic = &self.core.queues.topic(queue).name;
+        let span = tier.catalog.read().find(topic, queue.queue_id, offset);
+        if let Some(span) = span.filter(|span| span.first <= offset) {
+            let _ = self.core.load_chunk(tier, queue_ref, &span, offset);
+        }
+    }
+}
+
+impl Tier {
+    /// Counts a read, and says in it what is worth reading ahead.
+    fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read) {
+        self.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
+        self.counts.messages_out.fetch_add(read.entries.len() as u64, Ordering::Relaxed);
+        if self.settings.reads_ahead && self.chunks.lock().claim_next(queue, chunk, &self.settings)
+        {
+            read.ahead = Some(chunk.end);
+        }
+    }
+}
 
 impl Core {
     /// Reads from the object store, if this offset is to be read there.
@@ -74,6 +105,7 @@ impl Core {
             entries: Vec::new(),
             bytes: 0,
             is_remote: true,
+            ahead: None,
         };
         let Some(span) = span.filter(|span| span.first < min || offset >= min) else {
             // What was between the newest that was uploaded and the oldest that is here is lost.
@@ -81,8 +113,7 @@ impl Core {
             return Ok(Some(read));
         };
         let from = offset.max(span.first);
-        let now_ms = self.config.clock.now_ms();
-        let cached = tier.chunks.lock().get(queue_ref, from, now_ms);
+        let cached = tier.chunks.lock().get(queue_ref, from, self.config.clock.now_ms());
         let chunk = match cached {
             Some(chunk) => {
                 tier.counts.cache_hits.fetch_add(1, Ordering::Relaxed);
@@ -93,9 +124,8 @@ impl Core {
             }
             None => self.load_chunk(tier, queue_ref, &span, from)?,
         };
-        tier.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
         choose(&chunk, from, limits, filter, &mut read);
-        tier.counts.messages_out.fetch_add(read.entries.len() as u64, Ordering::Relaxed);
+        tier.note_read(queue_ref, &chunk, &mut read);
         Ok(Some(read))
     }
 

@@ -36,6 +36,8 @@ pub struct Settings {
     pub roll_bytes_min: u64,
     /// The largest piece that is read ahead for who reads on and on.
     pub read_ahead_bytes_max: u64,
+    /// Whether the next piece is fetched while a reader still has the one before.
+    pub reads_ahead: bool,
     /// Memory for what was read, and how long it stays there unused.
     pub cache_bytes: u64,
     pub cache_expiry_ms: i64,
@@ -59,6 +61,7 @@ impl Settings {
             roll_after_ms: 24 * 3_600_000,
             roll_bytes_min: 16 << 20,
             read_ahead_bytes_max: PIECE_BYTES,
+            reads_ahead: true,
             cache_bytes: 256 << 20,
             cache_expiry_ms: 15_000,
             upload_bytes_per_second: None,
