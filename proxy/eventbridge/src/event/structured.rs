@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 
-use super::data::Shape;
+use super::data::{Data, Shape};
 use super::{Event, EventError, wrong};
 use crate::json::{self, Json, Value};
 
@@ -78,6 +78,12 @@ impl Event {
             (Shape::Text, true) if self.datacontenttype.is_some() => DataForm::Bytes(data),
             (Shape::Text, true) => DataForm::Text(text),
         }
+    }
+
+    /// The data if its form is [`DataForm::Json`], without another pass over all of it.
+    pub(crate) fn json_data(&self) -> Option<&Data> {
+        let is_json = |data: &&Data| matches!(data.shape(), Shape::Json | Shape::JsonWithTwins);
+        self.data.as_ref().filter(|_| self.says_json()).filter(is_json)
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) type Leaves<'e> = SmallVec<[Leaf<'e>; 8]>;
 
 pub(super) fn scan<'e>(event: &'e Event, paths: &Paths) -> Leaves<'e> {
     let mut scanner =
-        Scanner { text: "", at: 0, paths, leaves: Leaves::new(), left: u32::MAX, elements: 0 };
+        Scanner { text: &[], at: 0, paths, leaves: Leaves::new(), left: u32::MAX, elements: 0 };
     let root = paths.node(ROOT);
     if !root.has_children() {
         return scanner.leaves;
@@ -71,22 +71,20 @@ pub(super) fn scan<'e>(event: &'e Event, paths: &Paths) -> Leaves<'e> {
         }
     }
     let Some(node) = paths.child(ROOT, b"data") else { return scanner.leaves };
-    match event.data_form() {
-        DataForm::None | DataForm::Bytes(_) => {}
-        DataForm::Text(text) => scanner.keep(node, Held::Text(text.into()), OUTSIDE),
-        DataForm::Json(text) => {
-            scanner.text = text;
-            let twins = event.data.as_ref().is_some_and(|data| !data.has_unique_keys());
-            // All that is asked for may be there a second time further on.
-            scanner.left = if twins { u32::MAX } else { paths.node(node).ends() };
-            scanner.value(node, if twins { ANYWHERE } else { OUTSIDE });
-        }
+    if let Some(data) = event.json_data() {
+        scanner.text = data;
+        let twins = !data.has_unique_keys();
+        // All that is asked for may be there a second time further on.
+        scanner.left = if twins { u32::MAX } else { paths.node(node).ends() };
+        scanner.value(node, if twins { ANYWHERE } else { OUTSIDE });
+    } else if let DataForm::Text(text) = event.data_form() {
+        scanner.keep(node, Held::Text(text.into()), OUTSIDE);
     }
     scanner.leaves
 }
 
 struct Scanner<'e, 'p> {
-    text: &'e str,
+    text: &'e [u8],
     at: usize,
     paths: &'p Paths,
     leaves: Leaves<'e>,
@@ -105,7 +103,7 @@ impl<'e> Scanner<'e, '_> {
     }
 
     fn peek(&self) -> u8 {
-        self.text.as_bytes().get(self.at).copied().unwrap_or(0)
+        self.text.get(self.at).copied().unwrap_or(0)
     }
 
     /// The next byte that is no blank.
@@ -147,7 +145,7 @@ impl<'e> Scanner<'e, '_> {
             _ => {
                 let start = self.at;
                 self.skip_plain();
-                let number = self.text.get(start..self.at).and_then(Decimal::parse);
+                let number = self.text.get(start..self.at).map(text_of).and_then(Decimal::parse);
                 if let Some(number) = number {
                     self.keep(node, Held::Number(number), place);
                 }
@@ -176,7 +174,7 @@ impl<'e> Scanner<'e, '_> {
     fn object(&mut self, node: u32, place: Place) {
         self.at += 1;
         while self.next() == b'"' {
-            let child = self.paths.child(node, self.string().as_bytes());
+            let child = self.key(node);
             self.next();
             self.at += 1;
             match child {
@@ -193,18 +191,32 @@ impl<'e> Scanner<'e, '_> {
         self.at += 1;
     }
 
-    #[inline]
     fn string(&mut self) -> Cow<'e, str> {
+        let (raw, has_escapes) = self.raw_string();
+        if has_escapes { json::unescape(text_of(raw)) } else { Cow::Borrowed(text_of(raw)) }
+    }
+
+    /// Reads a key; where it leads, if some rule asks for it.
+    #[inline]
+    fn key(&mut self, node: u32) -> Option<u32> {
+        match self.raw_string() {
+            (raw, false) => self.paths.child(node, raw),
+            (raw, true) => self.paths.child(node, json::unescape(text_of(raw)).as_bytes()),
+        }
+    }
+
+    /// What stands between the quotes, and whether it has escapes.
+    #[inline]
+    fn raw_string(&mut self) -> (&'e [u8], bool) {
         let start = self.at + 1;
         let has_escapes = self.skip_string();
-        let raw = self.text.get(start..self.at - 1).unwrap_or_default();
-        if has_escapes { json::unescape(raw) } else { Cow::Borrowed(raw) }
+        (self.text.get(start..self.at - 1).unwrap_or_default(), has_escapes)
     }
 
     /// Goes behind the closing quote, and says whether there were escapes.
     #[inline]
     fn skip_string(&mut self) -> bool {
-        let bytes = self.text.as_bytes();
+        let bytes = self.text;
         let first = json::plain_end(bytes, self.at + 1);
         let mut end = first;
         while bytes.get(end) == Some(&b'\\') {
@@ -234,7 +246,7 @@ impl<'e> Scanner<'e, '_> {
 
     /// Brackets of the other kind need no counting: they close before these do.
     fn skip_nested(&mut self, open: u8, close: u8) {
-        let (bytes, mut depth) = (self.text.as_bytes(), 0_u32);
+        let (bytes, mut depth) = (self.text, 0_u32);
         let next = |at: usize| Some(at + memchr::memchr3(b'"', open, close, bytes.get(at..)?)?);
         while let Some(at) = next(self.at) {
             self.at = at;
@@ -275,4 +287,9 @@ impl<'e> Scanner<'e, '_> {
             }
         }
     }
+}
+
+/// A whole string or number of the document, which is known to be UTF-8.
+fn text_of(bytes: &[u8]) -> &str {
+    std::str::from_utf8(bytes).unwrap_or_default()
 }
