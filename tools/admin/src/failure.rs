@@ -21,9 +21,6 @@ pub enum Failure {
     Plain(CallError),
     #[error("no proxy answers at {address}; name another with --proxy: {reason}")]
     NoProxy { address: String, reason: String },
-    /// Broker groups that a change of users cannot reach, and what was done without them.
-    #[error("{said}; no master in {}: users and permissions there stay as they were. Run this again when every group has a master", groups.join(", "))]
-    NoMaster { groups: Vec<String>, said: String },
     /// What a proxy said over HTTP, with its status.
     #[error("{said}")]
     Http { status: u16, said: String },
@@ -79,9 +76,7 @@ impl Failure {
                 Some(ReplyCode::NoPermission) => Exit::NotAllowed,
                 _ => Exit::Failed,
             },
-            Self::Call(_) | Self::Plain(_) | Self::NoProxy { .. } | Self::NoMaster { .. } => {
-                Exit::Unreachable
-            }
+            Self::Call(_) | Self::Plain(_) | Self::NoProxy { .. } => Exit::Unreachable,
             Self::Http { status: 401 | 403, .. } => Exit::NotAllowed,
             Self::Http { status: 404, .. } => Exit::NotFound,
             Self::NotFound(_) => Exit::NotFound,

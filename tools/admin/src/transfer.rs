@@ -15,7 +15,7 @@ use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::events::server::Server;
 use crate::failure::Failure;
-use crate::manage::common::{BrokerGroups, Common, masters};
+use crate::manage::common::{Common, masters, name_groups_without_master};
 use crate::output::{Format, Table};
 use crate::stock::{groups, topics};
 
@@ -324,12 +324,7 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
         gaps.remove(&(change.kind, change.name));
     }
     changes.extend(gaps.keys().map(|&(kind, name)| Change { kind, name, how: How::Create }));
-    let broker_groups = BrokerGroups::of(&cluster).await?;
-    broker_groups.warn();
-    if !common.dry_run && changes.iter().any(|it| it.kind == "user" && it.how != How::Create) {
-        // A second import compares with the first master alone, and would not finish the change.
-        broker_groups.require_masters("nothing was imported")?;
-    }
+    name_groups_without_master(&cluster).await?;
     let deleted = changes.iter().filter(|it| it.how == How::Delete).count();
     if deleted > 0 {
         common.confirm(&format!(

@@ -122,58 +122,31 @@ pub(crate) fn would(what: &str) -> Done {
     Done::Changed(format!("dry run, nothing was changed: {what}"))
 }
 
-/// The broker groups that the nameserver knows.
-#[derive(Debug, Default)]
-pub(crate) struct BrokerGroups {
-    /// The name of each group that has a master, and its address.
-    pub(crate) masters: Vec<(String, String)>,
-    without_master: Vec<String>,
-}
-
-impl BrokerGroups {
-    /// Fails if there is none.
-    pub(crate) async fn of(cluster: &Cluster) -> Result<Self, Failure> {
-        let known = cluster.info().await?.broker_addr_table;
-        if known.is_empty() {
-            return Err(no_broker(cluster));
-        }
-        let mut groups = Self::default();
-        for (name, mut group) in known {
-            match group.broker_addrs.remove(&0) {
-                Some(address) => groups.masters.push((name, address)),
-                None => groups.without_master.push(name),
-            }
-        }
-        Ok(groups)
+/// Names on standard error the broker groups that a change will not reach.
+pub(crate) async fn name_groups_without_master(cluster: &Cluster) -> Result<(), Failure> {
+    let groups = cluster.info().await?.broker_addr_table;
+    for (name, _) in groups.iter().filter(|(_, group)| !group.broker_addrs.contains_key(&0)) {
+        terminal::notice(&format!(
+            "{name} is left out: it has no master. Its users stay as they are; change them when it has one"
+        ));
     }
-
-    /// Fails if a group has no master; `said` is what was done on the others.
-    pub(crate) fn require_masters(&self, said: &str) -> Result<(), Failure> {
-        if self.without_master.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::NoMaster { groups: self.without_master.clone(), said: said.to_owned() })
-    }
-
-    /// Names the groups without a master on standard error.
-    pub(crate) fn warn(&self) {
-        for name in &self.without_master {
-            terminal::notice(&format!("{name} is left out: it has no master"));
-        }
-    }
+    Ok(())
 }
 
 /// All masters, by the name of their broker group.
 pub(crate) async fn masters(cluster: &Cluster) -> Result<Vec<(String, String)>, Failure> {
-    let masters = BrokerGroups::of(cluster).await?.masters;
+    let info = cluster.info().await?;
+    let of = |(name, data): (&String, &protocol::body::BrokerData)| {
+        Some((name.clone(), data.broker_addrs.get(&0)?.clone()))
+    };
+    let masters: Vec<_> = info.broker_addr_table.iter().filter_map(of).collect();
     if masters.is_empty() {
-        return Err(no_broker(cluster));
+        return Err(Failure::NotFound(format!(
+            "{} knows no broker",
+            cluster.nameservers.join(";")
+        )));
     }
     Ok(masters)
-}
-
-pub(crate) fn no_broker(cluster: &Cluster) -> Failure {
-    Failure::NotFound(format!("{} knows no broker", cluster.nameservers.join(";")))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::json;
 
-use super::common::{BrokerGroups, Common, Done, no_broker, would};
+use super::common::{Common, Done, masters, name_groups_without_master, would};
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::failure::Failure;
@@ -111,20 +111,19 @@ async fn everywhere(
     said: &str,
     act: impl AsyncFn(&str) -> Result<(), Failure>,
 ) -> Result<Done, Failure> {
-    let groups = BrokerGroups::of(cluster).await?;
-    groups.warn();
+    name_groups_without_master(cluster).await?;
+    let masters = masters(cluster).await?;
     if common.dry_run {
         return Ok(would(said));
     }
-    change(&groups, said, act).await
+    change(&masters, said, act).await
 }
 
 async fn change(
-    groups: &BrokerGroups,
+    masters: &[(String, String)],
     said: &str,
     act: impl AsyncFn(&str) -> Result<(), Failure>,
 ) -> Result<Done, Failure> {
-    let masters = &groups.masters;
     // A broker that is down, or new and without the user, must not keep a change from the others.
     let mut failures = Vec::new();
     for (_, address) in masters {
@@ -133,10 +132,7 @@ async fn change(
     let changed = masters.len() - failures.len();
     let said = format!("{said} on {changed} brokers");
     match failures.into_iter().next() {
-        None => {
-            groups.require_masters(&said)?;
-            Ok(Done::Changed(said))
-        }
+        None => Ok(Done::Changed(said)),
         Some(Failure::Refused { address, request, code, remark }) if changed > 0 => {
             let remark = format!("{remark}; {said} of {}", masters.len());
             Err(Failure::Refused { address, request, code, remark })
@@ -146,35 +142,25 @@ async fn change(
 }
 
 async fn delete(cluster: &Cluster, common: &Common, user: &str) -> Result<Done, Failure> {
-    let mut groups = BrokerGroups::of(cluster).await?;
-    groups.warn();
+    name_groups_without_master(cluster).await?;
     // Brokers answer the deletion of an unknown user with success. One that does not say whether it has the user is tried.
     let mut holders = Vec::new();
-    for (name, address) in std::mem::take(&mut groups.masters) {
+    for (name, address) in masters(cluster).await? {
         if !matches!(cluster.user(&address, user).await, Ok(None)) {
             holders.push((name, address));
         }
     }
     if holders.is_empty() {
-        groups.require_masters(&format!("`{user}` was not found on any master"))?;
         return Err(missing(user));
     }
     let what = format!("delete the user {user}");
     if !common.confirm(&what)? {
         return Ok(would(&what));
     }
-    groups.masters = holders;
-    let done = change(&groups, &format!("deleted {user}"), async |address| {
+    change(&holders, &format!("deleted {user}"), async |address| {
         cluster.delete_user(address, user).await
     })
-    .await?;
-    // The nameserver forgets a group whose brokers are all down: only the operator can tell that one is missing.
-    let names: Vec<_> = groups.masters.iter().map(|(name, _)| name.as_str()).collect();
-    crate::terminal::notice(&format!(
-        "deleted on {}; if another broker group is down now, run this again when it is back",
-        names.join(", ")
-    ));
-    Ok(done)
+    .await
 }
 
 fn missing(user: &str) -> Failure {
@@ -205,7 +191,9 @@ impl<T> Answers<T> {
             }
         }
         if answers.given.is_empty() {
-            return Err(answers.failure.unwrap_or_else(|| no_broker(cluster)));
+            let none =
+                || Failure::NotFound(format!("{} knows no broker", cluster.nameservers.join(";")));
+            return Err(answers.failure.unwrap_or_else(none));
         }
         Ok(answers)
     }
