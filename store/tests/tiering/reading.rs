@@ -83,6 +83,37 @@ fn a_topic_costs_its_own_bytes_and_a_request_for_each_object() {
 }
 
 #[test]
+fn who_reads_on_finds_the_next_piece_in_memory_and_nothing_is_fetched_twice() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (tier, segment_bytes) = (Some(settings(remote.path())), 2 << 20);
+    let store = Store::open(Config { tier, segment_bytes, ..config(dir.path()) }).unwrap();
+    for _ in 0..1100 {
+        send(&store, "t", 0, &[b'x'; 4000]);
+    }
+    upload(&store);
+    assert_eq!(delete_local(&store), 2);
+    let queue = store.queue("t", 0).unwrap();
+    let pull = |offset, access| store.read(queue, offset, PULL, access, All).unwrap();
+    let (mut offset, mut waits) = (0, 0);
+    let (_, bytes) = cost(&store, || {
+        assert_eq!(pull(0, Access::Blocking).ahead, None, "one look is no reader");
+        while offset < store.local_min_offset(queue) {
+            let mut read = pull(offset, Access::Cached);
+            if read.status == store::Status::Cold {
+                waits += 1;
+                read = pull(offset, Access::Blocking);
+            }
+            assert_eq!(read.entries[0].queue_offset, offset);
+            assert_eq!(pull(offset, Access::Cached).ahead, None, "it is said once");
+            read.ahead.into_iter().for_each(|ahead| store.read_ahead(queue, ahead));
+            offset = read.next_offset;
+        }
+    });
+    assert_eq!(waits, 1, "for the second piece alone");
+    assert!(bytes <= 2 * segment_bytes, "{bytes}");
+}
+
+#[test]
 fn many_readers_do_not_push_each_other_out_of_the_cache() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let tier = Some(Settings { cache_bytes: 6 << 20, ..settings(remote.path()) });
@@ -106,7 +137,9 @@ fn many_readers_do_not_push_each_other_out_of_the_cache() {
             hands.set(NOW + i64::from(turn));
             let (queue, offset) =
                 (store.queue("t", turn % 8).unwrap(), &mut offsets[turn as usize % 8]);
-            *offset = store.read(queue, *offset, PULL, Access::Blocking, All).unwrap().next_offset;
+            let read = store.read(queue, *offset, PULL, Access::Blocking, All).unwrap();
+            read.ahead.into_iter().for_each(|ahead| store.read_ahead(queue, ahead));
+            *offset = read.next_offset;
         }
     });
     assert_eq!(offsets, [1050; 8]);
