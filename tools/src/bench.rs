@@ -7,6 +7,7 @@ mod disk;
 mod e2e;
 mod figures;
 mod grpc;
+mod loopback;
 mod poll;
 mod process;
 mod pull;
@@ -45,6 +46,8 @@ enum Workload {
     GrpcIdle(grpc::IdleArgs),
     /// Append and fdatasync in a bare loop, without a server
     Disk(disk::Args),
+    /// Send bytes to another thread and back over loopback, without a server
+    Loopback(loopback::Args),
     /// Measure FerroMQ and the stock server in turns and print the ratios
     Compare(compare::Args),
     /// The same over gRPC, with FerroMQ as one and as two processes
@@ -65,6 +68,7 @@ pub(crate) fn run(args: Args) -> Result<()> {
         Workload::GrpcE2e(args) => grpc::e2e(&args)?.print(args.target.json),
         Workload::GrpcIdle(args) => grpc::idle(&args)?.print(),
         Workload::Disk(args) => disk::run(&args)?.print(args.json),
+        Workload::Loopback(args) => loopback::run(&args)?.print(args.json),
         Workload::Compare(args) => compare::run(&args),
         Workload::CompareGrpc(args) => compare::grpc::run(&args),
     }

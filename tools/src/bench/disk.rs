@@ -12,7 +12,7 @@ use super::figures::{self, Errors, Figures};
 use super::process;
 
 /// What a message of 1 KiB takes in the log.
-const RECORD_BYTES: usize = 1280;
+pub(super) const RECORD_BYTES: usize = 1280;
 const FILE_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Clone, clap::Args)]

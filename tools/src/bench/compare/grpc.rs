@@ -56,6 +56,9 @@ pub(crate) struct Args {
     /// Messages to receive in the receive row, at least [default: 1000000, quick: 400000]
     #[arg(long)]
     backlog: Option<u64>,
+    /// Messages a second of the e2e row
+    #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    rate: u64,
     /// Consumers of the consumers row [default: 1000, quick: 100]
     #[arg(long)]
     consumers: Option<usize>,
@@ -109,6 +112,7 @@ struct Comparison {
     seconds: f64,
     backlog: u64,
     consumers: usize,
+    rate: u64,
     idle: Duration,
 }
 
@@ -137,6 +141,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         seconds: args.seconds.unwrap_or_else(|| pick(8.0, 2.0)),
         backlog: args.backlog.unwrap_or(if args.quick { 400_000 } else { 1_000_000 }),
         consumers: args.consumers.unwrap_or(if args.quick { 100 } else { 1000 }),
+        rate: args.rate,
         idle: Duration::from_secs_f64(pick(10.0, 3.0)),
     };
     let wanted = |name: &str| args.only.is_empty() || args.only.iter().any(|only| only == name);
@@ -325,7 +330,7 @@ impl Comparison {
             }
             Work::EndToEnd => {
                 target.topic = format!("{TOPIC}-e2e");
-                let (rate, producers, consumers, depth) = (2000, 4, 4, 1);
+                let (rate, producers, consumers, depth) = (self.rate, 4, 4, 1);
                 grpc::e2e(&grpc::E2eArgs { target, rate, producers, consumers, depth, size })
             }
         }

@@ -10,11 +10,9 @@ use super::rows::{self, State};
 use super::servers::{Flush, Kind, Setting};
 use super::{Comparison, target};
 use crate::bench::target::Header;
-use crate::bench::{process, send};
+use crate::bench::{disk, process, send};
 
 const MIB: f64 = 1024.0 * 1024.0;
-/// What a message of 1 KiB takes in the log.
-const RECORD_BYTES: f64 = 1280.0;
 
 type Measured = Vec<(String, f64)>;
 
@@ -43,7 +41,7 @@ impl Comparison {
             State::RestartLog => {
                 let server = self.ground.start(kind, setting)?;
                 let gigabytes = self.args.restart_gb;
-                let count = gigabytes * 1e9 / RECORD_BYTES;
+                let count = gigabytes * 1e9 / disk::RECORD_BYTES as f64;
                 self.fill(Header::Binary, &server, count as u64)?;
                 drop(server);
                 let what = format!("start after kill -9, {gigabytes} GB of log, ms");
