@@ -223,7 +223,7 @@ impl Bridge {
         let bytes_max = self.proxy.config.body_bytes_max;
         let (mut stored, body) = event.to_message();
         properties::append(&mut stored, name::UNIQ_KEY, self.message_id().as_bytes());
-        properties::append(&mut stored, guards::CHECKED, b"1");
+        properties::append(&mut stored, guards::CHECKED, stored::IDS_BY_FINGERPRINT);
         if body.len() > bytes_max {
             return Err(NotPut::Refused(format!("the data has more than {bytes_max} bytes")));
         }

@@ -21,7 +21,7 @@ const EVENTS: &str = "/v1/buses/default/events";
 const RULE: &str = "/v1/buses/default/rules/r";
 
 /// A server, the address of its proxy, and a target.
-fn start(mode: u8) -> ((Standalone, TempDir), SocketAddr, Target) {
+pub(crate) fn start(mode: u8) -> ((Standalone, TempDir), SocketAddr, Target) {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
     let proxy = server.proxy;

@@ -9,6 +9,7 @@
 mod apply;
 mod deliveries;
 mod faults;
+mod ids;
 mod schedules;
 mod schemas;
 mod secrets;

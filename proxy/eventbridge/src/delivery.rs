@@ -462,6 +462,29 @@ pub fn delivery_id(bus: &str, queue: &str, offset: i64, rule: &str, target: &str
     format!("{:016x}{:016x}", hash(&parts), hash(&reversed))
 }
 
+/// Tells apart messages that had the same offset, because a queue lost its end or was made again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fingerprint(u64);
+
+impl Fingerprint {
+    /// From what every replica has of a message. The time alone is not enough: clocks of brokers differ.
+    pub fn new(stored_ms: i64, message_id: &str, body_crc: u32) -> Self {
+        Self(hash(&[&stored_ms.to_string(), message_id, &body_crc.to_string()]))
+    }
+
+    /// [`delivery_id`] for this message alone.
+    pub fn delivery_id(
+        self,
+        bus: &str,
+        queue: &str,
+        offset: i64,
+        rule: &str,
+        target: &str,
+    ) -> String {
+        delivery_id(bus, &format!("{queue}@{:016x}", self.0), offset, rule, target)
+    }
+}
+
 /// FNV-1a over parts, with a mark between them; it is the same for ever.
 fn hash(parts: &[&str]) -> u64 {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
@@ -603,6 +626,27 @@ mod tests {
         assert_eq!(id(7), id(7));
         assert_eq!((id(7).len(), id(7) == id(8)), (32, false));
         assert_ne!(delivery_id("a", "b", 1, "c", "d"), delivery_id("a", "b", 1, "cd", ""));
+    }
+
+    #[test]
+    fn another_message_at_the_same_offset_has_another_delivery_id() {
+        let id = |stored_ms: i64, message_id: &str, body_crc: u32| {
+            Fingerprint::new(stored_ms, message_id, body_crc).delivery_id(
+                "default",
+                "broker-a/0",
+                0,
+                "r",
+                "t",
+            )
+        };
+        let first = id(1, "A", 1);
+        assert_eq!(
+            first, "8433773aa68ddda9daa0e33aab5e7956",
+            "receivers remember ids over upgrades"
+        );
+        for other in [id(2, "A", 1), id(1, "B", 1), id(1, "A", 2)] {
+            assert_ne!(first, other);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use eventbridge::delivery::Fingerprint;
 use eventbridge::event::Event;
 use protocol::header::pull::PullMessage;
 use protocol::properties;
@@ -14,7 +15,7 @@ use tracing::{debug, warn};
 use super::guards::CHECKED;
 use super::job::{Job, Place};
 use super::ready::Aim;
-use super::stored::{bytes, read_event};
+use super::stored::{bytes, fingerprint, read_event};
 use super::{Bridge, topics};
 use crate::backend::Pulled;
 
@@ -51,7 +52,8 @@ impl Queued {
             Self::Deferred { place, offset, first_ms, hash } => (place, offset, first_ms, hash),
         };
         let found = place.stop.run_until_cancelled(Box::pin(read(bridge, &place, offset))).await?;
-        let Some((event, bytes)) = found.filter(|(event, _)| identity(event) == hash) else {
+        let Some((event, bytes, fingerprint)) = found.filter(|(event, ..)| identity(event) == hash)
+        else {
             warn!(
                 rule = aim.rule,
                 queue = place.queue.text(),
@@ -65,7 +67,7 @@ impl Queued {
             return None;
         };
         place.change(|window| window.resume(offset, bytes));
-        Some(Job { first_ms, ..Job::new(aim, Arc::new(event), place, offset, true) })
+        Some(Job { first_ms, ..Job::new(aim, Arc::new(event), place, offset, fingerprint, true) })
     }
 }
 
@@ -76,8 +78,12 @@ fn identity(event: &Event) -> u64 {
     hasher.finish()
 }
 
-/// The event at an offset and its size, however long its broker is away.
-async fn read(bridge: &Bridge, place: &Place, offset: i64) -> Option<(Event, usize)> {
+/// The event at an offset with its size and fingerprint, however long its broker is away.
+async fn read(
+    bridge: &Bridge,
+    place: &Place,
+    offset: i64,
+) -> Option<(Event, usize, Option<Fingerprint>)> {
     let (group, queue) = (place.reader.group(), &place.queue);
     let records = loop {
         let request = PullMessage::everything(&group, &queue.topic, queue.id, offset, 1);
@@ -101,7 +107,7 @@ async fn read(bridge: &Bridge, place: &Place, offset: i64) -> Option<(Event, usi
         let _ = guards.map(|guards| guards.pass(&mut event));
     }
     let bytes = bytes(&record, &event);
-    Some((event, bytes))
+    Some((event, bytes, fingerprint(&record)))
 }
 
 #[cfg(test)]

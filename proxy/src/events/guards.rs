@@ -10,6 +10,7 @@ use super::NotPut;
 use super::keys::kind_of;
 
 /// A property of messages whose data was looked at when they were put. Clients that write to a topic set none.
+/// Its value is the version of their delivery ids.
 pub(super) const CHECKED: &str = "EB_CHECKED";
 /// Bytes of data that are looked at before others have their turn.
 const TURN_BYTES: usize = 256 * 1024;

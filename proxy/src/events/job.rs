@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eventbridge::delivery::{Window, delivery_id};
+use eventbridge::delivery::{Fingerprint, Window, delivery_id};
 use eventbridge::event::Event;
 use eventbridge::rule::Order;
 use parking_lot::Mutex;
@@ -63,10 +63,15 @@ impl Job {
         event: Arc<Event>,
         place: Arc<Place>,
         offset: i64,
+        fingerprint: Option<Fingerprint>,
         alone: bool,
     ) -> Self {
         let queue = place.queue.text();
-        let id = delivery_id(&aim.bus, &queue, offset, &aim.rule, &aim.target.name);
+        let (bus, rule, target) = (&aim.bus, &aim.rule, &aim.target.name);
+        let id = match fingerprint {
+            Some(fingerprint) => fingerprint.delivery_id(bus, &queue, offset, rule, target),
+            None => delivery_id(bus, &queue, offset, rule, target),
+        };
         let (id, replay) = match &place.reader {
             // A replay is meant to be seen by those who pass over what they have had.
             Reader::Replay { replay, .. } => {

@@ -22,7 +22,7 @@ use super::job::{Job, Place};
 use super::lane::Lane;
 use super::parked::Parked;
 use super::positions::{Reader, begin, commit, committed};
-use super::stored::{bytes, read_event};
+use super::stored::{bytes, fingerprint, read_event};
 use super::topics::{self, Queue};
 use crate::backend::{Failed, Pulled};
 
@@ -275,14 +275,14 @@ impl Reading {
         if aims.is_empty() {
             return;
         }
-        let event = Arc::new(event);
+        let (event, fingerprint) = (Arc::new(event), fingerprint(record));
         let alone = match self.place.reader {
             Reader::Bus(_) => false,
             Reader::Rule { .. } => aims.len() == 1,
             _ => true,
         };
         for aim in aims {
-            let job = Job::new(&aim, event.clone(), self.place.clone(), offset, alone);
+            let job = Job::new(&aim, event.clone(), self.place.clone(), offset, fingerprint, alone);
             let lane = self.bridge.lane(&aim);
             self.only_lane = (alone && job.replay.is_none()).then(|| lane.clone());
             lane.matched(&self.bridge, job);

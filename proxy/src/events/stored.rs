@@ -4,12 +4,18 @@ use std::borrow::Cow;
 use std::io::Write as _;
 
 use bytes::Bytes;
+use eventbridge::delivery::Fingerprint;
 use eventbridge::event::Event;
 use flate2::write::ZlibEncoder;
 use protocol::compression::{GZIP_MAGIC, decompress};
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
+use super::guards::CHECKED;
+
+/// The values of [`CHECKED`]. Earlier releases wrote the first, and look only whether there is one.
+const IDS_BY_OFFSET: &[u8] = b"1";
+pub(super) const IDS_BY_FINGERPRINT: &[u8] = b"2";
 /// The extension of an event whose data is passed on compressed, as its producer sent it.
 const ENCODING: &str = "contentencoding";
 /// The body holds so many bytes of the event's properties and then its data, compressed together.
@@ -42,6 +48,15 @@ pub(super) fn read_event(
     let mut event = Event::from_message(topic, &stored, body).map_err(|error| error.to_string())?;
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)
+}
+
+/// None for an event that an earlier release has put: a receiver may know it by the id that its offset alone gives.
+pub(super) fn fingerprint(record: &Record<'_>) -> Option<Fingerprint> {
+    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) {
+        return None;
+    }
+    let message_id = properties::get_str(record.properties, name::UNIQ_KEY).unwrap_or_default();
+    Some(Fingerprint::new(record.store_timestamp, message_id, record.body_crc))
 }
 
 /// The body if a client has compressed it, or the name of the compression if it cannot be undone here.

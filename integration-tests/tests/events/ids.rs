@@ -1,0 +1,62 @@
+//! Delivery ids: one for each event, rule and target, whatever happens in between.
+
+use integration_tests::ask::send;
+use integration_tests::cluster::Standalone;
+use integration_tests::wire::Wire;
+use protocol::header::send::Send;
+use protocol::request::RequestCode;
+use serde_json::{Value, json};
+
+use super::deliveries::start;
+use super::target::{REFUSES, TAKES, Target, ask, dead_letters, put, rule, until};
+
+/// Recorded from a release whose ids came from offsets alone: the properties of an event, what was added to them on
+/// the bus and with the dead letters, and the id that the target saw.
+const EVENT: &str = "CE_specversion\x011.0\x02CE_id\x011\x02CE_source\x01/test\x02CE_type\x01order\x02\
+    CE_partitionkey\x01k0\x02KEYS\x011\x02TAGS\x01order\x02__SHARDINGKEY\x01k0\x02";
+const ON_THE_BUS: &str = "UNIQ_KEY\x017F0000011D06C9DBEF2A7E5D561B0000\x02EB_CHECKED\x011\x02";
+const DEAD: &str = "EB_BUS\x01default\x02EB_RULE\x01r\x02EB_TARGET\x01t\x02\
+    EB_DELIVERY_ID\x0115dbbfda39b7e64f7cc1fa634f378624\x02EB_QUEUE\x01broker-a/0\x02\
+    EB_FAILURES\x011\x02EB_FIRST_MS\x011798203246116\x02\
+    EB_ERROR\x01the target answered 422 Unprocessable Entity: \x02\
+    UNIQ_KEY\x017F0000011D06C9DBEF2A7E5D562A0001\x02EB_WHY\x01REFUSED\x02EB_STATUS\x01422\x02";
+const ID: &str = "15dbbfda39b7e64f7cc1fa634f378624";
+
+#[test]
+fn events_at_the_offsets_of_lost_ones_have_other_ids() {
+    let [lost, new] = [1, 2].map(|id| {
+        let (server, proxy, target) = start(TAKES);
+        rule(proxy, "r", &target.with(json!({})));
+        put(proxy, id..id + 1, 1);
+        store(&server.0, "default", "");
+        ids(&target, 2)
+    });
+    assert!(new.iter().all(|id| id.len() == ID.len() && !lost.contains(id)), "{lost:?} {new:?}");
+}
+
+#[test]
+fn what_an_earlier_release_stored_keeps_its_id() {
+    let (server, proxy, target) = start(REFUSES);
+    rule(proxy, "r", &target.with(json!({})));
+    store(&server.0, "default", ON_THE_BUS);
+    dead_letters(proxy, 1);
+    store(&server.0, "EVENTBRIDGE_DLQ_default", DEAD);
+    target.set(TAKES);
+    ask(proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
+    store(&server.0, "EVENTBRIDGE_RETRY", DEAD);
+    assert_eq!(ids(&target, 3), [ID; 3]);
+}
+
+/// Sends [`EVENT`] with more properties to the first queue of a topic.
+fn store(server: &Standalone, topic: &str, more: &str) {
+    let properties = [EVENT, more].concat();
+    let header = Send { properties: Some(&properties), ..Send::plain("tests", topic, 0) };
+    let request = send(RequestCode::SendMessageV2, &header, br#"{"n": 1}"#.to_vec());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    assert_eq!(wire.call(request).unwrap().code, 0);
+}
+
+fn ids(target: &Target, count: usize) -> Vec<String> {
+    until("deliveries", || (target.count() >= count).then_some(()));
+    target.got().iter().map(|got| got.headers["eb-delivery-id"].clone()).collect()
+}
