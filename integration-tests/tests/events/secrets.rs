@@ -8,7 +8,9 @@ use rcgen::{CertifiedKey, generate_simple_self_signed};
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 
-use super::target::{Got, TAKES, Target, WANTS_TOKEN, ask, ask_as, event, rule, try_ask, until};
+use super::target::{
+    Got, TAKES, Target, WANTS_TOKEN, ask, ask_as, ask_with, event, rule, try_ask, until,
+};
 
 /// An encrypted target that calls itself `host`, and its certificate.
 fn encrypted(host: &str) -> (Target, String) {
@@ -212,4 +214,43 @@ fn a_topic_of_another_cluster_gets_events_from_a_user_there() {
     assert!(said.contains("right") && said.contains("CE_partitionkey"), "{said}");
     let error = failure(&server, 1, "wrong");
     assert!(error.contains("`there`") && error.contains("secret key is wrong"), "{error}");
+}
+
+#[test]
+fn the_parameters_of_an_amazon_connection_reach_the_target_and_secret_ones_nobody_else() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let amazon = |operation: &str, auth: &Value| {
+        let header = format!("x-amz-target: AWSEvents.{operation}Connection\r\n");
+        let input = json!({"Name": "crm", "AuthParameters": auth});
+        let (status, answer) = ask_with(&header, server.proxy, "POST", "/", &input).unwrap();
+        assert_eq!(status, 200, "{operation}: {answer}");
+        answer["AuthParameters"].clone()
+    };
+    let key = json!({"ApiKeyName": "x-key", "ApiKeyValue": "key"});
+    let parameters = json!({
+        "HeaderParameters": [{"Key": "X-Team", "Value": "a"}, {"Key": "x-key", "Value": "no"}],
+        "QueryStringParameters": [{"Key": "k", "Value": "open-sesame", "IsValueSecret": true}],
+        "BodyParameters": [{"Key": "b", "Value": "c"}, {}, {"Key": "d", "IsValueSecret": true}]});
+    amazon("Create", &json!({"ApiKeyAuthParameters": key, "InvocationHttpParameters": parameters}));
+    amazon("Update", &json!({"ApiKeyAuthParameters": key}));
+    let described = amazon("Describe", &Value::Null);
+    let query = &described["InvocationHttpParameters"]["QueryStringParameters"];
+    assert_eq!(*query, json!([{"Key": "k", "IsValueSecret": true}]));
+    amazon("Update", &described);
+    let shown = ask(server.proxy, "GET", "/v1/connections/crm", &Value::Null);
+    assert!(!shown.to_string().contains("open-sesame") && !holds(data.path(), "open-sesame"));
+    ask(server.proxy, "PUT", "/v1/connections/crm", &shown);
+
+    let target = Target::start(TAKES);
+    let config = json!({"url": target.url(), "query.k": "own", "header.x-team": "own"});
+    rule(server.proxy, "r", &target.with(json!({"connection": "crm", "config": config})));
+    let check = |id: usize, expected: [&str; 4]| {
+        put(&server, id);
+        let Got { path, headers, body } = target.wait_for(id).pop().unwrap();
+        assert_eq!([&path, &headers["x-team"], &headers["x-key"], &body], expected);
+    };
+    check(1, ["/hook?k=open-sesame", "a", "key", r#"{"n":1,"b":"c"}"#]);
+    amazon("Update", &json!({"InvocationHttpParameters": {}}));
+    check(2, ["/hook?k=own", "own", "key", r#"{"n":2}"#]);
 }

@@ -211,6 +211,22 @@ pub(crate) fn ask_as(
     path: &str,
     body: &Value,
 ) -> std::io::Result<(u16, Value)> {
+    let user = if user.is_empty() {
+        String::new()
+    } else {
+        format!("authorization: Basic {}\r\n", STANDARD.encode(user))
+    };
+    ask_with(&user, proxy, method, path, body)
+}
+
+/// The same with lines of further headers.
+pub(crate) fn ask_with(
+    headers: &str,
+    proxy: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> std::io::Result<(u16, Value)> {
     let mut stream = TcpStream::connect(proxy)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     let kind = match path.ends_with("/events") {
@@ -219,14 +235,9 @@ pub(crate) fn ask_as(
         false => "application/json",
     };
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let user = if user.is_empty() {
-        String::new()
-    } else {
-        format!("authorization: Basic {}\r\n", STANDARD.encode(user))
-    };
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: x\r\ncontent-type: {kind}\r\ncontent-length: {}\r\n\
-         {user}connection: close\r\n\r\n{body}",
+         {headers}connection: close\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(request.as_bytes())?;

@@ -1,6 +1,7 @@
 //! Buses, rules, targets and connections: as users write them, and as brokers keep them.
 
 mod connection;
+mod invocation;
 mod target;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,8 @@ use serde_json::Value;
 use crate::pattern::Dialect;
 use crate::schedule::{Missed, Schedule};
 
-pub use connection::{Auth, ClientIn, Connection, Destination, HIDDEN};
+pub use connection::{Auth, ClientIn, Connection, Destination};
+pub use invocation::{HIDDEN, HTTP_PARAMETERS_MAX, HttpParameter, Invocation};
 pub use target::{
     BATCH_COUNT_MAX, BATCH_WINDOW_MS_MAX, Batch, CONCURRENCY_MAX, Kind, Order, PARAMETERS_MAX,
     Parameter, Target,

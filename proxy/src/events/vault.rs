@@ -14,6 +14,8 @@ use serde_json::Value;
 const KEYS_MAX: usize = 16;
 /// What stands in a record where the credentials were.
 const SEALED: &str = "sealed";
+/// In a record this lies inside `auth`: it is sealed with that, and releases that do not know it pass over it there.
+const INVOCATION: &str = "invocation";
 
 /// The first key closes and all of them open, so that a key can be replaced. Without any, credentials stay as they are.
 #[derive(Debug, Default)]
@@ -51,6 +53,9 @@ impl Vault {
     /// A connection for the records.
     pub(super) fn close(&self, connection: &Connection) -> Result<Value> {
         let mut value = serde_json::to_value(connection)?;
+        if let Some(invocation) = remove(&mut value, INVOCATION) {
+            value["auth"][INVOCATION] = invocation;
+        }
         let Some(seal) = self.0.first() else { return Ok(value) };
         let fields = value.as_object_mut().context("a connection is an object")?;
         let auth = fields.remove("auth").unwrap_or_default();
@@ -71,12 +76,19 @@ impl Vault {
             )?;
             fields.insert("auth".to_owned(), serde_json::from_str(opened.reveal())?);
         }
+        if let Some(invocation) = fields.get_mut("auth").and_then(|auth| remove(auth, INVOCATION)) {
+            fields.insert(INVOCATION.to_owned(), invocation);
+        }
         Ok(serde_json::from_value(value)?)
     }
 
     pub(super) fn is_open(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+fn remove(object: &mut Value, name: &str) -> Option<Value> {
+    object.as_object_mut()?.remove(name)
 }
 
 /// What is sealed for one connection opens for no other.
@@ -140,6 +152,19 @@ mod tests {
         assert!(before.reveal("crm", kept).is_err());
         for bad in ["", "AAAA", &format!("{old}\nkey")] {
             assert!(Vault::read(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn parameters_are_stored_with_the_credentials() {
+        let invocation = json!({"query": [{"name": "k", "value": "open-sesame", "secret": true}]});
+        let invocation = serde_json::from_value(invocation).unwrap();
+        let connection = Connection { invocation, ..connection() };
+        for vault in [Vault::default(), Vault::read(&BASE64.encode([1; 32])).unwrap()] {
+            let kept = vault.close(&connection).unwrap();
+            assert!(kept.get(INVOCATION).is_none(), "earlier releases refuse unknown fields here");
+            assert_eq!(kept.to_string().contains("open-sesame"), vault.is_open());
+            assert_eq!(vault.reveal("crm", kept).unwrap(), connection);
         }
     }
 }

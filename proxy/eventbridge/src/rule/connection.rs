@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::invocation::{HIDDEN, Invocation};
 use super::{Invalid, Parameter, Target, check_name, invalid, is_default};
 
 /// Credentials that targets refer to by name. What is secret is never shown again.
@@ -14,6 +15,8 @@ pub struct Connection {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     pub auth: Auth,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub invocation: Invocation,
     #[serde(default)]
     pub created_ms: i64,
 }
@@ -130,9 +133,6 @@ impl Destination {
     }
 }
 
-/// What stands where a secret was.
-pub const HIDDEN: &str = "********";
-
 impl Connection {
     /// The same as anybody may see it.
     pub fn shown(&self) -> Self {
@@ -140,11 +140,13 @@ impl Connection {
         for secret in shown.auth.secrets() {
             HIDDEN.clone_into(secret);
         }
+        shown.invocation.hide_secrets();
         shown
     }
 
     /// Takes the secrets of `before` where a user sent back what was shown.
     pub fn keep_secrets(&mut self, before: &mut Self) {
+        self.invocation.keep_secrets(&before.invocation);
         if std::mem::discriminant(&self.auth) != std::mem::discriminant(&before.auth) {
             return;
         }
@@ -162,7 +164,7 @@ impl Connection {
                 format!("`{HIDDEN}` stands for a secret that is kept already, and none is");
             return invalid("auth", reason);
         }
-        Ok(())
+        self.invocation.check().or_else(|reason| invalid("invocation", reason))
     }
 }
 

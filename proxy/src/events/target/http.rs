@@ -20,6 +20,8 @@ use crate::events::client::Unanswered;
 use crate::events::job::Job;
 use crate::events::ready::Aim;
 
+mod invocation;
+
 /// The extension that tells deliveries apart where several events share the headers.
 const DELIVERY: &str = "ebdeliveryid";
 /// Bytes of an answer that are kept with a failure.
@@ -29,27 +31,34 @@ pub(super) async fn deliver(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> At
     let connection = super::connection(bridge, aim)?;
     let mut request = request(aim, jobs)?;
     if let Some(connection) = &connection {
+        // First, so that a signature covers the whole body and no parameter replaces the credentials.
+        invocation::add(&connection.invocation, &mut request).map_err(never)?;
         authorize(bridge, &connection.name, &connection.auth, &mut request, &jobs[0].id).await?;
     }
+    let shown = |text: String| match &connection {
+        Some(connection) => invocation::without_secrets(&connection.invocation, text),
+        None => text,
+    };
     let answer = match bridge.client.send(request).await {
         Ok(answer) => answer,
-        Err(Unanswered::Never(error)) => return Err(never(error)),
+        Err(Unanswered::Never(error)) => return Err(never(shown(error))),
         Err(Unanswered::Failed(error)) => return Err(again(error)),
     };
     let status = answer.status.as_u16();
     let mut verdict = verdict(status);
     if matches!(status, 401 | 407)
-        && connection.as_ref().is_some_and(|known| matches!(known.auth, Auth::Oauth { .. }))
+        && let Some(connection) = &connection
+        && matches!(connection.auth, Auth::Oauth { .. })
     {
         // The token may have been withdrawn before its time.
-        bridge.tokens.forget(&connection.expect("it was just looked at").name);
+        bridge.tokens.forget(&connection.name);
         verdict = Verdict::Again;
     }
     let error = match verdict {
         Verdict::Delivered => String::new(),
         _ => {
-            let said =
-                String::from_utf8_lossy(&answer.body[..answer.body.len().min(SHOWN_BYTES_MAX)]);
+            let body = shown(String::from_utf8_lossy(&answer.body).into_owned()).into_bytes();
+            let said = String::from_utf8_lossy(&body[..body.len().min(SHOWN_BYTES_MAX)]);
             let what =
                 if (300..400).contains(&status) { "; redirects are not followed" } else { "" };
             format!("the target answered {}{what}: {}", answer.status, said.trim())

@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 
-use eventbridge::rule::{Auth, ClientIn, Connection, Destination, arn};
+use eventbridge::rule::{
+    Auth, ClientIn, Connection, Destination, HIDDEN, HTTP_PARAMETERS_MAX, HttpParameter,
+    Invocation, arn,
+};
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{Input, page, seconds};
 use crate::events::Bridge;
 use crate::events::problem::Problem;
+
+const INVOCATION: &str = "InvocationHttpParameters";
+/// Its members, in the order of [`Invocation::lists`].
+const LISTS: [&str; 3] = ["HeaderParameters", "QueryStringParameters", "BodyParameters"];
 
 fn destination_out(destination: &Destination) -> Value {
     let mut out = json!({"Name": destination.name, "HttpMethod": destination.method,
@@ -107,6 +114,12 @@ pub(super) async fn connections(
             let mut out = connection_out(&connection);
             out["Description"] = connection.description.as_str().into();
             out["AuthParameters"] = auth_out(&connection.auth);
+            for (member, list) in LISTS.into_iter().zip(connection.invocation.lists()) {
+                if !list.is_empty() {
+                    out["AuthParameters"][INVOCATION][member] =
+                        list.iter().map(parameter_out).collect();
+                }
+            }
             Ok(out)
         }
         "DeleteConnection" => {
@@ -119,12 +132,20 @@ pub(super) async fn connections(
             let mut connection = match (operation, bridge.need_connection(name)) {
                 ("CreateConnection", _) => {
                     let (name, description) = (name.to_owned(), String::new());
-                    Connection { name, description, auth: auth_in(input)?, created_ms: 0 }
+                    let (auth, invocation) = (auth_in(input, None)?, Invocation::default());
+                    Connection { name, description, auth, invocation, created_ms: 0 }
                 }
                 (_, known) => known?,
             };
-            if input.0.contains_key("AuthParameters") {
-                connection.auth = auth_in(input)?;
+            if let Some(given) = input.0.get("AuthParameters") {
+                if operation != "CreateConnection" {
+                    connection.auth = auth_in(input, Some(&connection.auth))?;
+                }
+                if given[INVOCATION].is_object() {
+                    for (member, list) in LISTS.into_iter().zip(connection.invocation.lists_mut()) {
+                        *list = parameters_in(&given[INVOCATION][member], list);
+                    }
+                }
             }
             if let Some(description) = input.text("Description") {
                 description.clone_into(&mut connection.description);
@@ -145,24 +166,36 @@ fn auth_out(auth: &Auth) -> Value {
     }
 }
 
-fn auth_in(input: &Input) -> Result<Auth, Problem> {
+/// A secret that is left out stays as it was `before`, so that what was described can be sent back.
+fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth, Problem> {
     let given = input.0.get("AuthParameters").cloned().unwrap_or_default();
     let text = |part: &Value, name: &str| part[name].as_str().unwrap_or_default().to_owned();
+    let secret = |part: &Value, name: &str, is_kept: bool| match part[name].as_str() {
+        None if is_kept => HIDDEN.to_owned(),
+        _ => text(part, name),
+    };
     if let Some(basic) = given.get("BasicAuthParameters") {
         return Ok(Auth::Basic {
             username: text(basic, "Username"),
-            password: text(basic, "Password"),
+            password: secret(basic, "Password", matches!(before, Some(Auth::Basic { .. }))),
         });
     }
     if let Some(key) = given.get("ApiKeyAuthParameters") {
-        return Ok(Auth::ApiKey { name: text(key, "ApiKeyName"), value: text(key, "ApiKeyValue") });
+        return Ok(Auth::ApiKey {
+            name: text(key, "ApiKeyName"),
+            value: secret(key, "ApiKeyValue", matches!(before, Some(Auth::ApiKey { .. }))),
+        });
     }
     if let Some(oauth) = given.get("OAuthParameters") {
         let client = &oauth["ClientParameters"];
         return Ok(Auth::Oauth {
             endpoint: text(oauth, "AuthorizationEndpoint"),
             client_id: text(client, "ClientID"),
-            client_secret: text(client, "ClientSecret"),
+            client_secret: secret(
+                client,
+                "ClientSecret",
+                matches!(before, Some(Auth::Oauth { .. })),
+            ),
             client_in: ClientIn::Body,
             scope: None,
             parameters: oauth["OAuthHttpParameters"]["BodyParameters"]
@@ -173,5 +206,31 @@ fn auth_in(input: &Input) -> Result<Auth, Problem> {
                 .collect(),
         });
     }
-    Err(Problem::bad("`AuthParameters` has none of Basic, ApiKey and OAuth"))
+    let kept = before.filter(|_| given[INVOCATION].is_object()).cloned();
+    kept.ok_or_else(|| Problem::bad("`AuthParameters` has none of Basic, ApiKey and OAuth"))
+}
+
+fn parameter_out(parameter: &HttpParameter) -> Value {
+    let mut out = json!({"Key": parameter.name, "IsValueSecret": parameter.secret});
+    if !parameter.secret {
+        out["Value"] = parameter.value.as_str().into();
+    }
+    out
+}
+
+/// Amazon requires no member of a parameter, so what cannot be used is left out and not refused.
+fn parameters_in(given: &Value, before: &[HttpParameter]) -> Vec<HttpParameter> {
+    let mut parameters: Vec<HttpParameter> = Vec::new();
+    for one in given.as_array().into_iter().flatten().take(HTTP_PARAMETERS_MAX) {
+        let Some(name) = one["Key"].as_str().filter(|name| !name.is_empty()) else { continue };
+        let secret = one["IsValueSecret"].as_bool().unwrap_or(false);
+        let value = one["Value"].as_str().unwrap_or(if secret { HIDDEN } else { "" });
+        let parameter = HttpParameter { name: name.to_owned(), value: value.to_owned(), secret };
+        let secrets =
+            |list: &[HttpParameter]| list.iter().filter(|it| it.secret && it.name == name).count();
+        if !parameter.is_hidden() || secrets(&parameters) < secrets(before) {
+            parameters.push(parameter);
+        }
+    }
+    parameters
 }

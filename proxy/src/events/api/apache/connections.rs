@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eventbridge::rule::{Auth, ClientIn, Connection, Destination};
+use eventbridge::rule::{Auth, ClientIn, Connection, Destination, Invocation};
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
 
@@ -44,13 +44,16 @@ pub(super) async fn serve_connection(
             format!("there is a connection `{name}` already"),
         )),
         "createConnection" | "updateConnection" => {
-            if operation == "updateConnection" {
-                bridge.need_connection(name)?;
-            }
+            // This API does not show them, so it does not remove them.
+            let invocation = match operation {
+                "updateConnection" => bridge.need_connection(name)?.invocation,
+                _ => Invocation::default(),
+            };
             let connection = Connection {
                 name: name.to_owned(),
                 description: input.text("description").unwrap_or_default().to_owned(),
                 auth: auth_in(input)?,
+                invocation,
                 created_ms: 0,
             };
             let saved = bridge.save_connection(connection).await?;
