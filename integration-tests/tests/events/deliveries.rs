@@ -308,3 +308,22 @@ fn a_bus_that_is_made_again_has_no_old_replays() {
         ask(server.proxy, "DELETE", "/v1/buses/b", &Value::Null);
     }
 }
+
+#[test]
+fn an_event_goes_over_another_bus_into_a_file_and_a_dry_run_finds_it() {
+    let (server, proxy, _target) = start(TAKES);
+    ask(proxy, "POST", "/bus/createEventBus", &json!({"eventBusName": "other"}));
+    let to_file = json!({"targets": [{"name": "t", "type": "file", "config": {"path": "out"}}]});
+    ask(proxy, "PUT", "/v1/buses/other/rules/r", &to_file);
+    rule(proxy, "r", &json!({"name": "t", "type": "bus", "config": {"bus": "other"}}));
+    put(proxy, 0..2, 1);
+    let lines = until("both events in the file", || {
+        let lines = std::fs::read_to_string(server.1.path().join("events/out")).ok()?;
+        (lines.matches('\n').count() == 2).then_some(lines)
+    });
+    assert!(lines.lines().all(|line| line.contains(r#""ebhops":"1""#)), "{lines}");
+    let wanted = json!({"pattern": {"data": {"n": [1]}}});
+    let found = ask(proxy, "POST", "/v1/buses/default/dry-run?fromMs=0", &wanted);
+    assert_eq!(found["matched"], 1);
+    assert_eq!(found["samples"][0]["event"]["id"], "1");
+}
