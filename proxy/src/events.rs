@@ -32,6 +32,7 @@ mod share;
 mod stored;
 mod target;
 mod topics;
+mod truncation;
 mod vault;
 
 use std::collections::HashMap;

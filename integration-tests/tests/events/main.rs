@@ -14,6 +14,7 @@ mod schedules;
 mod schemas;
 mod secrets;
 mod target;
+mod truncation;
 
 use std::process::Command;
 

@@ -7,7 +7,6 @@ use eventbridge::rule::{
     Bus, Connection, DEFAULT_BUS, Destination, Progress, Replay, Rule, Start, State,
 };
 use http::StatusCode;
-use protocol::header::offset::SearchOffset;
 use remoting::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -242,14 +241,7 @@ impl Bridge {
 
     /// The first offset of a queue that was stored at this time or later.
     pub(super) async fn at(&self, queue: &Queue, at_ms: i64) -> Result<i64, Failed> {
-        let header = SearchOffset {
-            topic: queue.topic.clone(),
-            lite_topic: None,
-            queue_id: queue.id,
-            timestamp: at_ms,
-            boundary_type: None,
-        };
-        Ok(self.proxy.backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
+        positions::at(&self.proxy.backend, queue, at_ms).await
     }
 
     pub(super) async fn queues(&self, bus: &Bus) -> Result<Vec<Queue>, Failed> {

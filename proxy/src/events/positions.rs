@@ -1,7 +1,7 @@
 //! How far each reader has come: the offsets of its consumer group.
 
 use protocol::header::offset::{
-    GetMaxOffset, GetMinOffset, QueryConsumerOffset, UpdateConsumerOffset,
+    GetMaxOffset, GetMinOffset, QueryConsumerOffset, SearchOffset, UpdateConsumerOffset,
 };
 use protocol::reply::ReplyCode;
 
@@ -115,5 +115,17 @@ pub(super) async fn end(backend: &Backend, queue: &Queue) -> Result<i64, Failed>
 
 pub(super) async fn begin(backend: &Backend, queue: &Queue) -> Result<i64, Failed> {
     let header = GetMinOffset { topic: queue.topic.clone(), queue_id: queue.id };
+    Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
+}
+
+/// The offset of the first message that was stored at this time or later.
+pub(super) async fn at(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64, Failed> {
+    let header = SearchOffset {
+        topic: queue.topic.clone(),
+        lite_topic: None,
+        queue_id: queue.id,
+        timestamp: at_ms,
+        boundary_type: None,
+    };
     Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
 }

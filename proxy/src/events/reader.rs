@@ -24,6 +24,7 @@ use super::parked::Parked;
 use super::positions::{Reader, begin, commit, committed};
 use super::stored::{bytes, fingerprint, read_event};
 use super::topics::{self, Queue};
+use super::truncation::Watch;
 use crate::backend::{Failed, Pulled};
 
 const BATCH: i32 = 32;
@@ -70,9 +71,11 @@ pub(super) async fn run(bridge: Arc<Bridge>, reader: Reader, queue: Queue, stop:
         }
         _ => None,
     };
+    let watch = Watch::at(&bridge.proxy.backend, &queue, position).await;
     let window = Mutex::new(Window::new(position));
     let place = Arc::new(Place { reader, queue, stop, window, changed: Notify::new() });
-    let reading = Reading { bridge, group, place, until_ms, committed: position, only_lane: None };
+    let reading =
+        Reading { bridge, group, place, until_ms, committed: position, watch, only_lane: None };
     reading.run().await;
 }
 
@@ -108,6 +111,7 @@ struct Reading {
     place: Arc<Place>,
     until_ms: Option<i64>,
     committed: i64,
+    watch: Watch,
     /// Where the last events went, if this reads for one target alone.
     only_lane: Option<Arc<Lane>>,
 }
@@ -141,16 +145,18 @@ impl Reading {
                 pulled = &mut pulling, if pulls && !ended => {
                     pulls = false;
                     match pulled {
-                        Ok(pulled) => {
+                        Ok((pulled, asked_ms)) => {
                             pause = Duration::from_millis(50);
                             if matches!(pulled, Pulled::Found { .. }) && !self.is_wanted().await {
                                 self.place.stop.cancel();
                                 break;
                             }
+                            self.note_answer(&pulled, asked_ms).await;
                             ended = self.take(pulled);
                         }
                         Err(failed) => {
                             debug!(group = self.group, queue = self.place.queue.text(), %failed, "cannot read");
+                            self.watch.answered_ms = None;
                             tokio::time::sleep(pause).await;
                             pause = (pause * 2).min(PAUSE_MAX);
                         }
@@ -184,8 +190,31 @@ impl Reading {
         let next = self.place.window.lock().next();
         let (topic, id) = (&self.place.queue.topic, self.place.queue.id);
         let request = PullMessage::everything(&self.group, topic, id, next, BATCH);
-        let polling = if self.until_ms.is_some() { POLLING_PAST } else { POLLING };
-        (self.place.queue.broker.clone(), request, polling)
+        (self.place.clone(), request, self.polling(), self.watch)
+    }
+
+    fn polling(&self) -> Duration {
+        if self.until_ms.is_some() { POLLING_PAST } else { POLLING }
+    }
+
+    /// Notes when the broker answered. That need not be now: this process may have been frozen since.
+    async fn note_answer(&mut self, pulled: &Pulled, asked_ms: i64) {
+        let next = self.place.window.lock().next();
+        let at_ms = match pulled {
+            Pulled::Found { records, .. } => {
+                Record::decode(records).ok().map(|(first, _)| first.store_timestamp.max(asked_ms))
+            }
+            Pulled::Nothing { next_offset } | Pulled::Moved { next_offset }
+                if *next_offset > next =>
+            {
+                self.watch =
+                    Watch::at(&self.bridge.proxy.backend, &self.place.queue, *next_offset).await;
+                return;
+            }
+            Pulled::Nothing { .. } => Some(asked_ms + self.polling().as_millis() as i64),
+            Pulled::Moved { .. } => None,
+        };
+        self.watch.answered_ms = at_ms.map(|at_ms| at_ms.min(clock::now_ms()));
     }
 
     async fn commit(&mut self) {
@@ -193,8 +222,16 @@ impl Reading {
         if position == self.committed {
             return;
         }
-        match commit(&self.bridge.proxy.backend, &self.group, &self.place.queue, position).await {
-            Ok(()) => self.committed = position,
+        let (backend, queue) = (&self.bridge.proxy.backend, &self.place.queue);
+        let kept = match self.watch.check(backend, queue, position).await {
+            Ok(replaced) => {
+                let position = replaced.unwrap_or(position);
+                commit(backend, &self.group, queue, position).await.map(|()| position)
+            }
+            Err(failed) => Err(failed),
+        };
+        match kept {
+            Ok(position) => self.committed = position,
             Err(failed) => debug!(group = self.group, %failed, "a position is not kept yet"),
         }
     }
@@ -230,6 +267,7 @@ impl Reading {
             if self.until_ms.is_some_and(|until_ms| record.store_timestamp >= until_ms) {
                 return true;
             }
+            self.watch.newest_ms = self.watch.newest_ms.max(record.store_timestamp);
             self.record(&record, &rest);
             rest = rest.slice(bytes..);
             events += 1;
@@ -336,19 +374,26 @@ impl Reading {
     }
 }
 
-/// A broker, what is asked of it, and how long that may wait.
-type Asked = (String, PullMessage, Duration);
+/// A queue, what is asked of it, how long that may wait, and what is known of it.
+type Asked = (Arc<Place>, PullMessage, Duration, Watch);
 
+/// The answer, and when it was asked for.
+///
 /// A backlog for one target waits on the bus: in memory it would only push out of the caches what is delivered now.
 async fn pull(
     bridge: &Bridge,
-    (broker, request, polling): Asked,
+    (place, request, polling, watch): Asked,
     only_lane: Option<Arc<Lane>>,
-) -> Result<Pulled, Failed> {
+) -> Result<(Pulled, i64), Failed> {
     if let Some(lane) = only_lane {
         lane.way().caught_up().await;
     }
-    topics::pull(&bridge.proxy.backend, &broker, request, polling).await
+    let (backend, queue, asked_ms) = (&bridge.proxy.backend, &place.queue, clock::now_ms());
+    let pulled = match watch.check(backend, queue, request.queue_offset).await? {
+        Some(next_offset) => Pulled::Moved { next_offset },
+        None => topics::pull(backend, &queue.broker, request, polling).await?,
+    };
+    Ok((pulled, asked_ms))
 }
 
 #[cfg(test)]

@@ -1,0 +1,60 @@
+//! Queues that lose their end, and grow again before the proxy reads on.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use integration_tests::ask::send;
+use integration_tests::cluster::{self, Process};
+use integration_tests::wire::Wire;
+use protocol::header::send::Send;
+use protocol::request::RequestCode;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use super::target::{TAKES, Target, rule, try_ask, until};
+
+#[test]
+fn what_is_stored_at_the_offsets_of_lost_messages_is_read() {
+    let data = tempfile::tempdir().unwrap();
+    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let start = |store: &str, port: &str| {
+        let settings = [("listenPort", port), ("mappedFileSizeCommitLog", "8388608")];
+        cluster::broker(&data.path().join(store), &nameserver.to_string(), &settings).unwrap()
+    };
+    let (mut first, broker) = start("store", "0");
+    let (reader, proxy) = cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
+    let target = Target::start(TAKES);
+    until("broker", || {
+        try_ask(proxy, "PUT", "/v1/buses/default/rules/r", &json!({})).ok().filter(|it| it.0 == 200)
+    });
+    rule(proxy, "r", &target.with(json!({})));
+    let put = |id: usize| {
+        let event = "CE_specversion\x011.0\x02CE_source\x01/test\x02CE_type\x01order\x02";
+        store(broker, "default", &format!("{event}CE_id\x01{id}\x02"), "{}");
+    };
+    put(0);
+    target.wait_for(1);
+    signal(&first, Signal::STOP);
+    let copied = Command::new("cp").current_dir(data.path()).args(["-R", "store", "old"]).status();
+    assert!(copied.unwrap().success());
+    signal(&first, Signal::CONT);
+    (1..3).for_each(put);
+    target.wait_for(3);
+
+    signal(&reader, Signal::STOP);
+    first.kill();
+    let _second = start("old", &broker.port().to_string());
+    (3..6).for_each(put);
+    signal(&reader, Signal::CONT);
+    target.wait_for(6);
+}
+
+fn signal(process: &Process, signal: Signal) {
+    kill_process(Pid::from_raw(process.id().cast_signed()).unwrap(), signal).unwrap();
+}
+
+fn store(broker: SocketAddr, topic: &str, properties: &str, body: &str) {
+    let header = Send { properties: Some(properties), ..Send::plain("tests", topic, 0) };
+    let request = send(RequestCode::SendMessageV2, &header, body.as_bytes().to_vec());
+    assert_eq!(Wire::connect(broker).unwrap().call(request).unwrap().code, 0);
+}
