@@ -9,7 +9,7 @@ use integration_tests::wire::Wire;
 use protocol::header::send::Send;
 use protocol::request::RequestCode;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::target::{TAKES, Target, rule, try_ask, until};
 
@@ -32,6 +32,13 @@ fn what_is_stored_at_the_offsets_of_lost_messages_is_read() {
         let event = "CE_specversion\x011.0\x02CE_source\x01/test\x02CE_type\x01order\x02";
         store(broker, "default", &format!("{event}CE_id\x01{id}\x02"), "{}");
     };
+    let make_bus = |name: &str| {
+        let record = json!({"value": {"name": name}}).to_string();
+        store(broker, "EVENTBRIDGE_RULES", &format!("KEYS\x01bus/{name}\x02"), &record);
+    };
+    let has_bus = |name: &str| {
+        try_ask(proxy, "GET", &format!("/v1/buses/{name}"), &Value::Null).unwrap().0 == 200
+    };
     put(0);
     target.wait_for(1);
     signal(&first, Signal::STOP);
@@ -40,13 +47,18 @@ fn what_is_stored_at_the_offsets_of_lost_messages_is_read() {
     signal(&first, Signal::CONT);
     (1..3).for_each(put);
     target.wait_for(3);
+    make_bus("lost");
+    until("bus", || has_bus("lost").then_some(()));
 
     signal(&reader, Signal::STOP);
     first.kill();
     let _second = start("old", &broker.port().to_string());
     (3..6).for_each(put);
+    make_bus("new");
+    make_bus("newer");
     signal(&reader, Signal::CONT);
     target.wait_for(6);
+    until("buses as the broker has them", || (has_bus("new") && !has_bus("lost")).then_some(()));
 }
 
 fn signal(process: &Process, signal: Signal) {

@@ -19,7 +19,8 @@ use remoting::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::topics;
+use super::topics::{self, Queue};
+use super::truncation::first_replaced;
 use crate::backend::route::Route;
 use crate::backend::{Backend, Entry, Failed, Outgoing, Pulled};
 
@@ -68,6 +69,10 @@ struct Table {
     kept: BTreeMap<String, Kept>,
     /// Records before this were read.
     next: i64,
+    /// The highest offset and the latest store time of the records that were read.
+    newest: Option<(i64, i64)>,
+    /// A pull has failed, so the topic may have been truncated.
+    has_failed: bool,
     refused: VecDeque<i64>,
     /// Keys that changed and were not told yet.
     changed: Vec<String>,
@@ -86,6 +91,13 @@ impl Table {
     fn under(&self, prefix: &str) -> impl Iterator<Item = &Value> {
         let from = self.kept.range::<str, _>((Included(prefix), Unbounded));
         from.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, kept)| &kept.value)
+    }
+
+    /// Forgets all records, to read them again. The plan stays as it is until that is done.
+    fn start_again(&mut self) {
+        self.changed.extend(std::mem::take(&mut self.kept).into_keys());
+        self.refused.clear();
+        (self.next, self.newest, self.is_whole) = (0, None, false);
     }
 
     fn apply(&mut self, offset: i64, stored_ms: i64, change: Change) {
@@ -158,6 +170,9 @@ impl Records {
     /// What changed since this was asked last, with the newest values.
     pub(super) fn changes(&self) -> Vec<(String, Option<Value>)> {
         let mut table = self.0.lock();
+        if !table.is_whole {
+            return Vec::new();
+        }
         let mut keys = std::mem::take(&mut table.changed);
         keys.sort_unstable();
         keys.dedup();
@@ -249,15 +264,31 @@ impl Records {
         let holder = route.brokers.first().ok_or_else(topics::nowhere)?;
         let from = self.0.lock().next;
         let request = PullMessage::everything(GROUP, TOPIC, 0, from, BATCH);
-        match topics::pull(backend, &holder.broker, request, polling).await? {
+        let pulled = topics::pull(backend, &holder.broker, request, polling).await;
+        let pulled = pulled.inspect_err(|_| self.0.lock().has_failed = true)?;
+        let has_failed = std::mem::take(&mut self.0.lock().has_failed);
+        if has_failed || !matches!(pulled, Pulled::Nothing { .. }) {
+            let checked = Box::pin(self.check_truncation(backend, &holder.broker)).await;
+            checked.inspect_err(|_| self.0.lock().has_failed = true)?;
+        }
+        let compacted = matches!(pulled, Pulled::Found { .. }) && is_compacted(backend).await?;
+        let mut table = self.0.lock();
+        if table.next < from {
+            // Reading has gone back meanwhile, and this answer would leave a gap.
+            return Ok(true);
+        }
+        match pulled {
             Pulled::Found { records, next_offset } => {
-                let compacted = is_compacted(backend).await?;
-                let mut table = self.0.lock();
                 table.compacted = compacted;
                 table.holder = Some(holder.broker.clone());
                 let mut rest = &records[..];
                 while let Ok((record, bytes)) = Record::decode(rest) {
                     rest = &rest[bytes..];
+                    let (last, newest_ms) = table.newest.unwrap_or_default();
+                    table.newest = Some((
+                        last.max(record.queue_offset),
+                        newest_ms.max(record.store_timestamp),
+                    ));
                     match change(&record) {
                         Ok(change) => {
                             table.apply(record.queue_offset, record.store_timestamp, change);
@@ -272,13 +303,11 @@ impl Records {
                 Ok(true)
             }
             Pulled::Nothing { next_offset } => {
-                let mut table = self.0.lock();
                 table.next = table.next.max(next_offset);
                 table.is_whole |= next_offset <= from;
                 Ok(next_offset > from)
             }
             Pulled::Moved { next_offset } => {
-                let mut table = self.0.lock();
                 // The oldest records are gone, or the whole topic was made anew.
                 if table.next == from {
                     table.next = next_offset;
@@ -286,6 +315,22 @@ impl Records {
                 Ok(from != next_offset)
             }
         }
+    }
+
+    /// Starts again if other records have taken the offsets of some that were read.
+    async fn check_truncation(&self, backend: &Backend, broker: &str) -> Result<(), Failed> {
+        let newest = self.0.lock().newest;
+        let Some((last, newest_ms)) = newest else { return Ok(()) };
+        let queue = Queue { topic: TOPIC.to_owned(), broker: broker.to_owned(), id: 0 };
+        let replaced = first_replaced(backend, &queue, last + 1, newest_ms).await?;
+        let mut table = self.0.lock();
+        if let Some(offset) = replaced
+            && table.newest == newest
+        {
+            tracing::warn!(offset, "the broker has lost changes of rules; all are read again");
+            table.start_again();
+        }
+        Ok(())
     }
 
     /// Writes the oldest values once more, before brokers delete them.
