@@ -9,12 +9,13 @@ use integration_tests::wire::Wire;
 use protocol::header::send::Send;
 use protocol::record::sys_flag::{COMPRESSED, COMPRESSION_ZSTD};
 use protocol::request::RequestCode;
+use remoting::clock;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::target::{
-    FAILS, FAILS_ONE_KEY, REFUSES, TAKES, Target, ask, dead_letters, event, put, rule, try_ask,
-    until,
+    BUSY, FAILS, FAILS_ONE_KEY, REFUSES, TAKES, Target, ask, dead_letters, event, put, rule,
+    try_ask, until,
 };
 
 const EVENTS: &str = "/v1/buses/default/events";
@@ -326,4 +327,15 @@ fn an_event_goes_over_another_bus_into_a_file_and_a_dry_run_finds_it() {
     let found = ask(proxy, "POST", "/v1/buses/default/dry-run?fromMs=0", &wanted);
     assert_eq!(found["matched"], 1);
     assert_eq!(found["samples"][0]["event"]["id"], "1");
+}
+
+#[test]
+fn the_next_attempt_waits_as_long_as_retry_after_says() {
+    let (_server, proxy, target) = start(BUSY);
+    rule(proxy, "r", &target.with(json!({})));
+    let begun_ms = clock::now_ms();
+    put(proxy, 0..1, 1);
+    assert_eq!(target.wait_for(1)[0].headers["eb-attempt"], "2");
+    let waited_ms = clock::now_ms() - begun_ms;
+    assert!(waited_ms >= 2000, "{waited_ms} ms");
 }

@@ -3,8 +3,13 @@
 use std::io::Read as _;
 use std::path::Path;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use integration_tests::cluster::{self, Process, Standalone, ferromq};
 use rcgen::{CertifiedKey, generate_simple_self_signed};
+use remoting::clock;
+use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+use rustls::crypto::tls13::OkmBlock;
 use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
 
@@ -253,4 +258,23 @@ fn the_parameters_of_an_amazon_connection_reach_the_target_and_secret_ones_nobod
     check(1, ["/hook?k=open-sesame", "a", "key", r#"{"n":1,"b":"c"}"#]);
     amazon("Update", &json!({"InvocationHttpParameters": {}}));
     check(2, ["/hook?k=own", "own", "key", r#"{"n":2}"#]);
+}
+
+#[test]
+fn a_receiver_can_verify_the_signature_of_a_delivery() {
+    let (server, proxy, target) = super::deliveries::start(TAKES);
+    let auth = json!({"type": "hmac", "secret": format!("whsec_{}", STANDARD.encode("key"))});
+    ask(proxy, "PUT", "/v1/connections/signed", &json!({"auth": auth}));
+    rule(proxy, "r", &target.with(json!({"connection": "signed"})));
+    let begun = clock::now_ms() / 1000;
+    put(&server.0, 1);
+    let Got { headers, body, .. } = target.wait_for(1).remove(0);
+    let id = &headers["webhook-id"];
+    let seconds: i64 = headers["webhook-timestamp"].parse().unwrap();
+    assert_eq!(*id, headers["eb-delivery-id"]);
+    assert!((begun..=clock::now_ms() / 1000).contains(&seconds), "{seconds}");
+    // The cipher suite is only a way to HMAC-SHA256.
+    let sha256 = TLS13_AES_128_GCM_SHA256.tls13().unwrap().hkdf_provider;
+    let tag = sha256.hmac_sign(&OkmBlock::new(b"key"), format!("{id}.{seconds}.{body}").as_bytes());
+    assert_eq!(headers["webhook-signature"], format!("v1,{}", STANDARD.encode(tag)));
 }

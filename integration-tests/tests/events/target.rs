@@ -44,6 +44,8 @@ pub(crate) const SLOW: u8 = 5;
 pub(crate) const FLAPS: u8 = 6;
 /// Fails for events of the key `k0`.
 pub(crate) const FAILS_ONE_KEY: u8 = 7;
+/// Answers each first attempt with 429, and asks for a pause of two seconds.
+pub(crate) const BUSY: u8 = 8;
 
 impl Target {
     pub(crate) fn start(mode: u8) -> Self {
@@ -166,6 +168,7 @@ fn serve(stream: impl Read + Write, got: &Mutex<Vec<Got>>, mode: &AtomicU8) {
             FLAPS if rand::random_bool(0.05) => return got.lock().unwrap().push(one),
             FLAPS if rand::random_bool(0.05) => "500 Internal Server Error",
             FAILS_ONE_KEY if one.headers["ce-partitionkey"] == "k0" => "500 Internal Server Error",
+            BUSY if one.headers["eb-attempt"] == "1" => "429 Too Many Requests\r\nretry-after: 2",
             FAILS => "503 Service Unavailable",
             REFUSES => "422 Unprocessable Entity",
             _ => {
