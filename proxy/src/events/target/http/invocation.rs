@@ -60,10 +60,12 @@ pub(super) fn add(invocation: &Invocation, request: &mut Request<Bytes>) -> Resu
     Ok(())
 }
 
-/// An error as anybody may see it: pages of servers often repeat the URL.
+/// An error as anybody may see it: pages of servers often repeat the URL or the body.
 pub(super) fn without_secrets(invocation: &Invocation, mut text: String) -> String {
     for HttpParameter { value, secret, .. } in invocation.lists().into_iter().flatten() {
         if *secret && !value.is_empty() {
+            let quoted = serde_json::Value::from(value.as_str()).to_string();
+            text = text.replace(&quoted, r#""*""#);
             text = text.replace(&encoded(value), "*").replace(value, "*");
         }
     }
@@ -118,5 +120,13 @@ mod tests {
             assert_eq!(request.headers()["x-a"], "new");
         }
         assert_eq!(without_secrets(&invocation, "new s&t ?k=s%26t".to_owned()), "new * ?k=*");
+    }
+
+    #[test]
+    fn an_answer_that_repeats_the_body_shows_no_secret() {
+        let given = json!({"body": [{"name": "k", "value": "s\"t", "secret": true}]});
+        let invocation: Invocation = serde_json::from_value(given).unwrap();
+        let body = invocation.merge_body(b"{}").unwrap();
+        assert_eq!(without_secrets(&invocation, body), r#"{"k":"*"}"#);
     }
 }
