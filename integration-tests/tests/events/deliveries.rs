@@ -9,19 +9,20 @@ use integration_tests::wire::Wire;
 use protocol::header::send::Send;
 use protocol::record::sys_flag::{COMPRESSED, COMPRESSION_ZSTD};
 use protocol::request::RequestCode;
+use remoting::clock;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::target::{
-    FAILS, FAILS_ONE_KEY, REFUSES, TAKES, Target, ask, dead_letters, event, put, rule, try_ask,
-    until,
+    BUSY, FAILS, FAILS_ONE_KEY, REFUSES, TAKES, Target, ask, dead_letters, event, put, rule,
+    try_ask, until,
 };
 
 const EVENTS: &str = "/v1/buses/default/events";
 const RULE: &str = "/v1/buses/default/rules/r";
 
 /// A server, the address of its proxy, and a target.
-fn start(mode: u8) -> ((Standalone, TempDir), SocketAddr, Target) {
+pub(crate) fn start(mode: u8) -> ((Standalone, TempDir), SocketAddr, Target) {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
     let proxy = server.proxy;
@@ -307,4 +308,34 @@ fn a_bus_that_is_made_again_has_no_old_replays() {
         ask(server.proxy, "PUT", "/v1/buses/b/replays/r", &json!({"fromMs": 0, "untilMs": 1}));
         ask(server.proxy, "DELETE", "/v1/buses/b", &Value::Null);
     }
+}
+
+#[test]
+fn an_event_goes_over_another_bus_into_a_file_and_a_dry_run_finds_it() {
+    let (server, proxy, _target) = start(TAKES);
+    ask(proxy, "POST", "/bus/createEventBus", &json!({"eventBusName": "other"}));
+    let to_file = json!({"targets": [{"name": "t", "type": "file", "config": {"path": "out"}}]});
+    ask(proxy, "PUT", "/v1/buses/other/rules/r", &to_file);
+    rule(proxy, "r", &json!({"name": "t", "type": "bus", "config": {"bus": "other"}}));
+    put(proxy, 0..2, 1);
+    let lines = until("both events in the file", || {
+        let lines = std::fs::read_to_string(server.1.path().join("events/out")).ok()?;
+        (lines.matches('\n').count() == 2).then_some(lines)
+    });
+    assert!(lines.lines().all(|line| line.contains(r#""ebhops":"1""#)), "{lines}");
+    let wanted = json!({"pattern": {"data": {"n": [1]}}});
+    let found = ask(proxy, "POST", "/v1/buses/default/dry-run?fromMs=0", &wanted);
+    assert_eq!(found["matched"], 1);
+    assert_eq!(found["samples"][0]["event"]["id"], "1");
+}
+
+#[test]
+fn the_next_attempt_waits_as_long_as_retry_after_says() {
+    let (_server, proxy, target) = start(BUSY);
+    rule(proxy, "r", &target.with(json!({})));
+    let begun_ms = clock::now_ms();
+    put(proxy, 0..1, 1);
+    assert_eq!(target.wait_for(1)[0].headers["eb-attempt"], "2");
+    let waited_ms = clock::now_ms() - begun_ms;
+    assert!(waited_ms >= 2000, "{waited_ms} ms");
 }

@@ -9,10 +9,12 @@
 mod apply;
 mod deliveries;
 mod faults;
+mod ids;
 mod schedules;
 mod schemas;
 mod secrets;
 mod target;
+mod truncation;
 
 use std::process::Command;
 

@@ -44,6 +44,8 @@ pub(crate) const SLOW: u8 = 5;
 pub(crate) const FLAPS: u8 = 6;
 /// Fails for events of the key `k0`.
 pub(crate) const FAILS_ONE_KEY: u8 = 7;
+/// Answers each first attempt with 429, and asks for a pause of two seconds.
+pub(crate) const BUSY: u8 = 8;
 
 impl Target {
     pub(crate) fn start(mode: u8) -> Self {
@@ -166,6 +168,7 @@ fn serve(stream: impl Read + Write, got: &Mutex<Vec<Got>>, mode: &AtomicU8) {
             FLAPS if rand::random_bool(0.05) => return got.lock().unwrap().push(one),
             FLAPS if rand::random_bool(0.05) => "500 Internal Server Error",
             FAILS_ONE_KEY if one.headers["ce-partitionkey"] == "k0" => "500 Internal Server Error",
+            BUSY if one.headers["eb-attempt"] == "1" => "429 Too Many Requests\r\nretry-after: 2",
             FAILS => "503 Service Unavailable",
             REFUSES => "422 Unprocessable Entity",
             _ => {
@@ -211,6 +214,22 @@ pub(crate) fn ask_as(
     path: &str,
     body: &Value,
 ) -> std::io::Result<(u16, Value)> {
+    let user = if user.is_empty() {
+        String::new()
+    } else {
+        format!("authorization: Basic {}\r\n", STANDARD.encode(user))
+    };
+    ask_with(&user, proxy, method, path, body)
+}
+
+/// The same with lines of further headers.
+pub(crate) fn ask_with(
+    headers: &str,
+    proxy: SocketAddr,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> std::io::Result<(u16, Value)> {
     let mut stream = TcpStream::connect(proxy)?;
     stream.set_read_timeout(Some(PATIENCE))?;
     let kind = match path.ends_with("/events") {
@@ -219,14 +238,9 @@ pub(crate) fn ask_as(
         false => "application/json",
     };
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let user = if user.is_empty() {
-        String::new()
-    } else {
-        format!("authorization: Basic {}\r\n", STANDARD.encode(user))
-    };
     let request = format!(
         "{method} {path} HTTP/1.1\r\nhost: x\r\ncontent-type: {kind}\r\ncontent-length: {}\r\n\
-         {user}connection: close\r\n\r\n{body}",
+         {headers}connection: close\r\n\r\n{body}",
         body.len()
     );
     stream.write_all(request.as_bytes())?;
