@@ -21,6 +21,8 @@ const STEP: usize = 128;
 /// Records up to this size that lie apart are copied together: a slice of its own for each would cost the
 /// cores more, fighting for the mapping's count of references, than the copy does.
 const GATHER_BYTES_MAX: usize = 2048;
+/// The processor cannot guess where the next record of a queue lies; it is told so many records ahead.
+const PREFETCH_RUNS: usize = 2;
 /// Of so much at the end of the log nobody asks whether it is in memory: consumers that keep up pay nothing.
 const SURELY_CACHED_BYTES: u64 = 1 << 20;
 
@@ -30,6 +32,13 @@ struct Run {
     position: u64,
     bytes: usize,
     messages: usize,
+}
+
+impl Run {
+    /// Its bytes, if it lies in the log file that begins at `base`.
+    fn within<'f>(&self, file: &'f [u8], base: u64) -> Option<&'f [u8]> {
+        file.get(self.position.checked_sub(base)? as usize..)?.get(..self.bytes)
+    }
 }
 
 impl Store {
@@ -383,6 +392,10 @@ impl Core {
                         let small = runs[index..].iter().filter(is_small);
                         gathered.reserve(small.map(|run| run.bytes).sum());
                     }
+                    let ahead = runs.get(index + PREFETCH_RUNS).filter(is_small);
+                    mapped::prefetch(
+                        ahead.and_then(|it| it.within(map, segment.base)).unwrap_or_default(),
+                    );
                     gathered.extend_from_slice(&map[from..from + run.bytes]);
                 } else {
                     push_gathered(&mut gathered, slices);

@@ -41,6 +41,18 @@ pub(crate) fn look(slice: &[u8]) {
     }
 }
 
+/// Asks the processor to bring these bytes into its cache, without waiting for them. A page that is not there is left alone.
+pub(crate) fn prefetch(bytes: &[u8]) {
+    #[cfg(target_arch = "x86_64")]
+    for line in bytes.chunks(64) {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        // SAFETY: every x86-64 processor has the instruction, and it reads nothing that the program sees.
+        unsafe { _mm_prefetch::<_MM_HINT_T0>(line.as_ptr().cast()) };
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = bytes;
+}
+
 /// Whether the page of this byte of a mapping is in memory; so it is taken to be where the kernel does not say.
 pub(crate) fn is_resident(byte: &u8) -> bool {
     let page =

@@ -11,10 +11,12 @@ use super::index::{Block, Index, Run};
 use super::light;
 use super::summed::{Pages, Sink, Summed, Written};
 use crate::keys::KeyItem;
-use crate::segment::{is_head, store_timestamp};
+use crate::segment::{is_head, mapped, store_timestamp};
 
 /// Records of a queue are checked, and found, by blocks of at least so many bytes.
 const BLOCK_BYTES: u32 = 64 << 10;
+/// Of a record that is copied soon; the processor finds the rest by itself.
+const PREFETCH_BYTES: usize = 1024;
 /// Keys are sorted in memory, so many at once.
 const KEYS_AT_ONCE: usize = 2 << 20;
 
@@ -305,7 +307,10 @@ fn write_records(
             bytes.clear();
             Ok(())
         };
-        for from in records {
+        for (number, from) in records.iter().enumerate() {
+            if let Some(ahead) = records.get(number + 2).map(|at| &log[*at as usize..]) {
+                mapped::prefetch(&ahead[..ahead.len().min(PREFETCH_BYTES)]);
+            }
             let head = &log[*from as usize..];
             let record = &head[..size_of_record(head)];
             let offset =
