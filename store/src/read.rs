@@ -596,11 +596,13 @@ fn check_records(mut bytes: &[u8], run: &Run) -> Result<(), ReadError> {
 
 /// Whether a record is as it was written, as far as its format can tell.
 pub(crate) fn is_sound(bytes: &[u8], position: u64) -> bool {
-    Record::decode(bytes).is_ok_and(|(record, size)| {
-        size == bytes.len()
-            && record.physical_offset == position.cast_signed()
-            && record.check_body().is_ok()
-    })
+    Record::decode(bytes)
+        .is_ok_and(|(record, size)| size == bytes.len() && is_sound_record(&record, position))
+}
+
+/// The same for one that is decoded already.
+pub(crate) fn is_sound_record(record: &Record<'_>, position: u64) -> bool {
+    record.physical_offset == position.cast_signed() && record.check_body().is_ok()
 }
 
 fn damaged(what: &'static str) -> ReadError {

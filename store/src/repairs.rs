@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use protocol::record::{BLANK_BYTES, Record, RecordError};
 
+use crate::read::is_sound_record;
+
 /// Records that wait at a time. A reader that meets one more asks again.
 const WANTED_MAX: usize = 1024;
 
@@ -79,8 +81,7 @@ pub fn damaged_in(log: &[u8], base: u64) -> Vec<Damaged> {
         let position = base + from as u64;
         match Record::decode(&log[from..]) {
             Ok((record, size)) => {
-                if record.physical_offset != position.cast_signed() || record.check_body().is_err()
-                {
+                if !is_sound_record(&record, position) {
                     damaged.push(Damaged { position, end: Some(position + size as u64) });
                 }
                 from += size;

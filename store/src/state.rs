@@ -90,9 +90,6 @@ impl Frame {
 
     pub(crate) fn add(&mut self, fact: &Fact<'_>) {
         let out = &mut self.bytes;
-        if out.is_empty() {
-            out.resize(FRAME_HEAD, 0);
-        }
         match fact {
             Fact::Queue { id, queue_id, base, topic } => {
                 out.push(1);
@@ -155,24 +152,21 @@ impl Frame {
             }
         }
     }
-
-    fn body(&self) -> &[u8] {
-        self.bytes.get(FRAME_HEAD..).unwrap_or_default()
-    }
-
-    /// The frame as it is written; the next facts begin a new one.
-    fn take(&mut self) -> Vec<u8> {
-        if !self.is_empty() {
-            let head = head(self.body().len() as u64, crc32fast::hash(self.body()));
-            self.bytes[..FRAME_HEAD].copy_from_slice(head.as_flattened());
-        }
-        std::mem::take(&mut self.bytes)
-    }
 }
 
-/// What stands before the facts of a frame.
-fn head(length: u64, crc: u32) -> [[u8; 4]; 3] {
-    [FRAME_MAGIC, u32::try_from(length).expect("frames are limited"), crc].map(u32::to_be_bytes)
+/// Writes the facts of all parts as one frame; where it ends.
+fn write_frame(file: &File, at: u64, parts: impl IntoIterator<Item = Frame>) -> io::Result<u64> {
+    let start = at + FRAME_HEAD as u64;
+    let (mut end, mut crc) = (start, crc32fast::Hasher::new());
+    for part in parts {
+        file.write_all_at(&part.bytes, end)?;
+        crc.update(&part.bytes);
+        end += part.len() as u64;
+    }
+    let length = u32::try_from(end - start).expect("frames are limited");
+    let head = [FRAME_MAGIC, length, crc.finalize()].map(u32::to_be_bytes);
+    file.write_all_at(head.as_flattened(), at)?;
+    Ok(end)
 }
 
 /// Reads the facts of a frame; `None` when the bytes are not facts, which a checksum does not let happen.
@@ -339,14 +333,7 @@ impl StateFile {
     /// Adds the facts of all parts as one frame and makes it durable. After an error the file is not used any more.
     pub(crate) fn append(&mut self, parts: impl IntoIterator<Item = Frame>) -> io::Result<()> {
         let Some(file) = self.file.take() else { return Err(io::ErrorKind::NotFound.into()) };
-        let start = self.end + FRAME_HEAD as u64;
-        let (mut end, mut crc) = (start, crc32fast::Hasher::new());
-        for part in parts {
-            file.write_all_at(part.body(), end)?;
-            crc.update(part.body());
-            end += part.body().len() as u64;
-        }
-        file.write_all_at(head(end - start, crc.finalize()).as_flattened(), self.end)?;
+        let end = write_frame(&file, self.end, parts)?;
         file.sync_data()?;
         self.end = end;
         self.file = Some(file);
@@ -397,16 +384,13 @@ impl Account {
 
     /// Takes over what was collected elsewhere.
     pub(crate) fn extend(&mut self, frame: &Frame) {
-        if !frame.is_empty() {
-            self.frame.bytes.resize(self.frame.bytes.len().max(FRAME_HEAD), 0);
-            self.frame.bytes.extend_from_slice(frame.body());
-        }
+        self.frame.bytes.extend_from_slice(&frame.bytes);
     }
 
     fn write(&mut self) -> io::Result<()> {
-        let bytes = self.frame.take();
-        self.file.write_all_at(&bytes, self.end)?;
-        self.end += bytes.len() as u64;
+        if !self.frame.is_empty() {
+            self.end = write_frame(&self.file, self.end, [std::mem::take(&mut self.frame)])?;
+        }
         Ok(())
     }
 }
@@ -459,7 +443,9 @@ mod tests {
         });
         state.append(parts).unwrap();
         let path = state.path();
-        for length in [state.end, state.end - 1, whole + 17, whole + 1, whole, whole - 1, 3, 0] {
+        for length in
+            [state.end, state.end - 1, whole + 17, whole + 13, whole + 1, whole, whole - 1, 3, 0]
+        {
             std::fs::File::options().write(true).open(&path).unwrap().set_len(length).unwrap();
             let mut state = StateFile::find(dir.path().to_path_buf()).unwrap();
             let mut told = Vec::new();

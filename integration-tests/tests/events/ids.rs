@@ -1,10 +1,6 @@
 //! Delivery ids: one for each event, rule and target, whatever happens in between.
 
-use integration_tests::ask::send;
 use integration_tests::cluster::Standalone;
-use integration_tests::wire::Wire;
-use protocol::header::send::Send;
-use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
 use super::deliveries::start;
@@ -49,11 +45,7 @@ fn what_an_earlier_release_stored_keeps_its_id() {
 
 /// Sends [`EVENT`] with more properties to the first queue of a topic.
 fn store(server: &Standalone, topic: &str, more: &str) {
-    let properties = [EVENT, more].concat();
-    let header = Send { properties: Some(&properties), ..Send::plain("tests", topic, 0) };
-    let request = send(RequestCode::SendMessageV2, &header, br#"{"n": 1}"#.to_vec());
-    let mut wire = Wire::connect(server.broker).unwrap();
-    assert_eq!(wire.call(request).unwrap().code, 0);
+    super::truncation::store(server.broker, topic, &[EVENT, more].concat(), r#"{"n": 1}"#);
 }
 
 fn ids(target: &Target, count: usize) -> Vec<String> {

@@ -65,7 +65,7 @@ fn signal(process: &Process, signal: Signal) {
     kill_process(Pid::from_raw(process.id().cast_signed()).unwrap(), signal).unwrap();
 }
 
-fn store(broker: SocketAddr, topic: &str, properties: &str, body: &str) {
+pub(crate) fn store(broker: SocketAddr, topic: &str, properties: &str, body: &str) {
     let header = Send { properties: Some(properties), ..Send::plain("tests", topic, 0) };
     let request = send(RequestCode::SendMessageV2, &header, body.as_bytes().to_vec());
     assert_eq!(Wire::connect(broker).unwrap().call(request).unwrap().code, 0);

@@ -80,16 +80,7 @@ fn damage_to_what_is_derived_is_repaired_from_the_log() {
 #[test]
 fn the_next_offset_of_a_queue_without_messages_outlives_what_is_derived() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path());
-    common::checkpoint(&store);
-    for topic in ["gone", "gone", "gone", "deleted"] {
-        send(&store, topic, 0, b"x");
-    }
-    for _ in 0..300 {
-        send(&store, "t", 0, &[b'x'; 1_000]);
-    }
-    common::checkpoint(&store);
-    store.delete_topic("deleted", NOW).unwrap();
+    let store = with_old_topics(dir.path());
     store.flush().unwrap();
     drop(store);
     std::fs::remove_file(log_file(dir.path(), 0)).unwrap();
@@ -108,16 +99,7 @@ fn the_next_offset_of_a_queue_without_messages_outlives_what_is_derived() {
 #[test]
 fn the_next_offset_of_a_queue_without_messages_outlives_rebuilds_that_were_broken_off() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(dir.path());
-    common::checkpoint(&store);
-    for topic in ["gone", "gone", "gone", "deleted"] {
-        send(&store, topic, 0, b"x");
-    }
-    for _ in 0..300 {
-        send(&store, "t", 0, &[b'x'; 1_000]);
-    }
-    common::checkpoint(&store);
-    store.delete_topic("deleted", NOW).unwrap();
+    let store = with_old_topics(dir.path());
     send(&store, "late", 0, b"x");
     store.flush().unwrap();
     drop(store);
@@ -138,4 +120,19 @@ fn the_next_offset_of_a_queue_without_messages_outlives_rebuilds_that_were_broke
         common::checkpoint(&store);
     }
     assert_eq!(send(&open(dir.path()), "gone", 0, b"x"), 3);
+}
+
+/// The topics `gone` and `deleted` have messages in the first log file alone; `t` fills several.
+fn with_old_topics(root: &std::path::Path) -> std::sync::Arc<Store> {
+    let store = open(root);
+    common::checkpoint(&store);
+    for topic in ["gone", "gone", "gone", "deleted"] {
+        send(&store, topic, 0, b"x");
+    }
+    for _ in 0..300 {
+        send(&store, "t", 0, &[b'x'; 1_000]);
+    }
+    common::checkpoint(&store);
+    store.delete_topic("deleted", NOW).unwrap();
+    store
 }
