@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use remoting::clock;
 use remoting::pool::{Pool, host_of};
-use remoting::process::{DropGuard, Shutdown};
+use remoting::process::{DropGuard, Shutdown, Starting};
 use remoting::server::{Place, Server};
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::workers::Workers;
@@ -65,7 +65,11 @@ pub struct Running {
 
 /// Opens the store and listens; when this returns, the broker serves. It is a master for good; what may follow another
 /// one is started by [`crate::replica::run`].
-pub async fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
+pub fn start(config: Config, shutdown: Shutdown) -> Starting<'static, anyhow::Result<Running>> {
+    Box::pin(start_as_master(config, shutdown))
+}
+
+async fn start_as_master(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
     let is_master = config.replicas.role != BrokerRole::Slave && !config.replicas.by_controller;
     ensure!(
         is_master,

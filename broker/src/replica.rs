@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use remoting::clock;
 use remoting::pool::Pool;
-use remoting::process::{DropGuard, Shutdown};
+use remoting::process::{DropGuard, Shutdown, Starting};
 use remoting::tls::Connector;
 use replication::controlled;
 use replication::leader::Settings;
@@ -45,11 +45,13 @@ const LOOK: Duration = Duration::from_millis(100);
 
 /// Runs a broker that has a role in a group until it is `told` to end and the group can do without it. `begun` is given the
 /// handle that tells the role, and by which a controller changes it, and what knows the broker of the moment.
-pub async fn run(
-    config: Config,
-    told: Shutdown,
-    begun: impl FnOnce(Replica, Arc<Answers>),
-) -> Result<()> {
+pub fn run(config: Config, told: Shutdown, begun: Begun<'_>) -> Starting<'_, Result<()>> {
+    Box::pin(take_roles(config, told, begun))
+}
+
+pub type Begun<'a> = Box<dyn FnOnce(Replica, Arc<Answers>) + Send + 'a>;
+
+async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<()> {
     let (config, ports) = process::prepare(config)?;
     let (replica, orders) = Replica::new();
     let (ports, shutdown) = (Arc::new(ports), Shutdown::new());

@@ -66,10 +66,11 @@ impl Member {
         let mut config = Config::new(given).unwrap();
         config.replicas.by_controller = true;
         let (shutdown, (tell, told)) = (Shutdown::new(), tokio::sync::oneshot::channel());
-        let running = tokio::spawn(replica::run(config, shutdown.clone(), move |replica, _| {
+        let begun: replica::Begun<'_> = Box::new(move |replica, _| {
             replica.set_id(id);
             tell.send(replica).unwrap();
-        }));
+        });
+        let running = tokio::spawn(replica::run(config, shutdown.clone(), begun));
         let replica = told.await.unwrap();
         let address = format!("127.0.0.1:{port}");
         Self { id, replica, address, shutdown, running, _folder: folder }

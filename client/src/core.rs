@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use auth::signature::date_time;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use protocol::grpc::telemetry_command::Command;
@@ -68,15 +69,28 @@ pub(crate) struct Core {
     requests: AtomicUsize,
 }
 
+type Started = (Arc<Core>, mpsc::Receiver<Heard>, DropGuard);
+
 impl Core {
     /// Makes a client of this role and waits until a proxy has answered it. What proxies ask of the client
     /// comes out of the channel. The client ends when the guard is dropped.
-    pub(crate) async fn start(
+    ///
+    /// In a box, or each application would compile these tasks once more.
+    pub(crate) fn start(
         options: Options,
         role: Role,
         before: Agreed,
         await_duration: Option<Duration>,
-    ) -> Result<(Arc<Self>, mpsc::Receiver<Heard>, DropGuard), Error> {
+    ) -> BoxFuture<'static, Result<Started, Error>> {
+        Box::pin(Self::connect(options, role, before, await_duration))
+    }
+
+    async fn connect(
+        options: Options,
+        role: Role,
+        before: Agreed,
+        await_duration: Option<Duration>,
+    ) -> Result<Started, Error> {
         let (core, heard) = Self::new(options, role, before, await_duration)?;
         let end = core.stop.clone().drop_guard();
         let (forward, asked) = mpsc::channel(HEARD_MAX);

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use remoting::clock;
 use remoting::latency::Latencies;
 use remoting::pool::Pool;
-use remoting::process::Shutdown;
+use remoting::process::{Shutdown, Starting};
 use remoting::server::Server;
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::unsigned::Unsigned;
@@ -56,7 +56,15 @@ pub struct Running {
 }
 
 /// Starts a nameserver on `listen`; port 0 takes a free one. It ends with `shutdown`.
-pub async fn start(
+pub fn start(
+    config: Config,
+    listen: SocketAddr,
+    shutdown: Shutdown,
+) -> Starting<'static, anyhow::Result<Running>> {
+    Box::pin(open_and_serve(config, listen, shutdown))
+}
+
+async fn open_and_serve(
     config: Config,
     listen: SocketAddr,
     shutdown: Shutdown,

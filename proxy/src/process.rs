@@ -48,7 +48,7 @@ pub struct Running {
 }
 
 /// Listens before a cluster; when this returns, the proxy serves.
-pub async fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
+pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
     let (pass_on, notices) = mpsc::channel(NOTICES_MAX);
     // Calls outlive the listeners: what is in flight still needs brokers.
     let calls = Shutdown::new();

@@ -162,7 +162,7 @@ impl Setting {
         let log = Log::default();
         let brokers = [("a", broker("a", &log)), ("b", broker("b", &log))];
         let map = Fake::map(&brokers.each_ref().map(|(name, broker)| (*name, broker.address)));
-        let (proxy, shutdown) = fake::proxy(&map, Config::default()).await;
+        let (proxy, shutdown) = fake::proxy(&map, Config::default());
         let mut fakes: Vec<Fake> = brokers.into_iter().map(|(_, broker)| broker).collect();
         fakes.push(map);
         Self { log, proxy, shutdown, _fakes: fakes }

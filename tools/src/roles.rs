@@ -338,7 +338,7 @@ pub(crate) async fn broker(args: BrokerSettings) -> Result<()> {
     );
     let is_slave = config.replicas.role == broker::config::replicas::BrokerRole::Slave;
     if config.replicas.by_controller || is_slave {
-        return broker::replica::run(config, shutdown, |replica, answers| {
+        let begun: broker::replica::Begun<'_> = Box::new(|replica, answers| {
             if let Some(reloads) = reloads {
                 let of_the_moment = answers.clone();
                 reloads.serve(move || of_the_moment.broker());
@@ -351,8 +351,8 @@ pub(crate) async fn broker(args: BrokerSettings) -> Result<()> {
                     replica.roles().wait_for(|role| *role != broker::replica::Role::Waiting).await;
                 health.started();
             });
-        })
-        .await;
+        });
+        return broker::replica::run(config, shutdown, begun).await;
     }
     let running = broker::process::start(config, shutdown).await?;
     if let Some(reloads) = reloads {
@@ -402,7 +402,7 @@ pub(crate) async fn proxy(args: ProxyRole) -> Result<()> {
     let monitoring = Monitoring::start(config.http, &[], &shutdown)?;
     let outside = config.listeners.iter().map(|it| it.bind.ip()).find(|ip| !ip.is_loopback());
     outside.inspect(|ip| warn_if_open(*ip, &config.access));
-    let running = proxy::process::start(config, shutdown).await?;
+    let running = proxy::process::start(config, shutdown)?;
     monitoring.watch_proxy(&running);
     monitoring.health.started();
     for address in &running.addresses {

@@ -20,7 +20,7 @@ use protocol::request::RequestCode;
 use remoting::latency::Latencies;
 use remoting::peer::Peer;
 use remoting::pool::Pool;
-use remoting::process::Shutdown;
+use remoting::process::{Shutdown, Starting};
 use remoting::server::Server;
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::unsigned::Unsigned;
@@ -85,7 +85,11 @@ pub(crate) struct Elected {
 }
 
 /// Starts a controller. It ends with `shutdown`.
-pub async fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
+pub fn start(config: Config, shutdown: Shutdown) -> Starting<'static, anyhow::Result<Running>> {
+    Box::pin(open_and_serve(config, shutdown))
+}
+
+async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
     let tls = Acceptor::new(config.tls.clone(), &[])?;
     let server = Server::bind(config.listen).context("the controller cannot start")?;
     let server = server.with_tls(tls.clone());

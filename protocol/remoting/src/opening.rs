@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use protocol::proxy_header::{self, Origin, Start};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -73,7 +74,12 @@ pub enum Refused {
 /// Reads until it is known what `stream` is, and shakes hands if it wants to.
 ///
 /// Whoever has begun something has to go on quickly, but clients may connect and say nothing for a while.
-pub async fn open(mut stream: TcpStream, acceptor: &Acceptor) -> Result<Opened, Refused> {
+pub fn open(stream: TcpStream, acceptor: &Acceptor) -> BoxFuture<'_, Result<Opened, Refused>> {
+    // In a box, so that it is compiled once and not for each server.
+    Box::pin(recognize(stream, acceptor))
+}
+
+async fn recognize(mut stream: TcpStream, acceptor: &Acceptor) -> Result<Opened, Refused> {
     let mut head = Vec::with_capacity(HEAD_BYTES);
     first(&mut stream, &mut head).await?;
     let mut origin = None;

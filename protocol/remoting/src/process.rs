@@ -8,6 +8,10 @@ use tracing::warn;
 /// Tells every part of a process to finish what is in flight and stop.
 pub type Shutdown = CancellationToken;
 
+/// What the function that starts a role returns. As a plain `async fn`, it would be compiled anew in each crate and
+/// test that calls it, with every task that it spawns.
+pub type Starting<'a, T> = futures_util::future::BoxFuture<'a, T>;
+
 /// A token that SIGTERM and SIGINT cancel. Another signal after that ends the process at once.
 pub fn shutdown_on_signal() -> std::io::Result<Shutdown> {
     let token = Shutdown::new();

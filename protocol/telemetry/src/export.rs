@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -263,7 +264,17 @@ fn decoded(text: &str) -> String {
 }
 
 /// Sends what there is until it is dropped. `now_ns` tells the nanoseconds since 1970.
-pub async fn run(
+/// In a box, or the caller's crate would compile the HTTP client once more.
+pub fn run(
+    target: Target,
+    registry: Arc<Registry>,
+    tracer: Arc<Tracer>,
+    now_ns: fn() -> u64,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(send_all(target, registry, tracer, now_ns))
+}
+
+async fn send_all(
     target: Target,
     registry: Arc<Registry>,
     tracer: Arc<Tracer>,

@@ -132,16 +132,16 @@ pub fn refuse(request: &Command<'_>, out: &mut Outbox) {
 }
 
 /// A proxy before a fake nameserver.
-pub async fn proxy(map: &Fake, config: Config) -> (Running, Shutdown) {
-    proxy_of(&[map], config).await
+pub fn proxy(map: &Fake, config: Config) -> (Running, Shutdown) {
+    proxy_of(&[map], config)
 }
 
 /// The same before several.
-pub async fn proxy_of(maps: &[&Fake], config: Config) -> (Running, Shutdown) {
+pub fn proxy_of(maps: &[&Fake], config: Config) -> (Running, Shutdown) {
     let shutdown = Shutdown::new();
     let nameservers = maps.iter().map(|map| map.address.to_string()).collect();
     let config = Config { listeners: vec![super::any()], nameservers, ..config };
-    (proxy::process::start(config, shutdown.clone()).await.unwrap(), shutdown)
+    (proxy::process::start(config, shutdown.clone()).unwrap(), shutdown)
 }
 
 /// Which codes came from which peers.

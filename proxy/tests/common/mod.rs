@@ -164,7 +164,7 @@ impl Stage {
         let door = shutdown.child_token();
         let proxy = match way {
             Way::Inside => proxy::process::start_local(config, &work, door.clone()).unwrap(),
-            Way::Cluster => proxy::process::start(config, door.clone()).await.unwrap(),
+            Way::Cluster => proxy::process::start(config, door.clone()).unwrap(),
         };
         let caller = Caller::new(proxy.addresses[0], "tester").await;
         let pool = Pool::new(shutdown.clone()).signing_as(admin.cloned());
