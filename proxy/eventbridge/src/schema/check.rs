@@ -3,11 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use jsonschema::error::ValidationErrorKind;
-use jsonschema::paths::LocationSegment;
-use jsonschema::{PatternOptions, ValidationError, Validator};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use validator::{Mismatch, Step, Validator};
 
 use super::{document, invalid, work};
 use crate::event::{DataForm, Event};
@@ -17,8 +15,6 @@ use crate::rule::Invalid;
 pub const FAULTS_MAX: usize = 10;
 /// Bytes of what is told of one fault.
 const FAULT_BYTES_MAX: usize = 256;
-/// Memory that one compiled pattern may take.
-const PATTERN_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// What does not fit, and where: `data.items[0].total`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,16 +37,12 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Reads a schema. Nothing is ever fetched for it, and its patterns take time in proportion to the text.
+    /// Reads a schema within the limits of size and work.
     pub fn new(schema: &Value) -> Result<Self, Invalid> {
         document::check(schema)?;
         work::check(schema)?;
-        let patterns = PatternOptions::regex().size_limit(PATTERN_COMPILED_BYTES_MAX);
-        let options = jsonschema::options().offline().with_pattern_options(patterns);
-        let validator = options.build(schema).map_err(|error| {
-            let place = format!("schema{}", error.instance_path().as_str());
-            invalid(&place, shortened(error.to_string()))
-        })?;
+        let validator = Validator::new(schema)
+            .map_err(|it| invalid(&format!("schema{}", it.pointer), shortened(it.error)))?;
         Ok(Self { schema: Arc::new(schema.clone()), validator })
     }
 
@@ -73,42 +65,26 @@ impl Checker {
     }
 
     pub fn check_data(&self, data: &Value) -> Vec<Fault> {
-        if self.validator.is_valid(data) {
+        if self.validator.fits(data) {
             return Vec::new();
         }
         if !work::can_tell(&self.schema, data) {
             let error = "does not fit; the schema has too many branches to say where".to_owned();
             return vec![Fault { path: "data".to_owned(), error }];
         }
-        self.validator.iter_errors(data).take(FAULTS_MAX).map(|error| fault(&error)).collect()
+        self.validator.mismatches(data, FAULTS_MAX).into_iter().map(fault).collect()
     }
 }
 
-fn fault(error: &ValidationError<'_>) -> Fault {
+fn fault(mismatch: Mismatch) -> Fault {
     let mut path = "data".to_owned();
-    for segment in error.instance_path().segments() {
-        match segment {
-            LocationSegment::Index(index) => path.push_str(&format!("[{index}]")),
-            LocationSegment::Property(key) => push_key(&mut path, &key),
+    for step in mismatch.path {
+        match step {
+            Step::Index(index) => path.push_str(&format!("[{index}]")),
+            Step::Key(key) => push_key(&mut path, &key),
         }
     }
-    let error = match error.kind() {
-        ValidationErrorKind::Required { property } => {
-            push_key(&mut path, property.as_str().unwrap_or_default());
-            "is missing".to_owned()
-        }
-        ValidationErrorKind::AdditionalProperties { unexpected }
-        | ValidationErrorKind::UnevaluatedProperties { unexpected } => {
-            format!("has fields that are not allowed: {}", unexpected.join(", "))
-        }
-        _ => {
-            // Values stay with whoever sent them: this is logged, and stored with events.
-            let masked = error.masked_with("it").to_string();
-            let about = masked.strip_prefix("it ").map(str::to_owned);
-            about.unwrap_or_else(|| format!("does not fit: {masked}"))
-        }
-    };
-    Fault { path, error: shortened(error) }
+    Fault { path, error: shortened(mismatch.error) }
 }
 
 /// Adds a key as patterns and paths write it.
