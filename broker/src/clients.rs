@@ -70,6 +70,7 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
     let heard = broker.clients.heard(
         &data,
         context.peer,
+        context.principal,
         request.language,
         request.version,
         clock::now_ms(),

@@ -37,6 +37,8 @@ const QUEUE: i32 = 0;
 /// The properties of a half message: what its own topic and queue were, and its id.
 pub fn half(properties: &[u8], unique_key: &[u8], topic: &str, queue_id: i32) -> Vec<u8> {
     let mut half = properties.to_vec();
+    // With it the message would pass for a later copy of somebody else's, and end that transaction.
+    properties::remove(&mut half, property::TRANSACTION_PREPARED_QUEUE_OFFSET);
     properties::set(&mut half, property::TRANSACTION_ID, unique_key);
     properties::set(&mut half, property::REAL_TOPIC, topic.as_bytes());
     properties::set(&mut half, property::REAL_QUEUE_ID, queue_id.to_string().as_bytes());
@@ -225,6 +227,7 @@ pub fn resume(context: &Context<'_>) -> Outcome {
     if message.topic != name::TRANSACTION_EXPIRED_TOPIC {
         return Err(failed("only messages of TRANS_CHECK_MAX_TIME_TOPIC can be asked about again"));
     }
+    Permit::of(context).check(broker, &message)?;
     let mut properties = message.properties.to_vec();
     properties::set(&mut properties, property::TRANSACTION_CHECK_TIMES, b"0");
     let mut batch = Batch::new();

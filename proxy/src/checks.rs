@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
 use crate::backend::Failed;
+use crate::grpc::access::may_publish;
 use crate::grpc::end_transaction::TransactionId;
 use crate::message::{Delivery, from_record};
 use crate::proxy::Proxy;
@@ -121,12 +122,32 @@ async fn ask(proxy: &Proxy, question: &Question) -> Result<(), String> {
     };
     let command = Told::RecoverOrphanedTransactionCommand(command);
     let command = TelemetryCommand { status: None, command: Some(command) };
-    let turn = proxy.turn.fetch_add(1, Ordering::Relaxed);
-    if proxy.clients.tell_producer(topic, turn, command) {
-        Ok(())
-    } else {
-        Err(format!("no producer of `{topic}` is connected here"))
+    let mut publishers = proxy.clients.publishers(|published| published == topic);
+    publishers.retain(|publisher| publisher.stream.is_some());
+    // Another one is asked each time.
+    let first = proxy.turn.fetch_add(1, Ordering::Relaxed).checked_rem(publishers.len());
+    publishers.rotate_left(first.unwrap_or(0));
+    for publisher in &publishers {
+        // The question carries the message.
+        if let Some(stream) = &publisher.stream
+            && may_publish(proxy, publisher).await
+            && stream.try_send(Ok(Box::new(command.clone()))).is_ok()
+        {
+            return Ok(());
+        }
     }
+    Err(format!("no producer of `{topic}` is connected here"))
+}
+
+/// The topics that have a producer here who may send to them.
+async fn topics_published(proxy: &Proxy) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    for publisher in proxy.clients.publishers(|_| true) {
+        if !topics.contains(&publisher.topic) && may_publish(proxy, &publisher).await {
+            topics.insert(publisher.topic);
+        }
+    }
+    topics
 }
 
 async fn broker_at(proxy: &Proxy, address: SocketAddr) -> Result<String, String> {
@@ -146,7 +167,7 @@ pub async fn report(proxy: Arc<Proxy>, shutdown: Shutdown) {
             () = tokio::time::sleep(proxy.config.heartbeat_period) => {}
             () = shutdown.cancelled() => return,
         }
-        let topics = proxy.clients.topics_published();
+        let topics = topics_published(&proxy).await;
         if topics.is_empty() && reported.is_empty() {
             continue;
         }

@@ -1,10 +1,12 @@
 //! Who is connected: what each client said of itself, and the stream on which it can be told something.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use auth::Principal;
 use parking_lot::Mutex;
 use protocol::grpc::{ClientType, Settings, TelemetryCommand};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -37,6 +39,17 @@ pub struct Client {
     /// The connection on which it was heard last.
     connection: Weak<Connection>,
     stream: Option<(u64, Commands)>,
+    /// Who opened its last stream, and from where; nobody where nobody is asked who they are.
+    user: Option<(Principal, IpAddr)>,
+}
+
+/// A client that says it publishes to a topic.
+#[derive(Debug)]
+pub struct Publisher {
+    pub topic: String,
+    pub user: Option<(Principal, IpAddr)>,
+    /// The stream that this user opened, while it lasts.
+    pub stream: Option<Commands>,
 }
 
 /// All clients of this proxy.
@@ -89,6 +102,7 @@ impl Table {
                 seen: now,
                 connection: Weak::new(),
                 stream: None,
+                user: None,
             };
             self.clients.insert(context.client_id.clone(), client);
         }
@@ -141,11 +155,19 @@ impl Clients {
     }
 
     /// From now on the client is told things on this stream; the number names it.
-    pub fn attach(&self, context: &Context, commands: Commands, now: Instant) -> Option<u64> {
+    pub fn attach(
+        &self,
+        context: &Context,
+        principal: Option<Principal>,
+        commands: Commands,
+        now: Instant,
+    ) -> Option<u64> {
         let mut table = self.table.lock();
         table.streams += 1;
         let stream = table.streams;
-        table.entry(context, now)?.stream = Some((stream, commands));
+        let client = table.entry(context, now)?;
+        client.stream = Some((stream, commands));
+        client.user = principal.map(|principal| (principal, context.connection.remote.ip()));
         Some(stream)
     }
 
@@ -202,22 +224,6 @@ impl Clients {
         stream.is_some_and(|(_, commands)| commands.try_send(Ok(Box::new(command))).is_ok())
     }
 
-    /// Tells one producer of a topic something; which one changes from call to call.
-    pub fn tell_producer(&self, topic: &str, turn: usize, command: TelemetryCommand) -> bool {
-        let table = self.table.lock();
-        let producers: Vec<&Commands> = table
-            .clients
-            .values()
-            .filter(|client| client.settings.as_deref().is_some_and(|s| publishes(s, topic)))
-            .filter_map(|client| client.stream.as_ref().map(|(_, commands)| commands))
-            .collect();
-        (0..producers.len()).any(|step| {
-            producers[(turn + step) % producers.len()]
-                .try_send(Ok(Box::new(command.clone())))
-                .is_ok()
-        })
-    }
-
     /// Tells one client something and waits for its answer; `command` gets the nonce of the question.
     pub async fn ask(
         &self,
@@ -243,11 +249,18 @@ impl Clients {
         }
     }
 
-    /// The topics some producer here publishes to.
-    pub fn topics_published(&self) -> std::collections::BTreeSet<String> {
-        let table = self.table.lock();
-        let settings = table.clients.values().filter_map(|client| client.settings.as_deref());
-        settings.flat_map(published).map(str::to_owned).collect()
+    /// Who says that they publish to topics that are `wanted`.
+    pub fn publishers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Publisher> {
+        let mut found = Vec::new();
+        for client in self.table.lock().clients.values() {
+            let topics = client.settings.as_deref().into_iter().flat_map(published);
+            found.extend(topics.filter(|topic| wanted(topic)).map(|topic| Publisher {
+                topic: topic.to_owned(),
+                user: client.user.clone(),
+                stream: client.stream.as_ref().map(|(_, commands)| commands.clone()),
+            }));
+        }
+        found
     }
 
     /// A copy of everybody, for those who report.
@@ -274,10 +287,6 @@ fn published(settings: &Settings) -> impl Iterator<Item = &str> {
         _ => &[],
     };
     topics.iter().map(|topic| topic.name.as_str())
-}
-
-fn publishes(settings: &Settings, topic: &str) -> bool {
-    published(settings).any(|published| published == topic)
 }
 
 #[cfg(test)]
@@ -324,7 +333,7 @@ mod tests {
     fn who_ends_a_stream_and_goes_on_with_heartbeats_stays() {
         let (mut now, first) = (remoting::clock::instant(), context());
         let clients = heard(&first, now);
-        let stream = clients.attach(&first, mpsc::channel(1).0, now).unwrap();
+        let stream = clients.attach(&first, None, mpsc::channel(1).0, now).unwrap();
         now += 2 * SILENT_MAX;
         assert!(clients.expire(SILENT_MAX, now).is_empty(), "its stream says that it is there");
         clients.detach("c", stream, now);
@@ -342,9 +351,9 @@ mod tests {
     fn the_end_of_a_stream_says_nothing_of_the_one_that_replaced_it() {
         let (now, context) = (remoting::clock::instant(), context());
         let clients = heard(&context, now);
-        let first = clients.attach(&context, mpsc::channel(1).0, now).unwrap();
+        let first = clients.attach(&context, None, mpsc::channel(1).0, now).unwrap();
         let (commands, mut told) = mpsc::channel(1);
-        clients.attach(&context, commands, now).unwrap();
+        clients.attach(&context, None, commands, now).unwrap();
         clients.detach("c", first, now);
         assert!(clients.tell("c", TelemetryCommand::default()) && told.try_recv().is_ok());
     }

@@ -229,11 +229,11 @@ impl MessagingService for Messaging {
         let (metadata, extensions, commands) = request.into_parts();
         let context = Context::read(&metadata, &extensions)
             .map_err(|failure| tonic::Status::invalid_argument(failure.to_string()))?;
-        // What a client subscribes to is looked at when it asks for messages.
-        access::authenticate(&self.0, &metadata)
+        // What a client subscribes to is looked at when it asks for messages, what it publishes to when it is asked.
+        let principal = access::authenticate(&self.0, &metadata)
             .await
             .map_err(|failure| tonic::Status::permission_denied(failure.to_string()))?;
-        let answers = telemetry::telemetry(self.0.clone(), context, commands);
+        let answers = telemetry::telemetry(self.0.clone(), context, principal, commands);
         Ok(Response::new(Box::pin(answers)))
     }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use auth::Principal;
 use parking_lot::Mutex;
 use protocol::body::{
     ConsumeFromWhere, ConsumeType, ConsumerData, HeartbeatData, MessageModel, SubscriptionData,
@@ -27,6 +28,8 @@ pub struct Member {
     pub language: Language,
     pub version: i32,
     pub peer: Arc<Peer>,
+    /// Who signed its heartbeat; nobody where nobody is asked who they are.
+    pub principal: Option<Principal>,
     pub heard_ms: i64,
     /// Of the last full heartbeat of this client.
     pub fingerprint: i32,
@@ -182,6 +185,7 @@ impl Clients {
         &self,
         data: &HeartbeatData,
         peer: &Arc<Peer>,
+        principal: Option<&Principal>,
         language: Language,
         version: i32,
         now_ms: i64,
@@ -194,6 +198,7 @@ impl Clients {
             language,
             version,
             peer: peer.clone(),
+            principal: principal.cloned(),
             heard_ms: now_ms,
             fingerprint: data.heartbeat_fingerprint,
         };

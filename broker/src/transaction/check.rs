@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::{Action, Kind, Named};
 use protocol::fields::Sink;
 use protocol::frame::Command;
 use protocol::header::transaction::CheckTransactionState;
@@ -22,6 +23,7 @@ use crate::broker::Broker;
 use crate::config::Config;
 use crate::error::not_pushed;
 use crate::error::unreadable;
+use crate::state::clients::Member;
 
 /// How often the queue of halves is looked at when nothing is due before.
 const LOOK_MS: i64 = 1000;
@@ -177,14 +179,11 @@ fn settle(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<(), 
         info!(topic, checks = half.checks, "a transaction is given up; nobody knows how it ended");
         return give_up(broker, half, batch);
     }
-    if matches!(what, Due::Ask(_)) {
-        let group = properties::get_str(&properties, property::PRODUCER_GROUP).unwrap_or_default();
-        if broker.clients.producer_group(group).is_empty() {
-            // Unanswered questions end a transaction, unheard ones must not.
-            let later_ms = clock::now_ms() + rules.interval_ms;
-            broker.transactions.ledger.lock().postpone(half.first, later_ms);
-            return Ok(());
-        }
+    if matches!(what, Due::Ask(_)) && producers(broker, &properties).is_empty() {
+        // Unanswered questions end a transaction, unheard ones must not.
+        let later_ms = clock::now_ms() + rules.interval_ms;
+        broker.transactions.ledger.lock().postpone(half.first, later_ms);
+        return Ok(());
     }
     properties::set(&mut properties, first, half.first.to_string().as_bytes());
     let mut renewed = *half;
@@ -255,7 +254,7 @@ fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
     let code = RequestCode::CheckTransactionState.to_wire();
     let mut question = Command::request(code, &header).with_body(body);
     question.fields.put("bname", broker.config.load().name.as_bytes());
-    let members = broker.clients.producer_group(group);
+    let members = producers(broker, message.properties);
     let start = half.offset.unsigned_abs() as usize;
     for at in 0..members.len() {
         match members[(start + at) % members.len()].peer.push(question.clone()) {
@@ -264,6 +263,22 @@ fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
         }
     }
     debug!(group, topic, "no producer of this group is connected that could be asked");
+}
+
+/// Who can be asked about a half message. Anybody may join a producer group, and the question carries the message, so
+/// only those count who may send to its topic.
+fn producers(broker: &Broker, half: &[u8]) -> Vec<Member> {
+    let text = |name| properties::get_str(half, name).unwrap_or_default();
+    let mut members = broker.clients.producer_group(text(property::PRODUCER_GROUP));
+    if broker.config.load().authorizes {
+        let topic = Named { kind: Kind::Topic, name: text(property::REAL_TOPIC) };
+        let access = broker.state.users.access();
+        members.retain(|Member { principal, peer, .. }| {
+            let may_send = |who| access.still_allows(who, topic, &[Action::Pub], peer.remote.ip());
+            principal.as_ref().is_none_or(may_send)
+        });
+    }
+    members
 }
 
 fn end_of(broker: &Broker, topic: &str) -> i64 {

@@ -11,6 +11,7 @@ mod commands;
 mod guards;
 mod roles;
 mod secrets;
+mod transactions;
 
 use std::net::SocketAddr;
 use std::process::Command;

@@ -60,13 +60,14 @@ impl Access {
         {
             return Ok(Principal::new(name.into(), Rank::Member));
         }
-        match self.users.get_key_value(name) {
-            Some((name, user)) if user.status == UserStatus::Enable && fits(&user.secret) => {
-                let rank = if user.kind == UserType::Super { Rank::Super } else { Rank::Normal };
-                Ok(Principal::new(name.clone(), rank))
-            }
-            _ => Err(Wrong::Unfitting(name.chars().take(100).collect())),
-        }
+        self.enabled(name, fits).ok_or_else(|| Wrong::Unfitting(name.chars().take(100).collect()))
+    }
+
+    fn enabled(&self, name: &str, fits: impl Fn(&Secret) -> bool) -> Option<Principal> {
+        let (name, user) = self.users.get_key_value(name)?;
+        let rank = if user.kind == UserType::Super { Rank::Super } else { Rank::Normal };
+        (user.status == UserStatus::Enable && fits(&user.secret))
+            .then(|| Principal::new(name.clone(), rank))
     }
 
     /// Whether a user may do one of these actions.
@@ -92,6 +93,18 @@ impl Access {
             source_ip: source,
             why,
         })
+    }
+
+    /// The same for somebody who was authenticated a while ago, and may have been changed, disabled or deleted since.
+    pub fn still_allows(
+        &self,
+        principal: &Principal,
+        named: Named<'_>,
+        any: &[Action],
+        source: IpAddr,
+    ) -> bool {
+        let allows = |now: Principal| self.authorize(&now, named, any, source).is_ok();
+        principal.is_member() || self.enabled(principal.name(), |_| true).is_some_and(allows)
     }
 
     pub fn user(&self, name: &str) -> Option<&User> {

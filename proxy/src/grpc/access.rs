@@ -14,6 +14,7 @@ use tonic::metadata::MetadataMap;
 
 use super::context::Context;
 use super::status::Failure;
+use crate::clients::Publisher;
 use crate::proxy::Proxy;
 
 const PUB: &[Action] = &[Action::Pub];
@@ -141,12 +142,24 @@ fn unproven(wrong: Wrong) -> Failure {
     Failure::new(Code::Unauthorized, wrong.to_string())
 }
 
-/// Refuses a call that nobody signed whom we know.
-pub(crate) async fn authenticate(proxy: &Proxy, metadata: &MetadataMap) -> Result<(), Failure> {
+/// Refuses a call that nobody signed whom we know; tells who it is, if that was asked.
+pub(crate) async fn authenticate(
+    proxy: &Proxy,
+    metadata: &MetadataMap,
+) -> Result<Option<Principal>, Failure> {
     if proxy.backend.asks() == Asks::Nothing {
-        return Ok(());
+        return Ok(None);
     }
-    prove(proxy, metadata, |_, _| ()).await.map(drop)
+    prove(proxy, metadata, |_, principal| principal.clone()).await
+}
+
+/// Whether a client may send to a topic that it says it publishes to.
+pub(crate) async fn may_publish(proxy: &Proxy, publisher: &Publisher) -> bool {
+    let user = publisher.user.as_ref().filter(|_| proxy.backend.asks() == Asks::Whether);
+    let Some((principal, source)) = user else { return true };
+    let topic = Named { kind: Kind::Topic, name: &publisher.topic };
+    let may = |access: &Access| access.still_allows(principal, topic, PUB, *source);
+    principal.is_member() || proxy.backend.user(principal.name(), may).await.unwrap_or(false)
 }
 
 /// Whether a caller may ask what only operators ask.

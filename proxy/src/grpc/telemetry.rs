@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use auth::Principal;
 use futures_util::{Stream, StreamExt as _};
 use protocol::body::SubscriptionGroupConfig;
 use protocol::grpc::settings::PubSub;
@@ -27,10 +28,11 @@ use crate::proxy::Proxy;
 pub(super) fn telemetry(
     proxy: Arc<Proxy>,
     context: Context,
+    principal: Option<Principal>,
     commands: Streaming<TelemetryCommand>,
 ) -> impl Stream<Item = Result<TelemetryCommand, Status>> {
     let (out, stream) = mpsc::channel(COMMANDS_MAX);
-    tokio::spawn(serve(proxy, context, commands, out));
+    tokio::spawn(serve(proxy, context, principal, commands, out));
     ReceiverStream::new(stream).map(|command| command.map(|command| *command))
 }
 
@@ -38,10 +40,12 @@ pub(super) fn telemetry(
 async fn serve(
     proxy: Arc<Proxy>,
     context: Context,
+    principal: Option<Principal>,
     mut commands: Streaming<TelemetryCommand>,
     out: Commands,
 ) {
-    let Some(stream) = proxy.clients.attach(&context, out.clone(), clock::instant()) else {
+    let Some(stream) = proxy.clients.attach(&context, principal, out.clone(), clock::instant())
+    else {
         let _ = out.send(Err(Status::resource_exhausted(too_many_clients().message))).await;
         return;
     };
