@@ -237,12 +237,13 @@ pub fn delete_acl(context: &Context<'_>) -> Outcome {
     let request: DeleteAcl = context.header()?;
     let subject = subject(context, request.subject)?;
     let kind = match request.policy_type.as_deref() {
-        Some(kind) if kind.eq_ignore_ascii_case("default") => PolicyType::Default,
-        _ => PolicyType::Custom,
+        None | Some("") => None,
+        Some(kind) if kind.eq_ignore_ascii_case("default") => Some(PolicyType::Default),
+        Some(_) => Some(PolicyType::Custom),
     };
     let resource = request.resource.unwrap_or_default();
     let _deciding = context.broker.deciding.lock();
-    once(context, &format!("{subject} {} {resource}", kind == PolicyType::Default), || {
+    once(context, &format!("{subject} {kind:?} {resource}"), || {
         let known = context.broker.state.users.access().acl(&subject).cloned();
         let Some(mut acl) = known else {
             if is_passed_on(context.request) {

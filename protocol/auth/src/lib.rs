@@ -18,7 +18,7 @@ pub use access::{Access, Denied};
 pub use credentials::{Credentials, is_sealed};
 pub use need::{Action, Kind, Named, Need};
 pub use network::Network;
-pub use policy::{Acl, Decision, Entry, Pattern, Policy, PolicyType, WrongPolicy};
+pub use policy::{Acl, Decision, Entry, Pattern, Policy, PolicyType, WrongPolicy, same_resource};
 pub use principal::Principal;
 pub use secret::{Seal, SealError, Secret};
 pub use settings::{Asks, MODE, Mode, ONE_SWITCH, Refused, Settings};

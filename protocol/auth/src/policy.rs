@@ -76,35 +76,47 @@ pub enum WrongPolicy {
     Empty,
 }
 
-impl Entry {
-    /// The kind of resource, or all kinds, and the names.
-    fn target(&self) -> Option<(Option<Kind>, Pattern<'_>)> {
-        let text = self.resource.trim();
-        if text == "*" {
-            return Some((None, Pattern::Any));
-        }
-        let (kind, name) = text.split_once(':')?;
-        let kind = match kind.to_ascii_lowercase().as_str() {
-            "cluster" => Kind::Cluster,
-            "topic" => Kind::Topic,
-            "group" => Kind::Group,
-            "bus" => Kind::Bus,
-            "rule" => Kind::Rule,
-            "connection" => Kind::Connection,
-            "destination" => Kind::Destination,
-            _ => return None,
-        };
-        let pattern = match name.strip_suffix('*') {
-            Some("") => Pattern::Any,
-            Some(prefix) => Pattern::Prefix(Reverse(prefix.len()), prefix),
-            None if name.is_empty() => return None,
-            None => Pattern::Exact(name),
-        };
-        Some((Some(kind), pattern))
+/// The kind of a resource, or all kinds, and the names.
+fn target(resource: &str) -> Option<(Option<Kind>, Pattern<'_>)> {
+    let text = resource.trim();
+    if text == "*" {
+        return Some((None, Pattern::Any));
     }
+    let (kind, name) = text.split_once(':')?;
+    let kind = match kind.to_ascii_lowercase().as_str() {
+        "cluster" => Kind::Cluster,
+        "topic" => Kind::Topic,
+        "group" => Kind::Group,
+        "bus" => Kind::Bus,
+        "rule" => Kind::Rule,
+        "connection" => Kind::Connection,
+        "destination" => Kind::Destination,
+        _ => return None,
+    };
+    let pattern = match name.strip_suffix('*') {
+        Some("") => Pattern::Any,
+        Some(prefix) => Pattern::Prefix(Reverse(prefix.len()), prefix),
+        None if name.is_empty() => return None,
+        None => Pattern::Exact(name),
+    };
+    Some((Some(kind), pattern))
+}
 
+/// Whether two texts mean one resource, as `Topic:a` and `topic:a` do.
+pub fn same_resource(one: &str, other: &str) -> bool {
+    one == other || target(one).is_some_and(|one| Some(one) == target(other))
+}
+
+impl Entry {
     pub fn check(&self) -> Result<(), WrongPolicy> {
-        self.target().ok_or_else(|| WrongPolicy::Resource(self.resource.clone()))?;
+        let wrong = || WrongPolicy::Resource(self.resource.clone());
+        let (_, pattern) = target(&self.resource).ok_or_else(wrong)?;
+        // A denial of `Topic:*-secret` would match nothing, and look as if it held.
+        if let Pattern::Exact(name) | Pattern::Prefix(_, name) = pattern
+            && (name.contains('*') || name.starts_with(' '))
+        {
+            return Err(wrong());
+        }
         if self.actions.is_empty() {
             return Err(WrongPolicy::Empty);
         }
@@ -124,6 +136,12 @@ impl Entry {
         let from = |text: &String| Network::read(text).is_some_and(|net| net.contains(source));
         self.actions.iter().any(action)
             && (self.source_ips.is_empty() || self.source_ips.iter().any(from))
+    }
+}
+
+impl Policy {
+    fn names(&self, resource: &str) -> bool {
+        self.entries.iter().any(|entry| same_resource(&entry.resource, resource))
     }
 }
 
@@ -153,7 +171,7 @@ impl Acl {
                 self.policies.push(policy.clone());
                 continue;
             };
-            known.entries.retain(|old| policy.entries.iter().all(|it| it.resource != old.resource));
+            known.entries.retain(|old| !policy.names(&old.resource));
             for entry in &policy.entries {
                 if !known.entries.contains(entry) {
                     known.entries.push(entry.clone());
@@ -162,10 +180,16 @@ impl Acl {
         }
     }
 
-    /// Takes away the entries of a resource.
-    pub fn remove(&mut self, kind: PolicyType, resource: &str) {
+    /// Takes away the entries of a resource. `mqadmin` cannot name a kind of policy: then it is the first that has any.
+    pub fn remove(&mut self, kind: Option<PolicyType>, resource: &str) {
+        let is_custom = |it: &Policy| it.policy_type == PolicyType::Custom && it.names(resource);
+        let kind = match kind {
+            Some(kind) => kind,
+            None if self.policies.iter().any(is_custom) => PolicyType::Custom,
+            None => PolicyType::Default,
+        };
         for policy in self.policies.iter_mut().filter(|policy| policy.policy_type == kind) {
-            policy.entries.retain(|entry| entry.resource != resource);
+            policy.entries.retain(|entry| !same_resource(&entry.resource, resource));
         }
         self.policies.retain(|policy| !policy.entries.is_empty());
     }
@@ -184,7 +208,7 @@ impl Acl {
         [PolicyType::Custom, PolicyType::Default].into_iter().find_map(|kind| {
             let policies = self.policies.iter().filter(|policy| policy.policy_type == kind);
             let matching = policies.flat_map(|policy| &policy.entries).filter_map(|entry| {
-                let (of, pattern) = entry.target()?;
+                let (of, pattern) = target(&entry.resource)?;
                 let about = of.is_none_or(|of| of == named.kind) && pattern.matches(named.name);
                 let order = (of.is_none(), pattern, entry.decision == Decision::Allow);
                 (about && entry.allows(any, source)).then_some((order, entry.decision))
@@ -264,11 +288,31 @@ mod tests {
     }
 
     #[test]
+    fn what_is_replaced_or_deleted_is_gone_however_it_was_written() {
+        use PolicyType::{Custom, Default};
+        let of = |policy_type, resource, actions| {
+            let entries = vec![entry(resource, actions, "", Decision::Allow)];
+            Acl { subject: String::new(), policies: vec![Policy { policy_type, entries }] }
+        };
+        let mut acl = of(Custom, "topic:*", "Pub");
+        acl.merge(&of(Custom, "Topic:*", "Sub"));
+        assert_eq!(acl, of(Custom, "Topic:*", "Sub"));
+        acl.merge(&of(Default, "Topic:*", "Pub"));
+        acl.remove(None, "TOPIC:*");
+        acl.remove(Some(Custom), "Topic:*");
+        assert_eq!(acl, of(Default, "Topic:*", "Pub"));
+        acl.remove(None, "Topic:*");
+        assert_eq!(acl.policies, []);
+    }
+
+    #[test]
     fn what_cannot_be_meant_is_refused() {
         use Decision::Allow;
         for (wrong, sentence) in [
             (entry("orders", "Pub", "", Allow), "the resource `orders` is none"),
             (entry("Topic:", "Pub", "", Allow), "the resource `Topic:` is none"),
+            (entry("Topic:*-a", "Pub", "", Allow), "the resource `Topic:*-a` is none"),
+            (entry("Topic: a", "Pub", "", Allow), "the resource `Topic: a` is none"),
             (entry("Topic:a", "Read", "", Allow), "the action `Read` is none"),
             (entry("Topic:a", "Pub", "10.0.0.0/33", Allow), "the source `10.0.0.0/33` is neither"),
             (entry("Topic:a", "", "", Allow), "there is no entry"),

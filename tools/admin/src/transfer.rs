@@ -466,7 +466,7 @@ async fn change_user(
     // Brokers add to what a user may do, so what the file no longer has must be taken away.
     for policy in old.unwrap_or_default().policies {
         for PolicyEntry { resource, .. } in policy.entries {
-            if it.permissions.iter().all(|kept| kept.resource != resource) {
+            if it.permissions.iter().all(|kept| !auth::same_resource(&kept.resource, &resource)) {
                 let (subject, policy_type) = (Some(subject.clone()), policy.policy_type.clone());
                 cluster
                     .ask(address, &DeleteAcl { subject, policy_type, resource: Some(resource) })

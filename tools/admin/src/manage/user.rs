@@ -339,7 +339,8 @@ fn denials(acl: Acl, resources: &[String]) -> Vec<PolicyEntry> {
     let given = acl.policies.into_iter().filter(|it| it.policy_type.as_deref() != Some("Default"));
     given
         .flat_map(|it| it.entries)
-        .filter(|it| it.decision.as_deref() == Some("Deny") && resources.contains(&it.resource))
+        .filter(|it| it.decision.as_deref() == Some("Deny"))
+        .filter(|it| resources.iter().any(|named| auth::same_resource(named, &it.resource)))
         .collect()
 }
 
