@@ -33,8 +33,12 @@ fn body(value: &impl Serialize) -> Outcome {
     Ok(done().with_body(json::write(value, Dialect::Fastjson)))
 }
 
-fn named(name: Option<String>) -> Result<String, Refusal> {
+/// The name of a user who is there, as a `plain_acl.yml` or the settings may give any, or one that a new user may have.
+fn named(context: &Context<'_>, name: Option<String>) -> Result<String, Refusal> {
     let name = name.unwrap_or_default();
+    if context.broker.state.users.access().user(&name).is_some() {
+        return Ok(name);
+    }
     let allowed = |letter: char| letter.is_ascii_alphanumeric() || "_-.@".contains(letter);
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(allowed) {
         return Err(invalid(format_args!(
@@ -106,7 +110,7 @@ fn put(context: &Context<'_>, user: &User) -> Outcome {
 
 /// Code 3001.
 pub fn create_user(context: &Context<'_>) -> Outcome {
-    let name = named(context.header::<CreateUser>()?.username)?;
+    let name = named(context, context.header::<CreateUser>()?.username)?;
     let info: UserInfo = context.body()?;
     let kind = kind(&info)?.unwrap_or_default();
     if kind == UserType::Super {
@@ -135,7 +139,7 @@ pub fn create_user(context: &Context<'_>) -> Outcome {
 
 /// Code 3002: what is not said stays.
 pub fn update_user(context: &Context<'_>) -> Outcome {
-    let name = named(context.header::<UpdateUser>()?.username)?;
+    let name = named(context, context.header::<UpdateUser>()?.username)?;
     let info: UserInfo = context.body()?;
     let _deciding = context.broker.deciding.lock();
     once(context, &name, || {
@@ -156,7 +160,7 @@ pub fn update_user(context: &Context<'_>) -> Outcome {
 
 /// Code 3003.
 pub fn delete_user(context: &Context<'_>) -> Outcome {
-    let name = named(context.header::<DeleteUser>()?.username)?;
+    let name = named(context, context.header::<DeleteUser>()?.username)?;
     let _deciding = context.broker.deciding.lock();
     once(context, &name, || {
         let known = context.broker.state.users.access().user(&name).map(|user| user.kind);
@@ -184,7 +188,7 @@ fn shown(context: &Context<'_>, user: &User) -> UserInfo {
 
 /// Code 3004.
 pub fn get_user(context: &Context<'_>) -> Outcome {
-    let name = named(context.header::<GetUser>()?.username)?;
+    let name = named(context, context.header::<GetUser>()?.username)?;
     let access = context.broker.state.users.access();
     access.user(&name).map_or_else(|| Ok(done()), |user| body(&shown(context, user)))
 }

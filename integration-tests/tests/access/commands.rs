@@ -3,7 +3,7 @@
 use integration_tests::cluster::{Process, ferromq};
 use serde_json::{Value, json};
 
-use crate::roles::{More, Roles};
+use crate::roles::{More, Roles, outcome};
 
 #[test]
 fn an_import_makes_rules_and_takes_away_what_the_file_does_not_allow() {
@@ -24,6 +24,24 @@ fn an_import_makes_rules_and_takes_away_what_the_file_does_not_allow() {
     to.run("import - --prune --yes", &file);
     assert_eq!(to.run("export", ""), file);
     assert_eq!(to.run("import - --prune --dry-run -o json", &file).trim(), "[]");
+}
+
+#[test]
+fn a_user_of_an_old_file_is_served_and_deleted_whatever_the_name() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir(home.path().join("conf")).unwrap();
+    let file = "accounts:\n- {accessKey: 'shop+eu', secretKey: sesame, defaultTopicPerm: PUB}";
+    std::fs::write(home.path().join("conf/plain_acl.yml"), file).unwrap();
+    let broker =
+        &[("migrateAuthFromV1Enabled", "true"), ("rocketmqHome", home.path().to_str().unwrap())];
+    let roles = Roles::start(&More { broker, ..More::default() });
+    let mut shop = ferromq();
+    shop.env_clear().envs([("FERROMQ_ACCESS_KEY", "shop+eu"), ("FERROMQ_SECRET_KEY", "sesame")]);
+    shop.args(["pub", "orders", "x", "-n", &roles.nameserver.to_string()]);
+    let (sent, said) = outcome(&mut shop, "");
+    assert!(sent, "{said}");
+    roles.run("user delete shop+eu --yes", "");
+    assert!(!roles.run("user list", "").contains("shop+eu"));
 }
 
 #[test]

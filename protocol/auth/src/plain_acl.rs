@@ -1,5 +1,7 @@
 //! The file of RocketMQ 4.x that says who may do what, `plain_acl.yml`, in today's terms.
 
+use std::collections::HashSet;
+
 use serde::Deserialize;
 
 use crate::need::Action;
@@ -61,11 +63,16 @@ pub fn read(text: &str) -> Result<Imported, Unreadable> {
         let left = "globalWhiteRemoteAddresses: whoever came from there has to sign now";
         imported.left.push(left.to_owned());
     }
+    let mut names = HashSet::new();
     for account in file.accounts.unwrap_or_default() {
         let name = account.access_key.clone();
         let secret = account.secret_key.clone().unwrap_or_default();
         if name.is_empty() || secret.is_empty() {
             imported.left.push(format!("account `{name}`: it has no accessKey or no secretKey"));
+            continue;
+        }
+        if !names.insert(name.clone()) {
+            imported.left.push(format!("account `{name}`: an earlier one has this accessKey"));
             continue;
         }
         if account.white_remote_address.as_ref().is_some_and(|text| !text.trim().is_empty()) {
@@ -96,9 +103,11 @@ impl Account {
             ("Group", &self.group_perms, &self.default_group_perm),
         ];
         for (kind, perms, default) in kinds {
+            left.extend(default.as_deref().and_then(|perm| self.misread(perm)));
             for text in perms.iter().flatten() {
                 match text.split_once('=') {
                     Some((name, perm)) if !name.trim().is_empty() => {
+                        left.extend(self.misread(perm));
                         let own = entry(format!("{kind}:{}", name.trim()), perm);
                         let denial = withheld(&own, default.as_deref().unwrap_or_default());
                         // The last line about a name counts.
@@ -127,6 +136,17 @@ impl Account {
                 .collect(),
         }
     }
+
+    /// A sentence about a permission that denies everything without saying so.
+    fn misread(&self, perm: &str) -> Option<String> {
+        let (perm, name) = (perm.trim(), &self.access_key);
+        let says_so = perm.is_empty() || perm.eq_ignore_ascii_case("DENY");
+        (!says_so && allowed(perm).is_none()).then(|| {
+            format!(
+                "`{perm}` of `{name}`: it is none of PUB, SUB, PUB|SUB and DENY, and counts as DENY"
+            )
+        })
+    }
 }
 
 /// Denies what the default allows beyond an entry: in 4.x the default does not count for a name that is listed.
@@ -140,14 +160,15 @@ fn withheld(own: &Entry, default: &str) -> Option<Entry> {
     Some(Entry { decision: Decision::Deny, ..rest })
 }
 
-/// `PUB`, `SUB`, both, or `DENY`; what is none of them denies everything.
+/// `PUB`, `SUB`, or both.
+fn allowed(perm: &str) -> Option<Vec<Action>> {
+    let action = |word| Action::named(word).filter(|it| matches!(it, Action::Pub | Action::Sub));
+    perm.split('|').map(action).collect()
+}
+
+/// What allows nothing denies everything.
 fn entry(resource: String, perm: &str) -> Entry {
-    let words: Vec<Option<Action>> = perm
-        .split('|')
-        .map(|word| Action::named(word).filter(|it| matches!(it, Action::Pub | Action::Sub)))
-        .collect();
-    let allowed: Option<Vec<Action>> = words.into_iter().collect();
-    let (actions, decision) = match allowed {
+    let (actions, decision) = match allowed(perm) {
         Some(actions) => (actions, Decision::Allow),
         None => (vec![Action::All], Decision::Deny),
     };
@@ -244,6 +265,21 @@ accounts:
     #[test]
     fn an_empty_secret_leaves_out_its_account_alone() {
         assert_eq!(read(&FILE.replace("'12345678'", "")).unwrap().users.len(), 1);
+    }
+
+    #[test]
+    fn of_two_accounts_with_one_key_the_first_counts() {
+        let Imported { users, left } = read(&FILE.replace("rocketmq2", "RocketMQ")).unwrap();
+        assert_eq!((users.len(), users[0].0.kind), (1, UserType::Normal));
+        assert!(left[1].contains("an earlier one"), "{left:?}");
+    }
+
+    #[test]
+    fn a_permission_that_denies_by_mistake_is_named() {
+        for (right, wrong) in [("Perm: SUB", "Perm: ANY"), ("topicC=SUB", "topicC=ANY")] {
+            let left = read(&FILE.replace(right, wrong)).unwrap().left;
+            assert!(left[1].starts_with("`ANY` of `RocketMQ`"), "{left:?}");
+        }
     }
 
     #[test]
