@@ -19,6 +19,8 @@ fn every_role_logs_who_changed_what_and_how_it_ended() {
     wire(roles.broker, None).ask(&ask::topic("theirs", 1)).unwrap_err();
     roles.run("group create billing", "");
     roles.run("admin updateKvConfig -s space -k colour -v red", "");
+    roles.run("user create ann --admin", "sesame");
+    roles.run("user deny ann Topic:a -a Pub", "");
     roles.run("bus create shop", "");
     roles.http("DELETE /v1/buses/nothing", "");
     let setting = b"notifyBrokerRoleChanged=false".to_vec();
@@ -32,6 +34,8 @@ fn every_role_logs_who_changed_what_and_how_it_ended() {
         (work, "admin", "topic=no name", "failed"),
         (work, "", "topic=theirs", "denied"),
         (work, "admin", "group=billing", "done"),
+        (work, "admin", "username=ann userType=Super password=(new)", "done"),
+        (work, "admin", "subject=User:ann resource=Topic:a actions=Pub decision=Deny", "done"),
         (map, "admin", "namespace=space key=colour", "done"),
         (map, "cluster", "key=notifyBrokerRoleChanged", "done"),
         (door, "admin", "PUT /v1/buses/shop", "done"),

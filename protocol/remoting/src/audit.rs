@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use auth::signature::ACCESS_KEY;
+use auth::{UserInfo, UserStatus, UserType};
 use http::StatusCode;
 use protocol::body::{CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList};
 use protocol::frame::Command;
@@ -158,8 +159,25 @@ fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
         Code::AuthCreateAcl | Code::AuthUpdateAcl => {
             let acl: auth::Acl = json::read(body).ok()?;
             let entries = acl.policies.iter().flat_map(|policy| &policy.entries);
-            entries.map(|entry| format!("resource={}", entry.resource)).collect()
+            entries.map(granted).collect()
+        }
+        Code::AuthCreateUser | Code::AuthUpdateUser => {
+            let UserInfo { password, user_type, user_status, .. } = json::read(body).ok()?;
+            let kind = user_type.as_deref().and_then(UserType::named);
+            let status = user_status.as_deref().and_then(UserStatus::named);
+            let parts = [
+                kind.map(|kind| format!("userType={}", kind.name())),
+                status.map(|status| format!("userStatus={}", status.name())),
+                password.filter(|it| !it.is_empty()).map(|_| "password=(new)".to_owned()),
+            ];
+            parts.into_iter().flatten().collect()
         }
         _ => return None,
     })
+}
+
+fn granted(entry: &auth::Entry) -> String {
+    let auth::Entry { resource, actions, source_ips, decision } = entry;
+    let text = format!("resource={resource} actions={} decision={decision:?}", actions.join(","));
+    if source_ips.is_empty() { text } else { format!("{text} sourceIps={}", source_ips.join(",")) }
 }
