@@ -235,7 +235,10 @@ impl Config {
         values.extend(over);
         let (tls, mut values): (BTreeMap<_, _>, BTreeMap<_, _>) =
             values.into_iter().partition(|(key, _)| tls::is_key(key));
-        let tls = tls::Settings::read(tls)?;
+        let mut tls = tls::Settings::read(tls)?;
+        if let Some(password) = values.get("tlsKeyPassword").filter(|it| !it.is_empty()) {
+            tls.server.key_password = Some(auth::Secret::new(password));
+        }
         let access = auth::Settings::take(&mut values)?;
         let quotas = Arc::new(Quotas::read(&values.remove("quotas").unwrap_or_default())?);
         let without_effect = known(&values)?;

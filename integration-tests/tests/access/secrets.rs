@@ -126,7 +126,9 @@ fn no_marked_secret_is_in_any_answer_log_metric_or_file() {
     let mut search = Search::default();
     let (key, header) = (search.secret(), format!("authorization:{}", search.secret()));
     let broker = &[("objectStoreSecretKey", &*key), ("metricsGrpcExporterHeader", &header)];
-    let mut roles = Roles::start(&More { broker, ..More::default() });
+    let [server, client, own] = [(); 3].map(|()| search.secret());
+    let all = &[("tls.server.keyPassword", &*server), ("tls.client.keyPassword", &client)];
+    let mut roles = Roles::start(&More { all, broker, proxy: &[("tlsKeyPassword", &own)] });
     search.plant_users(&roles);
     search.plant_connections(&roles);
     search.plant_settings(&roles);

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use auth::Network;
+use auth::{Network, Secret};
 use protocol::java_properties;
 
 use crate::admission::{self, CONNECTIONS_PER_ADDRESS, TRUSTED_PROXIES};
@@ -14,6 +14,8 @@ use crate::settings;
 
 mod acceptor;
 mod connector;
+mod der;
+mod key;
 mod material;
 mod subject;
 
@@ -74,6 +76,7 @@ pub struct Party {
     /// The chain, in PEM.
     pub cert_path: Option<PathBuf>,
     pub key_path: Option<PathBuf>,
+    pub key_password: Option<Secret>,
     /// Whether the other end's certificate is verified, with what `trust_path` holds.
     pub verify: bool,
     pub trust_path: Option<PathBuf>,
@@ -105,10 +108,6 @@ pub enum TlsError {
     UnknownKey { key: String, suggestion: Option<&'static str> },
     #[error("`{key}` cannot be `{value}`: {expected}")]
     BadValue { key: &'static str, value: String, expected: &'static str },
-    #[error(
-        "`{0}` is not read here: store the key without a password, readable by this program only"
-    )]
-    Password(&'static str),
     #[error("`{0}` is missing")]
     Missing(&'static str),
     #[error("cannot use {path}: {reason}")]
@@ -164,31 +163,31 @@ impl Settings {
             }
         }
         let read = Reader(given);
-        let party = |key, cert, verify, trust| {
+        let party = |key, password, cert, verify, trust| {
             Ok::<_, TlsError>(Party {
                 cert_path: read.path(cert),
                 key_path: read.path(key),
+                key_password: Some(read.text(password))
+                    .filter(|it| !it.is_empty())
+                    .map(Secret::new),
                 verify: read.flag(verify)?.unwrap_or_default(),
                 trust_path: read.path(trust),
             })
         };
         let mut server = party(
             "tls.server.keyPath",
+            "tls.server.keyPassword",
             "tls.server.certPath",
             "tls.server.authClient",
             "tls.server.trustCertPath",
         )?;
         let client = party(
             "tls.client.keyPath",
+            "tls.client.keyPassword",
             "tls.client.certPath",
             "tls.client.authServer",
             "tls.client.trustCertPath",
         )?;
-        for key in ["tls.server.keyPassword", "tls.client.keyPassword"] {
-            if !read.text(key).is_empty() {
-                return Err(TlsError::Password(key));
-            }
-        }
         // Whoever names a certificate or an authority wants it used, unless the opposite is said.
         let bare = server.cert_path.is_none() && !server.verify && !client.verify;
         server.verify |= server.trust_path.is_some() && !read.is_given("tls.server.authClient");
@@ -323,7 +322,6 @@ mod tests {
                 "unknown key `tls.server.mod`, did you mean `tls.server.mode`?",
             ),
             ("tls.enable", "yes", "`tls.enable` cannot be `yes`: true or false"),
-            ("tls.server.keyPassword", "x", "`tls.server.keyPassword` is not read here: store"),
         ] {
             let error = read(&[(key, value)]).unwrap_err().to_string();
             assert!(error.starts_with(sentence), "{error}");

@@ -166,6 +166,7 @@ fn party(folder: &Path) -> Party {
         trust_path: write("ca.pem", authority),
         cert_path: write("cert.pem", cert),
         key_path: write("key.pem", key),
+        key_password: None,
         verify: true,
     }
 }

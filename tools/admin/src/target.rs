@@ -62,7 +62,14 @@ impl Encryption {
             None => (context.tls_cert.clone(), context.tls_key.clone()),
         };
         let key_path = key.or_else(|| cert_path.clone());
-        let client = tls::Party { verify: trust_path.is_some(), trust_path, cert_path, key_path };
+        let key_password = set("FERROMQ_TLS_KEY_PASSWORD").map(auth::Secret::new);
+        let client = tls::Party {
+            verify: trust_path.is_some(),
+            trust_path,
+            cert_path,
+            key_path,
+            key_password,
+        };
         let settings = tls::Settings {
             client_enabled: encrypts,
             test_mode: false,

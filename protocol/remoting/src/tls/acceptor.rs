@@ -118,6 +118,7 @@ impl Acceptor {
             material::identity(
                 cert,
                 key.ok_or(TlsError::Missing("tls.server.keyPath"))?,
+                server.key_password.as_ref(),
                 &provider,
             )?
         };

@@ -108,7 +108,7 @@ fn build(settings: &Settings) -> Result<Arc<ClientConfig>, TlsError> {
     let party = &settings.client;
     let config = match (&party.cert_path, &party.key_path) {
         (Some(cert), Some(key)) if !settings.test_mode => {
-            let identity = material::identity(cert, key, &provider)?;
+            let identity = material::identity(cert, key, party.key_password.as_ref(), &provider)?;
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
         }
         _ => builder.with_no_client_auth(),

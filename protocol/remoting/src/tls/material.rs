@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use auth::Secret;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -14,9 +15,9 @@ use rustls::{
     RootCertStore, SignatureScheme, SupportedProtocolVersion,
 };
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 
-use super::{ClientAuth, Party, Settings, TlsError};
+use super::{ClientAuth, Party, Settings, TlsError, key};
 
 /// The cipher suites that are permitted.
 pub(super) fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, TlsError> {
@@ -63,25 +64,34 @@ fn unusable(path: &Path, reason: impl std::fmt::Display) -> TlsError {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = std::fs::read(path).map_err(|error| unusable(path, error))?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let text = protocol::text::decode(&text);
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let all = all.map_err(|error| unusable(path, error))?;
-    if all.is_empty() { Err(unusable(path, "it holds no certificate")) } else { Ok(all) }
+    if all.is_empty() { Err(unusable(path, "it holds no certificate in PEM")) } else { Ok(all) }
 }
 
 /// What an end shows of itself.
 pub(super) fn identity(
     cert_path: &Path,
     key_path: &Path,
+    password: Option<&Secret>,
     provider: &CryptoProvider,
 ) -> Result<Arc<CertifiedKey>, TlsError> {
     let text = std::fs::read(key_path).map_err(|error| unusable(key_path, error))?;
-    let key = PrivateKeyDer::from_pem_slice(&text).map_err(|error| unusable(key_path, error))?;
-    let key = provider.key_provider.load_private_key(key);
-    let key = key.map_err(|error| unusable(key_path, error))?;
+    let key = key::read(&protocol::text::decode(&text), password);
+    let key =
+        provider.key_provider.load_private_key(key.map_err(|error| unusable(key_path, error))?);
+    let key = key.map_err(|_| {
+        unusable(
+            key_path,
+            "the key is none of RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, and Ed25519",
+        )
+    })?;
     let identity = CertifiedKey::new(certificates(cert_path)?, key);
     match identity.keys_match() {
-        Err(error @ Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
-            Err(unusable(key_path, error))
+        Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
+            let of = cert_path.display();
+            Err(unusable(key_path, format!("it is not the key of the first certificate in {of}")))
         }
         // A certificate of the first version cannot be looked into, and is shown all the same.
         _ => Ok(Arc::new(identity)),

@@ -1,5 +1,7 @@
 //! The common name of an X.509 certificate (RFC 5280, 4.1).
 
+use super::der::values;
+
 /// The tags of DER that occur on the way to it.
 const VERSION: u8 = 0xa0;
 const TEXTS: [u8; 3] = [0x0c, 0x13, 0x16];
@@ -18,20 +20,4 @@ pub(super) fn common_name(certificate: &[u8]) -> Option<&str> {
     });
     let (tag, name) = names.next()?;
     std::str::from_utf8(name).ok().filter(|_| TEXTS.contains(&tag) && names.next().is_none())
-}
-
-/// Tag and content of values that follow each other, up to the first malformed one.
-fn values(mut bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (tag, len, rest) = match bytes {
-            [tag, len @ 0..=0x7f, rest @ ..] | [tag, 0x81, len, rest @ ..] => {
-                (*tag, u16::from(*len), rest)
-            }
-            [tag, 0x82, high, low, rest @ ..] => (*tag, u16::from_be_bytes([*high, *low]), rest),
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(len.into())?;
-        bytes = rest;
-        Some((tag, content))
-    })
 }

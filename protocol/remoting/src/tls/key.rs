@@ -1,0 +1,176 @@
+//! Private keys out of PEM, also those of PKCS #8 that are encrypted with a password.
+
+use std::num::NonZeroU32;
+
+use aes::{Aes128, Aes192, Aes256};
+use auth::Secret;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use cbc::cipher::block_padding::Pkcs7;
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt as _, KeyInit, KeyIvInit as _};
+use des::TdesEde3;
+use rc4::{Rc4, StreamCipher as _};
+use ring::{digest, pbkdf2};
+use rustls_pki_types::PrivateKeyDer;
+use rustls_pki_types::pem::PemObject as _;
+
+use super::der;
+
+/// Why a file gives no key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unreadable {
+    #[error("it holds no private key in PEM")]
+    NoKey,
+    #[error(
+        "the key is encrypted; give its password in `tls.server.keyPassword` or `tls.client.keyPassword`, \
+         to a command in $FERROMQ_TLS_KEY_PASSWORD"
+    )]
+    NoPassword,
+    #[error("the password does not open the key")]
+    WrongPassword,
+    #[error(
+        "the key is encrypted in a way that is not read here; convert it with `openssl pkcs8 -topk8 -v2 aes256`"
+    )]
+    Scheme,
+}
+
+/// Object identifiers of RFC 8018 and RFC 7292, as DER has them.
+const PBES2: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0d";
+const PBKDF2: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0c";
+const PBE_SHA1_RC4_128: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x01";
+const PBE_SHA1_3DES: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x03";
+const HMAC_SHA1: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x02\x07";
+const HMAC_SHA256: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x02\x09";
+const HMAC_SHA384: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x02\x0a";
+const HMAC_SHA512: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x02\x0b";
+const DES_EDE3_CBC: &[u8] = b"\x2a\x86\x48\x86\xf7\x0d\x03\x07";
+const AES128_CBC: &[u8] = b"\x60\x86\x48\x01\x65\x03\x04\x01\x02";
+const AES192_CBC: &[u8] = b"\x60\x86\x48\x01\x65\x03\x04\x01\x16";
+const AES256_CBC: &[u8] = b"\x60\x86\x48\x01\x65\x03\x04\x01\x2a";
+
+/// The first key of a file. A password that is not needed does no harm.
+pub(super) fn read(
+    pem: &str,
+    password: Option<&Secret>,
+) -> Result<PrivateKeyDer<'static>, Unreadable> {
+    let Some((_, rest)) = pem.split_once("-----BEGIN ENCRYPTED PRIVATE KEY-----") else {
+        if pem.contains("Proc-Type: 4,ENCRYPTED") {
+            return Err(Unreadable::Scheme);
+        }
+        return PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| Unreadable::NoKey);
+    };
+    let password = password.ok_or(Unreadable::NoPassword)?;
+    let text = rest.split('-').next().unwrap_or_default();
+    let info = BASE64_STANDARD.decode(text.split_whitespace().collect::<String>());
+    let info = info.map_err(|_| Unreadable::NoKey)?;
+    let key = decrypt(&info, password.reveal()).ok_or(Unreadable::Scheme)?;
+    // Nothing but its form tells whether the password was the right one.
+    let is_key = matches!(der::split(&key), Some((0x30, [der::INTEGER, 1, _, 0x30, ..], [])));
+    if is_key { Ok(PrivateKeyDer::Pkcs8(key.into())) } else { Err(Unreadable::WrongPassword) }
+}
+
+/// What an `EncryptedPrivateKeyInfo` holds, if its scheme is known; nonsense with a wrong password.
+fn decrypt(info: &[u8], password: &str) -> Option<Vec<u8>> {
+    let [info] = der::first(info)?;
+    let [algorithm, data] = der::first(info)?;
+    let [scheme, parameters] = der::first(algorithm)?;
+    let derived = |purpose, bytes| pkcs12(parameters, password, purpose, bytes);
+    match scheme {
+        PBES2 => pbes2(parameters, password, data),
+        PBE_SHA1_3DES => cbc::<TdesEde3>(&derived(1, 24)?, &derived(2, 8)?, data),
+        // RocketMQ's guide makes these.
+        PBE_SHA1_RC4_128 => {
+            let mut data = data.to_vec();
+            Rc4::new_from_slice(&derived(1, 16)?).ok()?.apply_keystream(&mut data);
+            Some(data)
+        }
+        _ => None,
+    }
+}
+
+/// RFC 8018, 6.2: what OpenSSL makes unless told otherwise.
+fn pbes2(parameters: &[u8], password: &str, data: &[u8]) -> Option<Vec<u8>> {
+    let [derivation, encryption] = der::first(parameters)?;
+    let [PBKDF2, parameters] = der::first(derivation)? else { return None };
+    let [salt, rounds] = der::first(parameters)?;
+    // The length of the key may stand before it.
+    let named = der::values(parameters).skip(2).find(|(tag, _)| *tag != der::INTEGER);
+    let hmac = match named.map_or(Some([HMAC_SHA1]), |(_, named)| der::first(named))? {
+        [HMAC_SHA1] => pbkdf2::PBKDF2_HMAC_SHA1,
+        [HMAC_SHA256] => pbkdf2::PBKDF2_HMAC_SHA256,
+        [HMAC_SHA384] => pbkdf2::PBKDF2_HMAC_SHA384,
+        [HMAC_SHA512] => pbkdf2::PBKDF2_HMAC_SHA512,
+        _ => return None,
+    };
+    // A shorter key is the beginning of a longer one.
+    let mut key = [0; 32];
+    pbkdf2::derive(hmac, count(rounds)?, salt, password.as_bytes(), &mut key);
+    match der::first(encryption)? {
+        [AES128_CBC, iv] => cbc::<Aes128>(&key[..16], iv, data),
+        [AES192_CBC, iv] => cbc::<Aes192>(&key[..24], iv, data),
+        [AES256_CBC, iv] => cbc::<Aes256>(&key, iv, data),
+        [DES_EDE3_CBC, iv] => cbc::<TdesEde3>(&key[..24], iv, data),
+        _ => None,
+    }
+}
+
+/// RFC 7292, B.2, with SHA-1: so many bytes of a key (purpose 1) or of an initial vector (2).
+fn pkcs12(parameters: &[u8], password: &str, purpose: u8, bytes: usize) -> Option<Vec<u8>> {
+    const BLOCK_BYTES: usize = 64;
+    let hash = |data: &[u8]| digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, data);
+    let blocks = |part: &[u8]| -> Vec<u8> {
+        part.iter().copied().cycle().take(part.len().next_multiple_of(BLOCK_BYTES)).collect()
+    };
+    let [salt, rounds] = der::first(parameters)?;
+    let password: Vec<u8> = password.encode_utf16().chain([0]).flat_map(u16::to_be_bytes).collect();
+    let mut input = [blocks(&[purpose]), blocks(salt), blocks(&password)].concat();
+    let mut derived = Vec::new();
+    while derived.len() < bytes {
+        let part = (1..count(rounds)?.get()).fold(hash(&input), |last, _| hash(last.as_ref()));
+        derived.extend_from_slice(part.as_ref());
+        let added = blocks(part.as_ref());
+        for block in input.chunks_mut(BLOCK_BYTES).skip(1) {
+            let mut carry = 1;
+            for (byte, added) in block.iter_mut().zip(&added).rev() {
+                [carry, *byte] =
+                    (u16::from(*byte) + u16::from(*added) + u16::from(carry)).to_be_bytes();
+            }
+        }
+    }
+    derived.truncate(bytes);
+    Some(derived)
+}
+
+/// A number of rounds; more than three bytes of it would keep a start waiting.
+fn count(integer: &[u8]) -> Option<NonZeroU32> {
+    let bytes = Some(integer).filter(|bytes| bytes.len() <= 3)?;
+    NonZeroU32::new(bytes.iter().fold(0, |count, byte| (count << 8) | u32::from(*byte)))
+}
+
+fn cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {
+    let mut data = data.to_vec();
+    let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?;
+    Some(decryptor.decrypt_padded::<Pkcs7>(&mut data).unwrap_or_default().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn open(name: &str, password: Option<&str>) -> Result<PrivateKeyDer<'static>, Unreadable> {
+        let path = format!("{}/golden/{name}", env!("CARGO_MANIFEST_DIR"));
+        read(&std::fs::read_to_string(path).unwrap(), password.map(Secret::new).as_ref())
+    }
+
+    #[test]
+    fn a_key_is_the_same_however_openssl_has_encrypted_it() {
+        let plain = open("shop.key", Some("not needed")).unwrap();
+        for scheme in ["rc4", "3des", "v2-des3", "v2-aes128-sha1", "v2-aes256"] {
+            let name = format!("shop-{scheme}.key");
+            assert_eq!(open(&name, Some("123456")).as_ref(), Ok(&plain), "{name}");
+            assert_eq!(open(&name, Some("654321")), Err(Unreadable::WrongPassword), "{name}");
+            assert_eq!(open(&name, None), Err(Unreadable::NoPassword), "{name}");
+        }
+        assert_eq!(open("shop-traditional.key", Some("123456")), Err(Unreadable::Scheme));
+        assert_eq!(open("shop.pem", None), Err(Unreadable::NoKey));
+    }
+}
