@@ -13,6 +13,7 @@ use crate::admission::{self, CONNECTIONS_PER_ADDRESS, TRUSTED_PROXIES};
 use crate::settings;
 
 mod acceptor;
+mod authorities;
 mod connector;
 mod der;
 mod key;

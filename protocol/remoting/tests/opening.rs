@@ -196,6 +196,42 @@ async fn both_ends_believe_only_whom_their_authority_vouches_for() {
 }
 
 #[tokio::test]
+async fn files_as_the_guide_of_rocketmq_makes_them_serve_both_ends() {
+    let folder = tempfile::tempdir().unwrap();
+    let golden = |name: &str| Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("golden").join(name));
+    let known = Party {
+        cert_path: golden("shop.pem"),
+        key_path: golden("shop-rc4.key"),
+        key_password: Some(auth::Secret::new("123456")),
+        verify: true,
+        trust_path: golden("ca.pem"),
+    };
+    let forged = Party { cert_path: golden("shop-forged.pem"), ..known.clone() };
+    let without_its_key = Party { key_path: party(folder.path()).key_path, ..known.clone() };
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        for (server, client, expected) in [
+            (&known, &known, true),
+            (&known, &forged, false),
+            (&forged, &known, false),
+            (&known, &without_its_key, false),
+            (&without_its_key, &known, false),
+        ] {
+            let settings = Settings {
+                test_mode: false,
+                client_auth: ClientAuth::Require,
+                server: server.clone(),
+                client: client.clone(),
+                protocols: vec![version.to_owned()],
+                ..Settings::default()
+            };
+            let (address, _, _shutdown) = serve(Acceptor::new(settings.clone(), &[]).unwrap());
+            let answer = asks(&encrypted(settings), address, 1).await;
+            assert_eq!(answer.is_ok(), expected, "{version} {server:?} {client:?}: {answer:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn new_certificates_are_taken_and_open_connections_go_on() {
     let folder = tempfile::tempdir().unwrap();
     let old = party(folder.path());

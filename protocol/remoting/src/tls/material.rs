@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use auth::Secret;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
+use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys,
-    RootCertStore, SignatureScheme, SupportedProtocolVersion,
+    DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys, SignatureScheme,
+    SupportedProtocolVersion,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 
+use super::authorities::{Authorities, Clients};
 use super::{ClientAuth, Party, Settings, TlsError, key};
 
 /// The cipher suites that are permitted.
@@ -110,12 +110,9 @@ pub(super) fn self_signed(provider: &CryptoProvider) -> Result<Arc<CertifiedKey>
     Ok(Arc::new(CertifiedKey::new(vec![made.cert.der().clone()], key)))
 }
 
-fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots.add(certificate).map_err(|error| unusable(path, error))?;
-    }
-    Ok(Arc::new(roots))
+fn authorities(path: &Path, provider: &CryptoProvider) -> Result<Authorities, TlsError> {
+    Authorities::new(certificates(path)?, provider.signature_verification_algorithms)
+        .map_err(|error| unusable(path, error))
 }
 
 /// How a server looks at its clients.
@@ -132,13 +129,15 @@ pub(super) fn clients(
         return Ok(Arc::new(Anyone { required, provider: provider.clone() }));
     }
     let path = server.trust_path.as_deref();
-    let roots = roots(path.ok_or(TlsError::Missing("tls.server.trustCertPath"))?)?;
+    let path = path.ok_or(TlsError::Missing("tls.server.trustCertPath"))?;
+    let authorities = authorities(path, provider)?;
+    let roots = authorities.roots.clone();
     let mut verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
     if *client_auth == ClientAuth::Optional {
         verifier = verifier.allow_unauthenticated();
     }
-    let built = verifier.build();
-    built.map(|it| it as Arc<dyn ClientCertVerifier>).map_err(|e| TlsError::Unusable(e.to_string()))
+    let usual = verifier.build().map_err(|error| TlsError::Unusable(error.to_string()))?;
+    Ok(Arc::new(Clients { authorities, usual }))
 }
 
 /// How we look at servers.
@@ -151,8 +150,8 @@ pub(super) fn servers(
         return Ok(any_server(provider.clone()));
     }
     let path = party.trust_path.as_deref();
-    let roots = roots(path.ok_or(TlsError::Missing("tls.client.trustCertPath"))?)?;
-    Ok(Arc::new(Vouched { roots, provider: provider.clone() }))
+    let path = path.ok_or(TlsError::Missing("tls.client.trustCertPath"))?;
+    Ok(Arc::new(authorities(path, provider)?))
 }
 
 /// For clients that encrypt and do not ask who the server is.
@@ -237,61 +236,6 @@ impl ClientCertVerifier for Anyone {
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-/// Believes whom an authority vouches for, under whatever name: brokers are known by addresses that
-/// certificates rarely hold, and stock clients do not compare them either.
-#[derive(Debug)]
-struct Vouched {
-    roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for Vouched {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let certificate = ParsedCertificate::try_from(certificate)
-            .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(
-            &certificate,
-            &self.roots,
-            chain,
-            now,
-            algorithms,
-        )?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

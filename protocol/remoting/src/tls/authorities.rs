@@ -1,0 +1,298 @@
+//! Whom the certificates of a `trustCertPath` vouch for.
+//!
+//! rustls decides, but for two kinds of certificates that Java takes and it does not: those of X.509 version 1, which
+//! `openssl x509 -req` makes up to OpenSSL 3.1, and those that stand in the file themselves, as of `openssl req -x509`.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+    verify_tls13_signature_with_raw_key,
+};
+use rustls::server::ParsedCertificate;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
+};
+use rustls_pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
+
+use super::der;
+
+/// Believes servers under whatever name: brokers are known by addresses that certificates rarely hold, and stock
+/// clients do not compare them either.
+#[derive(Debug)]
+pub(super) struct Authorities {
+    pub(super) roots: Arc<RootCertStore>,
+    listed: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// Believes clients.
+#[derive(Debug)]
+pub(super) struct Clients {
+    pub(super) authorities: Authorities,
+    /// That of rustls, with the same roots.
+    pub(super) usual: Arc<dyn ClientCertVerifier>,
+}
+
+impl Authorities {
+    pub(super) fn new(
+        listed: Vec<CertificateDer<'static>>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Result<Self, Error> {
+        let mut roots = RootCertStore::empty();
+        listed.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
+        Ok(Self { roots: Arc::new(roots), listed, algorithms })
+    }
+
+    /// Whether a certificate is believed here; false leaves it to rustls.
+    fn vouch(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
+        let Some(parts) = Parts::of(certificate) else { return Ok(false) };
+        if !self.listed.iter().any(|listed| listed[..] == certificate[..]) {
+            if !parts.is_version_1 {
+                return Ok(false);
+            }
+            if !self.issued(&parts) {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+        }
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        match der::values(parts.validity).map(seconds).collect::<Vec<_>>()[..] {
+            [Some(from), _] if now < from => Err(CertificateError::NotValidYet.into()),
+            [_, Some(until)] if now > until => Err(CertificateError::Expired.into()),
+            [Some(_), Some(_)] => Ok(true),
+            _ => Err(CertificateError::BadEncoding.into()),
+        }
+    }
+
+    /// Whether one of the authorities has signed it itself. Limits on names are not checked here, so whoever has any
+    /// does not count.
+    fn issued(&self, parts: &Parts<'_>) -> bool {
+        let all = self.algorithms.all.iter().copied();
+        let named: Vec<_> = all.filter(|it| *it.signature_alg_id() == *parts.algorithm).collect();
+        self.roots.roots.iter().any(|root| {
+            *root.subject == *parts.issuer
+                && root.name_constraints.is_none()
+                && fits(&root.subject_public_key_info, &named, parts.signed, parts.signature)
+        })
+    }
+}
+
+/// What is looked at of a certificate (RFC 5280, 4.1).
+struct Parts<'a> {
+    is_version_1: bool,
+    issuer: &'a [u8],
+    validity: &'a [u8],
+    /// With its tag and length, as is `signed`.
+    key_info: &'a [u8],
+    signed: &'a [u8],
+    algorithm: &'a [u8],
+    signature: &'a [u8],
+}
+
+impl<'a> Parts<'a> {
+    fn of(certificate: &'a [u8]) -> Option<Self> {
+        let [whole] = der::first(certificate)?;
+        let [mut rest, algorithm, [0, signature @ ..]] = der::first(whole)? else { return None };
+        // Later versions say so before the serial number.
+        let is_version_1 = rest.first() == Some(&der::INTEGER);
+        if !is_version_1 {
+            (.., rest) = der::split(rest)?;
+        }
+        let [_serial, _algorithm, issuer, validity, _subject] = der::first(rest)?;
+        for _ in 0..5 {
+            (.., rest) = der::split(rest)?;
+        }
+        let with_head = |bytes: &'a [u8]| bytes.get(..bytes.len() - der::split(bytes)?.2.len());
+        let (key_info, signed) = (with_head(rest)?, with_head(whole)?);
+        // Version 1 has no extensions, so none is overlooked.
+        let is_version_1 = is_version_1 && key_info.len() == rest.len();
+        Some(Self { is_version_1, issuer, validity, key_info, signed, algorithm, signature })
+    }
+
+    fn version_1(certificate: &'a [u8]) -> Option<Self> {
+        Self::of(certificate).filter(|parts| parts.is_version_1)
+    }
+}
+
+/// A `UTCTime` or `GeneralizedTime`, since 1970.
+fn seconds((tag, text): (u8, &[u8])) -> Option<i64> {
+    let century = match (tag, text) {
+        (0x17, [b'0'..=b'4', ..]) => "20",
+        (0x17, _) => "19",
+        (0x18, _) => "",
+        _ => return None,
+    };
+    let text = format!("{century}{}", std::str::from_utf8(text).ok()?);
+    let (date, time) = text.split_at_checked(8)?;
+    format!("{date}T{time}").parse().ok().map(jiff::Timestamp::as_second)
+}
+
+/// Whether a key, the content of a `SubjectPublicKeyInfo`, has made this signature by one of these algorithms.
+fn fits(
+    key_info: &[u8],
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let Some([kind, [0, key @ ..]]) = der::first(key_info) else { return false };
+    algorithms.iter().any(|algorithm| {
+        *algorithm.public_key_alg_id() == *kind
+            && algorithm.verify_signature(key, message, signature).is_ok()
+    })
+}
+
+impl ServerCertVerifier for Authorities {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if !self.vouch(certificate, now)? {
+            let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(parts) = Parts::version_1(certificate) else {
+            return verify_tls12_signature(message, certificate, signed, &self.algorithms);
+        };
+        let named = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        match (der::first(parts.key_info), named) {
+            (Some([key_info]), Some((_, named)))
+                if fits(key_info, named, message, signed.signature()) =>
+            {
+                Ok(HandshakeSignatureValid::assertion())
+            }
+            _ => Err(CertificateError::BadSignature.into()),
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let Some(parts) = Parts::version_1(certificate) else {
+            return verify_tls13_signature(message, certificate, signed, &self.algorithms);
+        };
+        verify_tls13_signature_with_raw_key(
+            message,
+            &parts.key_info.into(),
+            signed,
+            &self.algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+impl ClientCertVerifier for Clients {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.usual.root_hint_subjects()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.usual.client_auth_mandatory()
+    }
+
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        if self.authorities.vouch(certificate, now)? {
+            return Ok(ClientCertVerified::assertion());
+        }
+        self.usual.verify_client_cert(certificate, chain, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.authorities.verify_tls12_signature(message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.authorities.verify_tls13_signature(message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.authorities.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rustls_pki_types::pem::PemObject as _;
+
+    use super::*;
+
+    fn golden(name: &str) -> CertificateDer<'static> {
+        let path = format!("{}/golden/{name}.pem", env!("CARGO_MANIFEST_DIR"));
+        CertificateDer::from_pem_file(path).unwrap()
+    }
+
+    fn believes(listed: &str, shown: &CertificateDer<'_>, year: u64) -> bool {
+        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let authorities = Authorities::new(vec![golden(listed)], algorithms).unwrap();
+        let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
+        let name = ServerName::try_from("any").unwrap();
+        authorities.verify_server_cert(shown, &[], &name, &[], now).is_ok()
+    }
+
+    #[test]
+    fn old_and_listed_certificates_count_while_they_are_valid() {
+        for (listed, shown, year, expected) in [
+            ("ca", "shop", 2021, true),
+            ("ca", "shop", 2119, true),
+            ("ca", "shop", 2019, false),
+            ("ca", "shop", 2121, false),
+            ("ca", "shop-forged", 2021, false),
+            ("ca", "shop-self-signed", 2021, false),
+            ("shop-self-signed", "shop-self-signed", 2021, true),
+            ("shop-self-signed", "shop-self-signed", 2121, false),
+            ("shop-self-signed", "shop", 2021, false),
+        ] {
+            assert_eq!(believes(listed, &golden(shown), year), expected, "{listed} {shown} {year}");
+        }
+    }
+
+    #[test]
+    fn an_old_certificate_with_any_signed_byte_changed_is_not_believed() {
+        let whole = golden("shop");
+        // Behind the tag and length of the whole.
+        for at in 4..4 + Parts::of(&whole).unwrap().signed.len() {
+            let mut changed = whole.to_vec();
+            changed[at] ^= 1;
+            assert!(!believes("ca", &changed.into(), 2021), "{at}");
+        }
+    }
+}
