@@ -1,6 +1,7 @@
 //! Takes connections: encrypted or plain, gRPC, remoting or HTTP, as their first bytes say.
 
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +13,7 @@ use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use protocol::grpc::Endpoints;
 use remoting::http::{self as web, Router};
-use remoting::opening::{self, Language};
+use remoting::opening::{self, Language, Refused};
 use remoting::process::Shutdown;
 use remoting::server;
 use remoting::tls::Acceptor;
@@ -164,8 +165,20 @@ async fn serve_one(
         debug!(%error, "cannot set nodelay");
     }
     let opened = tokio::select! {
-        opened = opening::open(stream, acceptor) => opened.map_err(|error| error.to_string())?,
+        opened = opening::open(stream, acceptor) => opened,
         () = shutdown.cancelled() => return Ok(()),
+    };
+    let opened = match opened {
+        Ok(opened) => opened,
+        // Probes of load balancers end so.
+        Err(Refused::Ended | Refused::Silent) => return Ok(()),
+        Err(Refused::Io(error)) if error.kind() != ErrorKind::InvalidData => {
+            return Err(error.to_string());
+        }
+        Err(error) => {
+            warn!(%remote, %error, "closing a connection");
+            return Ok(());
+        }
     };
     // Behind a load balancer the client is whom that one names.
     if let Some((client, asked)) = opened.origin.as_ref().and_then(|origin| origin.addresses) {

@@ -104,6 +104,9 @@ async fn a_verified_certificate_stands_for_its_user_and_for_nobody_else() {
             assert_eq!(sent, expected, "{name} to {topic} at {address}: {said}");
         }
     }
+    for process in [&roles.processes[0], &roles.processes[2]] {
+        process.line(|line| line.contains("invalid peer certificate").then_some(())).unwrap();
+    }
     let address = tunnel(showing(&ours.path().join("shop")), roles.proxy).await;
     let options = Options::new(&address).unwrap().plaintext().request_timeout(PATIENCE);
     let producer = Producer::builder(options).topic("orders").start().await.unwrap();
