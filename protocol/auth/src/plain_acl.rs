@@ -42,7 +42,8 @@ struct Account {
     access_key: String,
     secret_key: Option<String>,
     white_remote_address: Option<String>,
-    admin: Option<bool>,
+    /// Text, as templates put quotes around it and RocketMQ takes that.
+    admin: Option<String>,
     default_topic_perm: Option<String>,
     default_group_perm: Option<String>,
     topic_perms: Option<Vec<String>>,
@@ -80,7 +81,12 @@ pub fn read(text: &str) -> Result<Imported, Unreadable> {
             imported.left.push(left);
         }
         let acl = account.acl(&mut imported.left);
-        let kind = if account.admin == Some(true) { UserType::Super } else { UserType::Normal };
+        let admin = account.admin.unwrap_or_default().to_ascii_lowercase();
+        let kind = if matches!(admin.as_str(), "true" | "yes" | "y" | "on") {
+            UserType::Super
+        } else {
+            UserType::Normal
+        };
         let (secret, status) = (Secret::new(secret), UserStatus::Enable);
         imported.users.push((User { name, secret, kind, status }, acl));
     }
@@ -265,6 +271,13 @@ accounts:
     #[test]
     fn an_empty_secret_leaves_out_its_account_alone() {
         assert_eq!(read(&FILE.replace("'12345678'", "")).unwrap().users.len(), 1);
+    }
+
+    #[test]
+    fn an_admin_may_be_said_so_in_quotes() {
+        let file = FILE.replace("true", "'true'").replace("false", "\"false\"");
+        let kinds: Vec<_> = read(&file).unwrap().users.iter().map(|(user, _)| user.kind).collect();
+        assert_eq!(kinds, [UserType::Normal, UserType::Super]);
     }
 
     #[test]
