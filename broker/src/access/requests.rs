@@ -14,6 +14,7 @@ use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use serde::Serialize;
+use tracing::warn;
 
 use crate::admin::once::once;
 use crate::answer::{Context, Outcome};
@@ -215,6 +216,14 @@ fn subject(context: &Context<'_>, text: Option<String>) -> Result<String, Refusa
 fn merge(context: &Context<'_>, subject: String) -> Outcome {
     let new = context.body::<Acl>()?.tidied();
     new.check().map_err(invalid)?;
+    // Stock takes these too, so scripts and exported files may have them.
+    let entries = new.policies.iter().flat_map(|policy| &policy.entries);
+    for resource in entries.filter(|entry| entry.matches_nothing()).map(|entry| &entry.resource) {
+        warn!(
+            user = subject,
+            resource, "this resource matches nothing; `*` counts only at the end"
+        );
+    }
     let _deciding = context.broker.deciding.lock();
     once(context, &subject, || {
         let known = context.broker.state.users.access().acl(&subject).cloned();

@@ -108,15 +108,19 @@ pub fn same_resource(one: &str, other: &str) -> bool {
 }
 
 impl Entry {
-    pub fn check(&self) -> Result<(), WrongPolicy> {
-        let wrong = || WrongPolicy::Resource(self.resource.clone());
-        let (_, pattern) = target(&self.resource).ok_or_else(wrong)?;
-        // A denial of `Topic:*-secret` would match nothing, and look as if it held.
-        if let Pattern::Exact(name) | Pattern::Prefix(_, name) = pattern
-            && (name.contains('*') || name.starts_with(' '))
-        {
-            return Err(wrong());
+    /// Whether no name can match the resource: a denial of `Topic:*-secret` only looks as if it held.
+    pub fn matches_nothing(&self) -> bool {
+        match target(&self.resource) {
+            Some((_, Pattern::Exact(name) | Pattern::Prefix(_, name))) => {
+                name.contains('*') || name.starts_with(' ')
+            }
+            Some((_, Pattern::Any)) => false,
+            None => true,
         }
+    }
+
+    pub fn check(&self) -> Result<(), WrongPolicy> {
+        target(&self.resource).ok_or_else(|| WrongPolicy::Resource(self.resource.clone()))?;
         if self.actions.is_empty() {
             return Err(WrongPolicy::Empty);
         }
@@ -306,13 +310,20 @@ mod tests {
     }
 
     #[test]
+    fn a_resource_that_matches_nothing_is_noticed_and_taken() {
+        let cases = [("Topic:*-a", true), ("Topic: a", true), ("Topic:a*", false), ("*", false)];
+        for (resource, expected) in cases {
+            let entry = entry(resource, "Pub", "", Decision::Deny);
+            assert_eq!((entry.matches_nothing(), entry.check()), (expected, Ok(())), "{resource}");
+        }
+    }
+
+    #[test]
     fn what_cannot_be_meant_is_refused() {
         use Decision::Allow;
         for (wrong, sentence) in [
             (entry("orders", "Pub", "", Allow), "the resource `orders` is none"),
             (entry("Topic:", "Pub", "", Allow), "the resource `Topic:` is none"),
-            (entry("Topic:*-a", "Pub", "", Allow), "the resource `Topic:*-a` is none"),
-            (entry("Topic: a", "Pub", "", Allow), "the resource `Topic: a` is none"),
             (entry("Topic:a", "Read", "", Allow), "the action `Read` is none"),
             (entry("Topic:a", "Pub", "10.0.0.0/33", Allow), "the source `10.0.0.0/33` is neither"),
             (entry("Topic:a", "", "", Allow), "there is no entry"),
