@@ -26,8 +26,8 @@ use protocol::java_properties;
 pub use error::ConfigError;
 use reader::{Reader, TRUE_OR_FALSE, addresses};
 use replicas::{BrokerRole, Replicas};
-pub use table::{Effect, Key, SECRETS, keys};
-use table::{KEPT_PROMISES, OUR_DEFAULTS, PROMISES, PROTECTED, is_old, known};
+pub use table::{Effect, Key, OUR_DEFAULTS, SECRETS, keys};
+use table::{KEPT_PROMISES, PROMISES, PROTECTED, is_old, known};
 
 /// The values in force, by key, and the typed view of those we act on.
 #[derive(Debug, Clone)]

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use broker::config::OUR_DEFAULTS;
 use integration_tests::cluster::workspace;
 
 /// What follows it in `docs/configuration.md` is written by this test.
@@ -14,9 +15,10 @@ fn the_tables_of_keys_are_those_the_servers_read() {
     let path = workspace().join("docs/configuration.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let (written_by_hand, _) = text.split_once(GENERATED).expect("the page has its mark");
-    let tables = [("Broker", "broker"), ("Proxy", "proxy")].map(|(title, folder)| {
+    let roles = [("Broker", "broker", &OUR_DEFAULTS[..]), ("Proxy", "proxy", &[])];
+    let tables = roles.map(|(title, folder, ours)| {
         let keys = workspace().join(folder).join("src/config/keys.tsv");
-        table(title, &std::fs::read_to_string(keys).unwrap())
+        table(title, &std::fs::read_to_string(keys).unwrap(), ours)
     });
     let wanted = format!("{written_by_hand}{GENERATED}{}", tables.concat());
     if std::env::var_os("UPDATE_DOCS").is_some() {
@@ -29,7 +31,7 @@ fn the_tables_of_keys_are_those_the_servers_read() {
     );
 }
 
-fn table(title: &str, keys: &str) -> String {
+fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {
     let mut out = format!(
         "\n### {title}\n\n| key | type | default | effect | meaning |\n| --- | --- | --- | --- | --- |\n"
     );
@@ -38,10 +40,12 @@ fn table(title: &str, keys: &str) -> String {
     for line in keys.lines() {
         let columns: Vec<&str> = line.split('\t').collect();
         let [name, kind, default, effect] = columns[..] else { panic!("not four columns: {line}") };
-        let default = if default.is_empty() {
-            String::new()
-        } else {
-            format!("`{}`", default.replace('|', "\\|"))
+        // The page says above the table where the store is; that depends on the command.
+        let own = ours.iter().find(|(key, _)| *key == name && name != "storePathRootDir");
+        let default = match own {
+            Some((_, own)) if !own.is_empty() => format!("`{own}` (stock: `{default}`)"),
+            _ if default.is_empty() => String::new(),
+            _ => format!("`{}`", default.replace('|', "\\|")),
         };
         let row = format!("key\t{name}\t\t");
         let meaning = match effect {
@@ -56,20 +60,10 @@ fn table(title: &str, keys: &str) -> String {
 
 #[test]
 fn every_relative_link_leads_to_a_file() {
-    let mut pages = vec![workspace().join("README.md"), workspace().join("ARCHITECTURE.md")];
-    pages.extend(markdown(&workspace().join("docs")));
-    for folder in [
-        "broker",
-        "client",
-        "nameserver",
-        "protocol",
-        "proxy",
-        "store",
-        "tools",
-        "integration-tests",
-    ] {
-        pages.push(workspace().join(folder).join("README.md"));
-    }
+    let manifest = std::fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
+    let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
+    let folders = members.split('"').skip(1).step_by(2).chain([".", "docs", "deploy"]);
+    let pages = folders.flat_map(|folder| markdown(&workspace().join(folder)));
     let mut missing = Vec::new();
     for page in pages {
         let text = std::fs::read_to_string(&page).unwrap();

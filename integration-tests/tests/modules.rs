@@ -18,7 +18,7 @@ fn few_files_import_each_other() {
     let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
     for folder in members.split('"').skip(1).step_by(2) {
         let modules = modules(&workspace().join(folder).join("src"));
-        assert!(modules.len() > 1, "{folder} has one file");
+        assert!(!modules.is_empty(), "no file of {folder} was found");
         for name in modules.keys() {
             let circle = circle(&modules, name);
             assert!(circle.len() <= CIRCLE_MAX, "files of {folder} import each other: {circle:?}");

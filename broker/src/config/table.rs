@@ -115,9 +115,8 @@ pub(super) const KEPT_PROMISES: [&str; 12] = [
     "storeType",
 ];
 
-/// Where our default is not stock's: addresses and paths that stock takes from the machine, and the
-/// port that its start-up program sets.
-pub(super) const OUR_DEFAULTS: [(&str, &str); 18] = [
+/// Where our default is not stock's, and the keys that stock does not have.
+pub const OUR_DEFAULTS: [(&str, &str); 18] = [
     // They cost nothing where nobody names one.
     ("enableLmq", "true"),
     ("enableMultiDispatch", "true"),
