@@ -35,7 +35,7 @@ fn main() -> Result<()> {
     let message = NewMessage::plain(host, clock::now_ms(), &[b'x'; 100]);
     let name = |topic: usize| format!("topic-{topic:06}");
     for topic in 0..topics {
-        broker.record(&[Event::Topic(plain(&name(topic), 4, perm::READ | perm::WRITE))])?;
+        broker.record(&[Event::Topic(plain(&name(topic), 4, perm::READ_WRITE))])?;
         let mut batch = Batch::new();
         for queue_id in 0..4 {
             let queue = broker.queue(&name(topic), queue_id)?;

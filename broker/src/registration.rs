@@ -86,7 +86,10 @@ pub async fn run(broker: Arc<Broker>) {
         known.retain(|address, keeping| {
             let stays = found.contains(address);
             if !stays {
-                info!(nameserver = address, "the name of the nameservers leads there no longer");
+                info!(
+                    nameserver = address,
+                    "the DNS name of the nameservers no longer resolves to this address"
+                );
                 keeping.abort();
                 broker.registered.send_modify(|all| {
                     all.remove(address);

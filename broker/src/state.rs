@@ -179,7 +179,7 @@ impl State {
             topics = self.topics.len(),
             groups = self.groups.len(),
             events = count,
-            "the broker's state is back"
+            "broker state recovered"
         );
         self.topics.set_version(self.topics.version().max(topics));
         self.groups.set_version(self.groups.version().max(groups));

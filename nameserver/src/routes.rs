@@ -160,7 +160,7 @@ impl Table {
 
     /// Makes all topics of this group readable and writable (327).
     pub fn add_write_perm(&mut self, name: &str) -> usize {
-        self.change_perms(name, |_| perm::READ | perm::WRITE)
+        self.change_perms(name, |_| perm::READ_WRITE)
     }
 
     /// Adds queues to a topic by hand (217); `false`, and nothing done, if a broker is unknown.

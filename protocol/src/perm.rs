@@ -3,6 +3,8 @@
 pub const READ: i32 = 4;
 pub const WRITE: i32 = 2;
 pub const INHERIT: i32 = 1;
+/// What a new topic has.
+pub const READ_WRITE: i32 = READ | WRITE;
 
 pub const fn may_read(perm: i32) -> bool {
     perm & READ != 0

@@ -62,15 +62,9 @@ fn append(store: &Store, queues: &[QueueRef], group: usize) {
     let body = [7; BODY];
     let properties: &[u8] = b"UNIQ_KEY\x01C0A8010200002A9F0000000001020304\x02TAGS\x01TagA\x02";
     let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: 1_700_000_000_000,
         born_host: SocketAddr::from(([10, 0, 0, 1], 5000)),
-        store_host: SocketAddr::from(([10, 0, 0, 2], 10911)),
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: &body,
         properties: &[properties, b"CLUSTER\x01DefaultCluster\x02"],
+        ..NewMessage::plain(SocketAddr::from(([10, 0, 0, 2], 10911)), 1_700_000_000_000, &body)
     };
     let mut batch = Batch::new();
     let allocations = ALLOCATIONS.load(Ordering::Relaxed);

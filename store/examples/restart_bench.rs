@@ -71,15 +71,13 @@ fn fill(root: &Path, topics: usize) -> ! {
         batch.clear();
         for _ in 0..64 {
             let message = NewMessage {
-                flag: 0,
-                sys_flag: 0,
-                born_timestamp: 1_700_000_000_000,
                 born_host: SocketAddr::from(([10, 0, 0, 1], 5000)),
-                store_host: SocketAddr::from(([10, 0, 0, 2], 10911)),
-                reconsume_times: 0,
-                prepared_transaction_offset: 0,
-                body: &[7; 1024],
                 properties: &[KEYS],
+                ..NewMessage::plain(
+                    SocketAddr::from(([10, 0, 0, 2], 10911)),
+                    1_700_000_000_000,
+                    &[7; 1024],
+                )
             };
             // Strides through all queues without order.
             number = (number + 7919) % queues.len();

@@ -46,15 +46,13 @@ fn append(store: &Store, topic: &str, count: usize) {
         let body = format!("ours {number}");
         let properties = format!("KEYS\x01ours-{number}\x02TAGS\x01TagA\x02");
         let message = NewMessage {
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp: now_ms(),
             born_host: SocketAddr::from(([127, 0, 0, 1], 5000)),
-            store_host: SocketAddr::from(([127, 0, 0, 1], 10911)),
-            reconsume_times: 0,
-            prepared_transaction_offset: 0,
-            body: body.as_bytes(),
             properties: &[properties.as_bytes()],
+            ..NewMessage::plain(
+                SocketAddr::from(([127, 0, 0, 1], 10911)),
+                now_ms(),
+                body.as_bytes(),
+            )
         };
         store.push(&mut batch, queue, &message).expect("it fits");
         store.append(&mut batch, now_ms()).expect("room");

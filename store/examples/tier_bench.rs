@@ -63,15 +63,8 @@ fn open_with(root: &Path, remote: Option<Arc<dyn Remote>>) -> Arc<Store> {
 fn push(store: &Store, batch: &mut Batch, topic: &str, queue_id: i32) {
     let host = SocketAddr::from(([127, 0, 0, 1], 1));
     let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: START_MS,
-        born_host: host,
-        store_host: host,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: &[b'x'; BODY],
         properties: &[b"UNIQ_KEY\x01C0A8010100000000000000000000\x02"],
+        ..NewMessage::plain(host, START_MS, &[b'x'; BODY])
     };
     let queue = store.queue(topic, queue_id).expect("a queue");
     store.push(batch, queue, &message).expect("a message that fits");

@@ -1,4 +1,4 @@
-//! What of a queue is left for who stands at an offset. Offsets rise over gaps where log files were lost, so the
+//! How many messages of a queue follow an offset. Offsets rise over gaps where log files were lost, so the
 //! distance to the end says too much.
 
 use std::sync::atomic::Ordering;

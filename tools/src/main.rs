@@ -40,7 +40,7 @@ enum Command {
     Controller(ControllerRole),
     /// The store and what clients ask of it; or a command on brokers that run.
     Broker(BrokerRole),
-    /// The front door for gRPC clients, before brokers elsewhere.
+    /// A stateless proxy for gRPC, remoting and HTTP clients.
     Proxy(ProxyRole),
     #[command(flatten)]
     Clusters(admin::Command),

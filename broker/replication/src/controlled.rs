@@ -312,7 +312,10 @@ impl Task {
             Ok(Ok(()))
             | Ok(Err(OrderError::Overtaken | OrderError::Old { .. } | OrderError::Ended)) => {}
             failed => {
-                warn!(?failed, "this broker cannot be what it was told to be; another may");
+                warn!(
+                    ?failed,
+                    "cannot take the role that the controller gave; another broker may be elected"
+                );
                 if ordered.leads {
                     self.silent_until = Some(clock::instant() + SILENCE);
                 }

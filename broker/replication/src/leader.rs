@@ -485,7 +485,7 @@ impl Leader {
         let epochs = self.epochs_for_followers()?;
         let min = self.store.min_position();
         let start = begin(&hello, &epochs, min, self.store.appended_position());
-        info!(%remote, id = hello.id, end = hello.end, ?start, "a follower is here");
+        info!(%remote, id = hello.id, end = hello.end, ?start, "follower connected");
         let synced = self.settings.synced;
         send(&mut stream, &Frame::Welcome { epochs, start, synced }).await?;
         let is_empty = hello.min == hello.end;

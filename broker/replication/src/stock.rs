@@ -208,17 +208,8 @@ mod tests {
         let (master, copy) = (Store::open(config("a")).unwrap(), Store::open(config("b")).unwrap());
         let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
         for size in 0..600 {
-            let message = NewMessage {
-                flag: 0,
-                sys_flag: 0,
-                born_timestamp: 0,
-                born_host: nobody,
-                store_host: nobody,
-                reconsume_times: 0,
-                prepared_transaction_offset: 0,
-                body: &vec![7; size * 3 % 1000],
-                properties: &[],
-            };
+            let body = vec![7; size * 3 % 1000];
+            let message = NewMessage::plain(nobody, 0, &body);
             let mut batch = Batch::new();
             master.push(&mut batch, master.queue("t", 0).unwrap(), &message).unwrap();
             master.append(&mut batch, 0).unwrap();

@@ -31,17 +31,7 @@ fn open(dir: &Path) -> Arc<Store> {
 
 fn put(store: &Store, count: usize, body: &str) -> u64 {
     let nobody = SocketAddr::from(([127, 0, 0, 1], 1));
-    let message = NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: 0,
-        born_host: nobody,
-        store_host: nobody,
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body: body.as_bytes(),
-        properties: &[],
-    };
+    let message = NewMessage::plain(nobody, 0, body.as_bytes());
     let mut batch = Batch::new();
     let queue = store.queue("t", 0).unwrap();
     for _ in 0..count {

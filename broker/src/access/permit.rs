@@ -1,4 +1,4 @@
-//! What is looked at once more, where only the log says which topic a request is about.
+//! A second permission check, for requests whose topic is known only from the stored message.
 
 use std::net::IpAddr;
 

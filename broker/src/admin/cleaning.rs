@@ -45,7 +45,7 @@ pub fn unused_topics(context: &Context<'_>) -> Outcome {
             .store
             .delete_topic(&topic, clock::now_ms())
             .map_err(|error| Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string()))?;
-        info!(topic = &*topic, "messages of a topic that is no more deleted");
+        info!(topic = &*topic, "deleted the messages of a topic that no longer exists");
     }
     Ok(done())
 }

@@ -1,4 +1,4 @@
-//! What one request gets, queue by queue, and the words from which clients make their handles.
+//! The messages of one pop reply by queue, and the header fields from which clients make receipt handles.
 
 use std::sync::Arc;
 

@@ -162,7 +162,7 @@ pub fn load(
     }
     pops.ledgers.store(count, Ordering::Relaxed);
     if count > 0 {
-        info!(ledgers = count, "what was popped is back");
+        info!(ledgers = count, "pop state recovered");
     }
     Ok(())
 }

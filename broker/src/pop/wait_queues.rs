@@ -1,4 +1,4 @@
-//! Where requests for messages of a topic wait: with those who want the same.
+//! Pops that wait for messages of a topic, by queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct WaitQueues {
     by_queue: RwLock<BTreeMap<(i32, bool), Arc<WaitQueue>>>,
 }
 
-/// Those who wait for the same.
+/// The pops that wait for one queue, or for any.
 #[derive(Debug, Default)]
 pub struct WaitQueue {
     /// Something may be there to take.

@@ -202,7 +202,7 @@ impl Topics {
 
     /// From now on light queues can be read without a topic.
     pub fn serve_light_queues(&self, stats: &Stats) {
-        let config = plain(light::PREFIX, 1, perm::READ | perm::WRITE);
+        let config = plain(light::PREFIX, 1, perm::READ_WRITE);
         let _ = self.light.set(Topic::new(config, Arc::default(), None, stats));
     }
 
@@ -354,7 +354,7 @@ pub fn plain(topic: &str, queues: i32, perm: i32) -> TopicConfig {
 
 /// The topics every broker has; clients and tools look for them by these names.
 pub fn system_topics(config: &Config) -> Vec<TopicConfig> {
-    const READ_WRITE: i32 = perm::READ | perm::WRITE;
+    use protocol::perm::READ_WRITE;
     const ALL: i32 = READ_WRITE | perm::INHERIT;
     let cluster_perm = if config.cluster_topic { ALL } else { perm::INHERIT };
     let broker_perm = if config.broker_topic { ALL } else { perm::INHERIT };

@@ -90,7 +90,7 @@ fn take_in(
         Ok(registered) => {
             if registered.first {
                 let Registration { name, id, address, .. } = &registration;
-                info!(name, id, address, topics = registration.topics.len(), "a broker is here");
+                info!(name, id, address, topics = registration.topics.len(), "broker registered");
             }
             if let Some(before) = &registered.displaced {
                 let Registration { name, id, address, .. } = &registration;
@@ -173,14 +173,14 @@ pub(crate) fn cluster_info(server: &NameServer) -> Answer {
 pub(crate) fn wipe_write_perm(server: &NameServer, request: &Command<'_>) -> Answer {
     let header: WipeWritePermOfBroker = request.fields.read()?;
     let count = server.routes.write().wipe_write_perm(&header.broker_name);
-    info!(broker = header.broker_name, count, "its topics can no longer be sent to");
+    info!(broker = header.broker_name, count, "write permission removed");
     Ok(Command::reply(&WipeWritePermOfBrokerReply { wipe_topic_count: counted(count) }))
 }
 
 pub(crate) fn add_write_perm(server: &NameServer, request: &Command<'_>) -> Answer {
     let header: AddWritePermOfBroker = request.fields.read()?;
     let count = server.routes.write().add_write_perm(&header.broker_name);
-    info!(broker = header.broker_name, count, "its topics can be sent to");
+    info!(broker = header.broker_name, count, "write permission added");
     Ok(Command::reply(&AddWritePermOfBrokerReply { add_topic_count: counted(count) }))
 }
 

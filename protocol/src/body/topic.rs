@@ -25,7 +25,7 @@ impl Default for TopicConfig {
         Self {
             attributes: BTreeMap::new(),
             order: false,
-            perm: 6,
+            perm: crate::perm::READ_WRITE,
             read_queue_nums: 16,
             topic_filter_type: TopicFilterType::SingleTag,
             topic_name: String::new(),

@@ -25,7 +25,7 @@ impl CreateTopic {
             default_topic: name::DEFAULT_TOPIC.to_owned(),
             read_queue_nums: queues,
             write_queue_nums: queues,
-            perm: 6,
+            perm: crate::perm::READ_WRITE,
             topic_filter_type: "SINGLE_TAG".to_owned(),
             topic_sys_flag: Some(0),
             order: false,

@@ -50,15 +50,9 @@ mod tests {
                 // Some belong to no queue.
                 let sys_flag = if random.random_ratio(1, 20) { 0x4 } else { 0 };
                 let message = NewMessage {
-                    flag: 0,
                     sys_flag,
-                    born_timestamp: 0,
-                    born_host: nobody,
-                    store_host: nobody,
-                    reconsume_times: 0,
-                    prepared_transaction_offset: 0,
-                    body: &body,
                     properties: &[b"KEYS\x01one two\x02TAGS\x01t\x02"],
+                    ..NewMessage::plain(nobody, 0, &body)
                 };
                 store.push(&mut batch, queue, &message).unwrap();
             }

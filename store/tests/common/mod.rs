@@ -54,15 +54,9 @@ pub(crate) fn open(root: &Path) -> Arc<Store> {
 
 pub(crate) fn message<'a>(body: &'a [u8], properties: &'a [&'a [u8]]) -> NewMessage<'a> {
     NewMessage {
-        flag: 0,
-        sys_flag: 0,
-        born_timestamp: NOW,
         born_host: SocketAddr::from(([10, 0, 0, 1], 5000)),
-        store_host: SocketAddr::from(([10, 0, 0, 2], 10911)),
-        reconsume_times: 0,
-        prepared_transaction_offset: 0,
-        body,
         properties,
+        ..NewMessage::plain(SocketAddr::from(([10, 0, 0, 2], 10911)), NOW, body)
     }
 }
 

@@ -58,7 +58,7 @@ impl Default for Topic {
         Self {
             read_queues: 8,
             write_queues: 8,
-            perm: 6,
+            perm: protocol::perm::READ_WRITE,
             ordered: false,
             attributes: BTreeMap::new(),
         }

@@ -98,7 +98,7 @@ enum Access {
 impl Access {
     fn bits(self) -> i32 {
         match self {
-            Self::ReadWrite => perm::READ | perm::WRITE,
+            Self::ReadWrite => perm::READ_WRITE,
             Self::Read => perm::READ,
             Self::Write => perm::WRITE,
             Self::None => 0,
