@@ -292,8 +292,8 @@ impl Broker {
             && !name::is_system_group(&group.group_name)
             && name::check_topic(&topic).is_ok()
             && self.state.topics.made(&topic).is_none();
-        let read_write = perm::READ_WRITE;
-        wanted.then(|| Event::Topic(topics::plain(&topic, group.retry_queue_nums, read_write)))
+        wanted
+            .then(|| Event::Topic(topics::plain(&topic, group.retry_queue_nums, perm::READ_WRITE)))
     }
 
     /// Creates a topic that must not yet be there, or finds that somebody else has.
@@ -326,10 +326,9 @@ impl Broker {
             return Ok(known);
         }
         name::check_topic(topic).map_err(invalid)?;
-        let read_write = perm::READ_WRITE;
         self.create_topic(TopicConfig {
             topic_sys_flag,
-            ..topics::plain(topic, queues, read_write)
+            ..topics::plain(topic, queues, perm::READ_WRITE)
         })
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use protocol::body::{DataVersion, TopicConfig, TopicQueueMappingDetail};
-use protocol::perm;
+use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name};
 use store::{QueueRef, Store};
@@ -202,7 +202,7 @@ impl Topics {
 
     /// From now on light queues can be read without a topic.
     pub fn serve_light_queues(&self, stats: &Stats) {
-        let config = plain(light::PREFIX, 1, perm::READ_WRITE);
+        let config = plain(light::PREFIX, 1, READ_WRITE);
         let _ = self.light.set(Topic::new(config, Arc::default(), None, stats));
     }
 
@@ -354,7 +354,6 @@ pub fn plain(topic: &str, queues: i32, perm: i32) -> TopicConfig {
 
 /// The topics every broker has; clients and tools look for them by these names.
 pub fn system_topics(config: &Config) -> Vec<TopicConfig> {
-    use protocol::perm::READ_WRITE;
     const ALL: i32 = READ_WRITE | perm::INHERIT;
     let cluster_perm = if config.cluster_topic { ALL } else { perm::INHERIT };
     let broker_perm = if config.broker_topic { ALL } else { perm::INHERIT };
