@@ -1,9 +1,11 @@
 //! Files for `ferromq apply`.
 
 use integration_tests::cluster::{Standalone, ferromq};
+use integration_tests::wire::Wire;
+use protocol::header::topic::GetTopicConfig;
 use serde_json::{Value, json};
 
-use super::target::try_ask;
+use super::target::{ask, try_ask};
 
 #[test]
 fn a_file_is_read_as_windows_saves_it_or_refused_with_the_cause() {
@@ -37,4 +39,23 @@ fn nothing_of_a_wrong_file_is_applied() {
         assert_eq!(try_ask(server.proxy, "POST", "/v1/apply", &wanted).unwrap().0, 400);
         assert_eq!(try_ask(server.proxy, "GET", "/v1/buses/new", &Value::Null).unwrap().0, 404);
     }
+}
+
+#[test]
+fn the_first_changes_of_a_cluster_may_come_at_the_same_time() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let (proxy, together) = (server.proxy, &std::sync::Barrier::new(8));
+    std::thread::scope(|scope| {
+        for n in 0..8 {
+            scope.spawn(move || {
+                together.wait();
+                ask(proxy, "PUT", &format!("/v1/destinations/d{n}"), &json!({"url": "http://a"}));
+            });
+        }
+    });
+    let rules = GetTopicConfig { topic: "EVENTBRIDGE_RULES".to_owned() };
+    let (_, config) = Wire::connect(server.broker).unwrap().ask(&rules).unwrap();
+    let shown = String::from_utf8(config).unwrap();
+    assert!(shown.contains("COMPACTION"), "{shown}");
 }

@@ -413,24 +413,27 @@ async fn make(backend: &Backend, holder: Option<String>) -> Result<Arc<Route>, F
     }
     brokers.sort_unstable();
     let broker = brokers.first().ok_or_else(topics::nowhere)?;
-    let compacted = |topic| CreateTopic {
+    let compacted = |topic: &str| CreateTopic {
         attributes: Some("+cleanup.policy=COMPACTION".to_owned()),
         ..CreateTopic::plain(topic, 1)
     };
+    // Others may ask at the same time, and a broker refuses to make a compacted topic twice.
+    let probe = format!("{PROBE}_{:08X}", rand::random::<u32>());
     let mut compares_them = false;
-    if backend.ask(broker, &compacted(PROBE), Vec::new()).await.is_ok() {
+    if backend.ask(broker, &compacted(&probe), Vec::new()).await.is_ok() {
         // A key that is not there has no such revision: only who does not compare takes this.
         let nothing = Change { key: "x".to_owned(), after: Some(0), renewed: false, value: None };
         let messages = &[message(&nothing, true)];
         let born_ms = clock::now_ms();
-        let outgoing = Outgoing { topic: PROBE, queue_id: 0, sys_flag: 0, born_ms, messages };
+        let outgoing = Outgoing { topic: &probe, queue_id: 0, sys_flag: 0, born_ms, messages };
         let sent = backend.send(broker, outgoing).await;
         compares_them = sent.is_err_and(|failed| compares(&failed));
-        backend.ask(broker, &DeleteTopic { topic: PROBE.to_owned() }, Vec::new()).await?;
+        backend.ask(broker, &DeleteTopic { topic: probe }, Vec::new()).await?;
     }
     let topic = if compares_them { compacted(TOPIC) } else { CreateTopic::plain(TOPIC, 1) };
-    backend.ask(broker, &topic, Vec::new()).await?;
-    topics::known(backend, TOPIC).await
+    let made = backend.ask(broker, &topic, Vec::new()).await;
+    // A refusal does not count if somebody else was faster.
+    topics::known(backend, TOPIC).await.map_err(|unknown| made.err().unwrap_or(unknown))
 }
 
 #[cfg(test)]
