@@ -206,6 +206,18 @@ fn a_webhook_of_any_method_and_body_is_an_event() {
 }
 
 #[test]
+fn the_json_of_a_webhook_stays_as_it_was_written() {
+    const BODY: &str = r#"{"z": 1.10, "id": 123456789012345678901234567890}"#;
+    let (_server, proxy, target) = start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({"targets": [target.with(json!({}))]}));
+    let head = "POST /v1/webhooks/default/ HTTP/1.1\r\nhost: x\r\ncontent-length";
+    let mut stream = TcpStream::connect(proxy).unwrap();
+    write!(stream, "{head}: {}\r\n\r\n{BODY}", BODY.len()).unwrap();
+    let data = target.wait_for(1).remove(0).body;
+    assert!(data.starts_with(&format!(r#"{{"Body":{BODY},"Headers":"#)), "{data}");
+}
+
+#[test]
 fn an_event_that_no_replica_confirms_is_not_accepted() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();

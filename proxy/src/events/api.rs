@@ -99,7 +99,7 @@ pub(crate) fn routes(bridge: &Arc<Bridge>) -> Router {
     for (method, pattern, handler) in table() {
         router = on(router, method, pattern, handler);
     }
-    for path in ["/v1/webhooks/{bus}", "/v1/webhooks/{bus}/{*path}"] {
+    for path in ["/v1/webhooks/{bus}", "/v1/webhooks/{bus}/", "/v1/webhooks/{bus}/{*path}"] {
         router = router.route(Method::OPTIONS, path, BYTES_MAX, with(bridge, put::allow));
         router = router.route(None, path, EVENTS_BYTES_MAX, with(bridge, put::webhook));
     }

@@ -103,15 +103,20 @@ pub(super) fn hook(request: &Request, source: String, id: String) -> Event {
         .collect();
     let query: serde_json::Map<String, Value> =
         request.query.iter().map(|(name, value)| (name.clone(), value.clone().into())).collect();
-    let body = serde_json::from_slice::<Value>(&request.body)
-        .unwrap_or_else(|_| String::from_utf8_lossy(&request.body).into());
-    let mut data = json!({"Body": body, "Headers": headers, "HttpMethod": request.method.as_str(),
+    let mut data = json!({"Headers": headers, "HttpMethod": request.method.as_str(),
         "Path": request.path, "QueryString": query});
     if std::str::from_utf8(&request.body).is_err() {
         data["BodyBase64"] = BASE64.encode(&request.body).into();
     }
     event.datacontenttype = Some("application/json".to_owned());
-    event.data = Some(data.to_string().into());
+    // JSON stays as it was written: with all digits, and so that a signature of it can be checked.
+    let mut body = String::from_utf8_lossy(&request.body).into_owned();
+    if serde_json::from_slice::<Value>(&request.body).is_err() {
+        body = Value::String(body).to_string();
+    }
+    let mut data = data.to_string();
+    data.insert_str(1, &format!(r#""Body":{body},"#));
+    event.data = Some(data.into());
     event
 }
 
