@@ -351,3 +351,21 @@ fn the_next_attempt_waits_as_long_as_retry_after_says() {
     let waited_ms = clock::now_ms() - begun_ms;
     assert!(waited_ms >= 2000, "{waited_ms} ms");
 }
+
+/// What a command says, on either stream.
+pub(crate) fn said(proxy: SocketAddr, words: &[&str]) -> String {
+    let ran = ferromq().args(words).args(["--proxy", &proxy.to_string()]).output().unwrap();
+    String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
+}
+
+#[test]
+fn a_rule_keeps_all_digits_of_its_pattern() {
+    const DATA: &str = r#"{"n":123456789012345678901}"#;
+    let (_server, proxy, target) = start(TAKES);
+    let create =
+        |pattern| said(proxy, &["rule", "create", "r", "-p", pattern, "--http", &target.url()]);
+    assert!(create(r#"{"id": ["1"], "id": ["2"]}"#).contains("`id` is there twice"));
+    create(r#"{"data": {"n": [123456789012345678901]}}"#);
+    said(proxy, &["event", "put", "-t", "order", DATA]);
+    assert_eq!(target.wait_for(1)[0].body, DATA);
+}

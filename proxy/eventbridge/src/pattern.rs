@@ -1,5 +1,6 @@
 //! Patterns: which events a rule wants. `docs/event-patterns.md` describes the grammar.
 
+mod exact;
 mod explain;
 pub(crate) mod fold;
 mod parse;
@@ -8,6 +9,7 @@ pub(crate) mod tree;
 
 use std::sync::Arc;
 
+pub use exact::keep_exact;
 pub use explain::{Explanation, Finding};
 pub use parse::{PATTERN_BYTES_MAX, PatternError, REGEX_BYTES_MAX, REGEXES_MAX};
 pub use tree::COMBINATIONS_MAX;

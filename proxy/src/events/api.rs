@@ -159,7 +159,10 @@ fn ok(value: &impl serde::Serialize) -> Answer {
 }
 
 fn body<T: serde::de::DeserializeOwned>(request: &Request) -> Result<T, Problem> {
-    serde_json::from_slice(&request.body)
+    let exact = eventbridge::pattern::keep_exact(&request.body);
+    // An error names a line of the body as it was sent.
+    let read = exact.and_then(|text| serde_json::from_str(&text).ok());
+    read.map_or_else(|| serde_json::from_slice(&request.body), Ok)
         .map_err(|error| Problem::bad(format!("the body cannot be read: {error}")))
 }
 

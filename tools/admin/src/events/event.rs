@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use remoting::clock;
 use serde_json::{Value, json};
 
-use super::flags::{OnBus, ago, json_of};
+use super::flags::{OnBus, ago, with_json, with_pattern};
 use super::print::{list, say, text, time};
 use super::server::{JSON, Server, encoded};
 
@@ -141,10 +141,9 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
             })
         }
         EventCommand::Replay { name, rules, pattern, hours, until } => {
-            let pattern = pattern.map(|text| json_of(&text, "pattern")).transpose()?;
-            let replay = json!({"rules": rules, "pattern": pattern, "fromMs": ago(hours),
-                "untilMs": ago(until)});
-            let answer = server.put(&format!("{base}/replays/{name}"), &replay)?;
+            let replay = json!({"rules": rules, "fromMs": ago(hours), "untilMs": ago(until)});
+            let replay = with_pattern(&replay, pattern.as_deref())?;
+            let answer = server.ask("PUT", &format!("{base}/replays/{name}"), JSON, &replay)?;
             server.out.show(&answer)
         }
         EventCommand::Counters => counters(server),
@@ -177,13 +176,13 @@ fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
             .with_context(|| format!("`{attribute}` is not NAME=VALUE"))?;
         event[name] = value.into();
     }
-    let mut event = event.to_string();
-    if let Some(data) = data {
-        // JSON stays as it was written, with the order of its keys and all digits.
-        let is_json = serde_json::from_str::<Value>(&data).is_ok();
-        let data = if is_json { data } else { Value::String(data).to_string() };
-        event.insert_str(event.len() - 1, &format!(r#","data":{data}"#));
-    }
+    let event = match data {
+        Some(data) if serde_json::from_str::<Value>(&data).is_ok() => {
+            with_json(&event, "data", &data)
+        }
+        Some(text) => with_json(&event, "data", &Value::String(text).to_string()),
+        None => event.to_string(),
+    };
     let kind = "application/cloudevents+json";
     server.ask("POST", &format!("{base}/events"), kind, &event)?;
     server.out.tell(&json!({ "id": id }), || say(&id))

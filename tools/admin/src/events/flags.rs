@@ -38,6 +38,21 @@ pub(super) fn json_of(text: &str, what: &str) -> Result<Value> {
     serde_json::from_str(text).with_context(|| format!("the {what} is no JSON"))
 }
 
+/// An object with one more member, whose JSON stays as it was written: with the order of its keys and all digits.
+pub(super) fn with_json(object: &Value, name: &str, json: &str) -> String {
+    let mut text = object.to_string();
+    let comma = if text == "{}" { "" } else { "," };
+    text.insert_str(text.len() - 1, &format!(r#"{comma}"{name}":{json}"#));
+    text
+}
+
+/// The text of a request, with the pattern that a flag gives.
+pub(super) fn with_pattern(request: &Value, pattern: Option<&str>) -> Result<String> {
+    let Some(pattern) = pattern else { return Ok(request.to_string()) };
+    json_of(pattern, "pattern")?;
+    Ok(with_json(request, "pattern", pattern))
+}
+
 pub(super) fn ago(hours: f64) -> i64 {
     clock::now_ms() - (hours * 3_600_000.0) as i64
 }

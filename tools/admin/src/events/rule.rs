@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use super::flags::{OnBus, ago, json_of};
+use super::flags::{OnBus, ago, with_pattern};
 use super::print::{list, say, text};
 use super::server::{JSON, Server};
 
@@ -34,18 +34,14 @@ struct Filter {
 }
 
 impl Filter {
-    /// The rule in JSON, without its name and targets.
-    fn rule(&self) -> Result<Value> {
-        let mut rule = json!({});
-        if let Some(pattern) = &self.pattern {
-            rule["pattern"] = json_of(pattern, "pattern")?;
-        }
+    /// The text of a request: these members and the filter.
+    fn request(&self, mut rule: Value) -> Result<String> {
         for (name, text) in [("cesql", &self.cesql), ("sql", &self.sql), ("tags", &self.tags)] {
             if let Some(text) = text {
                 rule[name] = text.as_str().into();
             }
         }
-        Ok(rule)
+        with_pattern(&rule, self.pattern.as_deref())
     }
 }
 
@@ -116,8 +112,8 @@ struct CreateArgs {
 
 impl CreateArgs {
     /// The rule in JSON.
-    fn rule(&self) -> Result<Value> {
-        let mut rule = self.filter.rule()?;
+    fn rule(&self) -> Result<String> {
+        let mut rule = json!({});
         self.timing.write(&mut rule);
         if self.skip_missed {
             rule["missed"] = "skip".into();
@@ -138,7 +134,7 @@ impl CreateArgs {
         if let Some(hours) = self.hours {
             rule["start"] = json!({"timestamp": ago(hours)});
         }
-        Ok(rule)
+        self.filter.request(rule)
     }
 }
 
@@ -254,7 +250,8 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             server.out.show(&server.get(&format!("{base}/rules/{name}"))?)
         }
         RuleCommand::Create(args) => {
-            server.out.show(&server.put(&format!("{base}/rules/{}", args.name), &args.rule()?)?)
+            let path = format!("{base}/rules/{}", args.name);
+            server.out.show(&server.ask("PUT", &path, JSON, &args.rule()?)?)
         }
         RuleCommand::Delete { name } => {
             server.ask("DELETE", &format!("{base}/rules/{name}"), JSON, "").map(|_| ())
@@ -281,16 +278,14 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             })
         }
         RuleCommand::Test { filter, event: Some(event), .. } => {
-            let mut test = filter.rule()?;
-            test["event"] = event.into();
-            let answer = server.query("/v1/test-pattern", &test.to_string())?;
+            let test = filter.request(json!({ "event": event }))?;
+            let answer = server.query("/v1/test-pattern", &test)?;
             let verdict = if answer["matched"] == true { "yes" } else { "no" };
             server.out.tell(&answer, || say(&format!("{verdict}: {}", text(&answer["reason"]))))
         }
         RuleCommand::DryRun { filter, hours } => {
-            let rule = filter.rule()?;
             let path = format!("{base}/dry-run?limit=5&fromMs={}", ago(hours));
-            let answer = server.query(&path, &rule.to_string())?;
+            let answer = server.query(&path, &filter.request(json!({}))?)?;
             server.out.tell(&answer, || {
                 say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
                 list(&answer["samples"]).try_for_each(|found| say(&found["event"].to_string()))

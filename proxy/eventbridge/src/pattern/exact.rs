@@ -1,0 +1,76 @@
+//! Patterns inside other JSON documents. `serde_json` rounds numbers and drops a key that is there twice, so a pattern
+//! that it would change is passed to it as text.
+
+use std::collections::HashSet;
+
+use crate::decimal::Decimal;
+use crate::json::{self, Json, Value};
+
+/// The document with each such `pattern` as a string, at its top and in its `rules`; none if there is no such pattern.
+pub fn keep_exact(document: &[u8]) -> Option<String> {
+    let top = json::parse(document).ok()?;
+    let mut patterns: Vec<&Json<'_>> = member(&top, "pattern").into_iter().collect();
+    if let Some(Json { value: Value::Array(rules), .. }) = member(&top, "rules") {
+        patterns.extend(rules.iter().filter_map(|rule| member(rule, "pattern")));
+    }
+    patterns.retain(|pattern| !survives(pattern));
+    if patterns.is_empty() {
+        return None;
+    }
+    patterns.sort_by_key(|pattern| pattern.at);
+    let text = std::str::from_utf8(document).ok()?;
+    let (mut out, mut done) = (String::new(), 0);
+    for pattern in patterns {
+        out.push_str(&text[done..pattern.at]);
+        json::write_text(&pattern.to_text(), &mut out);
+        done = pattern.end;
+    }
+    Some(out + &text[done..])
+}
+
+fn member<'j, 'a>(object: &'j Json<'a>, key: &str) -> Option<&'j Json<'a>> {
+    let Value::Object(members) = &object.value else { return None };
+    members.iter().rfind(|member| member.key == key).map(|member| &member.value)
+}
+
+fn survives(json: &Json<'_>) -> bool {
+    match &json.value {
+        Value::Null | Value::Bool(_) | Value::Text(_) => true,
+        Value::Number(number) => {
+            let reread = |text: &str| Some(text.parse::<serde_json::Number>().ok()?.to_string());
+            // Once in the request, and again when the rule is loaded.
+            let last = reread(number).and_then(|stored| reread(&stored));
+            last.is_some_and(|last| Decimal::parse(&last) == Decimal::parse(number))
+        }
+        Value::Array(items) => items.iter().all(survives),
+        Value::Object(members) => {
+            let mut keys = HashSet::new();
+            members.iter().all(|member| keys.insert(&member.key) && survives(&member.value))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pattern_that_would_change_becomes_text() {
+        for (document, expected) in [
+            (r#"{"pattern": {"a": [1.10, 3e2, -0, 18446744073709551615]}}"#, None),
+            (r#"{"other": {"a": [123456789012345678901]}}"#, None),
+            (
+                r#"{"pattern": {"a": [123456789012345678901]}, "b": 1}"#,
+                Some(r#"{"pattern": "{\"a\":[123456789012345678901]}", "b": 1}"#),
+            ),
+            (
+                r#"{"rules": [{"pattern": {"a": [1]}}, {"pattern": {"a": [1], "a": [2]}}]}"#,
+                Some(
+                    r#"{"rules": [{"pattern": {"a": [1]}}, {"pattern": "{\"a\":[1],\"a\":[2]}"}]}"#,
+                ),
+            ),
+        ] {
+            assert_eq!(keep_exact(document.as_bytes()).as_deref(), expected, "{document}");
+        }
+    }
+}
