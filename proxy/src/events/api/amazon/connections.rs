@@ -1,5 +1,6 @@
 //! Connections and API destinations.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eventbridge::rule::{
@@ -166,44 +167,49 @@ fn auth_out(auth: &Auth) -> Value {
     }
 }
 
-/// A secret that is left out stays as it was `before`, so that what was described can be sent back.
+/// What is left out stays as it was `before`: a secret is changed alone, or what was described is sent back.
 fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth, Problem> {
     let given = input.0.get("AuthParameters").cloned().unwrap_or_default();
-    let text = |part: &Value, name: &str| part[name].as_str().unwrap_or_default().to_owned();
-    let secret = |part: &Value, name: &str, is_kept: bool| match part[name].as_str() {
-        None if is_kept => HIDDEN.to_owned(),
-        _ => text(part, name),
+    // As it is shown, so the stars in it keep its secrets.
+    let known = serde_json::to_value(before).unwrap_or_default();
+    let text = |given: &Value, field: &str| {
+        given.as_str().or_else(|| known[field].as_str()).unwrap_or_default().to_owned()
     };
     if let Some(basic) = given.get("BasicAuthParameters") {
         return Ok(Auth::Basic {
-            username: text(basic, "Username"),
-            password: secret(basic, "Password", matches!(before, Some(Auth::Basic { .. }))),
+            username: text(&basic["Username"], "username"),
+            password: text(&basic["Password"], "password"),
         });
     }
     if let Some(key) = given.get("ApiKeyAuthParameters") {
         return Ok(Auth::ApiKey {
-            name: text(key, "ApiKeyName"),
-            value: secret(key, "ApiKeyValue", matches!(before, Some(Auth::ApiKey { .. }))),
+            name: text(&key["ApiKeyName"], "name"),
+            value: text(&key["ApiKeyValue"], "value"),
         });
     }
     if let Some(oauth) = given.get("OAuthParameters") {
-        let client = &oauth["ClientParameters"];
+        let (client_in, scope, mut parameters) = match before.cloned() {
+            Some(Auth::Oauth { client_in, scope, parameters, .. }) => {
+                (client_in, scope, parameters)
+            }
+            _ => (ClientIn::Body, None, BTreeMap::new()),
+        };
+        if let Some(http) = oauth.get("OAuthHttpParameters") {
+            let pair = |one: &Value| {
+                let name = one["Key"].as_str()?;
+                let value = one["Value"].as_str().or_else(|| known["parameters"][name].as_str());
+                Some((name.to_owned(), value.unwrap_or_default().to_owned()))
+            };
+            parameters =
+                http["BodyParameters"].as_array().into_iter().flatten().filter_map(pair).collect();
+        }
         return Ok(Auth::Oauth {
-            endpoint: text(oauth, "AuthorizationEndpoint"),
-            client_id: text(client, "ClientID"),
-            client_secret: secret(
-                client,
-                "ClientSecret",
-                matches!(before, Some(Auth::Oauth { .. })),
-            ),
-            client_in: ClientIn::Body,
-            scope: None,
-            parameters: oauth["OAuthHttpParameters"]["BodyParameters"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(|one| (text(one, "Key"), text(one, "Value")))
-                .collect(),
+            endpoint: text(&oauth["AuthorizationEndpoint"], "endpoint"),
+            client_id: text(&oauth["ClientParameters"]["ClientID"], "clientId"),
+            client_secret: text(&oauth["ClientParameters"]["ClientSecret"], "clientSecret"),
+            client_in,
+            scope,
+            parameters,
         });
     }
     let kept = before.filter(|_| given[INVOCATION].is_object()).cloned();
@@ -233,4 +239,37 @@ fn parameters_in(given: &Value, before: &[HttpParameter]) -> Vec<HttpParameter> 
         }
     }
     parameters
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_changed_alone() {
+        let oauth = json!({"type": "oauth", "endpoint": "https://a/token", "clientId": "we",
+            "clientSecret": HIDDEN, "scope": "events", "parameters": {"audience": HIDDEN}});
+        for (mut auth, secret, given) in [
+            (
+                json!({"type": "basic", "username": "ann", "password": HIDDEN}),
+                "password",
+                json!({"BasicAuthParameters": {"Password": "new"}}),
+            ),
+            (
+                json!({"type": "apiKey", "name": "x-key", "value": HIDDEN}),
+                "value",
+                json!({"ApiKeyAuthParameters": {"ApiKeyValue": "new"}}),
+            ),
+            (
+                oauth,
+                "clientSecret",
+                json!({"OAuthParameters": {"ClientParameters": {"ClientSecret": "new"}}}),
+            ),
+        ] {
+            let before: Auth = serde_json::from_value(auth.clone()).unwrap();
+            let input = Input([("AuthParameters".to_owned(), given)].into_iter().collect());
+            auth[secret] = "new".into();
+            assert_eq!(json!(auth_in(&input, Some(&before)).unwrap()), auth);
+        }
+    }
 }
