@@ -119,6 +119,8 @@ fn request(auth: &Auth) -> Result<Request<Bytes>, String> {
         }
     }
     form.extend(scope.as_deref().map(|scope| ("scope", scope)));
+    // Amazon's users have to name `grant_type` themselves, and servers refuse a field that is there twice.
+    form.retain(|(name, _)| !parameters.contains_key(*name));
     form.extend(parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     let form: Vec<String> =
         form.iter().map(|(name, value)| format!("{}={}", encoded(name), encoded(value))).collect();
@@ -147,5 +149,13 @@ mod tests {
         let (header, form) = ask("header");
         assert_eq!(header.unwrap(), format!("Basic {}", BASE64.encode("we%3A1:a%20b")).as_str());
         assert_eq!(form, "grant_type=client_credentials&audience=x");
+    }
+
+    #[test]
+    fn no_field_is_sent_twice() {
+        let auth = json!({"type": "oauth", "endpoint": "https://a/token", "clientId": "we",
+            "clientSecret": "s", "parameters": {"grant_type": "client_credentials"}});
+        let form = request(&serde_json::from_value(auth).unwrap()).unwrap().into_body();
+        assert_eq!(form, "client_id=we&client_secret=s&grant_type=client_credentials");
     }
 }
