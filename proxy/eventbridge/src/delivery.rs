@@ -162,7 +162,8 @@ pub fn verdict(status: u16) -> Verdict {
 #[derive(Debug, Default)]
 pub struct Breaker {
     failures: u32,
-    open: Option<Open>,
+    /// For first attempts and for later ones. Events that always fail must not use up the probes of those that may pass.
+    open: Option<[Open; 2]>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -187,9 +188,10 @@ const LONGEST_PAUSE_MS: i64 = 30_000;
 const PROBE_MS_MAX: i64 = 300_000;
 
 impl Breaker {
-    /// Asked before each request; whoever is let go tells how it ended.
-    pub fn pass(&mut self, now_ms: i64) -> Pass {
+    /// Asked before each request, for an event that may have failed before; whoever is let go tells how it ended.
+    pub fn pass(&mut self, is_retry: bool, now_ms: i64) -> Pass {
         let Some(open) = &mut self.open else { return Pass::Go };
+        let open = &mut open[usize::from(is_retry)];
         if now_ms < open.until_ms {
             let soon_ms = now_ms + FIRST_PAUSE_MS / 4;
             return Pass::Wait { until_ms: if open.probing { soon_ms } else { open.until_ms } };
@@ -199,26 +201,22 @@ impl Breaker {
         Pass::Go
     }
 
-    pub fn ended(&mut self, well: bool, now_ms: i64) {
+    pub fn ended(&mut self, is_retry: bool, well: bool, now_ms: i64) {
         if well {
             *self = Self::default();
             return;
         }
-        self.failures = self.failures.saturating_add(1);
-        let pause_ms = match self.open {
+        let paused = |pause_ms| Open { until_ms: now_ms + pause_ms, pause_ms, probing: false };
+        if let Some(open) = &mut self.open {
+            let open = &mut open[usize::from(is_retry)];
             // Requests that were on their way say nothing new.
-            Some(open) if !open.probing => return,
-            Some(open) => (open.pause_ms * 2).min(LONGEST_PAUSE_MS),
-            None if self.failures < FAILURES_MAX => return,
-            None => FIRST_PAUSE_MS,
-        };
-        self.open = Some(Open { until_ms: now_ms + pause_ms, pause_ms, probing: false });
-    }
-
-    /// An event failed that has failed before. That may be the event's fault, so it does not stop the others.
-    pub fn failed_again(&mut self, now_ms: i64) {
-        if self.is_open() {
-            self.ended(false, now_ms);
+            if open.probing {
+                *open = paused((open.pause_ms * 2).min(LONGEST_PAUSE_MS));
+            }
+        } else if !is_retry {
+            // That an event fails again may be its own fault, so it does not stop the others.
+            self.failures += 1;
+            self.open = (self.failures >= FAILURES_MAX).then(|| [paused(FIRST_PAUSE_MS); 2]);
         }
     }
 
@@ -540,17 +538,17 @@ mod tests {
         let mut breaker = Breaker::default();
         let mut sent = Vec::new();
         for now_ms in (0..100_000).step_by(100) {
-            if breaker.pass(now_ms) == Pass::Go {
+            if breaker.pass(false, now_ms) == Pass::Go {
                 sent.push(now_ms);
-                breaker.ended(false, now_ms);
+                breaker.ended(false, false, now_ms);
             }
         }
         assert_eq!(sent[..13], [0, 100, 200, 300, 400, 500, 600, 700, 800, 900, 1900, 3900, 7900]);
         assert_eq!(sent.len(), 17);
-        assert_eq!(breaker.pass(200_000), Pass::Go);
-        assert!(matches!(breaker.pass(200_000), Pass::Wait { .. }), "one probe at a time");
-        breaker.ended(true, 200_010);
-        assert_eq!((breaker.pass(200_010), breaker.is_open()), (Pass::Go, false));
+        assert_eq!(breaker.pass(false, 200_000), Pass::Go);
+        assert!(matches!(breaker.pass(false, 200_000), Pass::Wait { .. }), "one probe at a time");
+        breaker.ended(false, true, 200_010);
+        assert_eq!((breaker.pass(false, 200_010), breaker.is_open()), (Pass::Go, false));
     }
 
     #[test]
@@ -701,9 +699,23 @@ mod tests {
     #[test]
     fn one_event_that_always_fails_opens_no_breaker() {
         let mut breaker = Breaker::default();
-        breaker.ended(false, 0);
-        (1..100).for_each(|now_ms| breaker.failed_again(now_ms));
-        assert_eq!(breaker.pass(100), Pass::Go);
+        breaker.ended(false, false, 0);
+        (1..100).for_each(|now_ms| breaker.ended(true, false, now_ms));
+        assert_eq!(breaker.pass(false, 100), Pass::Go);
+    }
+
+    #[test]
+    fn many_events_that_always_fail_do_not_keep_a_new_one_waiting() {
+        let mut breaker = Breaker::default();
+        (0..30).for_each(|_| breaker.ended(false, false, 0));
+        let mut probes = 0;
+        for now_ms in (0..100_000).step_by(100) {
+            if breaker.pass(true, now_ms) == Pass::Go {
+                breaker.ended(true, false, now_ms);
+                probes += 1;
+            }
+        }
+        assert_eq!((probes, breaker.pass(false, 100_000)), (7, Pass::Go));
     }
 
     #[test]

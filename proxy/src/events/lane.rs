@@ -107,11 +107,7 @@ impl Way {
     }
 
     fn ended(&self, verdict: Verdict, failures_before: u32, now_ms: i64) {
-        let mut breaker = self.breaker.lock();
-        match verdict {
-            Verdict::Again if failures_before > 0 => breaker.failed_again(now_ms),
-            _ => breaker.ended(verdict != Verdict::Again, now_ms),
-        }
+        self.breaker.lock().ended(failures_before > 0, verdict != Verdict::Again, now_ms);
     }
 
     /// Resolves when those that wait for a place now have got one. A batch does not fill without further events.
@@ -353,7 +349,7 @@ impl Lane {
             Err(wait_ms) => return Turn::Later { at_ms: now_ms + wait_ms },
         }
         let now_ms = clock::now_ms();
-        let pass = way.breaker.lock().pass(now_ms);
+        let pass = way.breaker.lock().pass(job.failures > 0, now_ms);
         let Pass::Wait { until_ms } = pass else { return Turn::Go(place) };
         let at_ms = until_ms.min(way.aim.target.retry.overdue_ms(job.first_ms));
         if at_ms <= now_ms {
