@@ -369,3 +369,14 @@ fn a_rule_keeps_all_digits_of_its_pattern() {
     said(proxy, &["event", "put", "-t", "order", DATA]);
     assert_eq!(target.wait_for(1)[0].body, DATA);
 }
+
+#[test]
+fn an_event_with_indented_data_is_one_line_of_a_file() {
+    let ((_server, data), proxy, _) = start(TAKES);
+    said(proxy, &["rule", "create", "r", "--file", "all"]);
+    said(proxy, &["event", "put", "-t", "order", "{\r\n  \"a\": \"b\\n\"\r\n}"]);
+    let read = || std::fs::read_to_string(data.path().join("events/all")).ok();
+    let text = until("a line", || read().filter(|text| text.ends_with('\n')));
+    let event: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert_eq!(event["data"], json!({"a": "b\n"}));
+}

@@ -230,11 +230,8 @@ fn lines(aim: &Aim, jobs: &[Job]) -> Attempt<Vec<u8>> {
     let mut lines = Vec::new();
     for job in jobs {
         let event = leaving(aim, job)?;
-        let line = match text(aim, "body", &event)? {
-            Some(made) => made.replace('\n', " "),
-            None => event.to_json(),
-        };
-        lines.extend_from_slice(line.as_bytes());
+        let line = text(aim, "body", &event)?.unwrap_or_else(|| event.to_json());
+        lines.extend_from_slice(line.replace(['\r', '\n'], " ").as_bytes());
         lines.push(b'\n');
     }
     Ok(lines)
