@@ -38,6 +38,11 @@ pub struct Event {
 pub enum EventError {
     #[error("the event has no `{0}`, which every CloudEvent must have")]
     Missing(&'static str),
+    #[error(
+        "the event has no `specversion`: send its attributes as `ce-` headers, or all of it with the \
+         content type application/cloudevents+json"
+    )]
+    NoMode,
     #[error("the attribute `{name}` {what}")]
     Attribute { name: String, what: &'static str },
     #[error("the event is {0}")]

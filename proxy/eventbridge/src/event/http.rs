@@ -9,6 +9,8 @@ use super::{Event, EventError, wrong};
 pub const STRUCTURED: &str = "application/cloudevents+json";
 pub const BATCH: &str = "application/cloudevents-batch+json";
 const PREFIX: &str = "ce-";
+/// How Windows begins a file in UTF-8.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// What a request held: one event, or a batch in which each stands for itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,9 +32,11 @@ pub fn read<'a>(
         .map(|(_, value)| String::from_utf8_lossy(value));
     let essence = content_type.as_deref().and_then(|value| value.split(';').next());
     let essence = essence.unwrap_or_default().trim().to_ascii_lowercase();
+    let document =
+        || body.slice(if body.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 }..);
     match &*essence {
-        STRUCTURED => Event::from_json(&body).map(Received::One),
-        BATCH => Event::from_json_batch(&body).map(Received::Batch),
+        STRUCTURED => Event::from_json(&document()).map(Received::One),
+        BATCH => Event::from_json_batch(&document()).map(Received::Batch),
         other if other.starts_with("application/cloudevents") => {
             Err(EventError::ContentType(other.into()))
         }
@@ -57,12 +61,15 @@ impl Event {
                 None => continue,
             };
             let value = std::str::from_utf8(value).map_err(|_| wrong(name, "is not UTF-8"))?;
-            let value = if name == "datacontenttype" { value.into() } else { decode(name, value)? };
-            event.set(name, &value)?;
+            let decoded =
+                if name == "datacontenttype" { value.into() } else { decode(name, value)? };
+            // SDKs that do not encode headers send the `%20` of a URI as it is, and no URI has a blank.
+            let is_raw = matches!(name, "source" | "dataschema") && decoded.contains(' ');
+            event.set(name, if is_raw { value } else { &decoded })?;
             version |= name == "specversion";
         }
         if !version {
-            return Err(EventError::Missing("specversion"));
+            return Err(EventError::NoMode);
         }
         event.check()?;
         event.data = (!body.is_empty()).then(|| body.into());

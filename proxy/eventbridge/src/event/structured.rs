@@ -120,7 +120,12 @@ fn read(json: &Json<'_>, document: &Bytes) -> Result<Event, EventError> {
             return Err(wrong(name, "is there twice"));
         }
         match (name, &member.value.value) {
-            ("data" | "data_base64", _) if data.is_some() => {
+            // Serialisers write both members, and null for the one that they do not use.
+            ("data_base64", Value::Null) => {}
+            ("data", Value::Null) if data.is_some() => {}
+            ("data" | "data_base64", _)
+                if data.is_some_and(|it: &Json<'_>| it.value != Value::Null) =>
+            {
                 return Err(wrong(name, "is one too many: an event has `data` or `data_base64`"));
             }
             ("data", _) => data = Some(&member.value),

@@ -62,6 +62,36 @@ fn data_of_every_kind_survives_json() {
 }
 
 #[test]
+fn what_other_writers_send_is_read() {
+    let read = |headers: &[(&str, &str)], body: String| {
+        let headers = headers.iter().map(|(name, value)| (*name, value.as_bytes()));
+        match http::read(headers, body.into())? {
+            Received::One(event) => Ok::<_, EventError>(event),
+            Received::Batch(_) => panic!("a batch"),
+        }
+    };
+    for (mark, data) in [
+        ("", r#""data":1,"data_base64":null"#),
+        ("", r#""data_base64":null,"data":1"#),
+        ("", r#""data":null,"data_base64":"MQ==""#),
+        ("", r#""data_base64":"MQ==","data":null"#),
+        ("\u{feff}", r#""data":1"#),
+    ] {
+        let body =
+            format!(r#"{mark}{{"specversion":"1.0","id":"1","source":"s","type":"t",{data}}}"#);
+        let event = read(&[("content-type", http::STRUCTURED)], body).unwrap();
+        assert_eq!(event.data.as_deref(), Some(&b"1"[..]), "{data}");
+    }
+    for source in ["/a%20b", "/a%2520b"] {
+        let headers =
+            [("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-type", "t"), ("ce-source", source)];
+        assert_eq!(read(&headers, String::new()).unwrap().source, "/a%20b");
+    }
+    let plain = read(&[("content-type", "application/json")], order().to_json());
+    assert_eq!(plain, Err(EventError::NoMode));
+}
+
+#[test]
 fn errors_name_the_attribute() {
     for (document, expected) in [
         (r#"{"id":"1","source":"s","type":"t"}"#, "the event has no `specversion`"),
