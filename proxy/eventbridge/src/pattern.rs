@@ -111,7 +111,9 @@ impl Pattern {
 
     /// Why an event matches or does not.
     pub fn explain(&self, event: &Event) -> Explanation {
-        explain::explain(self, &view::of(event))
+        let mut explanation = explain::explain(self, &view::of(event));
+        explain::note_data(&mut explanation, event);
+        explanation
     }
 
     pub fn explain_document(&self, document: &[u8]) -> Result<Explanation, JsonError> {

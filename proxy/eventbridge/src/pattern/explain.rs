@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::tree::{Term, Tree};
 use super::{Expr, Field, Pattern};
 use crate::decimal::Decimal;
+use crate::event::{DataForm, Event};
 use crate::json::{self, Json, Value};
 
 /// Values shown for one predicate.
@@ -49,6 +50,21 @@ pub(super) fn explain(pattern: &Pattern, event: &Json<'_>) -> Explanation {
         (false, _) => refusal(&predicates),
     };
     Explanation { matched, reason, predicates }
+}
+
+/// Adds the cause where a pattern finds no fields because the data is not read as JSON.
+pub(super) fn note_data(explanation: &mut Explanation, event: &Event) {
+    let is_opaque = matches!(event.data_form(), DataForm::Text(_) | DataForm::Bytes(_));
+    let is_missed = |finding: &Finding| !finding.matched && finding.path.starts_with("data.");
+    if explanation.matched || !is_opaque || !explanation.predicates.iter().any(is_missed) {
+        return;
+    }
+    explanation.reason += &match &event.datacontenttype {
+        Some(kind) if !event.says_json() => {
+            format!(" The data is not read as JSON: its content type is {kind}.")
+        }
+        _ => " The data is not valid JSON.".to_owned(),
+    };
 }
 
 fn refusal(predicates: &[Finding]) -> String {

@@ -23,3 +23,18 @@ fn errors_say_where_and_why() {
         assert!(error.message.contains(sentence), "{pattern}: {error}");
     }
 }
+
+#[test]
+fn data_that_is_not_read_as_json_is_named_as_the_cause() {
+    let pattern = Pattern::parse(r#"{"data": {"a": [1]}}"#, Dialect::Ferro).unwrap();
+    for (kind, data, end) in [
+        ("text/plain", r#"{"a": 1}"#, "its content type is text/plain."),
+        ("application/json", r#"{"a": 1,}"#, "The data is not valid JSON."),
+        ("application/json", "{}", "the pattern wants [1]."),
+    ] {
+        let mut event = Event::new("1", "s", "t");
+        (event.datacontenttype, event.data) = (Some(kind.to_owned()), Some(data.into()));
+        let reason = pattern.explain(&event).reason;
+        assert!(reason.ends_with(end), "{reason}");
+    }
+}
