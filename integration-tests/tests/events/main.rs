@@ -6,6 +6,7 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+mod amazon;
 mod apply;
 mod deliveries;
 mod faults;

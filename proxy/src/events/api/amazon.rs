@@ -38,12 +38,25 @@ async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> 
     };
     let kind = "application/x-amz-json-1.1";
     Ok(match outcome {
-        Ok(output) => Reply::new(StatusCode::OK, kind, output.to_string()),
+        Ok(mut output) => {
+            if let Some(region) = request.header("authorization").and_then(signed_region) {
+                set_region(&mut output, region);
+            }
+            Reply::new(StatusCode::OK, kind, output.to_string())
+        }
         Err(Problem { status, message }) => {
             let name = match status {
                 StatusCode::NOT_FOUND => "ResourceNotFoundException",
-                StatusCode::CONFLICT if operation.starts_with("Create") => {
+                StatusCode::CONFLICT
+                    if operation.starts_with("Create") || operation == "StartReplay" =>
+                {
                     "ResourceAlreadyExistsException"
+                }
+                // It is still in use, and asking again does not help.
+                StatusCode::CONFLICT
+                    if matches!(operation, "DeleteEventBus" | "DeleteApiDestination") =>
+                {
+                    "ValidationException"
                 }
                 StatusCode::CONFLICT => "ConcurrentModificationException",
                 StatusCode::NOT_IMPLEMENTED => "UnknownOperationException",
@@ -63,6 +76,34 @@ async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> 
     })
 }
 
+/// The region in `Credential=KEY/DATE/REGION/events/aws4_request`.
+fn signed_region(authorization: &str) -> Option<&str> {
+    authorization.split_once("/aws4_request")?.0.rsplit('/').nth(1)
+}
+
+/// Gives the ARNs of an answer the client's region: Terraform refuses one that does not look like Amazon's. Those of
+/// rules stay as events name them.
+fn set_region(answer: &mut Value, region: &str) {
+    match answer {
+        Value::Array(items) => items.iter_mut().for_each(|item| set_region(item, region)),
+        Value::Object(members) => {
+            for (name, value) in members {
+                match value {
+                    Value::String(arn)
+                        if name.ends_with("Arn")
+                            && arn.starts_with("arn:")
+                            && !arn.contains(":rule/") =>
+                    {
+                        *arn = arn.replacen(&format!(":{REGION}:"), &format!(":{region}:"), 1);
+                    }
+                    other => set_region(other, region),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
 /// The members of a request.
 struct Input(Map<String, Value>);
 
@@ -77,6 +118,11 @@ impl Input {
 
     fn list(&self, name: &str) -> &[Value] {
         self.0.get(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether a list is to have what comes from this bus.
+    fn wants_source(&self, name: &str) -> bool {
+        self.text("EventSourceArn").is_none_or(|arn| last(arn) == name)
     }
 
     /// A bus by its name or its ARN.

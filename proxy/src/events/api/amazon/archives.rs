@@ -32,7 +32,8 @@ pub(super) async fn serve(
     if operation == "ListArchives" {
         let prefix = input.text("NamePrefix").unwrap_or_default();
         let all: Vec<Archive> = bridge.kept_under(&key("archive", &[prefix]));
-        return page(input, "Archives", all.iter().map(shown));
+        let found = all.iter().filter(|archive| input.wants_source(&archive.bus));
+        return page(input, "Archives", found.map(shown));
     }
     let name = input.need("ArchiveName")?;
     check_name("ArchiveName", name)?;

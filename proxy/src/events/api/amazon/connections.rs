@@ -40,7 +40,9 @@ pub(super) async fn destinations(
     if operation == "ListApiDestinations" {
         let prefix = input.text("NamePrefix").unwrap_or_default();
         let all = bridge.plan.read().destinations();
+        let connection = input.text("ConnectionArn").map(arn_name);
         let found = all.iter().filter(|known| known.name.starts_with(prefix));
+        let found = found.filter(|known| connection.is_none() || known.connection == connection);
         return page(input, "ApiDestinations", found.map(destination_out));
     }
     let name = input.need("Name")?;
@@ -52,6 +54,9 @@ pub(super) async fn destinations(
             if operation == "CreateApiDestination" && known.is_some() {
                 let message = format!("there is an API destination `{name}` already");
                 return Err(Problem::new(StatusCode::CONFLICT, message));
+            }
+            if operation == "UpdateApiDestination" && input.text("InvocationEndpoint").is_none() {
+                bridge.need_destination(name)?;
             }
             // Whoever changes one leaves out what stays.
             let text = |member: &str, before: Option<&String>| {
@@ -106,7 +111,10 @@ pub(super) async fn connections(
         let all = bridge.plan.read().connections();
         let prefix = input.text("NamePrefix").unwrap_or_default();
         let found = all.iter().filter(|known| known.name.starts_with(prefix));
-        return page(input, "Connections", found.map(|known| connection_out(known)));
+        let state = input.text("ConnectionState");
+        let found = found.map(|known| connection_out(known));
+        let found = found.filter(|out| state.is_none_or(|state| out["ConnectionState"] == state));
+        return page(input, "Connections", found);
     }
     let name = input.need("Name")?;
     match operation {
