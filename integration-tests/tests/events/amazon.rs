@@ -61,3 +61,25 @@ fn lists_are_filtered_and_errors_have_their_types() {
         assert_eq!(amazon(proxy, operation, input)["__type"], error, "{operation}");
     }
 }
+
+#[test]
+fn targets_stay_while_their_rule_is_put_and_tagged() {
+    let (_server, proxy, target) = start(TAKES);
+    let rule = json!({"Name": "r", "EventPattern": r#"{"id": ["1"]}"#});
+    let arn = amazon(proxy, "PutRule", rule.clone())["RuleArn"].clone();
+    std::thread::scope(|scope| {
+        for n in 0..8 {
+            let (id, url) = (n.to_string(), target.url());
+            for (operation, input) in [
+                ("PutTargets", json!({"Rule": "r", "Targets": [{"Id": id, "Arn": url}]})),
+                ("PutRule", rule.clone()),
+                ("TagResource", json!({"ResourceARN": arn, "Tags": [{"Key": id}]})),
+            ] {
+                scope.spawn(move || amazon(proxy, operation, input));
+            }
+        }
+    });
+    let targets = &amazon(proxy, "ListTargetsByRule", json!({"Rule": "r"}))["Targets"];
+    let tags = &amazon(proxy, "ListTagsForResource", json!({"ResourceARN": arn}))["Tags"];
+    assert_eq!([targets, tags].map(|list| list.as_array().unwrap().len()), [8, 8]);
+}

@@ -340,28 +340,30 @@ async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem>
         return Err(Problem::bad("`EventPattern` or `ScheduleExpression` is missing"));
     }
     let (bus, name) = (input.bus("EventBusName"), input.need("Name")?);
-    let before = bridge.plan.read().rule(bus, name);
-    let mut rule: Rule = match &before {
-        Some(ready) => ready.rule.clone(),
-        None => serde_json::from_value(json!({"bus": bus, "name": name}))
-            .map_err(|error| Problem::bad(error.to_string()))?,
+    let set = |rule: &mut Rule| {
+        rule.description = input.text("Description").unwrap_or_default().to_owned();
+        // As text, in which Amazon's reading of doubled keys counts.
+        rule.pattern = pattern.map(Into::into);
+        rule.schedule = schedule.map(str::to_owned);
+        rule.dialect = Dialect::Aws;
+        // A rule is replaced as a whole, with what Amazon's have not.
+        (rule.cesql, rule.sql, rule.tags) = (None, None, None);
+        (rule.time_zone, rule.missed) = (None, Missed::default());
+        rule.state = match input.text("State") {
+            Some("DISABLED") => State::Disabled,
+            _ => State::Enabled,
+        };
+        Ok(())
     };
-    if before.is_none() {
-        rule.labels = tags::given(input)?;
-    }
-    rule.description = input.text("Description").unwrap_or_default().to_owned();
-    // As text, in which Amazon's reading of doubled keys counts.
-    rule.pattern = pattern.map(Into::into);
-    rule.schedule = schedule.map(str::to_owned);
-    rule.dialect = Dialect::Aws;
-    // A rule is replaced as a whole, with what Amazon's have not.
-    (rule.cesql, rule.sql, rule.tags) = (None, None, None);
-    (rule.time_zone, rule.missed) = (None, Missed::default());
-    rule.state = match input.text("State") {
-        Some("DISABLED") => State::Disabled,
-        _ => State::Enabled,
+    let saved = if bridge.need_rule(bus, name).is_ok() {
+        bridge.change_rule(bus, name, set).await?
+    } else {
+        let new = json!({"bus": bus, "name": name, "labels": tags::given(input)?});
+        let mut rule =
+            serde_json::from_value(new).map_err(|error| Problem::bad(error.to_string()))?;
+        set(&mut rule)?;
+        bridge.save_rule(rule).await?
     };
-    let saved = bridge.save_rule(rule).await?;
     Ok(json!({"RuleArn": rule_arn(&saved.rule.bus, &saved.rule.name)}))
 }
 

@@ -49,18 +49,28 @@ pub(super) async fn serve(
     operation: &str,
     input: &Input,
 ) -> Result<Value, Problem> {
-    let mut tagged = find(bridge, input.need("ResourceARN")?)?;
-    let (Tagged::Bus(Bus { labels, .. }) | Tagged::Rule(Rule { labels, .. })) = &mut tagged;
-    match operation {
-        "ListTagsForResource" => {
-            let tags = labels.iter().map(|(key, value)| json!({"Key": key, "Value": value}));
-            return Ok(json!({"Tags": tags.collect::<Vec<_>>()}));
-        }
-        "TagResource" => labels.extend(given(input)?),
-        _ => labels.retain(|key, _| input.list("TagKeys").iter().all(|gone| gone != key.as_str())),
+    let tagged = find(bridge, input.need("ResourceARN")?)?;
+    if operation == "ListTagsForResource" {
+        let (Tagged::Bus(Bus { labels, .. }) | Tagged::Rule(Rule { labels, .. })) = &tagged;
+        let tags = labels.iter().map(|(key, value)| json!({"Key": key, "Value": value}));
+        return Ok(json!({"Tags": tags.collect::<Vec<_>>()}));
     }
+    let change = |labels: &mut Labels| {
+        match operation {
+            "TagResource" => labels.extend(given(input)?),
+            _ => labels
+                .retain(|key, _| input.list("TagKeys").iter().all(|gone| gone != key.as_str())),
+        }
+        Ok(())
+    };
     match tagged {
-        Tagged::Bus(bus) => bridge.save_bus(bus).await.map(|_| json!({})),
-        Tagged::Rule(rule) => bridge.save_rule(rule).await.map(|_| json!({})),
+        Tagged::Bus(mut bus) => {
+            change(&mut bus.labels)?;
+            bridge.save_bus(bus).await.map(|_| json!({}))
+        }
+        Tagged::Rule(Rule { bus, name, .. }) => {
+            let changed = bridge.change_rule(&bus, &name, |rule| change(&mut rule.labels)).await;
+            changed.map(|_| json!({}))
+        }
     }
 }
