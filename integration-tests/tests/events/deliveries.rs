@@ -380,3 +380,15 @@ fn an_event_with_indented_data_is_one_line_of_a_file() {
     let event: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
     assert_eq!(event["data"], json!({"a": "b\n"}));
 }
+
+#[test]
+fn a_full_list_has_the_oldest_dead_letters_of_all_queues_and_says_so() {
+    let (_server, proxy, target) = start(REFUSES);
+    rule(proxy, "r", &target.with(json!({"order": "key"})));
+    put(proxy, 0..40, 1);
+    let all = dead_letters(proxy, 40);
+    assert!(all.is_sorted_by_key(|dead| dead["diedMs"].as_i64()));
+    let first = ask(proxy, "GET", "/v1/buses/default/dead-letters?limit=5", &Value::Null);
+    assert_eq!(first["deadLetters"], json!(all[..5]));
+    assert!(said(proxy, &["event", "dead"]).contains("these are the oldest 20"));
+}

@@ -304,7 +304,7 @@ impl Bridge {
         Ok(json!({"events": sample.events(), "passedOver": passed_over, "schema": sample.schema()}))
     }
 
-    /// Dead letters of a bus, with the reasons.
+    /// The oldest dead letters of a bus in a stretch of time, with the reasons.
     pub(super) async fn dead_letters(
         &self,
         bus: &str,
@@ -315,22 +315,27 @@ impl Bridge {
         let topic = format!("{DEAD_PREFIX}{bus}");
         let mut dead = Vec::new();
         let queues = self.queues_of(&topic).await?;
-        self.look(&queues, span, |queue, record, records| {
-            if let (Some(parked), Ok(event)) =
-                (Parked::read(record.properties), read_event(&topic, record, records))
-            {
-                let text = |name| properties::get_str(record.properties, name);
-                dead.push(json!({
-                    "rule": parked.rule, "target": parked.target, "delivery": parked.id,
-                    "attempts": parked.failures, "error": parked.error, "why": text(WHY),
-                    "status": text(STATUS).and_then(|status| status.parse::<u16>().ok()),
-                    "diedMs": record.store_timestamp,
-                    "event": found(record, &queue.broker, &event).event,
-                }));
-            }
-            if dead.len() < limit { More::Yes } else { More::No }
-        })
-        .await?;
+        for queue in &queues {
+            let enough = dead.len() + limit;
+            self.look(std::slice::from_ref(queue), span, |queue, record, records| {
+                if let (Some(parked), Ok(event)) =
+                    (Parked::read(record.properties), read_event(&topic, record, records))
+                {
+                    let text = |name| properties::get_str(record.properties, name);
+                    dead.push(json!({
+                        "rule": parked.rule, "target": parked.target, "delivery": parked.id,
+                        "attempts": parked.failures, "error": parked.error, "why": text(WHY),
+                        "status": text(STATUS).and_then(|status| status.parse::<u16>().ok()),
+                        "diedMs": record.store_timestamp,
+                        "event": found(record, &queue.broker, &event).event,
+                    }));
+                }
+                if dead.len() < enough { More::Yes } else { More::No }
+            })
+            .await?;
+        }
+        dead.sort_by_key(|letter| letter["diedMs"].as_i64());
+        dead.truncate(limit);
         Ok(dead)
     }
 }

@@ -1,6 +1,7 @@
 //! Events: putting them, finding them, and what became of them.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
@@ -117,7 +118,8 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                     text(&event["source"]),
                 ]
             };
-            server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row)
+            server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row)?;
+            note_limit(&found["events"], limit)
         }
         EventCommand::Dead { hours, limit } => {
             let found =
@@ -126,7 +128,8 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 let target = format!("{}/{}", text(&dead["rule"]), text(&dead["target"]));
                 [time(&dead["diedMs"]), text(&dead["event"]["id"]), target, text(&dead["error"])]
             };
-            server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row)
+            server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row)?;
+            note_limit(&found["deadLetters"], limit)
         }
         EventCommand::Redrive { rule, target } => {
             let mut path = format!("{base}/redrive?");
@@ -148,6 +151,16 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
         }
         EventCommand::Counters => counters(server),
     }
+}
+
+/// Who looks for a new event in a full list learns why it is not there.
+fn note_limit(found: &Value, limit: usize) -> Result<()> {
+    if list(found).count() == limit {
+        let note =
+            format!("these are the oldest {limit}: raise --limit or lower --hours for newer ones");
+        writeln!(std::io::stderr(), "{note}")?;
+    }
+    Ok(())
 }
 
 fn counters(server: &Server) -> Result<()> {
