@@ -1,11 +1,12 @@
 //! Files for `ferromq apply`.
 
-use integration_tests::cluster::{Standalone, ferromq};
+use integration_tests::cluster::{Standalone, ferromq, workspace};
 use integration_tests::wire::Wire;
 use protocol::header::topic::GetTopicConfig;
 use serde_json::{Value, json};
 
-use super::target::{ask, try_ask};
+use super::deliveries::{said, start};
+use super::target::{TAKES, ask, try_ask};
 
 #[test]
 fn a_file_is_read_as_windows_saves_it_or_refused_with_the_cause() {
@@ -58,4 +59,21 @@ fn the_first_changes_of_a_cluster_may_come_at_the_same_time() {
     let (_, config) = Wire::connect(server.broker).unwrap().ask(&rules).unwrap();
     let shown = String::from_utf8(config).unwrap();
     assert!(shown.contains("COMPACTION"), "{shown}");
+}
+
+#[test]
+fn the_yaml_of_the_manual_is_applied_and_a_wrong_entry_is_named() {
+    let ((_server, data), proxy, _) = start(TAKES);
+    let manual = std::fs::read_to_string(workspace().join("docs/events.md")).unwrap();
+    let yaml = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+    let file = data.path().join("all.yaml");
+    let apply = |text: &str| {
+        std::fs::write(&file, text).unwrap();
+        said(proxy, &["apply", "-f", file.to_str().unwrap()])
+    };
+    let wrong = apply(&yaml.replace("order: key", "ordre: key"));
+    assert!(wrong.contains("rules[0] `big`") && wrong.contains("`ordre`"), "{wrong}");
+    assert!(!wrong.contains("line 1"), "{wrong}");
+    let right = apply(yaml);
+    assert!(right.contains("1 buses, 1 connections, 1 rules"), "{right}");
 }

@@ -1,5 +1,6 @@
 //! The event bridge from the command line: everything goes through the HTTP interface of a proxy.
 
+mod apply;
 mod event;
 mod flags;
 mod print;
@@ -7,15 +8,16 @@ mod rule;
 mod schema;
 pub(crate) mod server;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use apply::ApplyArgs;
 use event::EventArgs;
 use flags::{json_of, read_text};
-use print::{say, text, time};
+use print::{text, time};
 use rule::{RuleArgs, TargetArgs};
 use server::{JSON, Server};
 
@@ -46,7 +48,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Target(args) => args.on.server.watching(|| rule::run_target(args.clone())),
         Command::Connection(args) => args.server.watching(|| connection(args.clone())),
         Command::Schema(args) => args.on.server.watching(|| schema::run(args.clone())),
-        Command::Apply(args) => args.server.watching(|| apply(args.clone())),
+        Command::Apply(args) => args.server.watching(|| apply::run(&args)),
     }
 }
 
@@ -100,15 +102,6 @@ enum ConnectionCommand {
     },
 }
 
-#[derive(Debug, Clone, Args)]
-pub struct ApplyArgs {
-    #[command(flatten)]
-    server: Server,
-    /// A JSON file with `buses`, `connections`, `destinations`, `schemas` and `rules`; `-` is standard input.
-    #[arg(short, long)]
-    file: PathBuf,
-}
-
 fn bus(args: BusArgs) -> Result<()> {
     let server = &args.server;
     match args.command {
@@ -156,19 +149,4 @@ fn connection(args: ConnectionArgs) -> Result<()> {
             server.ask("DELETE", &format!("/v1/connections/{name}"), JSON, "").map(|_| ())
         }
     }
-}
-
-fn apply(args: ApplyArgs) -> Result<()> {
-    let text = read_text(&args.file)?;
-    // The text itself is sent, so that the proxy can name its lines.
-    json_of(&text, &format!("file {}", args.file.display()))?;
-    let answer = args.server.ask("POST", "/v1/apply", JSON, &text)?;
-    let applied = &answer["applied"];
-    let (buses, rules) = (&applied["buses"], &applied["rules"]);
-    let (connections, schemas) = (&applied["connections"], &applied["schemas"]);
-    args.server.out.tell(applied, || {
-        say(&format!(
-            "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas"
-        ))
-    })
 }

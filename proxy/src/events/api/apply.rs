@@ -7,11 +7,14 @@ use eventbridge::rule::{Bus, Connection, Destination, Rule};
 use eventbridge::schema::Saving;
 use remoting::http::Request;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Answer, body, ok};
 use crate::events::Bridge;
 use crate::events::problem::Problem;
+
+/// Entries that one error names.
+const NAMED_MAX: usize = 5;
 
 /// A file that holds everything somebody wants.
 #[derive(Deserialize)]
@@ -29,8 +32,32 @@ struct Wanted {
     rules: Vec<Rule>,
 }
 
+/// Reads the file; an error names the entry, since the file may have been YAML with other lines.
+fn read(request: &Request) -> Result<Wanted, Problem> {
+    body(request).map_err(|problem| match unreadable_entries(request) {
+        Some(entries) => Problem::bad(format!("{entries}: {}", problem.message)),
+        None => problem,
+    })
+}
+
+/// The places of the first entries that cannot be read.
+fn unreadable_entries(request: &Request) -> Option<String> {
+    let lists: serde_json::Map<String, Value> = body(request).ok()?;
+    let mut found = Vec::new();
+    for (list, entries) in &lists {
+        for (at, entry) in entries.as_array()?.iter().enumerate() {
+            if Wanted::deserialize(json!({ list: [entry] })).is_err() {
+                let name = entry["name"].as_str().map(|name| format!(" `{name}`"));
+                found.push(format!("{list}[{at}]{}", name.unwrap_or_default()));
+            }
+        }
+    }
+    found.truncate(NAMED_MAX);
+    (!found.is_empty()).then(|| found.join(", "))
+}
+
 pub(super) async fn apply(bridge: Arc<Bridge>, request: Request) -> Answer {
-    let wanted: Wanted = body(&request)?;
+    let wanted = read(&request)?;
     // What is wrong is said before anything is done.
     for bus in &wanted.buses {
         bus.check().map_err(|invalid| Problem::bad(format!("bus `{}`: {invalid}", bus.name)))?;

@@ -1,0 +1,118 @@
+//! A file in JSON or YAML with buses, connections, schemas and rules.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use serde_json::{Map, Value};
+
+use super::flags::{json_of, read_text};
+use super::print::say;
+use super::server::{JSON, Server};
+use crate::failure::Failure;
+
+#[derive(Debug, Clone, Args)]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    pub(super) server: Server,
+    /// A JSON or YAML file with `buses`, `connections`, `destinations`, `schemas` and `rules`; `-` is standard input.
+    #[arg(short, long)]
+    file: PathBuf,
+}
+
+pub(super) fn run(ApplyArgs { server, file }: &ApplyArgs) -> Result<()> {
+    let text = read_text(file)?;
+    let send = |json: &str| server.ask("POST", "/v1/apply", JSON, json);
+    let answer = if is_yaml(file, &text) {
+        let wanted = from_yaml(&text).with_context(|| format!("cannot read {}", file.display()))?;
+        send(&wanted.to_string()).map_err(without_position)?
+    } else {
+        // The text itself is sent, so that the proxy can name its lines.
+        json_of(&text, &format!("file {}", file.display()))?;
+        send(&text)?
+    };
+    let applied = &answer["applied"];
+    let (buses, rules) = (&applied["buses"], &applied["rules"]);
+    let (connections, schemas) = (&applied["connections"], &applied["schemas"]);
+    server.out.tell(applied, || {
+        say(&format!(
+            "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas"
+        ))
+    })
+}
+
+/// Broken JSON is not read as YAML, which might make something else of it.
+fn is_yaml(file: &Path, text: &str) -> bool {
+    let ending = file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    match ending.as_str() {
+        "json" => false,
+        "yaml" | "yml" => serde_json::from_str::<Value>(text).is_err(),
+        _ => !text.trim_start().starts_with(['{', '[']),
+    }
+}
+
+/// The lists of all documents together.
+fn from_yaml(text: &str) -> Result<Value> {
+    let options = serde_saphyr::options! {
+        // The country `NO` and the postcode `01067` are text.
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        // The lines around a mistake may hold secrets.
+        with_snippet: false,
+    };
+    let documents: Vec<Value> = serde_saphyr::from_str_multiple_with_options(text, options)?;
+    let mut all = Map::new();
+    for document in documents.into_iter().filter(|document| !document.is_null()) {
+        let Value::Object(lists) = document else {
+            bail!("it has lists under names such as `buses:` and `rules:`, and nothing else");
+        };
+        for (name, list) in lists {
+            match (all.entry(&name).or_insert_with(|| Value::Array(Vec::new())), list) {
+                (Value::Array(known), Value::Array(more)) => known.extend(more),
+                (_, Value::Null) => {}
+                _ => bail!("`{name}` is not a list: begin each of its entries with `- `"),
+            }
+        }
+    }
+    ensure!(!all.is_empty(), "it is empty");
+    Ok(Value::Object(all))
+}
+
+/// A position in the JSON that was sent is none in the file.
+fn without_position(mut error: anyhow::Error) -> anyhow::Error {
+    if let Some(Failure::Http { said, .. }) = error.downcast_mut()
+        && let Some(at) = said.rfind(" at line 1 column ")
+    {
+        said.truncate(at);
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn yaml_means_what_its_author_wrote() {
+        let text = "---\nbuses:\nrules:\n- &a {v: [NO, on, 01067, 2026-01-31, 12:30, 5, 1.5, true, null]}\n\
+                    - <<: *a\n---\n# nothing\n---\nrules: [b]\n";
+        let a = json!({"v": ["NO", "on", "01067", "2026-01-31", "12:30", 5, 1.5, true, null]});
+        assert_eq!(from_yaml(text).unwrap(), json!({"buses": [], "rules": [a, a, "b"]}));
+    }
+
+    #[test]
+    fn wrong_yaml_is_refused_without_its_secrets() {
+        for (text, words) in [
+            ("# nothing", "empty"),
+            ("- name: a", "`buses:`"),
+            ("rules:\n  name: a", "`rules` is not a list"),
+            ("rules: []\nrules: []", "line 2"),
+            ("connections:\n- token: open-sesame\n x: [", "line 3"),
+        ] {
+            let said = format!("{:#}", from_yaml(text).unwrap_err());
+            assert!(said.contains(words) && !said.contains("open-sesame"), "{said}");
+        }
+    }
+}
