@@ -1,4 +1,4 @@
-//! Files for `ferromq apply`.
+//! Files for `ferromq apply` and `ferromq event put`.
 
 use integration_tests::cluster::{Standalone, ferromq, workspace};
 use integration_tests::wire::Wire;
@@ -76,4 +76,21 @@ fn the_yaml_of_the_manual_is_applied_and_a_wrong_entry_is_named() {
     assert!(!wrong.contains("line 1"), "{wrong}");
     let right = apply(yaml);
     assert!(right.contains("1 buses, 1 connections, 1 rules"), "{right}");
+}
+
+#[test]
+fn the_data_of_an_event_is_read_from_a_file_as_windows_saves_it() {
+    let ((_server, data), proxy, target) = start(TAKES);
+    let file = data.path().join("order.json");
+    let put = |text: &str| {
+        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&file, wide).unwrap();
+        said(proxy, &["event", "put", "-t", "order", "-f", file.to_str().unwrap()])
+    };
+    said(proxy, &["rule", "create", "r", "--http", &target.url()]);
+    assert!(put("\u{feff}{\"n\": 1,}").contains("order.json is no JSON"));
+    assert!(put("// exported\n{}").contains("order.json is no JSON"));
+    assert!(put("").contains("order.json is empty"));
+    put("\u{feff}{\"é\": 1.10}\r\n");
+    assert_eq!(target.wait_for(1)[0].body, r#"{"é": 1.10}"#);
 }

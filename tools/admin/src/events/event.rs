@@ -2,13 +2,14 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use remoting::clock;
 use serde_json::{Value, json};
 
-use super::flags::{OnBus, ago, with_json, with_pattern};
+use super::flags::{OnBus, ago, json_of, read_text, with_json, with_pattern};
 use super::print::{list, say, text, time};
 use super::server::{JSON, Server, encoded};
 
@@ -38,6 +39,9 @@ struct PutArgs {
     attributes: Vec<String>,
     /// The data: JSON, or text.
     data: Option<String>,
+    /// A file with the data instead; `-` is standard input.
+    #[arg(short, long, conflicts_with = "data")]
+    file: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -176,7 +180,7 @@ fn counters(server: &Server) -> Result<()> {
 }
 
 fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
-    let PutArgs { r#type, source, id, subject, attributes, data } = put;
+    let PutArgs { r#type, source, id, subject, attributes, data, file } = put;
     let id = id.unwrap_or_else(|| format!("{:032x}", rand_id()));
     let mut event = json!({"specversion": "1.0", "id": id, "source": source, "type": r#type,
         "time": clock::rfc3339(clock::now_ms())});
@@ -189,6 +193,10 @@ fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
             .with_context(|| format!("`{attribute}` is not NAME=VALUE"))?;
         event[name] = value.into();
     }
+    let data = match file {
+        Some(file) => Some(read_data(&file, event["datacontenttype"].as_str())?),
+        None => data,
+    };
     let event = match data {
         Some(data) if serde_json::from_str::<Value>(&data).is_ok() => {
             with_json(&event, "data", &data)
@@ -199,6 +207,18 @@ fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
     let kind = "application/cloudevents+json";
     server.ask("POST", &format!("{base}/events"), kind, &event)?;
     server.out.tell(&json!({ "id": id }), || say(&id))
+}
+
+/// Broken JSON is refused: as text it would be put, and match no pattern.
+fn read_data(file: &Path, content_type: Option<&str>) -> Result<String> {
+    let text = read_text(file)?;
+    ensure!(!text.is_empty(), "the file {} is empty", file.display());
+    let is_named_json = file.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json"));
+    let looks_like_json = || is_named_json || text.trim_start().starts_with(['{', '[']);
+    if content_type.map_or_else(looks_like_json, |kind| kind.contains("json")) {
+        json_of(&text, &format!("file {}", file.display()))?;
+    }
+    Ok(text)
 }
 
 fn rand_id() -> u128 {
