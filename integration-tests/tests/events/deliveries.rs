@@ -392,3 +392,11 @@ fn a_full_list_has_the_oldest_dead_letters_of_all_queues_and_says_so() {
     assert_eq!(first["deadLetters"], json!(all[..5]));
     assert!(said(proxy, &["event", "dead"]).contains("these are the oldest 20"));
 }
+
+#[test]
+fn a_wrong_name_is_explained_and_stands_for_no_other() {
+    let (_server, proxy, _) = start(TAKES);
+    assert!(said(proxy, &["rule", "create", "my rule"]).contains("a name has letters"));
+    said(proxy, &["rule", "create", "r"]);
+    assert!(said(proxy, &["rule", "delete", "r#2"]).contains("has no rule `r#2`"));
+}

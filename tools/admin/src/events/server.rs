@@ -51,7 +51,12 @@ pub(crate) struct Server {
 struct DryRun(String);
 
 pub(crate) fn encoded(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    encoded_but(text, b"")
+}
+
+fn encoded_but(text: &str, kept: &[u8]) -> String {
+    let plain =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.contains(&byte);
     text.bytes().fold(String::new(), |mut out, byte| {
         if plain(byte) {
             out.push(char::from(byte));
@@ -175,6 +180,8 @@ impl Server {
             Some(tls) => Box::new(tls.connect_blocking(host.trim_matches(['[', ']']), stream)?),
             None => Box::new(stream),
         };
+        // The proxy says what is wrong with a name, if the request reaches it whole.
+        let path = encoded_but(path, b"/?&=%");
         let (length, user) = (body.len(), authorization(&context));
         let request = format!(
             "{method} {path} HTTP/1.1\r\nhost: {address}\r\ncontent-type: {kind}\r\n\
