@@ -400,3 +400,20 @@ fn a_wrong_name_is_explained_and_stands_for_no_other() {
     said(proxy, &["rule", "create", "r"]);
     assert!(said(proxy, &["rule", "delete", "r#2"]).contains("has no rule `r#2`"));
 }
+
+#[test]
+fn of_events_with_the_same_id_the_newest_is_shown_and_explained() {
+    let (_server, proxy, _) = start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({"pattern": {"data": {"n": [1]}}}));
+    let mut again = event(1, 0);
+    ask(proxy, "POST", EVENTS, &again);
+    let put_ms = clock::now_ms();
+    until("a later time", || (clock::now_ms() > put_ms).then_some(()));
+    again["data"]["n"] = 2.into();
+    ask(proxy, "POST", EVENTS, &again);
+    let fate = until("both events", || {
+        let (_, fate) = try_ask(proxy, "GET", &format!("{EVENTS}/1"), &Value::Null).ok()?;
+        (fate["copies"] == 2).then_some(fate)
+    });
+    assert_eq!((&fate["event"], &fate["rules"][0]["matches"]), (&again, &json!(false)));
+}

@@ -183,7 +183,7 @@ impl Bridge {
     pub(super) async fn event(&self, bus: &str, id: &str) -> Result<Value, Problem> {
         let topic = self.need_bus(bus)?.topic().to_owned();
         let backend = &self.proxy.backend;
-        let (mut stored, mut event, mut is_checked) = (Vec::new(), None, false);
+        let (mut newest, mut copies, mut event, mut is_checked) = (None, 0, None, false);
         // What a schedule has made is on no bus, but beside its deliveries.
         for topic in [topic.as_str(), RETRY_TOPIC] {
             history::find(backend, topic, id, |record| {
@@ -198,7 +198,14 @@ impl Bridge {
                 if let Ok(one) = read_event(topic, &whole, &records)
                     && one.id == id
                 {
-                    stored.push(found(record, "", &one));
+                    copies += 1;
+                    if newest
+                        .as_ref()
+                        .is_some_and(|it: &Found| it.stored_ms > record.store_timestamp)
+                    {
+                        return;
+                    }
+                    newest = Some(found(record, "", &one));
                     is_checked =
                         parked().is_some() || properties::get(record.properties, CHECKED).is_some();
                     event = Some(one);
@@ -228,12 +235,11 @@ impl Bridge {
                     "targets": targets(&attempts, &rule)})
             })
             .collect();
-        let first = stored.first();
         Ok(json!({
             "bus": bus,
-            "event": first.map(|found| &found.event),
-            "storedMs": first.map(|found| found.stored_ms),
-            "copies": stored.len(),
+            "event": newest.as_ref().map(|found| &found.event),
+            "storedMs": newest.as_ref().map(|found| found.stored_ms),
+            "copies": copies,
             "rules": rules,
             "attempts": attempts,
         }))
