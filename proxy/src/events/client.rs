@@ -6,9 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::{Bytes, BytesMut};
 use eventbridge::address::{self, Policy};
-use http::{HeaderMap, Request, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -239,6 +241,7 @@ fn prepared(request: Request<Bytes>, server: &Server) -> Result<Request<Body>, U
     let (mut head, body) = request.into_parts();
     let authority = head.uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
     let host = authority.rsplit('@').next().unwrap_or(&server.host).to_owned();
+    let user = authority.rsplit_once('@').map(|(user, _)| basic(user));
     let path = head.uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str).to_owned();
     let bad = |error: &dyn std::fmt::Display| Unanswered::Never(format!("a bad request: {error}"));
     head.uri = path.parse().map_err(|error: http::uri::InvalidUri| bad(&error))?;
@@ -246,7 +249,21 @@ fn prepared(request: Request<Bytes>, server: &Server) -> Result<Request<Body>, U
         let host = host.parse().map_err(|error: http::header::InvalidHeaderValue| bad(&error))?;
         head.headers.insert(http::header::HOST, host);
     }
+    if let Some(user) = user {
+        let mut user = HeaderValue::try_from(user).map_err(|error| bad(&error))?;
+        user.set_sensitive(true);
+        head.headers.entry(http::header::AUTHORIZATION).or_insert(user);
+    }
     Ok(Request::from_parts(head, Body::whole(body)))
+}
+
+/// The credentials that `NAME:PASSWORD@` in a URL stands for.
+fn basic(user: &str) -> String {
+    let mut both: Vec<u8> = percent_encoding::percent_decode_str(user).collect();
+    if !user.contains(':') {
+        both.push(b':');
+    }
+    format!("Basic {}", BASE64.encode(both))
 }
 
 impl Server {
@@ -266,5 +283,27 @@ impl Server {
         }
         let port = uri.port_u16().unwrap_or(if encrypted { 443 } else { 80 });
         Ok(Self { encrypted, host, port })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_in_the_url_is_sent_unless_there_are_other_credentials() {
+        let url = "http://ann:p%40w@a/";
+        for (request, expected) in [
+            (Request::post(url), "Basic YW5uOnBAdw=="),
+            (Request::post(url).header("authorization", "Bearer t"), "Bearer t"),
+        ] {
+            let request = request.body(Bytes::new()).unwrap();
+            let server = Server::of(request.uri()).unwrap();
+            let sent = prepared(request, &server).unwrap();
+            assert_eq!(
+                [&sent.headers()["authorization"], &sent.headers()["host"]],
+                [expected, "a"]
+            );
+        }
     }
 }
