@@ -1,9 +1,12 @@
-//! Files for `ferromq apply`.
+//! Files for `ferromq apply` and `ferromq event put`.
 
-use integration_tests::cluster::{Standalone, ferromq};
+use integration_tests::cluster::{Standalone, ferromq, workspace};
+use integration_tests::wire::Wire;
+use protocol::header::topic::GetTopicConfig;
 use serde_json::{Value, json};
 
-use super::target::try_ask;
+use super::deliveries::{said, start};
+use super::target::{TAKES, ask, try_ask};
 
 #[test]
 fn a_file_is_read_as_windows_saves_it_or_refused_with_the_cause() {
@@ -37,4 +40,57 @@ fn nothing_of_a_wrong_file_is_applied() {
         assert_eq!(try_ask(server.proxy, "POST", "/v1/apply", &wanted).unwrap().0, 400);
         assert_eq!(try_ask(server.proxy, "GET", "/v1/buses/new", &Value::Null).unwrap().0, 404);
     }
+}
+
+#[test]
+fn the_first_changes_of_a_cluster_may_come_at_the_same_time() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let (proxy, together) = (server.proxy, &std::sync::Barrier::new(8));
+    std::thread::scope(|scope| {
+        for n in 0..8 {
+            scope.spawn(move || {
+                together.wait();
+                ask(proxy, "PUT", &format!("/v1/destinations/d{n}"), &json!({"url": "http://a"}));
+            });
+        }
+    });
+    let rules = GetTopicConfig { topic: "EVENTBRIDGE_RULES".to_owned() };
+    let (_, config) = Wire::connect(server.broker).unwrap().ask(&rules).unwrap();
+    let shown = String::from_utf8(config).unwrap();
+    assert!(shown.contains("COMPACTION"), "{shown}");
+}
+
+#[test]
+fn the_yaml_of_the_manual_is_applied_and_a_wrong_entry_is_named() {
+    let ((_server, data), proxy, _) = start(TAKES);
+    let manual = std::fs::read_to_string(workspace().join("docs/events.md")).unwrap();
+    let yaml = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
+    let file = data.path().join("all.yaml");
+    let apply = |text: &str| {
+        std::fs::write(&file, text).unwrap();
+        said(proxy, &["apply", "-f", file.to_str().unwrap()])
+    };
+    let wrong = apply(&yaml.replace("order: key", "ordre: key"));
+    assert!(wrong.contains("rules[0] `big`") && wrong.contains("`ordre`"), "{wrong}");
+    assert!(!wrong.contains("line 1"), "{wrong}");
+    let right = apply(yaml);
+    assert!(right.contains("1 buses, 1 connections, 1 rules"), "{right}");
+}
+
+#[test]
+fn the_data_of_an_event_is_read_from_a_file_as_windows_saves_it() {
+    let ((_server, data), proxy, target) = start(TAKES);
+    let file = data.path().join("order.json");
+    let put = |text: &str| {
+        let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(&file, wide).unwrap();
+        said(proxy, &["event", "put", "-t", "order", "-f", file.to_str().unwrap()])
+    };
+    said(proxy, &["rule", "create", "r", "--http", &target.url()]);
+    assert!(put("\u{feff}{\"n\": 1,}").contains("order.json is no JSON"));
+    assert!(put("// exported\n{}").contains("order.json is no JSON"));
+    assert!(put("").contains("order.json is empty"));
+    put("\u{feff}{\"é\": 1.10}\r\n");
+    assert_eq!(target.wait_for(1)[0].body, r#"{"é": 1.10}"#);
 }

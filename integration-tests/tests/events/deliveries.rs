@@ -206,6 +206,18 @@ fn a_webhook_of_any_method_and_body_is_an_event() {
 }
 
 #[test]
+fn the_json_of_a_webhook_stays_as_it_was_written() {
+    const BODY: &str = r#"{"z": 1.10, "id": 123456789012345678901234567890}"#;
+    let (_server, proxy, target) = start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({"targets": [target.with(json!({}))]}));
+    let head = "POST /v1/webhooks/default/ HTTP/1.1\r\nhost: x\r\ncontent-length";
+    let mut stream = TcpStream::connect(proxy).unwrap();
+    write!(stream, "{head}: {}\r\n\r\n{BODY}", BODY.len()).unwrap();
+    let data = target.wait_for(1).remove(0).body;
+    assert!(data.starts_with(&format!(r#"{{"Body":{BODY},"Headers":"#)), "{data}");
+}
+
+#[test]
 fn an_event_that_no_replica_confirms_is_not_accepted() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
@@ -338,4 +350,70 @@ fn the_next_attempt_waits_as_long_as_retry_after_says() {
     assert_eq!(target.wait_for(1)[0].headers["eb-attempt"], "2");
     let waited_ms = clock::now_ms() - begun_ms;
     assert!(waited_ms >= 2000, "{waited_ms} ms");
+}
+
+/// What a command says, on either stream.
+pub(crate) fn said(proxy: SocketAddr, words: &[&str]) -> String {
+    let ran = ferromq().args(words).args(["--proxy", &proxy.to_string()]).output().unwrap();
+    String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
+}
+
+#[test]
+fn a_rule_keeps_all_digits_of_its_pattern() {
+    const DATA: &str = r#"{"n":123456789012345678901}"#;
+    let (_server, proxy, target) = start(TAKES);
+    let create =
+        |pattern| said(proxy, &["rule", "create", "r", "-p", pattern, "--http", &target.url()]);
+    assert!(create(r#"{"id": ["1"], "id": ["2"]}"#).contains("`id` is there twice"));
+    create(r#"{"data": {"n": [123456789012345678901]}}"#);
+    said(proxy, &["event", "put", "-t", "order", DATA]);
+    assert_eq!(target.wait_for(1)[0].body, DATA);
+}
+
+#[test]
+fn an_event_with_indented_data_is_one_line_of_a_file() {
+    let ((_server, data), proxy, _) = start(TAKES);
+    said(proxy, &["rule", "create", "r", "--file", "all"]);
+    said(proxy, &["event", "put", "-t", "order", "{\r\n  \"a\": \"b\\n\"\r\n}"]);
+    let read = || std::fs::read_to_string(data.path().join("events/all")).ok();
+    let text = until("a line", || read().filter(|text| text.ends_with('\n')));
+    let event: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert_eq!(event["data"], json!({"a": "b\n"}));
+}
+
+#[test]
+fn a_full_list_has_the_oldest_dead_letters_of_all_queues_and_says_so() {
+    let (_server, proxy, target) = start(REFUSES);
+    rule(proxy, "r", &target.with(json!({"order": "key"})));
+    put(proxy, 0..40, 1);
+    let all = dead_letters(proxy, 40);
+    assert!(all.is_sorted_by_key(|dead| dead["diedMs"].as_i64()));
+    let first = ask(proxy, "GET", "/v1/buses/default/dead-letters?limit=5", &Value::Null);
+    assert_eq!(first["deadLetters"], json!(all[..5]));
+    assert!(said(proxy, &["event", "dead"]).contains("these are the oldest 20"));
+}
+
+#[test]
+fn a_wrong_name_is_explained_and_stands_for_no_other() {
+    let (_server, proxy, _) = start(TAKES);
+    assert!(said(proxy, &["rule", "create", "my rule"]).contains("a name has letters"));
+    said(proxy, &["rule", "create", "r"]);
+    assert!(said(proxy, &["rule", "delete", "r#2"]).contains("has no rule `r#2`"));
+}
+
+#[test]
+fn of_events_with_the_same_id_the_newest_is_shown_and_explained() {
+    let (_server, proxy, _) = start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({"pattern": {"data": {"n": [1]}}}));
+    let mut again = event(1, 0);
+    ask(proxy, "POST", EVENTS, &again);
+    let put_ms = clock::now_ms();
+    until("a later time", || (clock::now_ms() > put_ms).then_some(()));
+    again["data"]["n"] = 2.into();
+    ask(proxy, "POST", EVENTS, &again);
+    let fate = until("both events", || {
+        let (_, fate) = try_ask(proxy, "GET", &format!("{EVENTS}/1"), &Value::Null).ok()?;
+        (fate["copies"] == 2).then_some(fate)
+    });
+    assert_eq!((&fate["event"], &fate["rules"][0]["matches"]), (&again, &json!(false)));
 }

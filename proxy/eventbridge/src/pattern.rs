@@ -1,5 +1,6 @@
 //! Patterns: which events a rule wants. `docs/event-patterns.md` describes the grammar.
 
+mod exact;
 mod explain;
 pub(crate) mod fold;
 mod parse;
@@ -8,6 +9,7 @@ pub(crate) mod tree;
 
 use std::sync::Arc;
 
+pub use exact::keep_exact;
 pub use explain::{Explanation, Finding};
 pub use parse::{PATTERN_BYTES_MAX, PatternError, REGEX_BYTES_MAX, REGEXES_MAX};
 pub use tree::COMBINATIONS_MAX;
@@ -109,7 +111,9 @@ impl Pattern {
 
     /// Why an event matches or does not.
     pub fn explain(&self, event: &Event) -> Explanation {
-        explain::explain(self, &view::of(event))
+        let mut explanation = explain::explain(self, &view::of(event));
+        explain::note_data(&mut explanation, event);
+        explanation
     }
 
     pub fn explain_document(&self, document: &[u8]) -> Result<Explanation, JsonError> {

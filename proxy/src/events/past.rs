@@ -183,7 +183,7 @@ impl Bridge {
     pub(super) async fn event(&self, bus: &str, id: &str) -> Result<Value, Problem> {
         let topic = self.need_bus(bus)?.topic().to_owned();
         let backend = &self.proxy.backend;
-        let (mut stored, mut event, mut is_checked) = (Vec::new(), None, false);
+        let (mut newest, mut copies, mut event, mut is_checked) = (None, 0, None, false);
         // What a schedule has made is on no bus, but beside its deliveries.
         for topic in [topic.as_str(), RETRY_TOPIC] {
             history::find(backend, topic, id, |record| {
@@ -198,7 +198,14 @@ impl Bridge {
                 if let Ok(one) = read_event(topic, &whole, &records)
                     && one.id == id
                 {
-                    stored.push(found(record, "", &one));
+                    copies += 1;
+                    if newest
+                        .as_ref()
+                        .is_some_and(|it: &Found| it.stored_ms > record.store_timestamp)
+                    {
+                        return;
+                    }
+                    newest = Some(found(record, "", &one));
                     is_checked =
                         parked().is_some() || properties::get(record.properties, CHECKED).is_some();
                     event = Some(one);
@@ -228,12 +235,11 @@ impl Bridge {
                     "targets": targets(&attempts, &rule)})
             })
             .collect();
-        let first = stored.first();
         Ok(json!({
             "bus": bus,
-            "event": first.map(|found| &found.event),
-            "storedMs": first.map(|found| found.stored_ms),
-            "copies": stored.len(),
+            "event": newest.as_ref().map(|found| &found.event),
+            "storedMs": newest.as_ref().map(|found| found.stored_ms),
+            "copies": copies,
             "rules": rules,
             "attempts": attempts,
         }))
@@ -304,7 +310,7 @@ impl Bridge {
         Ok(json!({"events": sample.events(), "passedOver": passed_over, "schema": sample.schema()}))
     }
 
-    /// Dead letters of a bus, with the reasons.
+    /// The oldest dead letters of a bus in a stretch of time, with the reasons.
     pub(super) async fn dead_letters(
         &self,
         bus: &str,
@@ -315,22 +321,27 @@ impl Bridge {
         let topic = format!("{DEAD_PREFIX}{bus}");
         let mut dead = Vec::new();
         let queues = self.queues_of(&topic).await?;
-        self.look(&queues, span, |queue, record, records| {
-            if let (Some(parked), Ok(event)) =
-                (Parked::read(record.properties), read_event(&topic, record, records))
-            {
-                let text = |name| properties::get_str(record.properties, name);
-                dead.push(json!({
-                    "rule": parked.rule, "target": parked.target, "delivery": parked.id,
-                    "attempts": parked.failures, "error": parked.error, "why": text(WHY),
-                    "status": text(STATUS).and_then(|status| status.parse::<u16>().ok()),
-                    "diedMs": record.store_timestamp,
-                    "event": found(record, &queue.broker, &event).event,
-                }));
-            }
-            if dead.len() < limit { More::Yes } else { More::No }
-        })
-        .await?;
+        for queue in &queues {
+            let enough = dead.len() + limit;
+            self.look(std::slice::from_ref(queue), span, |queue, record, records| {
+                if let (Some(parked), Ok(event)) =
+                    (Parked::read(record.properties), read_event(&topic, record, records))
+                {
+                    let text = |name| properties::get_str(record.properties, name);
+                    dead.push(json!({
+                        "rule": parked.rule, "target": parked.target, "delivery": parked.id,
+                        "attempts": parked.failures, "error": parked.error, "why": text(WHY),
+                        "status": text(STATUS).and_then(|status| status.parse::<u16>().ok()),
+                        "diedMs": record.store_timestamp,
+                        "event": found(record, &queue.broker, &event).event,
+                    }));
+                }
+                if dead.len() < enough { More::Yes } else { More::No }
+            })
+            .await?;
+        }
+        dead.sort_by_key(|letter| letter["diedMs"].as_i64());
+        dead.truncate(limit);
         Ok(dead)
     }
 }

@@ -1,13 +1,15 @@
 //! Events: putting them, finding them, and what became of them.
 
 use std::fmt::Write as _;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use remoting::clock;
 use serde_json::{Value, json};
 
-use super::flags::{OnBus, ago, json_of};
+use super::flags::{OnBus, ago, json_of, read_text, with_json, with_pattern};
 use super::print::{list, say, text, time};
 use super::server::{JSON, Server, encoded};
 
@@ -37,6 +39,9 @@ struct PutArgs {
     attributes: Vec<String>,
     /// The data: JSON, or text.
     data: Option<String>,
+    /// A file with the data instead; `-` is standard input.
+    #[arg(short, long, conflicts_with = "data")]
+    file: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -117,7 +122,8 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                     text(&event["source"]),
                 ]
             };
-            server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row)
+            server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row)?;
+            note_limit(&found["events"], limit)
         }
         EventCommand::Dead { hours, limit } => {
             let found =
@@ -126,7 +132,8 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
                 let target = format!("{}/{}", text(&dead["rule"]), text(&dead["target"]));
                 [time(&dead["diedMs"]), text(&dead["event"]["id"]), target, text(&dead["error"])]
             };
-            server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row)
+            server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row)?;
+            note_limit(&found["deadLetters"], limit)
         }
         EventCommand::Redrive { rule, target } => {
             let mut path = format!("{base}/redrive?");
@@ -141,14 +148,23 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
             })
         }
         EventCommand::Replay { name, rules, pattern, hours, until } => {
-            let pattern = pattern.map(|text| json_of(&text, "pattern")).transpose()?;
-            let replay = json!({"rules": rules, "pattern": pattern, "fromMs": ago(hours),
-                "untilMs": ago(until)});
-            let answer = server.put(&format!("{base}/replays/{name}"), &replay)?;
+            let replay = json!({"rules": rules, "fromMs": ago(hours), "untilMs": ago(until)});
+            let replay = with_pattern(&replay, pattern.as_deref())?;
+            let answer = server.ask("PUT", &format!("{base}/replays/{name}"), JSON, &replay)?;
             server.out.show(&answer)
         }
         EventCommand::Counters => counters(server),
     }
+}
+
+/// Who looks for a new event in a full list learns why it is not there.
+fn note_limit(found: &Value, limit: usize) -> Result<()> {
+    if list(found).count() == limit {
+        let note =
+            format!("these are the oldest {limit}: raise --limit or lower --hours for newer ones");
+        writeln!(std::io::stderr(), "{note}")?;
+    }
+    Ok(())
 }
 
 fn counters(server: &Server) -> Result<()> {
@@ -164,7 +180,7 @@ fn counters(server: &Server) -> Result<()> {
 }
 
 fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
-    let PutArgs { r#type, source, id, subject, attributes, data } = put;
+    let PutArgs { r#type, source, id, subject, attributes, data, file } = put;
     let id = id.unwrap_or_else(|| format!("{:032x}", rand_id()));
     let mut event = json!({"specversion": "1.0", "id": id, "source": source, "type": r#type,
         "time": clock::rfc3339(clock::now_ms())});
@@ -177,16 +193,32 @@ fn put_event(server: &Server, base: &str, put: PutArgs) -> Result<()> {
             .with_context(|| format!("`{attribute}` is not NAME=VALUE"))?;
         event[name] = value.into();
     }
-    let mut event = event.to_string();
-    if let Some(data) = data {
-        // JSON stays as it was written, with the order of its keys and all digits.
-        let is_json = serde_json::from_str::<Value>(&data).is_ok();
-        let data = if is_json { data } else { Value::String(data).to_string() };
-        event.insert_str(event.len() - 1, &format!(r#","data":{data}"#));
-    }
+    let data = match file {
+        Some(file) => Some(read_data(&file, event["datacontenttype"].as_str())?),
+        None => data,
+    };
+    let event = match data {
+        Some(data) if serde_json::from_str::<Value>(&data).is_ok() => {
+            with_json(&event, "data", &data)
+        }
+        Some(text) => with_json(&event, "data", &Value::String(text).to_string()),
+        None => event.to_string(),
+    };
     let kind = "application/cloudevents+json";
     server.ask("POST", &format!("{base}/events"), kind, &event)?;
     server.out.tell(&json!({ "id": id }), || say(&id))
+}
+
+/// Broken JSON is refused: as text it would be put, and match no pattern.
+fn read_data(file: &Path, content_type: Option<&str>) -> Result<String> {
+    let text = read_text(file)?;
+    ensure!(!text.is_empty(), "the file {} is empty", file.display());
+    let is_named_json = file.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("json"));
+    let looks_like_json = || is_named_json || text.trim_start().starts_with(['{', '[']);
+    if content_type.map_or_else(looks_like_json, |kind| kind.contains("json")) {
+        json_of(&text, &format!("file {}", file.display()))?;
+    }
+    Ok(text)
 }
 
 fn rand_id() -> u128 {
