@@ -194,7 +194,8 @@ impl Owner for Answers {
     }
 
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
-        let broker = self.broker()?;
+        // The role may end while the store looks for what has expired. The default time could be the shorter one.
+        let Some(broker) = self.broker() else { return Some(i64::MAX) };
         let topic = broker.state.topics.get(topic)?;
         let hours: i64 = topic.config.attributes.get("reserve.time")?.parse().ok()?;
         (hours >= 0).then(|| hours.saturating_mul(HOUR_MS))
@@ -206,5 +207,15 @@ impl Owner for Answers {
 
     fn moved(&self, topic: &str, queue_id: i32, messages: u64) {
         self.counts.moved(topic, queue_id, messages);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_expires_while_no_broker_tells_the_times_of_topics() {
+        assert_eq!(Answers::default().reserved_ms("orders"), Some(i64::MAX));
     }
 }
