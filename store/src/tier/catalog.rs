@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use protocol::light;
+
 use crate::tier::manifest::{Entry, Manifest};
 use crate::tier::object::{Index, Run};
 
@@ -24,6 +26,8 @@ pub(crate) type Spans = Vec<Span>;
 pub(crate) struct Catalog {
     pub(crate) manifest: Manifest,
     topics: HashMap<Arc<str>, HashMap<i32, Spans>>,
+    /// The time by which messages of a topic were forgotten last. Their objects may still be there.
+    expired_by_ms: HashMap<Arc<str>, i64>,
 }
 
 /// What the owner of the store keeps for himself there: no client reads it, and a start reads the local log alone.
@@ -101,17 +105,27 @@ impl Catalog {
         }
     }
 
+    /// Whether messages were forgotten by a shorter time than their topic has now.
+    pub(crate) fn has_expired_early(&self, reserved_ms: impl Fn(&str) -> i64) -> bool {
+        self.expired_by_ms.iter().any(|(topic, by_ms)| reserved_ms(topic) > *by_ms)
+    }
+
     /// Forgets messages that are older than their topic's time; how many spans went.
     pub(crate) fn expire(&mut self, now_ms: i64, reserved_ms: impl Fn(&str) -> i64) -> usize {
         let mut gone = 0;
         self.topics.retain(|topic, queues| {
-            let before_ms = now_ms.saturating_sub(reserved_ms(topic));
+            let (by_ms, gone_before) = (reserved_ms(topic), gone);
+            let before_ms = now_ms.saturating_sub(by_ms);
             queues.retain(|_, spans| {
                 let old = spans.iter().take_while(|span| span.newest_ms < before_ms).count();
                 spans.drain(..old);
                 gone += old;
                 !spans.is_empty()
             });
+            // Light queues are many, and have the time of their parent topic.
+            if gone > gone_before && !light::is_light(topic) {
+                self.expired_by_ms.insert(topic.clone(), by_ms);
+            }
             !queues.is_empty()
         });
         gone

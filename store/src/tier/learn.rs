@@ -100,18 +100,47 @@ impl Core {
         version: Version,
         manifest: Manifest,
     ) -> io::Result<()> {
-        let mut catalog = {
+        let catalog = {
             let known = tier.catalog.read();
             let grows = known.manifest.log == manifest.log
                 && manifest.entries.starts_with(&known.manifest.entries);
-            let mut catalog = if grows { known.clone() } else { Catalog::default() };
-            let entries = std::mem::take(&mut catalog.manifest.entries);
-            catalog.manifest = Manifest { entries, ..manifest.clone() };
-            for (topic, position) in &manifest.deleted {
-                catalog.delete_topic(topic, *position);
-            }
-            catalog
+            if grows { known.clone() } else { Catalog::default() }
         };
+        self.learn(tier, catalog, &manifest)?;
+        tier.known.store(true, Ordering::Release);
+        let safe_end = tier.safe_end();
+        let kept = tier.copies.delete_others(&manifest.entries);
+        tell_of_copy(
+            kept.and_then(|()| tier.copies.keep_manifest(&Known { version, safe_end, manifest })),
+        );
+        Ok(())
+    }
+
+    /// What is older than its topic's time is not shown any more.
+    pub(crate) fn expire(&self, tier: &Tier, now_ms: i64) -> io::Result<()> {
+        if !tier.settings.delete {
+            return Ok(());
+        }
+        let reserved_ms = |topic: &str| tier.offsets_reserved_ms(topic);
+        // The time was raised, or this replica had not copied the topic yet.
+        if tier.catalog.read().has_expired_early(reserved_ms) {
+            let manifest = tier.catalog.read().manifest.clone();
+            self.learn(tier, Catalog::default(), &manifest)?;
+        }
+        let gone = tier.catalog.write().expire(now_ms, reserved_ms);
+        if gone > 0 {
+            self.show_remote(tier);
+        }
+        Ok(())
+    }
+
+    /// Completes a catalog that knows the first objects of a manifest, and makes it the one that counts.
+    fn learn(&self, tier: &Tier, mut catalog: Catalog, manifest: &Manifest) -> io::Result<()> {
+        let entries = std::mem::take(&mut catalog.manifest.entries);
+        catalog.manifest = Manifest { entries, ..manifest.clone() };
+        for (topic, position) in &manifest.deleted {
+            catalog.delete_topic(topic, *position);
+        }
         let known = catalog.manifest.entries.len();
         for entries in manifest.entries[known..].chunks(AT_ONCE) {
             let indexes = ask_all(entries, |entry| tier.index(entry))?;
@@ -128,12 +157,6 @@ impl Core {
             *known = catalog;
         }
         self.show_remote(tier);
-        tier.known.store(true, Ordering::Release);
-        let safe_end = tier.safe_end();
-        let kept = tier.copies.delete_others(&manifest.entries);
-        tell_of_copy(
-            kept.and_then(|()| tier.copies.keep_manifest(&Known { version, safe_end, manifest })),
-        );
         Ok(())
     }
 

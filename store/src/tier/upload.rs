@@ -146,7 +146,7 @@ impl Core {
                 if now_ms.saturating_sub(uploader.followed_ms) >= FOLLOW_MS {
                     self.follow(tier)?;
                     uploader.followed_ms = now_ms;
-                    self.expire(tier, now_ms);
+                    self.expire(tier, now_ms)?;
                 }
                 return Ok(false);
             }
@@ -160,6 +160,7 @@ impl Core {
                     uploader.listed_ms = now_ms;
                 }
                 uploader.fence.took_over();
+                self.expire(tier, now_ms)?;
             }
             Step::Publish => return self.publish(tier, uploader, now_ms),
             Step::LookForNewer => {
@@ -265,7 +266,7 @@ impl Core {
         let due = tier.settings.delete
             && now_ms.saturating_sub(uploader.expired_ms) >= tier.settings.delete_interval_ms;
         if due {
-            self.expire(tier, now_ms);
+            self.expire(tier, now_ms)?;
             let (gone, half_gone) = self.over(tier, &manifest, now_ms)?;
             if !(gone.is_empty() && half_gone.is_empty()) {
                 self.keep_ends(tier, uploader)?;
@@ -325,16 +326,6 @@ impl Core {
             }
         }
         Ok((gone, half_gone))
-    }
-
-    /// What is older than its topic's time is not shown any more.
-    fn expire(&self, tier: &Tier, now_ms: i64) {
-        if tier.settings.delete {
-            let gone = tier.catalog.write().expire(now_ms, |topic| tier.offsets_reserved_ms(topic));
-            if gone > 0 {
-                self.show_remote(tier);
-            }
-        }
     }
 
     /// The oldest log file that is complete and not uploaded.

@@ -113,3 +113,44 @@ fn a_damaged_record_is_repaired_before_its_file_is_uploaded() {
     assert!(delete_local(&store) > 0);
     assert_all_there(&store, &sent);
 }
+
+/// Keeps everything for 1000 hours, once it has been told of the topics.
+#[derive(Debug)]
+struct Learns {
+    role: Told,
+    knows_topics: AtomicBool,
+}
+
+impl Owner for Learns {
+    fn role(&self) -> Role {
+        self.role.role()
+    }
+
+    fn reserved_ms(&self, _topic: &str) -> Option<i64> {
+        self.knows_topics.load(Ordering::SeqCst).then_some(1000 * HOUR_MS)
+    }
+}
+
+#[test]
+fn a_replica_that_learns_the_time_of_a_topic_late_has_its_old_messages_as_the_master() {
+    let [one, two, remote] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let master = open_with(one.path(), Settings { delete: false, ..settings(remote.path()) });
+    let role = Told(Mutex::new(Role::Starting));
+    let owner = Arc::new(Learns { role, knows_topics: AtomicBool::new(false) });
+    let replica =
+        open_with(two.path(), Settings { owner: owner.clone(), ..settings(remote.path()) });
+    let sent = fill(&master, 300, NOW - 100 * HOUR_MS);
+    upload(&master);
+    replicate(&master, &replica);
+    drop(master);
+    *owner.role.0.lock() = Role::Reader;
+    upload(&replica);
+    delete_local(&replica);
+    let queue = replica.queue("apples", 0).unwrap();
+    wait_for(|| replica.min_offset(queue) > 0, &replica);
+    owner.knows_topics.store(true, Ordering::SeqCst);
+    replica.lead();
+    *owner.role.0.lock() = Role::Writer { term: 2 };
+    wait_for(|| replica.min_offset(queue) == 0, &replica);
+    assert_all_there(&replica, &sent);
+}
