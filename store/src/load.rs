@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use protocol::record::{self, Record, at};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::queue::{Queue, QueueRef, State, UNIT, UNKNOWN};
 use crate::read::types::Access;
@@ -61,7 +61,12 @@ impl Core {
             wrong = Some("the newest message it knows is another one in the log");
         }
         if let Some(wrong) = wrong {
-            warn!(wrong, "the state file does not fit the log; everything is rebuilt");
+            file.is_restored = witness.size == Witness::SIZE_OF_RESTORE;
+            if file.is_restored {
+                info!("the store was restored; its queues are built from the log");
+            } else {
+                warn!(wrong, "the state file does not fit the log; everything is rebuilt");
+            }
             self.forget(file)?;
             if covered.position < self.segments.min_position() && self.has_stock_queues() {
                 // Topics may have been deleted and created again since; a stock broker's own queues tell the ends.

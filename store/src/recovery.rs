@@ -386,7 +386,10 @@ impl<'a> Replay<'a> {
     /// Only while the store opens: a checkpoint takes the locks the other way round.
     fn forget_lost_end(&self, queue_ref: QueueRef) {
         if self.opens {
-            self.core.state.lock().lost_ends.remove(&queue_ref);
+            let mut file = self.core.state.lock();
+            if !file.is_restored {
+                file.lost_ends.remove(&queue_ref);
+            }
         }
     }
 

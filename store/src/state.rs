@@ -73,6 +73,11 @@ pub(crate) struct Witness {
     pub(crate) size: u32,
 }
 
+impl Witness {
+    /// No message is so small: the file is that of a restore, and tells nothing but where queues go on.
+    pub(crate) const SIZE_OF_RESTORE: u32 = 1;
+}
+
 /// Collects facts that become true together.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
@@ -249,6 +254,8 @@ pub(crate) struct StateFile {
     /// Where queues ended that are being built anew: the log does not know it of those whose last messages have
     /// expired or are damaged. Empty once the log has been walked.
     pub(crate) lost_ends: HashMap<QueueRef, i64>,
+    /// They are those of a restore, which come after every deletion in the log.
+    pub(crate) is_restored: bool,
 }
 
 impl StateFile {
@@ -264,6 +271,7 @@ impl StateFile {
             next_id: 0,
             witness: Witness::default(),
             lost_ends: HashMap::new(),
+            is_restored: false,
         };
         for entry in std::fs::read_dir(&state.dir)? {
             let path = entry?.path();

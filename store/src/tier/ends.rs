@@ -1,4 +1,5 @@
-//! Where queues end, kept in the object store for a restore: no index tells it once all their messages have expired.
+//! Where queues end, kept in the object store for a restore: no index tells it before their first messages are
+//! uploaded, or once all have expired.
 
 use std::collections::HashMap;
 use std::io;
@@ -31,12 +32,15 @@ pub(crate) fn write<'a>(
     let name = format!("{FOLDER}/{:010}.{:010}", version.epoch, version.number);
     remote.create(&name, &bytes)?;
     for older in remote.list(FOLDER)?.iter().filter(|object| object.name < name) {
-        remote.delete(&older.name)?;
+        // Where nothing may be deleted, uploads have to go on. The next list tries again.
+        if remote.delete(&older.name).is_err() {
+            break;
+        }
     }
     Ok(())
 }
 
-/// The newest list; empty if nothing has expired yet.
+/// The newest list; empty if there is none.
 pub(crate) fn read(remote: &dyn Remote) -> io::Result<Ends> {
     let newest = remote.list(FOLDER)?.into_iter().map(|object| object.name).max();
     let Some(name) = newest else { return Ok(Ends::new()) };

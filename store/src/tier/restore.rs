@@ -157,7 +157,7 @@ fn write_ends(ours: PathBuf, manifest: &Manifest, ends: Ends, jump: i64) -> io::
         account.add(&Fact::Queue { id, queue_id, base, topic: &topic })?;
     }
     // It covers nothing and says so, which has everything else built from the log.
-    let witness = Witness { position: manifest.end, size: 1 };
+    let witness = Witness { position: manifest.end, size: Witness::SIZE_OF_RESTORE };
     account.add(&Fact::Covered { position: 0, store_timestamp: 0, witness })?;
     state.finish_account(account)
 }

@@ -1,14 +1,16 @@
 //! The thread that moves closed log files to the object store, one after the other, and deletes there what has expired.
 
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use protocol::light;
 use protocol::record::Record;
 use tracing::{debug, info, warn};
 
-use crate::queue::Topic;
+use crate::queue::{Queue, QueueRef, Topic};
 use crate::repairs::damaged_in;
 use crate::segment::Segment;
 use crate::shared::Core;
@@ -40,6 +42,8 @@ const MANIFESTS_KEPT: usize = 100;
 const NEEDS_MAX: usize = 4096;
 /// How often a broker that does not write looks at what the writer did.
 const FOLLOW_MS: i64 = 10_000;
+/// How often new queues are looked for. Each queue adds a millisecond, as the list of their ends grows with them.
+const NEW_QUEUES_MS: u64 = 10_000;
 
 /// What the thread remembers between two steps.
 #[derive(Debug)]
@@ -59,6 +63,9 @@ struct Uploader {
     needs: Vec<(u64, u64)>,
     /// Objects that are to be written anew without what has expired, by position.
     half_gone: Vec<u64>,
+    /// Queues in the newest list of ends of this epoch, and when others were looked for.
+    with_ends: HashSet<QueueRef>,
+    new_queues_ms: i64,
 }
 
 /// The next manifest.
@@ -212,6 +219,7 @@ impl Core {
             Ok(()) => {
                 uploader.term = term;
                 uploader.next = None;
+                uploader.with_ends.clear();
                 uploader.fence.took_epoch(newest + 1);
                 Ok(())
             }
@@ -226,6 +234,7 @@ impl Core {
         now_ms: i64,
     ) -> Result<bool, StepError> {
         if uploader.next.is_none() {
+            self.keep_new_ends(tier, uploader, now_ms)?;
             uploader.next = self.next_manifest(tier, uploader, now_ms)?;
         }
         let Some(Next { manifest, .. }) = &uploader.next else { return Ok(false) };
@@ -292,15 +301,45 @@ impl Core {
         Ok((uploader.fence.version.number == 0).then_some(Next { manifest, new: None }))
     }
 
-    /// Before objects go that may be the last to tell where a queue ends.
+    /// A restore has to know a queue whose messages are all in lost files, and where an earlier restore made it go on.
+    fn keep_new_ends(
+        &self,
+        tier: &Tier,
+        uploader: &mut Uploader,
+        now_ms: i64,
+    ) -> Result<(), StepError> {
+        if now_ms.abs_diff(uploader.new_queues_ms) < NEW_QUEUES_MS + u64::from(self.queues.len()) {
+            return Ok(());
+        }
+        let is_new = |(queue_ref, queue): (QueueRef, &Queue)| {
+            let topic = &self.queues.topic(queue).name;
+            // Light queues come and go all the time.
+            let counts = !is_own(topic) && !light::is_light(topic);
+            let is_used = counts && queue.max.load(Ordering::Acquire) > 0;
+            is_used && !uploader.with_ends.contains(&queue_ref)
+        };
+        if self.queues.all().any(is_new) {
+            if !has_epoch(tier, uploader.fence.version.epoch)? {
+                return Err(StepError::OtherPlace);
+            }
+            self.keep_ends(tier, uploader)?;
+        }
+        uploader.new_queues_ms = now_ms;
+        Ok(())
+    }
+
+    /// Writes where queues end; also before objects go that may be the last to tell it.
     fn keep_ends(&self, tier: &Tier, uploader: &mut Uploader) -> io::Result<()> {
         let version = Version { number: uploader.objects, ..uploader.fence.version };
         uploader.objects += 1;
-        let all = self.queues.all().map(|(_, queue)| {
-            (&*self.queues.topic(queue).name, queue.queue_id, queue.max.load(Ordering::Acquire))
+        let all = self.queues.all().map(|(queue_ref, queue)| {
+            let end = queue.max.load(Ordering::Acquire);
+            (queue_ref, (&*self.queues.topic(queue).name, queue.queue_id, end))
         });
-        let used = all.filter(|(topic, _, end)| *end > 0 && !is_own(topic));
-        ends::write(&*tier.settings.remote, version, used)
+        let used: Vec<_> = all.filter(|(_, (topic, _, end))| *end > 0 && !is_own(topic)).collect();
+        ends::write(&*tier.settings.remote, version, used.iter().map(|(_, end)| *end))?;
+        uploader.with_ends = used.iter().map(|(queue_ref, _)| *queue_ref).collect();
+        Ok(())
     }
 
     /// Objects in which every message has expired or belongs to a deleted topic, and those in which many have.
@@ -557,7 +596,7 @@ impl Core {
         }
         uploader.listed_ms = now_ms;
         let epoch = uploader.fence.version.epoch;
-        let known: std::collections::HashSet<String> =
+        let known: HashSet<String> =
             tier.catalog.read().manifest.entries.iter().map(Entry::name).collect();
         let is_old = |modified_ms: i64| now_ms.saturating_sub(modified_ms) > DAY_MS;
         for object in remote.list(SEGMENTS)? {
@@ -624,6 +663,8 @@ impl Uploader {
             retry: RETRY,
             needs: Vec::new(),
             half_gone: Vec::new(),
+            with_ends: HashSet::new(),
+            new_queues_ms: 0,
         }
     }
 }

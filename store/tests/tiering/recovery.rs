@@ -93,3 +93,37 @@ fn nothing_is_moved_to_a_directory_while_it_is_unmounted() {
     assert_eq!(delete_local(&store), 2);
     assert!(bodies(&store, "t", 0, 0) == sent);
 }
+
+#[test]
+fn no_restore_gives_an_offset_again_that_was_only_in_lost_files() {
+    let [first, second, third, remote] = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let (hands, archive) = (Hands::new(), Directory::new(remote.path()));
+    let open = |root: &Path| {
+        let tier = Some(settings(remote.path()));
+        Store::open(Config { clock: hands.clock(), tier, ..config(root) }).unwrap()
+    };
+    let mut store = open(first.path());
+    send(&store, "made again", 0, b"old");
+    store.delete_topic("made again", NOW).unwrap();
+    for _ in 0..2 {
+        send(&store, "busy", 0, &[0; 40_000]);
+    }
+    upload(&store);
+    let send_all = |store: &Store| ["busy", "made again", "new"].map(|it| send(store, it, 0, b"x"));
+    let mut given = send_all(&store);
+    for (epoch, root) in [(1, second.path()), (2, third.path())] {
+        hands.set(NOW + epoch * 60_000);
+        let has_the_new_queue = |list: &Listed| {
+            let bytes = archive.read(&list.name, None).unwrap_or_default();
+            list.name.starts_with(&format!("ends/{epoch:010}"))
+                && bytes.windows(3).any(|name| name == b"new")
+        };
+        wait_for(|| archive.list("ends").unwrap().iter().any(has_the_new_queue), &store);
+        drop(store);
+        restore(root, &root.join("commitlog"), &archive, None, |_| ()).unwrap();
+        store = open(root);
+        let next = send_all(&store);
+        assert!(next.iter().zip(given).all(|(next, given)| *next > given), "{next:?} {given:?}");
+        given = next;
+    }
+}
