@@ -32,7 +32,10 @@ pub(crate) const RESTORING: &str = "tieredStore.restoring";
 /// Why a directory was not made.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    #[error("{} holds a log already; nothing was changed", .0.display())]
+    #[error(
+        "{} holds a log already; nothing was changed. To restore in its place, stop its broker and move the store directory away",
+        .0.display()
+    )]
     NotEmpty(PathBuf),
     #[error("{0} holds no log files")]
     Nothing(String),
@@ -131,10 +134,15 @@ fn make_empty(root: &Path, commit_log: &Path) -> Result<(), RestoreError> {
     let begun = std::fs::read(root.join(RESTORING)).unwrap_or_default();
     let is_ours = begun == commit_log.canonicalize()?.as_os_str().as_encoded_bytes();
     for file in std::fs::read_dir(commit_log)? {
+        let file = file?;
+        // A new disk has it, if it is mounted here.
+        if file.file_name() == "lost+found" {
+            continue;
+        }
         if !is_ours {
             return Err(RestoreError::NotEmpty(commit_log.to_path_buf()));
         }
-        std::fs::remove_file(file?.path())?;
+        std::fs::remove_file(file.path())?;
     }
     Ok(())
 }

@@ -31,6 +31,7 @@ fn a_restore_that_was_interrupted_is_no_store_and_can_be_run_again() {
     upload(&store);
     drop(store);
     let (root, log) = (restored.path(), restored.path().join("commitlog"));
+    std::fs::create_dir_all(log.join("lost+found")).unwrap();
     let faulty = Faulty::new(remote.path(), 0, 0);
     let goes_away =
         |done: store::tier::Progress| faulty.away.store(done.files > 1, Ordering::SeqCst);
