@@ -82,8 +82,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.node_id }} cannot move log files to the object store"
-          description: "Its log says why. The local disk fills up meanwhile."
+          summary: "{{ $labels.node_id }} cannot move log files to the object store, or read them there"
+          description: "Its log says why. Meanwhile the local disk fills up, or consumers of old messages wait."
       - alert: FerroMQTimersLate
         expr: rocketmq_timer_dequeue_latency_milliseconds > 10000
         for: 5m

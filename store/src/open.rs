@@ -89,7 +89,8 @@ impl Core {
             zeroed: list[0].base,
             copies: false,
         };
-        let tier = config.tier.clone().map(|settings| Tier::open(settings, &ours));
+        let tier =
+            config.tier.clone().map(|settings| Tier::open(settings, &ours, config.clock.clone()));
         let tier = tier.transpose().map_err(OpenError::io("open", &ours))?;
         let segment_room = usize::try_from(config.segment_bytes).unwrap_or(usize::MAX);
         let mut core = Core {

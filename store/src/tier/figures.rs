@@ -83,7 +83,7 @@ impl Store {
             cache_reads: count(cache_reads),
             cache_hits: count(cache_hits),
             failures: count(failures),
-            trouble: tier.trouble.lock().as_ref().map(|t| (t.since_ms, t.why.clone())),
+            trouble: tier.any_trouble().map(|trouble| (trouble.since_ms, trouble.why)),
         })
     }
 

@@ -12,6 +12,7 @@ use protocol::light;
 use protocol::record::Record;
 use tracing::warn;
 
+use crate::config::Clock;
 use crate::hold::Hold;
 use crate::sleep::Sleep;
 use crate::tier::cache::{Chunks, Indexes};
@@ -21,6 +22,11 @@ use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::Index;
 use crate::tier::settings::Settings;
+
+/// Failures that go on are logged this often; their texts differ from attempt to attempt.
+const WARN_AGAIN_MS: i64 = 3_600_000;
+/// Nobody may ask again, so a failed read counts for a while. That others succeed says nothing of its object.
+const FAILED_READ_MS: u64 = 60_000;
 
 /// What a store knows of its object store.
 #[derive(Debug)]
@@ -36,7 +42,10 @@ pub(crate) struct Tier {
     pub(crate) loading: Mutex<HashMap<(u64, usize), Failure>>,
     pub(crate) loaded: Condvar,
     pub(crate) hold: Mutex<Option<Hold>>,
+    /// Of the thread that uploads.
     pub(crate) trouble: Mutex<Option<Trouble>>,
+    failed_read: Mutex<Option<Trouble>>,
+    clock: Clock,
     pub(crate) sleep: Sleep,
     pub(crate) counts: Counts,
 }
@@ -45,8 +54,25 @@ pub(crate) struct Tier {
 #[derive(Clone, Debug)]
 pub(crate) struct Trouble {
     pub(crate) since_ms: i64,
-    pub(crate) warned_ms: i64,
+    last_ms: i64,
+    warned_ms: i64,
     pub(crate) why: Arc<str>,
+}
+
+impl Trouble {
+    /// Notes one more failure; whether it is to be logged.
+    pub(crate) fn note(known: &Mutex<Option<Trouble>>, why: &str, now_ms: i64) -> bool {
+        let mut known = known.lock();
+        let warned_ms = known.as_ref().map(|known| known.warned_ms);
+        let warned_ms = warned_ms.filter(|warned_ms| now_ms - warned_ms < WARN_AGAIN_MS);
+        *known = Some(Trouble {
+            since_ms: known.as_ref().map_or(now_ms, |known| known.since_ms),
+            last_ms: now_ms,
+            warned_ms: warned_ms.unwrap_or(now_ms),
+            why: why.into(),
+        });
+        warned_ms.is_none()
+    }
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +89,11 @@ pub(crate) struct Counts {
 }
 
 impl Tier {
-    pub(crate) fn open(settings: Settings, ours: &std::path::Path) -> io::Result<Tier> {
+    pub(crate) fn open(
+        settings: Settings,
+        ours: &std::path::Path,
+        clock: Clock,
+    ) -> io::Result<Tier> {
         Ok(Tier {
             copies: Copies::open(ours.join("remote"))?,
             settings,
@@ -75,6 +105,8 @@ impl Tier {
             loaded: Condvar::new(),
             hold: Mutex::default(),
             trouble: Mutex::default(),
+            failed_read: Mutex::default(),
+            clock,
             sleep: Sleep::default(),
             counts: Counts::default(),
         })
@@ -147,7 +179,8 @@ impl Tier {
             }
             warn!(object = entry.name(), ?range, "what was read has another checksum");
         }
-        Err(Damaged("a checksum is another one, also when read again").into())
+        Err(self
+            .note_failed_read(Damaged("a checksum is another one, also when read again").into()))
     }
 
     pub(crate) fn read(&self, entry: &Entry, range: Range<u64>) -> io::Result<Bytes> {
@@ -156,13 +189,27 @@ impl Tier {
         let bytes = bytes.map_err(|error| {
             self.counts.failures.fetch_add(1, Ordering::Relaxed);
             let place = self.settings.remote.place();
-            io::Error::other(format!(
-                "the object store {place} does not give {}: {error}",
-                entry.name()
-            ))
+            let why = format!("the object store {place} does not give {}: {error}", entry.name());
+            self.note_failed_read(io::Error::other(why))
         })?;
         self.counts.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         Ok(bytes)
+    }
+
+    /// Clients ask again without a word, and the next upload may be hours away.
+    fn note_failed_read(&self, error: io::Error) -> io::Error {
+        if Trouble::note(&self.failed_read, &error.to_string(), self.clock.now_ms()) {
+            warn!(%error, "old messages cannot be read");
+        }
+        error
+    }
+
+    /// What does not work at the moment: uploads, or else reads.
+    pub(crate) fn any_trouble(&self) -> Option<Trouble> {
+        let is_recent =
+            |read: &Trouble| self.clock.now_ms().abs_diff(read.last_ms) < FAILED_READ_MS;
+        let of_uploads = self.trouble.lock().clone();
+        of_uploads.or_else(|| self.failed_read.lock().clone().filter(is_recent))
     }
 }
 

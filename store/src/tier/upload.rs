@@ -31,8 +31,6 @@ const TICK: Duration = Duration::from_secs(1);
 /// After a failure it is tried again, later and later.
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Failures that go on are logged this often; their texts differ from attempt to attempt.
-const WARN_AGAIN_MS: i64 = 3_600_000;
 /// Others may still be reading an object that has just left the manifest.
 const DELETE_AFTER_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -128,17 +126,11 @@ impl Core {
     }
 
     fn tell_trouble(&self, tier: &Tier, error: &StepError) {
-        let now_ms = self.config.clock.now_ms();
-        let mut trouble = tier.trouble.lock();
-        let why: Arc<str> = error.to_string().into();
-        let warned_ms = trouble.as_ref().map(|known| known.warned_ms);
-        let warned_ms = warned_ms.filter(|warned_ms| now_ms - warned_ms < WARN_AGAIN_MS);
-        if warned_ms.is_none() {
+        let why = error.to_string();
+        if Trouble::note(&tier.trouble, &why, self.config.clock.now_ms()) {
             let place = tier.settings.remote.place();
             warn!(%place, %why, "log files cannot be moved to the object store; they stay here until they can");
         }
-        let since_ms = trouble.as_ref().map_or(now_ms, |known| known.since_ms);
-        *trouble = Some(Trouble { since_ms, warned_ms: warned_ms.unwrap_or(now_ms), why });
     }
 
     /// Does one thing; false when there is nothing to do.

@@ -161,3 +161,19 @@ fn a_topic_that_was_made_again_within_one_object_shows_only_its_new_messages() {
     delete_local(&store);
     assert_eq!([0, 1].map(|queue_id| bodies(&store, "t", queue_id, 0)), [["new"], ["new"]]);
 }
+
+#[test]
+fn a_read_that_fails_is_trouble_for_a_while_although_nothing_waits_for_an_upload() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (hands, tier) = (Hands::new(), Some(settings(remote.path())));
+    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    fill(&store, 100, NOW);
+    upload(&store);
+    delete_local(&store);
+    std::fs::remove_dir_all(remote.path().join("segments")).unwrap();
+    store.read(store.queue("apples", 0).unwrap(), 0, PULL, Access::Blocking, All).unwrap_err();
+    let (_, why) = store.tier_figures().unwrap().trouble.unwrap();
+    assert!(why.contains("no such object"), "{why}");
+    hands.set(NOW + 60_000);
+    assert_eq!(store.tier_figures().unwrap().trouble, None);
+}
