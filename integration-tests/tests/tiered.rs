@@ -347,6 +347,11 @@ fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
         let metrics = scrape::get(port, "/metrics").unwrap();
         scrape::value(&metrics, &["ferromq_tiered_store_failing{"]) == Some(1.0)
     });
+    assert_eq!(wire.call(ask::plain_send("fresh", 0, b"one")).unwrap().code, 0);
+    let behind = ["rocketmq_tiered_store_dispatch_behind{", r#"topic="fresh""#];
+    until("a queue that was never uploaded is not behind", || {
+        scrape::value(&scrape::get(port, "/metrics").unwrap(), &behind) == Some(1.0)
+    });
     let end = 2 * MESSAGES + std::env::var("FERROMQ_SECONDS").map_or(1, |it| it.parse().unwrap());
     for number in 2 * MESSAGES..end {
         send(&mut wire, number..number + 1);
@@ -359,7 +364,9 @@ fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
     wait_until_moved(&server, &mut wire, &log);
     assert!(pulled(&mut wire, 0).into_iter().eq((0..end).map(|it| (it, it))));
     let said = server.process.said();
-    assert_eq!(said.matches("cannot be moved").count(), 1, "{said}");
+    for warning in ["cannot be moved", "old messages cannot be read"] {
+        assert_eq!(said.matches(warning).count(), 1, "{said}");
+    }
 }
 
 #[test]

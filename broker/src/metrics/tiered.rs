@@ -83,7 +83,9 @@ impl Counts {
         let begun = clock::instant();
         let answer = ask();
         let new = || Histogram::of(&names::TIER_REQUEST_TIME);
-        let key = (operation, kind, answer.is_ok());
+        // After each manifest the writer asks for a newer epoch, and hopes for none.
+        let is_as_hoped = kind == "epoch" && matches!(answer, Err(RemoteError::Missing));
+        let key = (operation, kind, answer.is_ok() || is_as_hoped);
         self.requests.lock().entry(key).or_insert_with(new).observe(ms(begun.elapsed()));
         answer
     }
@@ -195,12 +197,17 @@ mod tests {
         upload.write(&[7; 2000]).unwrap();
         upload.finish().unwrap();
         assert_eq!(measured.read("segments/7", Some(0..10)).unwrap().len(), 10);
+        for missing in ["epochs/2", "segments/8"] {
+            measured.read(missing, None).unwrap_err();
+        }
         let requests = counts.requests.lock();
         let count = |key: (&'static str, &'static str, bool)| -> u64 {
             requests.get(&key).map_or(0, |times| times.read().0.iter().sum())
         };
         assert_eq!(count(("write", "epoch", true)), 1);
         assert_eq!(count(("write", "epoch", false)), 1);
+        assert_eq!(count(("read", "epoch", true)), 1);
+        assert_eq!(count(("read", "commit_log", false)), 1);
         assert_eq!(count(("write", "commit_log", true)), 2);
         assert_eq!(count(("read", "commit_log", true)), 1);
         assert_eq!(counts.sent.lock()[&("write", "commit_log")].read().1, 2000);

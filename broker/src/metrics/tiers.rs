@@ -79,7 +79,9 @@ fn queues(broker: &Broker, counts: &Counts, page: &mut Page, now_ms: i64) {
     for there in &queues {
         let queue_id = there.queue_id.to_string();
         let of_queue = [(labels::TOPIC, &*there.topic), ("queue_id", &queue_id), storage, medium];
-        page.metric(&names::RESERVE_TIME).add(&of_queue, (now_ms - there.first_ms).max(0));
+        if let Some(first_ms) = there.first_ms {
+            page.metric(&names::RESERVE_TIME).add(&of_queue, (now_ms - first_ms).max(0));
+        }
         if let Some(queue) = broker.store.find_queue(&there.topic, there.queue_id) {
             let [behind] = broker.store.rest(queue, [there.end]);
             let labels = [&[("file_type", "consume_queue")][..], &of_queue].concat();

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use protocol::light;
 
 use crate::shared::{Core, Store};
+use crate::tier::learn::first_position;
 use crate::tier::state::Counts;
 
 /// The state of the object store at one moment.
@@ -42,8 +43,8 @@ pub struct QueueFigures {
     pub queue_id: i32,
     /// Behind the newest offset that is there.
     pub end: i64,
-    /// When its oldest message there was stored.
-    pub first_ms: i64,
+    /// When its oldest message there was stored; none before its first upload.
+    pub first_ms: Option<i64>,
 }
 
 impl Store {
@@ -95,9 +96,19 @@ impl Store {
         let figures = queues.filter_map(|(topic, queue_id, spans)| {
             let (first, last) = (spans.first()?, spans.last()?);
             let topic = topic.clone();
-            Some(QueueFigures { topic, queue_id, end: last.end, first_ms: first.first_ms })
+            Some(QueueFigures { topic, queue_id, end: last.end, first_ms: Some(first.first_ms) })
         });
-        figures.collect()
+        let waiting = self.core.queues.all().filter_map(|(_, queue)| {
+            let (topic, queue_id) = (&self.core.queues.topic(queue).name, queue.queue_id);
+            if light::is_light(topic) || !catalog.spans(topic, queue_id).is_empty() {
+                return None;
+            }
+            // Messages before that end were uploaded, and have expired there.
+            let waits = first_position(&queue.state.lock())? >= catalog.manifest.end;
+            let topic = Arc::from(&**topic);
+            waits.then_some(QueueFigures { topic, queue_id, end: 0, first_ms: None })
+        });
+        figures.chain(waiting).collect()
     }
 }
 

@@ -7,6 +7,7 @@ use protocol::record::Record;
 use tracing::warn;
 
 use crate::deletion::{SYSTEM_TOPIC, deleted_topic};
+use crate::queue::State;
 use crate::read::types::Access;
 use crate::shared::Core;
 use crate::tier::catalog::{Catalog, Span, is_own};
@@ -167,9 +168,7 @@ impl Core {
             let topic = &self.queues.topic(queue).name;
             let (first, position) = {
                 let state = queue.state.lock();
-                let in_tail = || state.tail.iter().next().map(|unit| unit.position);
-                let position = state.extents.first().map(|extent| extent.first_position);
-                (state.first(), position.or_else(in_tail).unwrap_or(0))
+                (state.first(), first_position(&state).unwrap_or(0))
             };
             let spans = catalog.spans(topic, queue.queue_id);
             let entry = |span: &Span| catalog.manifest.entry_at(span.position);
@@ -192,6 +191,12 @@ impl Core {
             queue.state.lock().remote_min = first.map_or(i64::MAX, |span| span.first);
         }
     }
+}
+
+/// Where the oldest message that a queue knows of lies in the local log.
+pub(super) fn first_position(state: &State) -> Option<u64> {
+    let in_tail = || state.tail.iter().next().map(|unit| unit.position);
+    state.extents.first().map(|extent| extent.first_position).or_else(in_tail)
 }
 
 /// The manifest that counts.
