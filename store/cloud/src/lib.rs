@@ -1,10 +1,11 @@
 #![doc = include_str!("../README.md")]
 
+mod failure;
 mod upload;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,8 +28,6 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 const WRITE_LIMIT: Duration = Duration::from_secs(300);
 /// The access key that stands for the role of the machine.
 const INSTANCE: &str = "instance";
-/// Servers put whole pages into their errors.
-const ERROR_CHARS_MAX: usize = 300;
 
 /// Whose interface an object store speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +67,21 @@ impl Place {
         Some(self.endpoint.split_once("://")?.1.split_once('.')?.0)
     }
 
+    /// The crate `object_store` panics at the first request where a URL is none.
+    fn check_names(&self) -> Result<(), OpenError> {
+        let fits_url =
+            |text: &str| text.chars().all(|it| it.is_ascii_graphic() && !"\"<>".contains(it));
+        let is_http = |url: reqwest::Url| matches!(url.scheme(), "http" | "https");
+        let is_url = self.endpoint.contains("://") && self.endpoint.parse().is_ok_and(is_http);
+        if !(self.endpoint.is_empty() || is_url && fits_url(&self.endpoint)) {
+            return Err(OpenError::Endpoint);
+        }
+        if !fits_url(&self.bucket) || self.bucket.trim_matches('/').contains('/') {
+            return Err(OpenError::BucketName);
+        }
+        Ok(())
+    }
+
     fn text(&self) -> String {
         let (scheme, at) = match self.kind {
             Kind::S3 => ("s3", &self.endpoint),
@@ -84,6 +98,14 @@ impl Place {
 pub enum OpenError {
     #[error("objectStoreBucket says in which bucket the log files go, and is not set")]
     Bucket,
+    #[error(
+        "objectStoreBucket has to be the name of the bucket alone: no `s3://`, folder or quotes"
+    )]
+    BucketName,
+    #[error(
+        "objectStoreEndpoint has to be a URL without quotes, as https://HOST:PORT or http://HOST:PORT"
+    )]
+    Endpoint,
     #[error(
         "objectStoreAccessKey and objectStoreSecretKey are not set; `objectStoreAccessKey={INSTANCE}` uses the role of the machine"
     )]
@@ -103,6 +125,7 @@ pub fn open(place: &Place) -> Result<Arc<dyn Remote>, OpenError> {
     if place.bucket.is_empty() {
         return Err(OpenError::Bucket);
     }
+    place.check_names()?;
     let by_role = place.access_key == INSTANCE;
     let has_keys = match place.kind {
         Kind::Google => !place.secret_key.is_empty(),
@@ -137,7 +160,7 @@ fn client(
     timeout: Duration,
     limit: Duration,
 ) -> Result<Arc<dyn ObjectStore>, object_store::Error> {
-    let is_plain = place.endpoint.starts_with("http://");
+    let is_plain = place.endpoint.to_ascii_lowercase().starts_with("http://");
     let options = ClientOptions::new()
         .with_allow_http(is_plain)
         .with_timeout(timeout)
@@ -255,7 +278,12 @@ impl Inner {
 pub(crate) fn wait<T>(answer: &Answer<T>, limit: Duration) -> Result<T, RemoteError> {
     match answer.recv_timeout(limit) {
         Ok(result) => result.map_err(|error| told(&error)),
-        Err(_) => Err(RemoteError::Failed(format!("no answer in {} s", limit.as_secs()))),
+        Err(RecvTimeoutError::Timeout) => {
+            Err(RemoteError::Failed(format!("no answer in {} s", limit.as_secs())))
+        }
+        Err(RecvTimeoutError::Disconnected) => {
+            Err(RemoteError::Failed("no request can be made of the objectStore* keys".into()))
+        }
     }
 }
 
@@ -264,10 +292,7 @@ fn told(error: &object_store::Error) -> RemoteError {
     match error {
         AlreadyExists { .. } | Precondition { .. } => RemoteError::Exists,
         NotFound { .. } => RemoteError::Missing,
-        other => {
-            let text = other.to_string().replace(['\n', '\r'], " ");
-            RemoteError::Failed(text.chars().take(ERROR_CHARS_MAX).collect())
-        }
+        other => RemoteError::Failed(failure::in_short(other)),
     }
 }
 

@@ -288,7 +288,47 @@ fn a_server_that_is_away_is_an_error_in_time() {
     let remote = open(&place(port)).unwrap();
     let error = remote.read("epochs/1", None).unwrap_err();
     assert!(matches!(error, RemoteError::Failed(_)), "{error}");
-    assert!(error.to_string().len() < 400, "{error}");
+    assert!(error.to_string().starts_with("GET failed: Connection refused"), "{error}");
+}
+
+#[test]
+fn a_refusal_keeps_the_reason_that_the_server_gave() {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let remote = open(&place(listener.local_addr().unwrap().port())).unwrap();
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(&stream));
+        lines.find(|line| line.as_ref().unwrap().is_empty());
+        let page = format!(
+            "<?xml version=\"1.0\"?>\n<Error><Id>{:400}</Id><Code>InvalidAccessKeyId</Code><Message>Who?</Message></Error>",
+            7
+        );
+        write!(stream, "HTTP/1.1 403 Forbidden\r\ncontent-length: {}\r\n\r\n{page}", page.len())
+            .unwrap();
+    });
+    let error = remote.list("epochs").unwrap_err().to_string();
+    assert!(error.ends_with("403 Forbidden: InvalidAccessKeyId Who?"), "{error}");
+    server.join().unwrap();
+}
+
+#[test]
+fn what_makes_no_url_is_refused_at_the_start() {
+    for (endpoint, bucket, refused) in [
+        ("127.0.0.1:1", BUCKET, Some("objectStoreEndpoint")),
+        ("localhost:1", BUCKET, Some("objectStoreEndpoint")),
+        ("\"http://127.0.0.1:1\"", BUCKET, Some("objectStoreEndpoint")),
+        ("http://127.0.0.1:1/ # ours", BUCKET, Some("objectStoreEndpoint")),
+        ("http://127.0.0.1:1", "s3://logs", Some("objectStoreBucket")),
+        ("http://127.0.0.1:1", "logs/mq", Some("objectStoreBucket")),
+        ("http://127.0.0.1:1", "\"logs\"", Some("objectStoreBucket")),
+        ("HTTP://127.0.0.1:1/", "tenant:logs", None),
+        ("https://[::1]:1/s3", BUCKET, None),
+    ] {
+        let place = Place { endpoint: endpoint.into(), bucket: bucket.into(), ..place(1) };
+        let said = open(&place).err().map(|error| error.to_string());
+        let key = said.as_deref().and_then(|said| said.split(' ').next());
+        assert_eq!(key, refused, "{endpoint} {bucket}");
+    }
 }
 
 #[test]

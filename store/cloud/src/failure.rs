@@ -1,0 +1,29 @@
+//! Why a request failed, in one line.
+
+use std::error::Error;
+
+/// Servers put whole pages into their errors.
+const CHARS_MAX: usize = 300;
+
+/// The kind of request and the innermost cause. The errors around it repeat the URL and leave no room for the cause.
+pub(crate) fn in_short(error: &(dyn Error + 'static)) -> String {
+    let whole = error.to_string();
+    let is_named = |method: &&str| whole.contains(&format!("performing {method} "));
+    let method = ["GET", "PUT", "POST", "DELETE"].into_iter().find(is_named).unwrap_or("request");
+    let mut cause = error;
+    while let Some(inner) = cause.source() {
+        cause = inner;
+    }
+    let mut cause = cause.to_string();
+    if let Some(code) = element(&cause, "Code") {
+        let status = cause.split('<').next().unwrap_or_default();
+        cause = format!("{status}{code} {}", element(&cause, "Message").unwrap_or_default());
+    }
+    let line = format!("{method} failed: {}", cause.trim_end()).replace(['\n', '\r'], " ");
+    line.chars().take(CHARS_MAX).collect()
+}
+
+/// The text of an element in the XML that object stores answer with.
+fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {
+    xml.split_once(&format!("<{name}>"))?.1.split('<').next()
+}
