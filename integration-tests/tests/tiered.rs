@@ -369,13 +369,19 @@ fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
     }
 }
 
+/// A store and its archive as an earlier release wrote them.
+fn recorded(format: u32) -> tempfile::TempDir {
+    let data = tempfile::tempdir().unwrap();
+    let recorded = format!("{}/golden/format-{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let mut tar = std::process::Command::new("tar");
+    assert!(tar.args(["-xzf", &recorded]).current_dir(&data).status().unwrap().success());
+    assert!(!data.path().join("data/store/commitlog/00000000000000000000").exists());
+    data
+}
+
 #[test]
 fn a_store_and_objects_of_format_1_open_whole() {
-    let data = tempfile::tempdir().unwrap();
-    let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/format-1.tar.gz");
-    let mut tar = std::process::Command::new("tar");
-    assert!(tar.args(["-xzf", recorded]).current_dir(&data).status().unwrap().success());
-    assert!(!data.path().join("data/store/commitlog/00000000000000000000").exists());
+    let data = recorded(1);
     // The recorded messages get older.
     let server = start_with(data.path(), &[("tieredStoreDeleteFileEnable", "false")]);
     let mut wire = Wire::connect(server.broker).unwrap();
@@ -383,6 +389,14 @@ fn a_store_and_objects_of_format_1_open_whole() {
     wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
     let all: Vec<_> = (0..2 * MESSAGES).map(|number| (number, number)).collect();
     assert_eq!(pulled(&mut wire, 0), all);
+}
+
+#[test]
+fn a_start_without_the_keys_of_tiered_storage_says_what_is_missing() {
+    let data = recorded(1);
+    let command = Standalone::command(&data.path().join("data"), &[]);
+    let server = Standalone::ready(Process::start(command).unwrap()).unwrap();
+    until("there is no warning", || server.process.said().contains("had tiered storage"));
 }
 
 #[test]

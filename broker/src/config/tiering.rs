@@ -35,6 +35,21 @@ impl<'a> Given<'a> {
         (!value.is_empty() && value != "null").then_some(value)
     }
 
+    /// A key that is of no use without tiered storage.
+    fn asking_key(&self) -> Option<&'static str> {
+        let keys = [
+            ("messageStorePlugIn", "tieredmessagestore"),
+            ("tieredBackendServiceProvider", "posixfilesegment"),
+            ("tieredBackendServiceProvider", "directory"),
+            ("objectStoreEndpoint", ""),
+            ("objectStoreAccessKey", ""),
+        ];
+        let asks = |(key, part): &(&str, &str)| {
+            self.text(key).is_some_and(|value| value.to_ascii_lowercase().contains(part))
+        };
+        keys.into_iter().find(asks).map(|(key, _)| key)
+    }
+
     fn read<T: std::str::FromStr>(
         &self,
         key: &str,
@@ -91,10 +106,9 @@ pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> 
         return Ok(Some(cloud::open(&place)?));
     }
     let Some(path) = path else {
-        if given.text("messageStorePlugIn").is_some_and(|name| name.contains("TieredMessageStore"))
-        {
+        if let Some(key) = given.asking_key() {
             warn!(
-                "messageStorePlugIn asks for tiered storage; tieredStoreFilePath or objectStoreBucket has to say where"
+                "{key} asks for tiered storage; tieredStoreFilePath or objectStoreBucket has to say where"
             );
         }
         return Ok(None);
@@ -213,6 +227,20 @@ impl Owner for Answers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_that_needs_a_place_is_named() {
+        for (key, value, asks) in [
+            ("messageStorePlugIn", "org.apache.rocketmq.tieredstore.TieredMessageStore", true),
+            ("tieredBackendServiceProvider", "a.PosixFileSegment", true),
+            ("tieredBackendServiceProvider", "a.MemoryFileSegment", false),
+            ("objectStoreEndpoint", "http://127.0.0.1:1", true),
+            ("objectStoreEndpoint", "", false),
+        ] {
+            let config = Config::new([(key.to_owned(), value.to_owned())]).unwrap();
+            assert_eq!(Given(&config).asking_key(), asks.then_some(key), "{key}={value}");
+        }
+    }
 
     #[test]
     fn nothing_expires_while_no_broker_tells_the_times_of_topics() {

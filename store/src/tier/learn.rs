@@ -24,7 +24,14 @@ pub(crate) const LOG_ID: &str = "tieredStore.id";
 impl Core {
     /// What was known of the object store when the store was closed; log files that may not be there stay.
     pub(crate) fn open_tier(&self) -> io::Result<()> {
-        let Some(tier) = &self.tier else { return Ok(()) };
+        let Some(tier) = &self.tier else {
+            if self.log_id().is_some() {
+                warn!(
+                    "this store had tiered storage, which is off now: consumers pass over messages that are only in the object store"
+                );
+            }
+            return Ok(());
+        };
         let safe_end = tier.copies.manifest().map_or(0, |known| known.safe_end);
         *tier.hold.lock() = Some(self.holds.add(safe_end));
         self.find_deletions(tier)?;
