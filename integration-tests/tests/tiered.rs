@@ -170,15 +170,7 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert!(!said.contains("panicked") && !said.contains("no effect"), "{said}");
     server.process.kill();
 
-    // The disk is lost.
-    std::fs::remove_dir_all(&store).unwrap();
-    let mut command = cluster::ferromq();
-    command.args(["store", "restore", "--config", &conf(data.path()), "--set"]);
-    command.arg(format!("storePathRootDir={}", store.display()));
-    let done = command.output().unwrap();
-    let told = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success(), "{told} {}", String::from_utf8_lossy(&done.stderr));
-    println!("{told}");
+    lose_the_disk_and_restore(data.path());
     let server = start(data.path());
     let mut wire = Wire::connect(server.broker).unwrap();
     let found = pulled(&mut wire, 0);
@@ -196,6 +188,18 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert_eq!(new, (1000..1010).collect::<Vec<_>>());
     drop(server);
     an_idle_group_has_no_lag_when_the_archive_expires(data.path());
+}
+
+fn lose_the_disk_and_restore(data: &Path) {
+    let store = data.join("data/store");
+    std::fs::remove_dir_all(&store).unwrap();
+    let mut command = cluster::ferromq();
+    command.args(["store", "restore", "--config", &conf(data), "--set"]);
+    command.arg(format!("storePathRootDir={}", store.display()));
+    let done = command.output().unwrap();
+    let told = String::from_utf8_lossy(&done.stdout);
+    assert!(done.status.success(), "{told} {}", String::from_utf8_lossy(&done.stderr));
+    println!("{told}");
 }
 
 fn an_idle_group_has_no_lag_when_the_archive_expires(data: &Path) {
@@ -389,6 +393,28 @@ fn a_store_and_objects_of_format_1_open_whole() {
     wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
     let all: Vec<_> = (0..2 * MESSAGES).map(|number| (number, number)).collect();
     assert_eq!(pulled(&mut wire, 0), all);
+}
+
+/// Its first object was written anew without an expired and a deleted topic, and there is a list of ends.
+#[test]
+fn a_store_and_objects_of_format_2_open_whole_and_can_be_restored() {
+    for (is_restored, kept) in [(false, MESSAGES), (true, 377)] {
+        let data = recorded(2);
+        if is_restored {
+            lose_the_disk_and_restore(data.path());
+        }
+        let settings = [("tieredStoreDeleteFileEnable", "false"), ("enableLmq", "true")];
+        let server = start_with(data.path(), &settings);
+        let mut wire = Wire::connect(server.broker).unwrap();
+        assert!(pulled(&mut wire, 0).into_iter().eq((0..kept).map(|it| (it, it))));
+        let consumed = |topic: &str| ("readers".to_owned(), topic.to_owned(), 0);
+        let committed = wire.ask(&ask::query_offset(&consumed(TOPIC))).unwrap().0;
+        assert_eq!(committed.offset, 7);
+        let (_, light) = wire.ask(&ask::pull(&consumed("%LMQ%light"), 1)).unwrap();
+        assert_eq!(Record::decode(&light).unwrap().0.body, body(100));
+        let found = run(&server, "admin queryMsgByKey -t history -k key-3");
+        assert_eq!(found.lines().count(), 2, "{found}");
+    }
 }
 
 #[test]
