@@ -170,15 +170,7 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert!(!said.contains("panicked") && !said.contains("no effect"), "{said}");
     server.process.kill();
 
-    // The disk is lost.
-    std::fs::remove_dir_all(&store).unwrap();
-    let mut command = cluster::ferromq();
-    command.args(["store", "restore", "--config", &conf(data.path()), "--set"]);
-    command.arg(format!("storePathRootDir={}", store.display()));
-    let done = command.output().unwrap();
-    let told = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success(), "{told} {}", String::from_utf8_lossy(&done.stderr));
-    println!("{told}");
+    lose_the_disk_and_restore(data.path());
     let server = start(data.path());
     let mut wire = Wire::connect(server.broker).unwrap();
     let found = pulled(&mut wire, 0);
@@ -196,6 +188,18 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert_eq!(new, (1000..1010).collect::<Vec<_>>());
     drop(server);
     an_idle_group_has_no_lag_when_the_archive_expires(data.path());
+}
+
+fn lose_the_disk_and_restore(data: &Path) {
+    let store = data.join("data/store");
+    std::fs::remove_dir_all(&store).unwrap();
+    let mut command = cluster::ferromq();
+    command.args(["store", "restore", "--config", &conf(data), "--set"]);
+    command.arg(format!("storePathRootDir={}", store.display()));
+    let done = command.output().unwrap();
+    let told = String::from_utf8_lossy(&done.stdout);
+    assert!(done.status.success(), "{told} {}", String::from_utf8_lossy(&done.stderr));
+    println!("{told}");
 }
 
 fn an_idle_group_has_no_lag_when_the_archive_expires(data: &Path) {
@@ -347,6 +351,11 @@ fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
         let metrics = scrape::get(port, "/metrics").unwrap();
         scrape::value(&metrics, &["ferromq_tiered_store_failing{"]) == Some(1.0)
     });
+    assert_eq!(wire.call(ask::plain_send("fresh", 0, b"one")).unwrap().code, 0);
+    let behind = ["rocketmq_tiered_store_dispatch_behind{", r#"topic="fresh""#];
+    until("a queue that was never uploaded is not behind", || {
+        scrape::value(&scrape::get(port, "/metrics").unwrap(), &behind) == Some(1.0)
+    });
     let end = 2 * MESSAGES + std::env::var("FERROMQ_SECONDS").map_or(1, |it| it.parse().unwrap());
     for number in 2 * MESSAGES..end {
         send(&mut wire, number..number + 1);
@@ -359,16 +368,24 @@ fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
     wait_until_moved(&server, &mut wire, &log);
     assert!(pulled(&mut wire, 0).into_iter().eq((0..end).map(|it| (it, it))));
     let said = server.process.said();
-    assert_eq!(said.matches("cannot be moved").count(), 1, "{said}");
+    for warning in ["cannot be moved", "old messages cannot be read"] {
+        assert_eq!(said.matches(warning).count(), 1, "{said}");
+    }
+}
+
+/// A store and its archive as an earlier release wrote them.
+fn recorded(format: u32) -> tempfile::TempDir {
+    let data = tempfile::tempdir().unwrap();
+    let recorded = format!("{}/golden/format-{format}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let mut tar = std::process::Command::new("tar");
+    assert!(tar.args(["-xzf", &recorded]).current_dir(&data).status().unwrap().success());
+    assert!(!data.path().join("data/store/commitlog/00000000000000000000").exists());
+    data
 }
 
 #[test]
 fn a_store_and_objects_of_format_1_open_whole() {
-    let data = tempfile::tempdir().unwrap();
-    let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/format-1.tar.gz");
-    let mut tar = std::process::Command::new("tar");
-    assert!(tar.args(["-xzf", recorded]).current_dir(&data).status().unwrap().success());
-    assert!(!data.path().join("data/store/commitlog/00000000000000000000").exists());
+    let data = recorded(1);
     // The recorded messages get older.
     let server = start_with(data.path(), &[("tieredStoreDeleteFileEnable", "false")]);
     let mut wire = Wire::connect(server.broker).unwrap();
@@ -376,6 +393,36 @@ fn a_store_and_objects_of_format_1_open_whole() {
     wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
     let all: Vec<_> = (0..2 * MESSAGES).map(|number| (number, number)).collect();
     assert_eq!(pulled(&mut wire, 0), all);
+}
+
+/// Its first object was written anew without an expired and a deleted topic, and there is a list of ends.
+#[test]
+fn a_store_and_objects_of_format_2_open_whole_and_can_be_restored() {
+    for (is_restored, kept) in [(false, MESSAGES), (true, 377)] {
+        let data = recorded(2);
+        if is_restored {
+            lose_the_disk_and_restore(data.path());
+        }
+        let settings = [("tieredStoreDeleteFileEnable", "false"), ("enableLmq", "true")];
+        let server = start_with(data.path(), &settings);
+        let mut wire = Wire::connect(server.broker).unwrap();
+        assert!(pulled(&mut wire, 0).into_iter().eq((0..kept).map(|it| (it, it))));
+        let consumed = |topic: &str| ("readers".to_owned(), topic.to_owned(), 0);
+        let committed = wire.ask(&ask::query_offset(&consumed(TOPIC))).unwrap().0;
+        assert_eq!(committed.offset, 7);
+        let (_, light) = wire.ask(&ask::pull(&consumed("%LMQ%light"), 1)).unwrap();
+        assert_eq!(Record::decode(&light).unwrap().0.body, body(100));
+        let found = run(&server, "admin queryMsgByKey -t history -k key-3");
+        assert_eq!(found.lines().count(), 2, "{found}");
+    }
+}
+
+#[test]
+fn a_start_without_the_keys_of_tiered_storage_says_what_is_missing() {
+    let data = recorded(1);
+    let command = Standalone::command(&data.path().join("data"), &[]);
+    let server = Standalone::ready(Process::start(command).unwrap()).unwrap();
+    until("there is no warning", || server.process.said().contains("had tiered storage"));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use protocol::record::Record;
 use tracing::warn;
 
 use crate::deletion::{SYSTEM_TOPIC, deleted_topic};
+use crate::queue::State;
 use crate::read::types::Access;
 use crate::shared::Core;
 use crate::tier::catalog::{Catalog, Span, is_own};
@@ -23,7 +24,14 @@ pub(crate) const LOG_ID: &str = "tieredStore.id";
 impl Core {
     /// What was known of the object store when the store was closed; log files that may not be there stay.
     pub(crate) fn open_tier(&self) -> io::Result<()> {
-        let Some(tier) = &self.tier else { return Ok(()) };
+        let Some(tier) = &self.tier else {
+            if self.log_id().is_some() {
+                warn!(
+                    "this store had tiered storage, which is off now: consumers pass over messages that are only in the object store"
+                );
+            }
+            return Ok(());
+        };
         let safe_end = tier.copies.manifest().map_or(0, |known| known.safe_end);
         *tier.hold.lock() = Some(self.holds.add(safe_end));
         self.find_deletions(tier)?;
@@ -100,18 +108,47 @@ impl Core {
         version: Version,
         manifest: Manifest,
     ) -> io::Result<()> {
-        let mut catalog = {
+        let catalog = {
             let known = tier.catalog.read();
             let grows = known.manifest.log == manifest.log
                 && manifest.entries.starts_with(&known.manifest.entries);
-            let mut catalog = if grows { known.clone() } else { Catalog::default() };
-            let entries = std::mem::take(&mut catalog.manifest.entries);
-            catalog.manifest = Manifest { entries, ..manifest.clone() };
-            for (topic, position) in &manifest.deleted {
-                catalog.delete_topic(topic, *position);
-            }
-            catalog
+            if grows { known.clone() } else { Catalog::default() }
         };
+        self.learn(tier, catalog, &manifest)?;
+        tier.known.store(true, Ordering::Release);
+        let safe_end = tier.safe_end();
+        let kept = tier.copies.delete_others(&manifest.entries);
+        tell_of_copy(
+            kept.and_then(|()| tier.copies.keep_manifest(&Known { version, safe_end, manifest })),
+        );
+        Ok(())
+    }
+
+    /// What is older than its topic's time is not shown any more.
+    pub(crate) fn expire(&self, tier: &Tier, now_ms: i64) -> io::Result<()> {
+        if !tier.settings.delete {
+            return Ok(());
+        }
+        let reserved_ms = |topic: &str| tier.offsets_reserved_ms(topic);
+        // The time was raised, or this replica had not copied the topic yet.
+        if tier.catalog.read().has_expired_early(reserved_ms) {
+            let manifest = tier.catalog.read().manifest.clone();
+            self.learn(tier, Catalog::default(), &manifest)?;
+        }
+        let gone = tier.catalog.write().expire(now_ms, reserved_ms);
+        if gone > 0 {
+            self.show_remote(tier);
+        }
+        Ok(())
+    }
+
+    /// Completes a catalog that knows the first objects of a manifest, and makes it the one that counts.
+    fn learn(&self, tier: &Tier, mut catalog: Catalog, manifest: &Manifest) -> io::Result<()> {
+        let entries = std::mem::take(&mut catalog.manifest.entries);
+        catalog.manifest = Manifest { entries, ..manifest.clone() };
+        for (topic, position) in &manifest.deleted {
+            catalog.delete_topic(topic, *position);
+        }
         let known = catalog.manifest.entries.len();
         for entries in manifest.entries[known..].chunks(AT_ONCE) {
             let indexes = ask_all(entries, |entry| tier.index(entry))?;
@@ -128,12 +165,6 @@ impl Core {
             *known = catalog;
         }
         self.show_remote(tier);
-        tier.known.store(true, Ordering::Release);
-        let safe_end = tier.safe_end();
-        let kept = tier.copies.delete_others(&manifest.entries);
-        tell_of_copy(
-            kept.and_then(|()| tier.copies.keep_manifest(&Known { version, safe_end, manifest })),
-        );
         Ok(())
     }
 
@@ -144,9 +175,7 @@ impl Core {
             let topic = &self.queues.topic(queue).name;
             let (first, position) = {
                 let state = queue.state.lock();
-                let in_tail = || state.tail.iter().next().map(|unit| unit.position);
-                let position = state.extents.first().map(|extent| extent.first_position);
-                (state.first(), position.or_else(in_tail).unwrap_or(0))
+                (state.first(), first_position(&state).unwrap_or(0))
             };
             let spans = catalog.spans(topic, queue.queue_id);
             let entry = |span: &Span| catalog.manifest.entry_at(span.position);
@@ -169,6 +198,12 @@ impl Core {
             queue.state.lock().remote_min = first.map_or(i64::MAX, |span| span.first);
         }
     }
+}
+
+/// Where the oldest message that a queue knows of lies in the local log.
+pub(super) fn first_position(state: &State) -> Option<u64> {
+    let in_tail = || state.tail.iter().next().map(|unit| unit.position);
+    state.extents.first().map(|extent| extent.first_position).or_else(in_tail)
 }
 
 /// The manifest that counts.

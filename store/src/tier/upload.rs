@@ -1,14 +1,16 @@
 //! The thread that moves closed log files to the object store, one after the other, and deletes there what has expired.
 
+use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use protocol::light;
 use protocol::record::Record;
 use tracing::{debug, info, warn};
 
-use crate::queue::Topic;
+use crate::queue::{Queue, QueueRef, Topic};
 use crate::repairs::damaged_in;
 use crate::segment::Segment;
 use crate::shared::Core;
@@ -29,8 +31,6 @@ const TICK: Duration = Duration::from_secs(1);
 /// After a failure it is tried again, later and later.
 const RETRY: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// Failures that go on are logged this often; their texts differ from attempt to attempt.
-const WARN_AGAIN_MS: i64 = 3_600_000;
 /// Others may still be reading an object that has just left the manifest.
 const DELETE_AFTER_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * 3_600_000;
@@ -40,6 +40,8 @@ const MANIFESTS_KEPT: usize = 100;
 const NEEDS_MAX: usize = 4096;
 /// How often a broker that does not write looks at what the writer did.
 const FOLLOW_MS: i64 = 10_000;
+/// How often new queues are looked for. Each queue adds a millisecond, as the list of their ends grows with them.
+const NEW_QUEUES_MS: u64 = 10_000;
 
 /// What the thread remembers between two steps.
 #[derive(Debug)]
@@ -59,6 +61,9 @@ struct Uploader {
     needs: Vec<(u64, u64)>,
     /// Objects that are to be written anew without what has expired, by position.
     half_gone: Vec<u64>,
+    /// Queues in the newest list of ends of this epoch, and when others were looked for.
+    with_ends: HashSet<QueueRef>,
+    new_queues_ms: i64,
 }
 
 /// The next manifest.
@@ -121,17 +126,11 @@ impl Core {
     }
 
     fn tell_trouble(&self, tier: &Tier, error: &StepError) {
-        let now_ms = self.config.clock.now_ms();
-        let mut trouble = tier.trouble.lock();
-        let why: Arc<str> = error.to_string().into();
-        let warned_ms = trouble.as_ref().map(|known| known.warned_ms);
-        let warned_ms = warned_ms.filter(|warned_ms| now_ms - warned_ms < WARN_AGAIN_MS);
-        if warned_ms.is_none() {
+        let why = error.to_string();
+        if Trouble::note(&tier.trouble, &why, self.config.clock.now_ms()) {
             let place = tier.settings.remote.place();
             warn!(%place, %why, "log files cannot be moved to the object store; they stay here until they can");
         }
-        let since_ms = trouble.as_ref().map_or(now_ms, |known| known.since_ms);
-        *trouble = Some(Trouble { since_ms, warned_ms: warned_ms.unwrap_or(now_ms), why });
     }
 
     /// Does one thing; false when there is nothing to do.
@@ -146,7 +145,7 @@ impl Core {
                 if now_ms.saturating_sub(uploader.followed_ms) >= FOLLOW_MS {
                     self.follow(tier)?;
                     uploader.followed_ms = now_ms;
-                    self.expire(tier, now_ms);
+                    self.expire(tier, now_ms)?;
                 }
                 return Ok(false);
             }
@@ -160,6 +159,7 @@ impl Core {
                     uploader.listed_ms = now_ms;
                 }
                 uploader.fence.took_over();
+                self.expire(tier, now_ms)?;
             }
             Step::Publish => return self.publish(tier, uploader, now_ms),
             Step::LookForNewer => {
@@ -211,6 +211,7 @@ impl Core {
             Ok(()) => {
                 uploader.term = term;
                 uploader.next = None;
+                uploader.with_ends.clear();
                 uploader.fence.took_epoch(newest + 1);
                 Ok(())
             }
@@ -225,6 +226,7 @@ impl Core {
         now_ms: i64,
     ) -> Result<bool, StepError> {
         if uploader.next.is_none() {
+            self.keep_new_ends(tier, uploader, now_ms)?;
             uploader.next = self.next_manifest(tier, uploader, now_ms)?;
         }
         let Some(Next { manifest, .. }) = &uploader.next else { return Ok(false) };
@@ -265,7 +267,7 @@ impl Core {
         let due = tier.settings.delete
             && now_ms.saturating_sub(uploader.expired_ms) >= tier.settings.delete_interval_ms;
         if due {
-            self.expire(tier, now_ms);
+            self.expire(tier, now_ms)?;
             let (gone, half_gone) = self.over(tier, &manifest, now_ms)?;
             if !(gone.is_empty() && half_gone.is_empty()) {
                 self.keep_ends(tier, uploader)?;
@@ -291,15 +293,45 @@ impl Core {
         Ok((uploader.fence.version.number == 0).then_some(Next { manifest, new: None }))
     }
 
-    /// Before objects go that may be the last to tell where a queue ends.
+    /// A restore has to know a queue whose messages are all in lost files, and where an earlier restore made it go on.
+    fn keep_new_ends(
+        &self,
+        tier: &Tier,
+        uploader: &mut Uploader,
+        now_ms: i64,
+    ) -> Result<(), StepError> {
+        if now_ms.abs_diff(uploader.new_queues_ms) < NEW_QUEUES_MS + u64::from(self.queues.len()) {
+            return Ok(());
+        }
+        let is_new = |(queue_ref, queue): (QueueRef, &Queue)| {
+            let topic = &self.queues.topic(queue).name;
+            // Light queues come and go all the time.
+            let counts = !is_own(topic) && !light::is_light(topic);
+            let is_used = counts && queue.max.load(Ordering::Acquire) > 0;
+            is_used && !uploader.with_ends.contains(&queue_ref)
+        };
+        if self.queues.all().any(is_new) {
+            if !has_epoch(tier, uploader.fence.version.epoch)? {
+                return Err(StepError::OtherPlace);
+            }
+            self.keep_ends(tier, uploader)?;
+        }
+        uploader.new_queues_ms = now_ms;
+        Ok(())
+    }
+
+    /// Writes where queues end; also before objects go that may be the last to tell it.
     fn keep_ends(&self, tier: &Tier, uploader: &mut Uploader) -> io::Result<()> {
         let version = Version { number: uploader.objects, ..uploader.fence.version };
         uploader.objects += 1;
-        let all = self.queues.all().map(|(_, queue)| {
-            (&*self.queues.topic(queue).name, queue.queue_id, queue.max.load(Ordering::Acquire))
+        let all = self.queues.all().map(|(queue_ref, queue)| {
+            let end = queue.max.load(Ordering::Acquire);
+            (queue_ref, (&*self.queues.topic(queue).name, queue.queue_id, end))
         });
-        let used = all.filter(|(topic, _, end)| *end > 0 && !is_own(topic));
-        ends::write(&*tier.settings.remote, version, used)
+        let used: Vec<_> = all.filter(|(_, (topic, _, end))| *end > 0 && !is_own(topic)).collect();
+        ends::write(&*tier.settings.remote, version, used.iter().map(|(_, end)| *end))?;
+        uploader.with_ends = used.iter().map(|(queue_ref, _)| *queue_ref).collect();
+        Ok(())
     }
 
     /// Objects in which every message has expired or belongs to a deleted topic, and those in which many have.
@@ -325,16 +357,6 @@ impl Core {
             }
         }
         Ok((gone, half_gone))
-    }
-
-    /// What is older than its topic's time is not shown any more.
-    fn expire(&self, tier: &Tier, now_ms: i64) {
-        if tier.settings.delete {
-            let gone = tier.catalog.write().expire(now_ms, |topic| tier.offsets_reserved_ms(topic));
-            if gone > 0 {
-                self.show_remote(tier);
-            }
-        }
     }
 
     /// The oldest log file that is complete and not uploaded.
@@ -566,7 +588,7 @@ impl Core {
         }
         uploader.listed_ms = now_ms;
         let epoch = uploader.fence.version.epoch;
-        let known: std::collections::HashSet<String> =
+        let known: HashSet<String> =
             tier.catalog.read().manifest.entries.iter().map(Entry::name).collect();
         let is_old = |modified_ms: i64| now_ms.saturating_sub(modified_ms) > DAY_MS;
         for object in remote.list(SEGMENTS)? {
@@ -633,6 +655,8 @@ impl Uploader {
             retry: RETRY,
             needs: Vec::new(),
             half_gone: Vec::new(),
+            with_ends: HashSet::new(),
+            new_queues_ms: 0,
         }
     }
 }
