@@ -67,12 +67,19 @@ impl Place {
         Some(self.endpoint.split_once("://")?.1.split_once('.')?.0)
     }
 
+    /// Clouds name their endpoints as hosts.
+    fn with_scheme(&self) -> Self {
+        let is_host = !self.endpoint.is_empty() && !self.endpoint.contains("://");
+        let scheme = if is_host { "https://" } else { "" };
+        Self { endpoint: format!("{scheme}{}", self.endpoint), ..self.clone() }
+    }
+
     /// The crate `object_store` panics at the first request where a URL is none.
     fn check_names(&self) -> Result<(), OpenError> {
         let fits_url =
             |text: &str| text.chars().all(|it| it.is_ascii_graphic() && !"\"<>".contains(it));
         let is_http = |url: reqwest::Url| matches!(url.scheme(), "http" | "https");
-        let is_url = self.endpoint.contains("://") && self.endpoint.parse().is_ok_and(is_http);
+        let is_url = self.endpoint.parse().is_ok_and(is_http);
         if !(self.endpoint.is_empty() || is_url && fits_url(&self.endpoint)) {
             return Err(OpenError::Endpoint);
         }
@@ -125,6 +132,7 @@ pub fn open(place: &Place) -> Result<Arc<dyn Remote>, OpenError> {
     if place.bucket.is_empty() {
         return Err(OpenError::Bucket);
     }
+    let place = &place.with_scheme();
     place.check_names()?;
     let by_role = place.access_key == INSTANCE;
     let has_keys = match place.kind {

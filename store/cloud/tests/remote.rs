@@ -314,8 +314,9 @@ fn a_refusal_keeps_the_reason_that_the_server_gave() {
 #[test]
 fn what_makes_no_url_is_refused_at_the_start() {
     for (endpoint, bucket, refused) in [
-        ("127.0.0.1:1", BUCKET, Some("objectStoreEndpoint")),
-        ("localhost:1", BUCKET, Some("objectStoreEndpoint")),
+        ("127.0.0.1:1", BUCKET, None),
+        ("localhost:1", BUCKET, None),
+        ("localhost:port", BUCKET, Some("objectStoreEndpoint")),
         ("\"http://127.0.0.1:1\"", BUCKET, Some("objectStoreEndpoint")),
         ("http://127.0.0.1:1/ # ours", BUCKET, Some("objectStoreEndpoint")),
         ("http://127.0.0.1:1", "s3://logs", Some("objectStoreBucket")),
