@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use compaction::{Expected, Keys, Place};
+use compaction::{Expected, Keys, Location};
 use parking_lot::Mutex;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, tags_code};
@@ -61,14 +61,14 @@ impl Compaction {
             next = read.next_offset;
             for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
                 if let Ok((record, _)) = Record::decode(bytes) {
-                    this.found(store, &record, Place { position: at.position, size: at.size })?;
+                    this.found(store, &record, Location { position: at.position, size: at.size })?;
                 }
             }
         }
     }
 
     /// A message that was kept, unless it is of an earlier life of its topic.
-    fn found(&self, store: &Store, kept: &Record<'_>, place: Place) -> io::Result<()> {
+    fn found(&self, store: &Store, kept: &Record<'_>, place: Location) -> io::Result<()> {
         let Ok((record, _)) = Record::decode(kept.body) else { return Ok(()) };
         let Some(queue) = store.find_queue(record.topic, record.queue_id) else { return Ok(()) };
         let offset = record.queue_offset;

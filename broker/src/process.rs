@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use remoting::clock;
 use remoting::pool::{Pool, host_of};
 use remoting::process::{DropGuard, Shutdown, Starting};
-use remoting::server::{Place, Server};
+use remoting::server::{HeldPort, Server};
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::workers::Workers;
 use replication::InSync;
@@ -86,7 +86,7 @@ async fn start_as_master(config: Config, shutdown: Shutdown) -> anyhow::Result<R
 pub(crate) struct Ports {
     tls: Arc<Acceptor>,
     /// Held from one role to the next, until the process ends.
-    place: Mutex<Option<Place>>,
+    place: Mutex<Option<HeldPort>>,
     /// Connections stay on their threads from one role to the next.
     workers: Arc<Workers>,
     /// What the store asks the broker of the moment.
@@ -128,7 +128,7 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
     }
     warn_of_keys(&config);
     let tls = Acceptor::new(config.tls.clone(), &[])?;
-    let place = Place::take(SocketAddr::new(config.bind_ip, config.port))?;
+    let place = HeldPort::take(SocketAddr::new(config.bind_ip, config.port))?;
     config.port = place.address.port();
     config.values.insert("listenPort".to_owned(), config.port.to_string());
     if let Some(doubt) = doubt_of_address(&config) {

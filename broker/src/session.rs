@@ -19,7 +19,7 @@ use remoting::server::Service;
 use tokio::sync::Semaphore;
 use tracing::error;
 
-use crate::access::connections::Place;
+use crate::access::connections::ConnectionPermit;
 use crate::access::{self, Guard, pace};
 use crate::answer::{Context, THREADS_PER_CONNECTION_MAX};
 use crate::broker::Broker;
@@ -45,7 +45,7 @@ pub struct Session {
     /// Since when sends wait that came too soon.
     slowed: Option<Instant>,
     /// Among the connections of whoever asked last.
-    place: Option<Place>,
+    place: Option<ConnectionPermit>,
     /// What this broker serves first in its next role.
     carried: Carried,
 }
@@ -142,7 +142,8 @@ impl Session {
     fn take_place(&mut self, principal: &Principal) -> Result<(), Refusal> {
         if self.place.as_ref().is_none_or(|place| !place.is_of(principal.name())) {
             let max = self.broker.config.load().quotas.connections(principal.name());
-            self.place = Some(Place::take(&self.broker.connections, principal.name(), max)?);
+            self.place =
+                Some(ConnectionPermit::take(&self.broker.connections, principal.name(), max)?);
         }
         Ok(())
     }

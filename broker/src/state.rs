@@ -274,7 +274,7 @@ impl State {
         self.offsets.apply(&Event::Offset { group, topic, queue_id, offset });
     }
 
-    /// Empties the tables that a foreign file replaces.
+    /// Empties the tables that the file of another broker replaces.
     fn forget_for(&self, found: &Found, now_ms: i64) {
         if found.topics.replaced {
             for topic in self.topics.all() {

@@ -20,7 +20,7 @@ use remoting::clock;
 use remoting::inside::Inside;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
-use store::{Disk, Room, Store};
+use store::{Disk, DiskSpace, Store};
 use tempfile::TempDir;
 
 const WAIT: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ impl Stage {
         let seen = available.clone();
         let disk = Disk::new(move |_| {
             let available_bytes = seen.load(Ordering::SeqCst);
-            Ok(Room { total_bytes: TOTAL_BYTES, available_bytes })
+            Ok(DiskSpace { total_bytes: TOTAL_BYTES, available_bytes })
         });
         let settings = store::Config { disk, maintenance: false, ..config.store_settings() };
         let store = Store::open(settings).unwrap();

@@ -30,7 +30,7 @@ struct Members<A> {
 }
 
 /// What a message does that comes to a gathering.
-pub(crate) enum Place<'a, A> {
+pub(crate) enum Joined<'a, A> {
     First(First<'a, A>),
     /// What became of it is told by the first; if that one gives up, nothing is.
     Among(oneshot::Receiver<A>),
@@ -50,7 +50,7 @@ impl<A> Default for Gathering<A> {
 }
 
 impl<A> Gathering<A> {
-    pub(crate) fn join(&self, topic: &Topic, message: &grpc::Message) -> Place<'_, A> {
+    pub(crate) fn join(&self, topic: &Topic, message: &grpc::Message) -> Joined<'_, A> {
         let bytes = message.body.len();
         let mut groups = self.0.lock();
         if let Some(group) = groups.get(topic) {
@@ -61,13 +61,13 @@ impl<A> Gathering<A> {
                 let (told, outcome) = oneshot::channel();
                 members.bytes += bytes;
                 members.others.push((message.clone(), told));
-                return Place::Among(outcome);
+                return Joined::Among(outcome);
             }
         }
         let members = Members { bytes, others: Vec::new() };
         let group = Arc::new(Mutex::new(members));
         groups.insert(topic.clone(), group.clone());
-        Place::First(First { gathering: self, topic: topic.clone(), group })
+        Joined::First(First { gathering: self, topic: topic.clone(), group })
     }
 }
 
@@ -104,15 +104,15 @@ mod tests {
 
     fn first<'a>(gathering: &'a Gathering<()>, topic: &Topic, bytes: usize) -> First<'a, ()> {
         match gathering.join(topic, &message(bytes)) {
-            Place::First(first) => first,
-            Place::Among(_) => panic!("somebody else is first"),
+            Joined::First(first) => first,
+            Joined::Among(_) => panic!("somebody else is first"),
         }
     }
 
     fn among(gathering: &Gathering<()>, topic: &Topic) -> oneshot::Receiver<()> {
         match gathering.join(topic, &message(1)) {
-            Place::First(_) => panic!("nobody is there"),
-            Place::Among(outcome) => outcome,
+            Joined::First(_) => panic!("nobody is there"),
+            Joined::Among(outcome) => outcome,
         }
     }
 

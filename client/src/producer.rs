@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::delivery::Delivery;
 use crate::endpoints::Address;
 use crate::error::{self, Error};
-use crate::gather::{Gathering, Place};
+use crate::gather::{Gathering, Joined};
 use crate::message::{Envelope, Message};
 use crate::name::Topic;
 use crate::options::Options;
@@ -271,8 +271,8 @@ impl Producer {
     /// Sends a message together with those that are sent at the same time.
     async fn share(&self, topic: &Topic, queue: &Queue, message: &grpc::Message) -> Shared {
         let first = match self.gathering.join(topic, message) {
-            Place::First(first) => first,
-            Place::Among(outcome) => return outcome.await.ok().flatten(),
+            Joined::First(first) => first,
+            Joined::Among(outcome) => return outcome.await.ok().flatten(),
         };
         let (mut messages, mut told) = (vec![message.clone()], Vec::new());
         for (mut message, outcome) in first.others().await {

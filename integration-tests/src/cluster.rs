@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::access;
-use crate::suites::{Place, Side};
+use crate::suites::{Deployment, Side};
 
 /// How long a process of ours may take to start or to end before a test calls it stuck.
 pub const PATIENCE: Duration = Duration::from_secs(60);
@@ -241,18 +241,24 @@ impl Cluster {
     /// Starts on a folder of its own and waits until all are ready.
     pub fn start() -> Result<Self> {
         let data = tempfile::tempdir()?;
-        let (map, nameserver) = nameserver(&data.path().join("map"))?;
+        let (name_server, nameserver) = nameserver(&data.path().join("nameserver"))?;
         // Nobody has to wait half a minute to be asked about a transaction.
         let settings = [("enablePropertyFilter", "true"), ("transactionCheckInterval", "5000")];
-        let (work, _) = broker(&data.path().join("work"), &nameserver.to_string(), &settings)?;
-        let (door, proxy) = proxy(nameserver, &[])?;
-        Ok(Self { processes: [map, work, door], nameserver, proxy, _data: data })
+        let (broker_process, _) =
+            broker(&data.path().join("broker"), &nameserver.to_string(), &settings)?;
+        let (proxy_process, proxy) = proxy(nameserver, &[])?;
+        Ok(Self {
+            processes: [name_server, broker_process, proxy_process],
+            nameserver,
+            proxy,
+            _data: data,
+        })
     }
 
     /// Where clients find it.
-    pub fn place(&self, tls: bool) -> Place {
+    pub fn place(&self, tls: bool) -> Deployment {
         let endpoints = self.proxy.to_string();
-        Place { side: Side::Ours, nameserver: self.nameserver, endpoints, tls }
+        Deployment { side: Side::Ours, nameserver: self.nameserver, endpoints, tls }
     }
 }
 

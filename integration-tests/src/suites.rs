@@ -73,7 +73,7 @@ impl FromStr for Side {
 
 /// Where clients connect, and where their topics are made.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Deployment {
     pub side: Side,
     pub nameserver: SocketAddr,
     /// `host:port`, or several of them with `;` between.
@@ -150,7 +150,11 @@ fn exception(side: Side, client: &str, case: &str) -> Option<&'static str> {
 ///
 /// The clients have timers of their own (a first rebalance that is skipped comes much later), and on a busy
 /// machine a case may run out of patience. What is wrong with a server fails twice.
-pub fn run(client: &str, place: &Place, only: &[&str]) -> Result<BTreeMap<&'static str, Outcome>> {
+pub fn run(
+    client: &str,
+    place: &Deployment,
+    only: &[&str],
+) -> Result<BTreeMap<&'static str, Outcome>> {
     let offered = offered(client)?;
     let wanted = |case: &&Case| only.is_empty() || only.contains(&case.name);
     let wanted: Vec<Case> = offered.iter().filter(wanted).copied().collect();
@@ -166,7 +170,7 @@ pub fn run(client: &str, place: &Place, only: &[&str]) -> Result<BTreeMap<&'stat
 /// Runs these clients' suites, `LANES` of them at a time, in the order given.
 pub fn run_all(
     clients: &[&'static str],
-    place: &Place,
+    place: &Deployment,
     only: &[&str],
 ) -> Result<Vec<(&'static str, BTreeMap<&'static str, Outcome>)>> {
     let next = AtomicUsize::new(0);
@@ -199,7 +203,11 @@ pub fn offered(client: &str) -> Result<Vec<Case>> {
     lines.map(|name| named(name).with_context(|| format!("{client}: no case {name}"))).collect()
 }
 
-fn attempt(client: &str, place: &Place, cases: &[Case]) -> Result<BTreeMap<&'static str, Outcome>> {
+fn attempt(
+    client: &str,
+    place: &Deployment,
+    cases: &[Case],
+) -> Result<BTreeMap<&'static str, Outcome>> {
     let run = format!("{:x}", rand::random::<u32>());
     // Python understands only the customized waits, Node only the exponential ones.
     let waits = if client.starts_with("python") { Waits::Listed } else { Waits::Growing };
@@ -260,8 +268,8 @@ pub enum Waits {
 
 /// Makes the topics and groups that the cases need, on every broker there is.
 pub fn prepare(nameserver: SocketAddr, run: &str, cases: &[Case], waits: Waits) -> Result<()> {
-    let mut map = Wire::connect(nameserver)?;
-    for address in brokers(&mut map)? {
+    let mut name_server = Wire::connect(nameserver)?;
+    for address in brokers(&mut name_server)? {
         let mut broker = Wire::connect(address)?;
         for case in cases {
             if case.topic != "-" {
@@ -279,16 +287,16 @@ pub fn prepare(nameserver: SocketAddr, run: &str, cases: &[Case], waits: Waits) 
         }
     }
     for case in cases.iter().filter(|case| case.topic != "-") {
-        routed(&mut map, &format!("T-{run}-{}", case.name))?;
+        routed(&mut name_server, &format!("T-{run}-{}", case.name))?;
     }
     Ok(())
 }
 
 /// The masters that the nameserver knows; waits until there is one.
-fn brokers(map: &mut Wire) -> Result<Vec<SocketAddr>> {
+fn brokers(name_server: &mut Wire) -> Result<Vec<SocketAddr>> {
     let started = clock::instant();
     loop {
-        let body = map.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new())?;
+        let body = name_server.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new())?;
         let cluster: ClusterInfo = json::read(&body)?;
         let masters =
             cluster.broker_addr_table.values().filter_map(|data| data.broker_addrs.get(&0));
@@ -329,12 +337,12 @@ fn group(name: &str, kind: &str, waits: Waits) -> SubscriptionGroupConfig {
 }
 
 /// Waits until the nameserver knows the topic.
-fn routed(map: &mut Wire, topic: &str) -> Result<()> {
+fn routed(name_server: &mut Wire, topic: &str) -> Result<()> {
     let started = clock::instant();
     loop {
         let question =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
-        let reply = map.call(ask::request(&question))?;
+        let reply = name_server.call(ask::request(&question))?;
         if reply.code == ReplyCode::Success.to_wire() {
             return Ok(());
         }

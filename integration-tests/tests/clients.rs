@@ -46,13 +46,13 @@ fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
     let data = tempfile::tempdir().expect("a folder for the server");
     let settings = [("useServerSideResetOffset", "false")];
     let server = Standalone::start(data.path(), &settings).expect("the server starts");
-    let (map, topic, group) = (server.nameserver.to_string(), "reset-topic", "reset-group");
+    let (name_server, topic, group) = (server.nameserver.to_string(), "reset-topic", "reset-group");
     let mut wire = Wire::connect(server.broker).expect("a connection");
     wire.ask(&ask::topic(topic, 1)).expect("a topic");
     for _ in 0..10 {
         ask::send_one(&mut wire, topic, 0).expect("a message");
     }
-    let consume = ["java-consume", "5.5.0", &map, "--topic", topic, "--group", group];
+    let consume = ["java-consume", "5.5.0", &name_server, "--topic", topic, "--group", group];
     let idle = ["--idle-ms", "600000"];
     let command = stock::client(&[&consume[..], &idle].concat());
     let consumer = Process::start(command).expect("a consumer starts");
@@ -80,8 +80,17 @@ fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
     let offsets: Vec<i64> =
         body.consumer_table.values().flat_map(|queues| queues.values().copied()).collect();
     assert_eq!(offsets, [10]);
-    let said =
-        stock::mqadmin(&["resetOffsetByTime", "-n", &map, "-g", group, "-t", topic, "-s", "0"]);
+    let said = stock::mqadmin(&[
+        "resetOffsetByTime",
+        "-n",
+        &name_server,
+        "-g",
+        group,
+        "-t",
+        topic,
+        "-s",
+        "0",
+    ]);
     println!("{}", said.expect("mqadmin resets"));
     received(20);
 }

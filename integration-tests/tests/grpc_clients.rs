@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use integration_tests::cluster::{self, Cluster, Process};
 use integration_tests::stock;
-use integration_tests::suites::{self, CLIENTS, Place, Side};
+use integration_tests::suites::{self, CLIENTS, Deployment, Side};
 
 /// Something of everything, for what was tried elsewhere before.
 const SAMPLE: [&str; 8] = [
@@ -26,7 +26,7 @@ const SAMPLE: [&str; 8] = [
 const TLS_CLIENTS: [&str; 3] = ["java-5.2.0", "java-5.0.7", "go-5.1.4"];
 
 /// Runs the cases and demands that each ended as it should, and that no process of ours complained.
-fn passes(clients: &[&'static str], place: &Place, only: &[&str], ours: &[Process]) {
+fn passes(clients: &[&'static str], place: &Deployment, only: &[&str], ours: &[Process]) {
     let results = suites::run_all(clients, place, only).unwrap();
     println!("{}", suites::table(&results));
     let mut wrong = String::new();
@@ -48,8 +48,8 @@ fn again() -> &'static [&'static str] {
     if stock::is_sample() { &SAMPLE } else { &[] }
 }
 
-fn place(side: Side, nameserver: SocketAddr, proxy: SocketAddr) -> Place {
-    Place { side, nameserver, endpoints: proxy.to_string(), tls: false }
+fn place(side: Side, nameserver: SocketAddr, proxy: SocketAddr) -> Deployment {
+    Deployment { side, nameserver, endpoints: proxy.to_string(), tls: false }
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn our_proxy_works_before_a_stock_broker() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = stock::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, nameserver) = stock::nameserver(&data.path().join("nameserver")).unwrap();
     let settings = [
         ("enablePropertyFilter", "true"),
         ("recallMessageEnable", "true"),
@@ -90,11 +90,12 @@ fn our_proxy_works_before_a_stock_broker() {
         ("enableMultiDispatch", "true"),
         ("transactionCheckInterval", "5000"),
     ];
-    let home = data.path().join("work");
-    let (_work, _) = stock::broker_with(&home, nameserver, "stock-broker", &settings).unwrap();
-    let (door, proxy) = cluster::proxy(nameserver, &[]).unwrap();
+    let home = data.path().join("broker");
+    let (_broker_process, _) =
+        stock::broker_with(&home, nameserver, "stock-broker", &settings).unwrap();
+    let (proxy_process, proxy) = cluster::proxy(nameserver, &[]).unwrap();
     let here = place(Side::OurProxy, nameserver, proxy);
-    passes(&["java-5.2.0", "python-5.1.2"], &here, again(), &[door]);
+    passes(&["java-5.2.0", "python-5.1.2"], &here, again(), &[proxy_process]);
 }
 
 #[test]
@@ -103,11 +104,11 @@ fn a_stock_proxy_works_before_our_broker() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let filters = [("enablePropertyFilter", "true")];
-    let (work, _) =
-        cluster::broker(&data.path().join("work"), &nameserver.to_string(), &filters).unwrap();
-    let (_door, proxy) = stock::proxy(&data.path().join("door"), nameserver).unwrap();
+    let (broker_process, _) =
+        cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &filters).unwrap();
+    let (_proxy_process, proxy) = stock::proxy(&data.path().join("proxy"), nameserver).unwrap();
     let here = place(Side::StockProxy, nameserver, proxy);
-    passes(&["java-5.2.0", "python-5.1.2"], &here, again(), &[map, work]);
+    passes(&["java-5.2.0", "python-5.1.2"], &here, again(), &[name_server, broker_process]);
 }

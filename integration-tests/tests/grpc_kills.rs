@@ -122,8 +122,8 @@ fn clients_go_on_at_once_with_another_proxy_when_theirs_is_killed() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
-    let (_work, _) = broker(&data.path().join("work"), nameserver, "0");
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let (_broker_process, _) = broker(&data.path().join("broker"), nameserver, "0");
     let (mut first, one) = cluster::proxy(nameserver, &[]).unwrap();
     let (_second, other) = cluster::proxy(nameserver, &[]).unwrap();
     let load = load(nameserver, &format!("{one};{other}"));
@@ -143,17 +143,17 @@ fn a_broker_killed_under_receivers_loses_nothing() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
-    let store = data.path().join("work");
-    let (mut work, address) = broker(&store, nameserver, "0");
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let store = data.path().join("broker");
+    let (mut broker_process, address) = broker(&store, nameserver, "0");
     let port = address.port().to_string();
-    let (_door, proxy) = cluster::proxy(nameserver, &[]).unwrap();
+    let (_proxy_process, proxy) = cluster::proxy(nameserver, &[]).unwrap();
     let load = load(nameserver, &proxy.to_string());
     const KILLS: usize = 2;
     for _ in 0..KILLS {
         goes_on(&load, 300);
-        work.kill();
-        (work, _) = broker(&store, nameserver, &port);
+        broker_process.kill();
+        (broker_process, _) = broker(&store, nameserver, &port);
     }
     goes_on(&load, 300);
     done(&load).whole(KILLS);

@@ -86,7 +86,7 @@ fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let settings = [FILES, ("brokerIP2", "127.0.0.1")];
     let (old, address) =
         stock::broker_with(&data.path().join("stock"), namesrv, GROUP, &settings).unwrap();

@@ -32,9 +32,10 @@ fn mqadmin_manages_users_of_ours_as_those_of_stock() {
     let settings: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
     let stock = ["stock", "stock-again"].map(|name| {
         let home = data.path().join(name);
-        let (map, namesrv) = stock::nameserver(&home).unwrap();
-        let (work, _) = stock::broker_with(&home, namesrv, "broker-a", &settings).unwrap();
-        (namesrv, [map, work])
+        let (name_server, namesrv) = stock::nameserver(&home).unwrap();
+        let (broker_process, _) =
+            stock::broker_with(&home, namesrv, "broker-a", &settings).unwrap();
+        (namesrv, [name_server, broker_process])
     });
     let first = of_broker(&admin);
     let first: Vec<_> = first.iter().map(|(key, value)| (*key, value.as_str())).collect();
@@ -50,9 +51,9 @@ fn compare() -> anyhow::Result<String> {
     let data = tempfile::tempdir().unwrap();
     let stock = |name: &str| {
         let home = data.path().join(name);
-        let (map, namesrv) = stock::nameserver(&home).unwrap();
-        let (work, _) = stock::broker(&home, namesrv, "broker-a").unwrap();
-        ([map, work], namesrv)
+        let (name_server, namesrv) = stock::nameserver(&home).unwrap();
+        let (broker_process, _) = stock::broker(&home, namesrv, "broker-a").unwrap();
+        ([name_server, broker_process], namesrv)
     };
     let ours = |name: &str| Standalone::start(&data.path().join(name), &[]).unwrap();
     let (_first, first) = stock("stock");

@@ -25,16 +25,16 @@ const CHANGES: usize = 50;
 #[test]
 fn a_change_among_a_hundred_thousand_topics_is_told_alone() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     among_many(&data.path().join("broker"), namesrv, &[]);
 }
 
 #[test]
 fn compressed_and_split_registrations_are_understood() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let settings = [("compressedRegister", "true"), ("enableSplitRegistration", "true")];
-    let (_work, broker) =
+    let (_broker_process, broker) =
         cluster::broker(&data.path().join("broker"), &namesrv.to_string(), &settings).unwrap();
     make(broker, 0, 3000);
     let mut names = Wire::connect(namesrv).unwrap();
@@ -46,8 +46,8 @@ fn compressed_and_split_registrations_are_understood() {
 #[test]
 fn whoever_hears_that_a_first_message_is_stored_finds_its_topic() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
-    let (_work, broker) =
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let (_broker_process, broker) =
         cluster::broker(&data.path().join("broker"), &namesrv.to_string(), &[]).unwrap();
     let mut names = Wire::connect(namesrv).unwrap();
     // The broker is registered itself once one of its topics is found.
@@ -66,17 +66,18 @@ fn a_stock_nameserver_takes_a_hundred_thousand_topics() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = stock::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = stock::nameserver(&data.path().join("nameserver")).unwrap();
     among_many(&data.path().join("broker"), namesrv, &[]);
     let single = [("enableSingleTopicRegister", "true"), ("brokerName", "another")];
-    let (_work, broker) =
+    let (_broker_process, broker) =
         cluster::broker(&data.path().join("another"), &namesrv.to_string(), &single).unwrap();
     make(broker, TOPICS, TOPICS + 1);
     found(&mut Wire::connect(namesrv).unwrap(), &name(TOPICS), 4);
 }
 
 fn among_many(store: &std::path::Path, namesrv: SocketAddr, settings: &[(&str, &str)]) {
-    let (mut work, broker) = cluster::broker(store, &namesrv.to_string(), settings).unwrap();
+    let (mut broker_process, broker) =
+        cluster::broker(store, &namesrv.to_string(), settings).unwrap();
     let started = clock::instant();
     const AT_ONCE: usize = 2000;
     for first in (0..TOPICS).step_by(AT_ONCE) {
@@ -100,11 +101,11 @@ fn among_many(store: &std::path::Path, namesrv: SocketAddr, settings: &[(&str, &
     println!("a change takes {:?}, at most {:?}", took[CHANGES / 2], took[CHANGES - 1]);
 
     // After a restart everything is told anew, in parts that fit into frames.
-    work.terminate().unwrap();
-    work.ended().unwrap();
+    broker_process.terminate().unwrap();
+    broker_process.ended().unwrap();
     assert_eq!(queues(&mut names, &name(0)), None, "a broker that left is in no route");
     let started = clock::instant();
-    let (_work, _) = cluster::broker(store, &namesrv.to_string(), settings).unwrap();
+    let (_broker_process, _) = cluster::broker(store, &namesrv.to_string(), settings).unwrap();
     for topic in ["new-1", &name(TOPICS - 1), &name(TOPICS / 2)] {
         found(&mut names, topic, if topic == "new-1" { 7 } else { 4 });
     }
@@ -151,19 +152,19 @@ fn found(names: &mut Wire, topic: &str, wanted: i32) {
 fn a_broker_finds_a_nameserver_that_takes_encrypted_connections_only() {
     let data = tempfile::tempdir().unwrap();
     let mut command = cluster::ferromq();
-    command.arg("nameserver").arg("--data").arg(data.path().join("map"));
+    command.arg("nameserver").arg("--data").arg(data.path().join("nameserver"));
     command.args(["--set", "listenPort=0", "--set", "tls.server.mode=enforcing"]);
-    let map = cluster::Process::start(command).unwrap();
-    let namesrv = map
+    let name_server = cluster::Process::start(command).unwrap();
+    let namesrv = name_server
         .line(|line| {
             let (_, rest) = line.split_once("the nameserver is ready")?;
             rest.trim().strip_prefix("address=").map(str::to_owned)
         })
         .unwrap();
     let store = data.path().join("broker");
-    let (work, _) = cluster::broker(&store, &namesrv, &[("tls.enable", "true")]).unwrap();
-    work.line(|line| line.contains(" registered nameserver=").then_some(())).unwrap();
-    let (_door, proxy) =
+    let (broker_process, _) = cluster::broker(&store, &namesrv, &[("tls.enable", "true")]).unwrap();
+    broker_process.line(|line| line.contains(" registered nameserver=").then_some(())).unwrap();
+    let (_proxy_process, proxy) =
         cluster::proxy(namesrv.parse().unwrap(), &[("tls.enable", "true")]).unwrap();
     let mut through = Wire::connect(proxy).unwrap();
     through.ask(&ask::topic("through", 1)).unwrap();

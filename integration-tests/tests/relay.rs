@@ -35,18 +35,19 @@ struct Cluster {
 
 fn cluster(names: &[&str]) -> Cluster {
     let data = tempfile::tempdir().unwrap();
-    let (map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
-    let mut processes = vec![map];
+    let (name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let mut processes = vec![name_server];
     let mut brokers = Vec::new();
     for name in names {
         let settings = [("brokerName", *name)];
         let store = data.path().join(name);
-        let (work, address) = cluster::broker(&store, &namesrv.to_string(), &settings).unwrap();
-        processes.push(work);
+        let (broker_process, address) =
+            cluster::broker(&store, &namesrv.to_string(), &settings).unwrap();
+        processes.push(broker_process);
         brokers.push(address);
     }
-    let (door, proxy) = cluster::proxy(namesrv, &[]).unwrap();
-    processes.push(door);
+    let (proxy_process, proxy) = cluster::proxy(namesrv, &[]).unwrap();
+    processes.push(proxy_process);
     Cluster { _processes: processes, _data: data, brokers, proxy }
 }
 
@@ -164,17 +165,17 @@ fn told(wire: &mut Wire) {
 #[test]
 fn a_broker_that_comes_back_is_found_again() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let store = data.path().join("store");
     let settings = [("brokerName", "a")];
-    let (mut work, _) = cluster::broker(&store, &namesrv.to_string(), &settings).unwrap();
-    let (_door, proxy) = cluster::proxy(namesrv, &[]).unwrap();
+    let (mut broker_process, _) = cluster::broker(&store, &namesrv.to_string(), &settings).unwrap();
+    let (_proxy_process, proxy) = cluster::proxy(namesrv, &[]).unwrap();
     let mut wire = Wire::connect(proxy).unwrap();
     assert_eq!(send(&mut wire, Some("a")), Some(0), "topics make themselves");
-    work.kill();
+    broker_process.kill();
     assert_ne!(send(&mut wire, Some("a")), Some(0));
     // It is somewhere else now, under its name.
-    let (_work, _) = cluster::broker(&store, &namesrv.to_string(), &settings).unwrap();
+    let (_broker_process, _) = cluster::broker(&store, &namesrv.to_string(), &settings).unwrap();
     let started = clock::instant();
     while send(&mut wire, Some("a")) != Some(0) {
         assert!(started.elapsed() < PATIENCE, "the broker is not found again");
@@ -214,9 +215,10 @@ fn clients_of_a_stock_broker_see_no_difference() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = stock::nameserver(&data.path().join("map")).unwrap();
-    let (_work, _) = stock::broker(&data.path().join("stock"), namesrv, "broker-a").unwrap();
-    let (_door, proxy) = cluster::proxy(namesrv, &[]).unwrap();
+    let (_name_server, namesrv) = stock::nameserver(&data.path().join("nameserver")).unwrap();
+    let (_broker_process, _) =
+        stock::broker(&data.path().join("stock"), namesrv, "broker-a").unwrap();
+    let (_proxy_process, proxy) = cluster::proxy(namesrv, &[]).unwrap();
     for client in [&["java", "5.5.0"][..], &["java", "4.9.8"], &["go"]] {
         let address = proxy.to_string();
         let args: Vec<&str> = client.iter().copied().chain([address.as_str()]).collect();

@@ -78,7 +78,7 @@ fn assert_same_logs(a: &Path, b: &Path) {
 fn a_slave_has_all_that_was_acknowledged_and_goes_on_as_the_master() {
     let data = tempfile::tempdir().unwrap();
     let (a, b) = (data.path().join("a"), data.path().join("b"));
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (mut first, address) = master(&a, namesrv);
     let (mut second, copy) = slave(&b, namesrv);
     let mut wire = Wire::connect(address).unwrap();
@@ -120,7 +120,7 @@ fn a_slave_has_all_that_was_acknowledged_and_goes_on_as_the_master() {
 #[test]
 fn a_slave_reads_its_file_again_and_leaves_the_figures_of_groups_to_its_master() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let start = |role: &str| {
         let file = data.path().join(format!("{role}.conf"));
         std::fs::write(&file, "fileReservedTime=48\n").unwrap();
@@ -169,7 +169,7 @@ fn a_slave_reads_its_file_again_and_leaves_the_figures_of_groups_to_its_master()
 #[test]
 fn without_its_slave_a_sync_master_says_that_there_is_no_copy() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let settings =
         [NAME, ("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2"), ("slaveTimeout", "100")];
     let (_master, address) =
@@ -187,7 +187,7 @@ fn without_its_slave_a_sync_master_says_that_there_is_no_copy() {
 fn a_slave_whose_disk_was_lost_becomes_whole_again() {
     let data = tempfile::tempdir().unwrap();
     let (a, b) = (data.path().join("a"), data.path().join("b"));
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (_master, address) = master(&a, namesrv);
     let (mut second, _) = slave(&b, namesrv);
     let mut wire = Wire::connect(address).unwrap();
@@ -203,7 +203,7 @@ fn a_slave_whose_disk_was_lost_becomes_whole_again() {
 #[test]
 fn a_slave_finds_a_master_that_starts_again_on_other_ports() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (mut first, address) = master(&data.path().join("a"), namesrv);
     let _slave = slave(&data.path().join("b"), namesrv);
     send(&mut Wire::connect(address).unwrap(), "t", 0, 1);
@@ -216,7 +216,7 @@ fn a_slave_finds_a_master_that_starts_again_on_other_ports() {
 #[test]
 fn a_master_takes_its_replication_port_when_the_old_one_lets_go() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let old = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let port = old.local_addr().unwrap().port().to_string();
     let settings = [NAME, SMALL_FILES, ("haListenPort", port.as_str())];

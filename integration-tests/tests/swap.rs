@@ -39,11 +39,11 @@ fn a_stock_broker_works_with_our_nameserver() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (map, namesrv) = cluster::nameserver(&data.path().join("ours")).unwrap();
-    let (_work, broker) =
+    let (name_server, namesrv) = cluster::nameserver(&data.path().join("ours")).unwrap();
+    let (_broker_process, broker) =
         stock::broker(&data.path().join("stock"), namesrv, "stock-broker").unwrap();
     works(namesrv, broker, "stock-broker");
-    assert!(!map.said().contains("panicked"), "{}", map.said());
+    assert!(!name_server.said().contains("panicked"), "{}", name_server.said());
 }
 
 #[test]
@@ -52,12 +52,12 @@ fn our_broker_works_with_a_stock_nameserver() {
         return;
     }
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = stock::nameserver(&data.path().join("stock")).unwrap();
+    let (_name_server, namesrv) = stock::nameserver(&data.path().join("stock")).unwrap();
     let settings = [("brokerName", "our-broker")];
-    let (work, broker) =
+    let (broker_process, broker) =
         cluster::broker(&data.path().join("ours"), &namesrv.to_string(), &settings).unwrap();
     works(namesrv, broker, "our-broker");
-    assert!(!work.said().contains("panicked"), "{}", work.said());
+    assert!(!broker_process.said().contains("panicked"), "{}", broker_process.said());
 }
 
 /// Clients produce and consume, and `mqadmin` sees the broker and its topics.
@@ -95,7 +95,7 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     }
     let home = tempfile::tempdir().unwrap();
     let root = home.path().join("store");
-    let (_map, namesrv) = cluster::nameserver(&home.path().join("map")).unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&home.path().join("nameserver")).unwrap();
     let consumed = ("both-readers".to_owned(), TOPIC.to_owned(), 1);
     let ours = |timeout| {
         let settings = [

@@ -90,7 +90,7 @@ fn the_broker_chooses_the_queue_of_a_priority_and_pops_the_highest_first() {
 #[test]
 fn a_queue_of_a_static_topic_has_one_number_and_one_broker() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, namesrv) = nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, namesrv) = nameserver(&data.path().join("nameserver")).unwrap();
     let namesrv = namesrv.to_string();
     let start = |name: &str| {
         let settings = [("brokerName", name)];

@@ -36,7 +36,7 @@ enum Expr {
     },
     Like {
         expr: Box<Expr>,
-        place: Place,
+        place: Anchor,
         text: String,
         not: bool,
     },
@@ -61,7 +61,7 @@ enum Order {
 
 /// Where one text is looked for in another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Anchor {
     Anywhere,
     Start,
     End,
@@ -213,7 +213,7 @@ impl Order {
     }
 }
 
-impl Place {
+impl Anchor {
     fn has(self, of: &str, text: &str) -> bool {
         match self {
             Self::Anywhere => of.contains(text),

@@ -79,7 +79,7 @@ pub struct Config {
     /// How often brokers are told that producers are here.
     pub heartbeat_period: Duration,
     /// Where probes and metrics are answered.
-    pub http: http::Place,
+    pub http: http::Binding,
     /// Whether events are served and delivered.
     pub event_bridge: bool,
     /// Networks that targets of events may be in, besides public ones.
@@ -145,7 +145,7 @@ impl Default for Config {
             certificate_watch: tls::WATCH_PERIOD,
             delay_levels_ms: None,
             heartbeat_period: Duration::from_secs(20),
-            http: http::Place::default_for(HTTP_PORT),
+            http: http::Binding::default_for(HTTP_PORT),
             event_bridge: true,
             event_networks: Vec::new(),
             event_files: None,
@@ -178,7 +178,7 @@ pub enum ConfigError {
     #[error("`quotas`: {0}")]
     Quotas(#[from] WrongQuota),
     #[error(transparent)]
-    Http(#[from] http::NotAPlace),
+    Http(#[from] http::BadBinding),
     #[error("`{key}` cannot be `{value}`: {reason}")]
     Unusable { key: String, value: String, reason: String },
 }
@@ -351,7 +351,7 @@ impl Values {
             heartbeat_period: Duration::from_secs(
                 self.get("transactionHeartbeatPeriodSecond", d.heartbeat_period.as_secs())?,
             ),
-            http: http::Place::read(|key| self.text(key), HTTP_PORT)?,
+            http: http::Binding::read(|key| self.text(key), HTTP_PORT)?,
             event_bridge: self.get("enableEventBridge", d.event_bridge)?,
             event_networks: self.networks()?,
             event_files: self.text("eventFileDirectory").map(PathBuf::from),

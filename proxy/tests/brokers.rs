@@ -108,8 +108,8 @@ async fn a_broker_that_does_not_answer_keeps_no_others_receipts_from_being_renew
         out.now.reply(ReplyTo::new(&request), &hidden, &[]);
     });
     let dead = Fake::broker(silent);
-    let map = Fake::map(&[("live", live.address), ("dead", dead.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, quick());
+    let name_server = Fake::map(&[("live", live.address), ("dead", dead.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, quick());
     hold(&proxy, "dead", 20);
     hold(&proxy, "live", 20);
     let started = clock::instant();
@@ -123,8 +123,8 @@ async fn an_acknowledgement_waits_for_renewals_together_and_not_for_long() {
     let log = Log::default();
     let noted = log.clone();
     let dead = Fake::broker(move |peer, request, _| noted.note(request.code, peer));
-    let map = Fake::map(&[("dead", dead.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, quick());
+    let name_server = Fake::map(&[("dead", dead.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, quick());
     let handles = hold(&proxy, "dead", 10);
     until("all are being renewed", || log.count(RequestCode::ChangeInvisibleTime) == 10).await;
     let caller = Caller::new(proxy.addresses[0], "c").await;
@@ -148,8 +148,8 @@ async fn what_a_replica_leaves_to_its_master_is_asked_again_while_there_is_none(
         let refusal = Refusal::new(ReplyCode::ServiceNotAvailable, "only its master takes this");
         out.now.refuse(ReplyTo::new(&request), &refusal);
     });
-    let map = Fake::map(&[("b", broker.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let settled: AckMessageResponse = caller.ask("AckMessage", settle(&[handle_at("b", 0)])).await;
     assert_eq!(codes([settled.status]), [OK]);
@@ -168,8 +168,8 @@ async fn a_dead_letter_that_was_stored_is_a_success_whatever_becomes_of_the_mess
         let refusal = Refusal::new(ReplyCode::SystemError, "not now");
         out.now.refuse(ReplyTo::new(&request), &refusal);
     });
-    let map = Fake::map(&[("b", broker.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let request = ForwardMessageToDeadLetterQueueRequest {
         group: named("g"),
@@ -190,8 +190,8 @@ async fn a_dead_letter_that_was_stored_is_a_success_whatever_becomes_of_the_mess
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_goes_on_with_what_it_knows_when_no_nameserver_answers() {
     let broker = Fake::broker(|_, request, out| succeed(&request, out));
-    let map = Fake::map(&[("b", broker.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let acked = async || {
         let request = settle(&[handle_at("b", 0)]);
@@ -199,7 +199,7 @@ async fn a_proxy_goes_on_with_what_it_knows_when_no_nameserver_answers() {
         codes([answer.status])
     };
     assert_eq!(acked().await, [OK]);
-    drop(map);
+    drop(name_server);
     for _ in 0..2 {
         // As when a broker could not be connected to, or is not known.
         proxy.proxy.backend.moved();
@@ -212,8 +212,8 @@ async fn a_proxy_goes_on_with_what_it_knows_when_no_nameserver_answers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_a_nameserver_has_forgotten_the_others_are_asked_for() {
     let broker = Fake::broker(|_, request, out| store(&request, out));
-    let (blank, map) = (Fake::map(&[]), Fake::map(&[("b", broker.address)]));
-    let (proxy, shutdown) = fake::proxy_of(&[&blank, &map], Config::default());
+    let (blank, name_server) = (Fake::map(&[]), Fake::map(&[("b", broker.address)]));
+    let (proxy, shutdown) = fake::proxy_of(&[&blank, &name_server], Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     assert_eq!(codes([caller.send(vec![message("t", "x")]).await.status]), [OK]);
     let settled: AckMessageResponse = caller.ask("AckMessage", settle(&[handle_at("b", 0)])).await;
@@ -225,8 +225,8 @@ async fn what_a_nameserver_has_forgotten_the_others_are_asked_for() {
 async fn a_broker_that_has_not_registered_again_yet_is_known_all_the_same() {
     let broker = Fake::broker(|_, request, out| succeed(&request, out));
     let restarted = Arc::new(AtomicBool::new(false));
-    let map = Fake::restarted_map(&[("b", broker.address)], restarted.clone());
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::restarted_map(&[("b", broker.address)], restarted.clone());
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     for forgotten in [false, true] {
         restarted.store(forgotten, Ordering::Relaxed);
@@ -242,8 +242,8 @@ async fn a_broker_that_has_not_registered_again_yet_is_known_all_the_same() {
 async fn who_hangs_keeps_no_client_from_learning_from_others() {
     let hung = Fake::serving(silent);
     let good = Fake::broker(|_, request, out| fake::refuse(&request, out));
-    let map = Fake::map(&[("a", hung.address), ("b", good.address)]);
-    for maps in [[&map, &hung], [&hung, &map]] {
+    let name_server = Fake::map(&[("a", hung.address), ("b", good.address)]);
+    for maps in [[&name_server, &hung], [&hung, &name_server]] {
         let (proxy, shutdown) = fake::proxy_of(&maps, Config::default());
         let caller = Caller::new(proxy.addresses[0], "c").await;
         let request = QueryRouteRequest { topic: named("t"), endpoints: None };
@@ -259,8 +259,8 @@ async fn who_hangs_keeps_no_client_from_learning_from_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_of_which_nobody_says_what_it_takes_takes_everything() {
     let broker = Fake::serving(|_, request, out| fake::refuse(&request, out));
-    let map = Fake::map(&[("b", broker.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let request = QueryRouteRequest { topic: named("t"), endpoints: None };
     let answer: QueryRouteResponse = caller.ask("QueryRoute", request).await;
@@ -279,8 +279,8 @@ async fn a_consumer_learns_whether_it_works_in_order_when_a_broker_can_say_it() 
         let body = json::write(&rules, Dialect::Standard);
         out.now.reply(ReplyTo::new(&request), &Empty {}, &[body.into()]);
     });
-    let map = Fake::map(&[("b", broker.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let told = caller.describe(consumer("g", ClientType::PushConsumer)).await;
     let Some(settings::PubSub::Subscription(told)) = told.pub_sub else { panic!("a consumer") };
@@ -298,8 +298,8 @@ async fn however_many_wait_nobody_who_settles_is_behind_them() {
             succeed(&request, out);
         }
     });
-    let map = Fake::map(&[("b", broker.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let mut waiting = JoinSet::new();
     for _ in 0..=WAITING_MAX {
         let proxy = proxy.proxy.clone();
@@ -333,9 +333,9 @@ async fn what_is_in_flight_at_the_end_has_as_long_as_is_configured() {
     let log = Log::default();
     let noted = log.clone();
     let broker = Fake::broker(move |peer, request, _| noted.note(request.code, peer));
-    let map = Fake::map(&[("b", broker.address)]);
+    let name_server = Fake::map(&[("b", broker.address)]);
     let drain_max = Duration::from_millis(100);
-    let (proxy, shutdown) = fake::proxy(&map, Config { drain_max, ..Config::default() });
+    let (proxy, shutdown) = fake::proxy(&name_server, Config { drain_max, ..Config::default() });
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let request = caller.request(settle(&[handle_at("b", 0)]), None);
     let asking = caller.try_ask::<_, AckMessageResponse>("AckMessage", request);
@@ -359,8 +359,8 @@ async fn a_broker_that_takes_no_messages_is_left_for_others_and_heard_when_there
             out.now.refuse(ReplyTo::new(&request), &Refusal::new(code, "the disk is full"));
         });
         let good = Fake::broker(|_, request, out| store(&request, out));
-        let map = Fake::map(&[("full", full.address), ("good", good.address)]);
-        let (proxy, shutdown) = fake::proxy(&map, Config::default());
+        let name_server = Fake::map(&[("full", full.address), ("good", good.address)]);
+        let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
         let caller = Caller::new(proxy.addresses[0], "c").await;
         for n in 0..8 {
             let answer = caller.send(vec![message("t", &n.to_string())]).await;
@@ -372,8 +372,8 @@ async fn a_broker_that_takes_no_messages_is_left_for_others_and_heard_when_there
         assert_eq!(left_alone, code == ReplyCode::ServiceNotAvailable);
         end(proxy, shutdown).await;
 
-        let map = Fake::map(&[("full", full.address)]);
-        let (proxy, shutdown) = fake::proxy(&map, Config::default());
+        let name_server = Fake::map(&[("full", full.address)]);
+        let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
         let caller = Caller::new(proxy.addresses[0], "c").await;
         let status = caller.send(vec![message("t", "x")]).await.status.unwrap();
         assert!(status.message.contains("the disk is full"), "{status:?}");
@@ -386,8 +386,8 @@ async fn a_broker_that_takes_no_messages_is_left_for_others_and_heard_when_there
 async fn a_client_hears_in_time_of_a_broker_that_hangs_and_the_next_messages_go_elsewhere() {
     let hung = Fake::broker(silent);
     let good = Fake::broker(|_, request, out| store(&request, out));
-    let map = Fake::map(&[("hung", hung.address), ("good", good.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("hung", hung.address), ("good", good.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let mut said = Vec::new();
     for n in 0..8 {
@@ -404,8 +404,8 @@ async fn a_client_hears_in_time_of_a_broker_that_hangs_and_the_next_messages_go_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_leaves_late_says_that_its_broker_hangs() {
     let hung = Fake::broker(silent);
-    let map = Fake::map(&[("hung", hung.address)]);
-    let (proxy, shutdown) = fake::proxy(&map, Config::default());
+    let name_server = Fake::map(&[("hung", hung.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let sending = caller.send(vec![message("t", "x")]);
     assert!(tokio::time::timeout(Duration::from_millis(900), sending).await.is_err());

@@ -161,10 +161,11 @@ impl Setting {
     async fn new() -> Self {
         let log = Log::default();
         let brokers = [("a", broker("a", &log)), ("b", broker("b", &log))];
-        let map = Fake::map(&brokers.each_ref().map(|(name, broker)| (*name, broker.address)));
-        let (proxy, shutdown) = fake::proxy(&map, Config::default());
+        let name_server =
+            Fake::map(&brokers.each_ref().map(|(name, broker)| (*name, broker.address)));
+        let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
         let mut fakes: Vec<Fake> = brokers.into_iter().map(|(_, broker)| broker).collect();
-        fakes.push(map);
+        fakes.push(name_server);
         Self { log, proxy, shutdown, _fakes: fakes }
     }
 

@@ -99,7 +99,7 @@ async fn who_has_left_gets_nothing_more(stage: Stage) {
     let leaving = async {
         let waits = async {
             while stage
-                .work
+                .broker_process
                 .broker
                 .state
                 .pops
@@ -141,7 +141,7 @@ async fn a_proxy_that_ends_gives_back_what_it_renewed(stage: Stage) {
         ..PopMessage::plain("g", "t")
     };
     // Hidden for a minute otherwise.
-    let address = alone.work.address.to_string();
+    let address = alone.broker_process.address.to_string();
     let popped = alone.pool.ask(&address, &request, Vec::new(), WAIT).await;
     assert!(popped.is_ok(), "{popped:?}");
     alone.end().await;
@@ -168,7 +168,7 @@ async fn who_is_silent_for_too_long_gives_back_what_was_renewed_for_it() {
 async fn the_poll_of_a_client_that_goes_away_ends_with_it() {
     let stage = stage(Way::Inside).await;
     let waiting = async |wanted: usize| {
-        let pop = stage.work.broker.state.pops.find("g", "t").unwrap();
+        let pop = stage.broker_process.broker.state.pops.find("g", "t").unwrap();
         let waiting = async {
             while pop.wait_queues.waiting() != wanted {
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -231,7 +231,7 @@ async fn what_pulling_members_gave_back_is_settled_where_it_lies(stage: Stage) {
         unit_mode: false,
         max_reconsume_times: None,
     };
-    let address = stage.work.address.to_string();
+    let address = stage.broker_process.address.to_string();
     stage.pool.ask(&address, &back, Vec::new(), WAIT).await.unwrap();
     let copy = stage.gather("t", "g", 1).await;
     assert_eq!(copy[0].system_properties.as_ref().unwrap().delivery_attempt, Some(2));
@@ -281,7 +281,7 @@ async fn what_failed_too_often_is_a_dead_letter(stage: Stage) {
     let (status, _) = stage.receive(receive("t", "g", 3_000), None).await;
     assert_eq!(status.code(), Code::MessageNotFound, "two deliveries are all there are");
     let dead = || {
-        let broker = &stage.work.broker;
+        let broker = &stage.broker_process.broker;
         let queue = broker.store.find_queue("%DLQ%g", 0);
         queue.map_or(0, |queue| broker.store.max_offset(queue))
     };

@@ -143,13 +143,13 @@ impl Default for Retention {
 
 /// Room on the file system below a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     pub total_bytes: u64,
     /// What an ordinary user may still write.
     pub available_bytes: u64,
 }
 
-impl Room {
+impl DiskSpace {
     /// The used share, between 0 and 1.
     pub fn used_ratio(&self) -> f64 {
         if self.total_bytes == 0 {
@@ -159,14 +159,14 @@ impl Room {
     }
 }
 
-type Probe = dyn Fn(&Path) -> io::Result<Room> + Send + Sync;
+type Probe = dyn Fn(&Path) -> io::Result<DiskSpace> + Send + Sync;
 
 /// Where the figures about the disk come from. Tests bring their own.
 #[derive(Clone)]
 pub struct Disk(Arc<Probe>);
 
 impl Disk {
-    pub fn new(probe: impl Fn(&Path) -> io::Result<Room> + Send + Sync + 'static) -> Self {
+    pub fn new(probe: impl Fn(&Path) -> io::Result<DiskSpace> + Send + Sync + 'static) -> Self {
         Disk(Arc::new(probe))
     }
 
@@ -176,11 +176,11 @@ impl Disk {
             // As df and stock do: what only root may use counts neither as used nor as free.
             let used = figures.f_blocks.saturating_sub(figures.f_bfree);
             let total_bytes = (used + figures.f_bavail) * figures.f_frsize;
-            Ok(Room { total_bytes, available_bytes: figures.f_bavail * figures.f_frsize })
+            Ok(DiskSpace { total_bytes, available_bytes: figures.f_bavail * figures.f_frsize })
         })
     }
 
-    pub fn room(&self, path: &Path) -> io::Result<Room> {
+    pub fn room(&self, path: &Path) -> io::Result<DiskSpace> {
         (self.0)(path)
     }
 }

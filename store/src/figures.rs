@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::config::Room;
+use crate::config::DiskSpace;
 use crate::histogram::Durations;
 use crate::shared::Store;
 
@@ -25,7 +25,7 @@ pub struct Figures {
     pub segments: usize,
     pub segment_bytes: u64,
     /// Room on the disk of the log, when it was last looked at.
-    pub room: Option<Room>,
+    pub room: Option<DiskSpace>,
     pub disk_full: bool,
     /// From asking for the log to having written a group.
     pub appends: Durations,

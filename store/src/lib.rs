@@ -45,7 +45,7 @@ mod watchers;
 
 pub use append::Appended;
 pub use batch::{Batch, INNER_BASE_BLANK, NewMessage, Stored};
-pub use config::{Clock, Config, Disk, Flush, Retention, Room, STOCK_DELAY_LEVELS_MS};
+pub use config::{Clock, Config, Disk, DiskSpace, Flush, Retention, STOCK_DELAY_LEVELS_MS};
 pub use copy::{CopyError, LogFile, QueueEnd, Stretch, WaitAppended};
 pub use deletion::{DeleteError, SYSTEM_TOPIC};
 pub use epochs::{Epoch, EpochRefused, Epochs};

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use tracing::{info, warn};
 
-use crate::config::{Retention, Room};
+use crate::config::{DiskSpace, Retention};
 use crate::hold::Hold;
 use crate::keys::KeyItem;
 use crate::log::STORE_TIME_LEAD_MAX_MS;
@@ -68,7 +68,7 @@ fn newest(
 pub(crate) fn plan(
     candidates: &[Candidate],
     retention: &Retention,
-    room: Option<Room>,
+    room: Option<DiskSpace>,
     next_bytes: u64,
     due: bool,
     now_ms: i64,
@@ -92,7 +92,7 @@ pub(crate) fn plan(
         let crowded = room.zip(retention.force_ratio).is_some_and(|(room, force_ratio)| {
             let available_bytes = (room.available_bytes + freed).min(room.total_bytes);
             (helps && available_bytes < needed_bytes)
-                || Room { available_bytes, ..room }.used_ratio() > force_ratio
+                || DiskSpace { available_bytes, ..room }.used_ratio() > force_ratio
         });
         if !(crowded || (due || is_short) && expired(file)) {
             break;
@@ -136,7 +136,7 @@ impl Store {
     }
 
     /// Looks at the disk now. Happens by itself with `maintenance`.
-    pub fn observe_disk(&self) -> Option<Room> {
+    pub fn observe_disk(&self) -> Option<DiskSpace> {
         self.core.observe()
     }
 }
@@ -279,7 +279,7 @@ impl Core {
     }
 
     /// Looks at what may run out.
-    pub(crate) fn observe(&self) -> Option<Room> {
+    pub(crate) fn observe(&self) -> Option<DiskSpace> {
         let (tail_bytes, keys) = (self.tails.bytes(), self.keys.buffer.lock().len());
         let too_much = tail_bytes / TAILS_FACTOR_MAX > self.config.queue_tail_bytes_max
             || keys / KEYS_FACTOR_MAX > self.config.key_items_max;
@@ -302,7 +302,7 @@ mod tests {
             .iter()
             .map(|ago| Candidate { bytes: 10, newest_ms: Some(NOW - ago * HOUR_MS) })
             .collect();
-        let room = Room { total_bytes: 1000, available_bytes: 1000 - (used * 1000.0) as u64 };
+        let room = DiskSpace { total_bytes: 1000, available_bytes: 1000 - (used * 1000.0) as u64 };
         plan(&files, &Retention::default(), Some(room), 0, due, NOW)
     }
 
@@ -373,7 +373,7 @@ mod tests {
         let files = vec![Candidate { bytes: 10, newest_ms: Some(NOW) }; 5];
         let retention = Retention { free_bytes_min: 7, ..Retention::default() };
         let plan = |available_bytes, next_bytes| {
-            let room = Room { total_bytes: 60, available_bytes };
+            let room = DiskSpace { total_bytes: 60, available_bytes };
             plan(&files, &retention, Some(room), next_bytes, false, NOW)
         };
         for (available_bytes, next_bytes, expected) in
@@ -389,7 +389,7 @@ mod tests {
         let file = |hours_ago| Candidate { bytes: 10, newest_ms: Some(NOW - hours_ago * HOUR_MS) };
         let retention = Retention { force_ratio: None, free_bytes_min: 7, ..Retention::default() };
         for (total_bytes, available_bytes) in [(60, 0), (60, 16), (20, 16)] {
-            let room = Room { total_bytes, available_bytes };
+            let room = DiskSpace { total_bytes, available_bytes };
             let plan = |files: &[_]| plan(files, &retention, Some(room), 10, false, NOW);
             assert_eq!(plan(&[file(1); 5]), 0, "{room:?}");
             assert_eq!(plan(&[file(100), file(90), file(1)]), 2, "{room:?}");

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::{info, warn};
 
-use crate::config::{Disk, Retention, Room};
+use crate::config::{Disk, DiskSpace, Retention};
 use crate::error::AppendError;
 
 #[derive(Debug)]
@@ -23,9 +23,9 @@ pub(crate) struct Watch {
 /// What there was at the last look.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
-    log: Option<Room>,
+    log: Option<DiskSpace>,
     /// Of the file systems the one with less room.
-    least: Option<Room>,
+    least: Option<DiskSpace>,
     /// Of what finds messages, and has been waiting to be written for too long.
     unwritten_bytes: Option<usize>,
 }
@@ -40,7 +40,7 @@ impl Watch {
         &self,
         retention: &Retention,
         unwritten_bytes: Option<usize>,
-    ) -> Option<Room> {
+    ) -> Option<DiskSpace> {
         let look = |path: &PathBuf| {
             let room = self.disk.room(path);
             room.inspect_err(|error| {
@@ -49,7 +49,7 @@ impl Watch {
         };
         let log = look(&self.log).ok()?;
         let root = look(&self.root).unwrap_or(log);
-        let is_full = |room: &Room| {
+        let is_full = |room: &DiskSpace| {
             room.used_ratio() > retention.full_ratio
                 || room.available_bytes < retention.free_bytes_min
         };
@@ -80,7 +80,7 @@ impl Watch {
     }
 
     /// Room for the log.
-    pub(crate) fn room(&self) -> Option<Room> {
+    pub(crate) fn room(&self) -> Option<DiskSpace> {
         self.seen.lock().log
     }
 

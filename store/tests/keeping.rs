@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use common::{NOW, bodies, checkpoint, config, message, open, read, records, send, send_at};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use store::{
-    Access, All, Batch, Boundary, Cleaning, Config, Disk, Flush, KeyKind, KeyQuery, Limits,
-    Retention, Room, Status, Store,
+    Access, All, Batch, Boundary, Cleaning, Config, Disk, DiskSpace, Flush, KeyKind, KeyQuery,
+    Limits, Retention, Status, Store,
 };
 
 const HOUR: i64 = 3_600_000;
@@ -55,7 +55,7 @@ fn expired_files_go_in_the_hours_of_the_local_day() {
     for (utc_offset, goes) in [(0, false), (6 * HOUR, true), (-18 * HOUR, true)] {
         let dir = tempfile::tempdir().unwrap();
         let clock = common::Hands::new().clock().with_utc_offset(move |_| utc_offset);
-        let disk = Disk::new(|_| Ok(Room { total_bytes: 1 << 40, available_bytes: 1 << 39 }));
+        let disk = Disk::new(|_| Ok(DiskSpace { total_bytes: 1 << 40, available_bytes: 1 << 39 }));
         let config = Config { clock, disk, ..keeping_one_hour(dir.path()) };
         let store = Store::open(config).unwrap();
         for _ in 0..200 {

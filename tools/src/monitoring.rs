@@ -8,7 +8,9 @@ use broker::metrics::Metrics;
 use broker::readiness;
 use broker::replica::Replica;
 use remoting::clock;
-use remoting::http::{ADDRESS_KEY, Health, HttpServer, PORT_KEY, Place, Reply, Router, StatusCode};
+use remoting::http::{
+    ADDRESS_KEY, Binding, Health, HttpServer, PORT_KEY, Reply, Router, StatusCode,
+};
 use remoting::process::Shutdown;
 use telemetry::{Registry, SERIES_MAX, Tracer, export, process, trace};
 use tracing::{info, warn};
@@ -27,18 +29,18 @@ pub(crate) struct Monitoring {
 }
 
 /// Takes the two keys of the HTTP port out of what a role is told; the last value counts.
-pub(crate) fn take(pairs: &mut Vec<(String, String)>, default_port: u16) -> Result<Place> {
+pub(crate) fn take(pairs: &mut Vec<(String, String)>, default_port: u16) -> Result<Binding> {
     let of_port = |(key, _): &mut (String, String)| key == PORT_KEY || key == ADDRESS_KEY;
     let own: Vec<(String, String)> = pairs.extract_if(.., of_port).collect();
     let value = |key: &str| {
         let value = own.iter().rfind(|(known, _)| known == key)?.1.trim();
         (!value.is_empty()).then_some(value)
     };
-    Ok(Place::read(value, default_port)?)
+    Ok(Binding::read(value, default_port)?)
 }
 
 /// The same for a broker, which may also have the keys of RocketMQ's exporter: ours hold over them.
-pub(crate) fn take_of_broker(pairs: &mut Vec<(String, String)>) -> Result<Place> {
+pub(crate) fn take_of_broker(pairs: &mut Vec<(String, String)>) -> Result<Binding> {
     let said = |key: &str| pairs.iter().any(|(known, _)| known == key);
     let (has_port, has_address) = (said(PORT_KEY), said(ADDRESS_KEY));
     if stock(pairs, "metricsExporterType").is_some_and(|kind| kind.eq_ignore_ascii_case("PROM")) {
@@ -87,7 +89,7 @@ impl Monitoring {
     /// Listens and answers from now on, while the roles are still starting; sends to a collector if the
     /// environment names one, or else `collector` does.
     pub(crate) fn start(
-        place: Place,
+        place: Binding,
         collector: &[(&'static str, String)],
         shutdown: &Shutdown,
     ) -> Result<Self> {
@@ -164,7 +166,7 @@ impl Monitoring {
     }
 }
 
-fn listen(place: Place, health: &Arc<Health>) -> Result<Option<HttpServer>> {
+fn listen(place: Binding, health: &Arc<Health>) -> Result<Option<HttpServer>> {
     let Some(address) = place.address else { return Ok(None) };
     match HttpServer::start(address, health) {
         Ok(server) => {

@@ -53,48 +53,48 @@ pub(crate) async fn standalone(args: Standalone) -> Result<()> {
         decided: config.access_is_decided,
         mode: config.mode,
     };
-    let (of_map, of_door) = beside_broker(&args, &config, &given)?;
-    let mut door = proxy_of(&args, &of_door)?;
+    let (of_nameserver, of_proxy) = beside_broker(&args, &config, &given)?;
+    let mut proxy = proxy_of(&args, &of_proxy)?;
     ensure!(
-        door.access.asks() <= access.asks(),
+        proxy.access.asks() <= access.asks(),
         "the proxy has access control that the broker lacks; in one process the broker's counts, so set \
          auth.enabled=true for the broker"
     );
     let broker_ip = config.bind_ip;
-    let mut config = nameserver_of(&args, of_map)?;
+    let mut config = nameserver_of(&args, of_nameserver)?;
     let port = args.nameserver_port.unwrap_or_else(|| config.listen.port());
     let listen = SocketAddr::new(config.listen.ip(), port);
-    let doors = door.listeners.iter().map(|it| it.bind.ip());
-    let outside = doors.chain([broker_ip, listen.ip()]).find(|ip| !ip.is_loopback());
+    let proxy_ips = proxy.listeners.iter().map(|it| it.bind.ip());
+    let outside = proxy_ips.chain([broker_ip, listen.ip()]).find(|ip| !ip.is_loopback());
     warn_if_open(outside.unwrap_or(broker_ip), &access);
     // The same users everywhere.
     if !config.access.authenticates {
         config.access = access;
     }
-    let map = nameserver::start(config, listen, shutdown.clone()).await?;
-    let here = SocketAddr::new(reachable(listen.ip()), map.address.port());
+    let nameserver = nameserver::start(config, listen, shutdown.clone()).await?;
+    let here = SocketAddr::new(reachable(listen.ip()), nameserver.address.port());
     let others = given.iter().rfind(|(key, _)| key == "namesrvAddr");
     let all = others.map_or_else(|| here.to_string(), |(_, others)| format!("{here};{others}"));
     given.push(("namesrvAddr".to_owned(), all));
     let config = Config::new(given)?;
     let store = config.store_root.clone();
-    let work = broker::process::start(config, shutdown.clone()).await?;
+    let broker = broker::process::start(config, shutdown.clone()).await?;
     if let Some(reloads) = reloads {
-        let broker = work.broker.clone();
+        let broker = broker.broker.clone();
         reloads.serve(move || Some(broker.clone()));
     }
-    give_event_key(&mut door, &args.data)?;
+    give_event_key(&mut proxy, &args.data)?;
     // What the proxy still has to answer needs the broker: it is told to end first.
-    let door = proxy::process::start_local(door, &work, shutdown)?;
-    let labels = Metrics::labels(&work.broker.config.load());
-    monitoring.watch_broker(labels, work.answers.clone(), None);
-    monitoring.watch_nameserver(&map);
-    monitoring.watch_proxy(&door);
+    let proxy = proxy::process::start_local(proxy, &broker, shutdown)?;
+    let labels = Metrics::labels(&broker.broker.config.load());
+    monitoring.watch_broker(labels, broker.answers.clone(), None);
+    monitoring.watch_nameserver(&nameserver);
+    monitoring.watch_proxy(&proxy);
     monitoring.health.started();
-    greet(here, work.address, &door.addresses, &store, started.elapsed());
-    door.finished().await;
-    work.finished().await?;
-    map.stopped().await
+    greet(here, broker.address, &proxy.addresses, &store, started.elapsed());
+    proxy.finished().await;
+    broker.finished().await?;
+    nameserver.stopped().await
 }
 
 /// The settings of the broker, from what is usual here, the file and the flags.
@@ -122,33 +122,33 @@ fn beside_broker(
 ) -> Result<(Given, Given)> {
     // A stock broker.conf has no sections for them.
     let whole = args.config.as_deref().filter(|path| crate::config::is_toml(path));
-    let mut of_map = Given::load(whole, "nameserver")?;
-    let mut of_door = Given::load(args.proxy_config.as_deref().or(whole), "proxy")?;
+    let mut of_nameserver = Given::load(whole, "nameserver")?;
+    let mut of_proxy = Given::load(args.proxy_config.as_deref().or(whole), "proxy")?;
     // Whoever reaches the broker from elsewhere has to find it, too; on this machine all know 127.0.0.1.
     let bind: IpAddr = match config.bind_ip {
         ip if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),
         ip => ip,
     };
-    of_map.fall_back("bindAddress", bind.to_string());
+    of_nameserver.fall_back("bindAddress", bind.to_string());
     if args.proxy_config.is_none() {
-        of_door.fall_back("bindAddress", bind.to_string());
-        of_door.fall_back("eventFileDirectory", args.data.join("events").display().to_string());
+        of_proxy.fall_back("bindAddress", bind.to_string());
+        of_proxy.fall_back("eventFileDirectory", args.data.join("events").display().to_string());
     }
-    of_map.inherit("listener.", given);
-    of_door.inherit("listener.", given);
+    of_nameserver.inherit("listener.", given);
+    of_proxy.inherit("listener.", given);
     // gRPC clients encrypt by default, also where the broker does not.
     if config.tls.mode != tls::Mode::Disabled {
-        of_door.inherit("tls.", given);
+        of_proxy.inherit("tls.", given);
         if admits_itself(&config.tls) {
-            of_map.inherit("tls.", given);
-        } else if !of_map.has("tls.") {
+            of_nameserver.inherit("tls.", given);
+        } else if !of_nameserver.has("tls.") {
             warn!(
                 "the nameserver takes plain connections, or the broker could not register; set tls.enable=true, and \
                  tls.client.certPath where clients need a certificate"
             );
         }
     }
-    Ok((of_map, of_door))
+    Ok((of_nameserver, of_proxy))
 }
 
 /// Whether a process with these settings gets into a server with the same.
@@ -185,11 +185,11 @@ fn proxy_of(args: &Standalone, file: &Given) -> Result<proxy::config::Config> {
 }
 
 /// A proxy that was given no key for the credentials of event targets gets one in `data`.
-fn give_event_key(door: &mut proxy::config::Config, data: &Path) -> Result<()> {
-    if door.event_key_file.is_none() {
+fn give_event_key(proxy: &mut proxy::config::Config, data: &Path) -> Result<()> {
+    if proxy.event_key_file.is_none() {
         let key = data.join("events.key");
         proxy::make_event_key(&key)?;
-        door.event_key_file = Some(key);
+        proxy.event_key_file = Some(key);
     }
     Ok(())
 }
@@ -238,17 +238,24 @@ pub(crate) fn own_name() -> String {
 
 /// What a newcomer wants to know: where everything is, and what to type next.
 #[expect(clippy::print_stdout, reason = "this is what the command says")]
-fn greet(map: SocketAddr, work: SocketAddr, door: &[SocketAddr], store: &Path, took: Duration) {
+fn greet(
+    nameserver: SocketAddr,
+    broker: SocketAddr,
+    proxies: &[SocketAddr],
+    store: &Path,
+    took: Duration,
+) {
     println!("ferromq is ready after {} ms", took.as_millis());
-    println!("  nameserver  {map}");
-    println!("  broker      {work}");
-    for door in door {
-        println!("  proxy       {door} (gRPC and remoting)");
+    println!("  nameserver  {nameserver}");
+    println!("  broker      {broker}");
+    for proxy in proxies {
+        println!("  proxy       {proxy} (gRPC and remoting)");
     }
     println!("  store       {}", store.display());
     println!("Try:");
     let ferromq = own_name();
-    let elsewhere = if map.port() == 9876 { String::new() } else { format!(" -n {map}") };
+    let elsewhere =
+        if nameserver.port() == 9876 { String::new() } else { format!(" -n {nameserver}") };
     println!("  {ferromq} sub demo{elsewhere}              reads a topic and goes on");
     println!("  {ferromq} pub demo 'hello'{elsewhere}      publishes a message");
 }

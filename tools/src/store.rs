@@ -28,9 +28,9 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Write consume queues and marks, so that a stock broker finds everything when it opens the directory.
-    Export(Place),
+    Export(StoreArgs),
     /// Compare our queues with the consume queues a stock broker left in the directory, unit by unit.
-    Verify(Place),
+    Verify(StoreArgs),
     /// Make an empty store directory ready from the object store of tiered storage alone.
     Restore(Restore),
     /// Make a log file again from its object, byte for byte.
@@ -54,7 +54,7 @@ struct Restore {
 
 /// A store directory and how it was configured.
 #[derive(Debug, ClapArgs)]
-struct Place {
+struct StoreArgs {
     /// The store's root (storePathRootDir).
     root: PathBuf,
     /// The broker key and value it was written with, where it is not the default.
@@ -158,13 +158,13 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
     Ok(said)
 }
 
-fn config(place: &Place) -> Result<Config> {
+fn config(place: &StoreArgs) -> Result<Config> {
     let mut given = crate::flags::flag_pairs(&place.settings)?;
     given.push(("storePathRootDir".to_owned(), place.root.display().to_string()));
     Ok(Config::new(given)?)
 }
 
-fn open(place: &Place) -> Result<std::sync::Arc<Store>> {
+fn open(place: &StoreArgs) -> Result<std::sync::Arc<Store>> {
     let mut settings = config(place)?.store_settings();
     settings.maintenance = false;
     Ok(Store::open(settings)?)

@@ -10,7 +10,7 @@ mod model;
 pub struct Keys {
     last: HashMap<Box<[u8]>, Last>,
     /// Messages that were kept when their log file went, by offset.
-    kept: BTreeMap<i64, Place>,
+    kept: BTreeMap<i64, Location>,
     /// The first offset nothing is known of.
     next: i64,
 }
@@ -26,7 +26,7 @@ struct Last {
 
 /// Where a message lies that was kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     pub position: u64,
     pub size: u32,
 }
@@ -83,7 +83,7 @@ impl Keys {
     }
 
     /// The message at this offset was written again, to be kept. It counts as long as its key has no newer one.
-    pub fn keep(&mut self, offset: i64, key: &[u8], tombstone: bool, place: Place) {
+    pub fn keep(&mut self, offset: i64, key: &[u8], tombstone: bool, place: Location) {
         let fresh = || Last { offset, tombstone, value_at: None };
         let last = match self.last.get_mut(key) {
             Some(last) => last,
@@ -136,7 +136,7 @@ impl Keys {
     }
 
     /// Messages that were kept, from this offset on.
-    pub fn kept(&self, from: i64) -> impl Iterator<Item = (i64, Place)> {
+    pub fn kept(&self, from: i64) -> impl Iterator<Item = (i64, Location)> {
         self.kept.range(from..).map(|(offset, place)| (*offset, *place))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Expected, Keys, Place};
+use crate::{Expected, Keys, Location};
 
 #[derive(Clone, Copy, Debug)]
 enum Logged {
@@ -66,7 +66,7 @@ impl World {
             let (Logged::Message { offset, key, tombstone }
             | Logged::Kept { offset, key, tombstone }) = self.log[at];
             if self.keys.is_wanted(&[key], offset, to as u64) {
-                let place = Place { position: self.log.len() as u64, size: 1 };
+                let place = Location { position: self.log.len() as u64, size: 1 };
                 self.log.push(Logged::Kept { offset, key, tombstone });
                 self.keys.keep(offset, &[key], tombstone, place);
             }
@@ -83,7 +83,12 @@ impl World {
         self.keys = Keys::default();
         for at in self.min..self.log.len() {
             if let Logged::Kept { offset, key, tombstone } = self.log[at] {
-                self.keys.keep(offset, &[key], tombstone, Place { position: at as u64, size: 1 });
+                self.keys.keep(
+                    offset,
+                    &[key],
+                    tombstone,
+                    Location { position: at as u64, size: 1 },
+                );
             }
         }
     }

@@ -12,12 +12,12 @@ pub struct Connections(Mutex<HashMap<Box<str>, u64>>);
 
 /// A connection that a user has, until this is dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionPermit {
     all: Arc<Connections>,
     user: Box<str>,
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Another connection of this user, if they may have one more.
     pub fn take(all: &Arc<Connections>, user: &str, max: Option<u64>) -> Result<Self, Refusal> {
         let mut open = all.0.lock();
@@ -37,7 +37,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let mut open = self.all.0.lock();
         if let Some(count) = open.get_mut(&self.user) {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use compaction::{Keys, Place};
+use compaction::{Keys, Location};
 use protocol::record::Record;
 use protocol::reply::Refusal;
 use remoting::clock;
@@ -131,7 +131,7 @@ fn keep_one(
     broker.store.push(&mut batch, queue, &message).map_err(crate::error::not_pushed)?;
     broker.store.append_own(&mut batch, now_ms).map_err(crate::error::refused)?;
     if let Some(stored) = batch.entries().next() {
-        let place = Place { position: stored.position, size: stored.size };
+        let place = Location { position: stored.position, size: stored.size };
         keys.keep(offset, key, record.body.is_empty(), place);
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use cloud::{Kind, Place};
+use cloud::{Kind, Location};
 use parking_lot::Mutex;
 use store::tier::{Directory, Level, Owner, Remote, Role, Search, Settings, folder_name};
 use tracing::warn;
@@ -94,7 +94,7 @@ pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> 
     let (cluster, name) = (folder_name(&config.cluster), folder_name(&config.name));
     if let Some(kind) = kind {
         let text = |key| given.text(key).unwrap_or_default().to_owned();
-        let place = Place {
+        let place = Location {
             kind,
             endpoint: text("objectStoreEndpoint"),
             region: text("objectStoreRegion"),

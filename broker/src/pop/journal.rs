@@ -642,7 +642,7 @@ mod tests {
             let available = available.clone();
             let disk = store::Disk::new(move |_| {
                 let available_bytes = available.load(Ordering::SeqCst);
-                Ok(store::Room { total_bytes: 1000 << 20, available_bytes })
+                Ok(store::DiskSpace { total_bytes: 1000 << 20, available_bytes })
             });
             let config = store::Config {
                 maintenance: false,

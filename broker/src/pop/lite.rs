@@ -209,7 +209,7 @@ impl LitePop {
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
         pace::turn_of_group(&this.broker, &this.group, most).await?;
         let shutdown = this.broker.shutdown.clone();
-        let mut place: Option<Place> = None;
+        let mut place: Option<WaitPermit> = None;
         let mut colds = 0;
         loop {
             let inbox = this.inbox()?;
@@ -237,7 +237,7 @@ impl LitePop {
                 return ends(ReplyCode::PollingTimeout);
             }
             if place.as_ref().is_none_or(|place| !Arc::ptr_eq(&place.inbox, &inbox)) {
-                place = Place::take(&this.broker, &inbox);
+                place = WaitPermit::take(&this.broker, &inbox);
                 if place.is_none() {
                     return ends(ReplyCode::PollingFull);
                 }
@@ -256,12 +256,12 @@ impl LitePop {
 }
 
 /// One of those who may wait, on the whole broker and for one client; given up when dropped.
-struct Place {
+struct WaitPermit {
     all: Arc<AtomicUsize>,
     inbox: Arc<Inbox>,
 }
 
-impl Place {
+impl WaitPermit {
     fn take(broker: &Broker, inbox: &Arc<Inbox>) -> Option<Self> {
         let all = broker.state.pops.waiting.clone();
         let before = all.fetch_add(1, Ordering::SeqCst);
@@ -272,7 +272,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for WaitPermit {
     fn drop(&mut self) {
         self.inbox.waiting.fetch_sub(1, Ordering::SeqCst);
         self.all.fetch_sub(1, Ordering::SeqCst);

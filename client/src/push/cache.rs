@@ -38,7 +38,7 @@ pub(crate) struct Cache {
 
 /// A message's place in the cache, free again when dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct CachePermit {
     cache: Arc<Cache>,
     bytes: usize,
 }
@@ -48,15 +48,15 @@ impl Cache {
         *self.held.lock()
     }
 
-    pub(crate) fn take(self: &Arc<Self>, bytes: usize) -> Place {
+    pub(crate) fn take(self: &Arc<Self>, bytes: usize) -> CachePermit {
         let mut held = self.held.lock();
         held.messages += 1;
         held.bytes += bytes;
-        Place { cache: self.clone(), bytes }
+        CachePermit { cache: self.clone(), bytes }
     }
 }
 
-impl Drop for Place {
+impl Drop for CachePermit {
     fn drop(&mut self) {
         let mut held = self.cache.held.lock();
         held.messages -= 1;

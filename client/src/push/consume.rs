@@ -14,7 +14,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::{Instrument as _, debug, info_span, warn};
 
 use super::Outcome;
-use super::cache::Place;
+use super::cache::CachePermit;
 use crate::core::Core;
 use crate::delivery::Delivery;
 use crate::error::Error;
@@ -40,13 +40,13 @@ const AT_ONCE: Duration = Duration::from_millis(1);
 pub(crate) type Listener = Arc<dyn Fn(Arc<Delivery>) -> BoxFuture<'static, Outcome> + Send + Sync>;
 
 /// A received message and its place in the cache.
-pub(crate) type Held = (Arc<Delivery>, Place);
+pub(crate) type Held = (Arc<Delivery>, CachePermit);
 
 /// A message that was consumed and is to be acknowledged; a shutdown waits for it.
 #[derive(Debug)]
 pub(crate) struct Done {
     delivery: Arc<Delivery>,
-    _place: Place,
+    _place: CachePermit,
     _pending: TaskTrackerToken,
 }
 
@@ -99,7 +99,7 @@ impl Consumption {
         })
     }
 
-    async fn consume(&self, delivery: Arc<Delivery>, place: Place) {
+    async fn consume(&self, delivery: Arc<Delivery>, place: CachePermit) {
         match self.listen(&delivery).await {
             Outcome::Success => {
                 // It fails only when the client ends.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use integration_tests::cluster::Cluster;
-use integration_tests::suites::{self, CLIENTS, Outcome, Place};
+use integration_tests::suites::{self, CLIENTS, Deployment, Outcome};
 
 const USAGE: &str = "matrix [--nameserver HOST:PORT --endpoints HOST:PORT [--side ours|stock|our-proxy|stock-proxy]] \
                      [--tls] [--clients NAME,NAME] [--only CASE,CASE]";
@@ -30,7 +30,7 @@ fn main() -> Result<ExitCode> {
     };
     let place = match &own {
         Some(cluster) => cluster.place(tls),
-        None => Place {
+        None => Deployment {
             side: value("--side").unwrap_or("ours").parse()?,
             nameserver: value("--nameserver").context(USAGE)?.parse()?,
             endpoints: value("--endpoints").context(USAGE)?.to_owned(),

@@ -28,21 +28,26 @@ fn every_role_logs_who_changed_what_and_how_it_ended() {
         .ask_plain(RequestCode::UpdateControllerConfig, setting)
         .unwrap();
 
-    let [map, work, door] = &roles.processes;
+    let [name_server, broker_process, proxy_process] = &roles.processes;
     let many: Vec<_> = (0..TOPICS).map(|number| format!("topic=many-{number}\"")).collect();
     let others = [
-        (work, "admin", "topic=no name", "failed"),
-        (work, "", "topic=theirs", "denied"),
-        (work, "admin", "group=billing", "done"),
-        (work, "admin", "username=ann userType=Super password=(new)", "done"),
-        (work, "admin", "subject=User:ann resource=Topic:a actions=Pub decision=Deny", "done"),
-        (map, "admin", "namespace=space key=colour", "done"),
-        (map, "cluster", "key=notifyBrokerRoleChanged", "done"),
-        (door, "admin", "PUT /v1/buses/shop", "done"),
-        (door, "admin", "DELETE /v1/buses/nothing", "failed: 404"),
+        (broker_process, "admin", "topic=no name", "failed"),
+        (broker_process, "", "topic=theirs", "denied"),
+        (broker_process, "admin", "group=billing", "done"),
+        (broker_process, "admin", "username=ann userType=Super password=(new)", "done"),
+        (
+            broker_process,
+            "admin",
+            "subject=User:ann resource=Topic:a actions=Pub decision=Deny",
+            "done",
+        ),
+        (name_server, "admin", "namespace=space key=colour", "done"),
+        (name_server, "cluster", "key=notifyBrokerRoleChanged", "done"),
+        (proxy_process, "admin", "PUT /v1/buses/shop", "done"),
+        (proxy_process, "admin", "DELETE /v1/buses/nothing", "failed: 404"),
     ];
     for (process, user, what, outcome) in
-        many.iter().map(|it| (work, "admin", it.as_str(), "done")).chain(others)
+        many.iter().map(|it| (broker_process, "admin", it.as_str(), "done")).chain(others)
     {
         let is_it = |line: &str| line.contains("a change was asked for") && line.contains(what);
         let line = process.line(|line| is_it(line).then(|| line.to_owned())).unwrap();

@@ -48,13 +48,14 @@ fn processes_of_a_cluster_ask_who_calls_and_keep_what_they_know() {
     let data = tempfile::tempdir().unwrap();
     let (admin, others) = (admin(), of_others());
     let first = of_broker(&admin);
-    let (map, nameserver) =
-        cluster::nameserver_with(&data.path().join("map"), &pairs(&others)).unwrap();
+    let (name_server, nameserver) =
+        cluster::nameserver_with(&data.path().join("nameserver"), &pairs(&others)).unwrap();
     let small = [("mappedFileSizeCommitLog", "1048576")];
     let settings = [pairs(&first), pairs(&others), small.to_vec()].concat();
     let store = data.path().join("store");
-    let (work, broker) = cluster::broker(&store, &nameserver.to_string(), &settings).unwrap();
-    let (door, proxy) = cluster::proxy(nameserver, &pairs(&others)).unwrap();
+    let (broker_process, broker) =
+        cluster::broker(&store, &nameserver.to_string(), &settings).unwrap();
+    let (proxy_process, proxy) = cluster::proxy(nameserver, &pairs(&others)).unwrap();
 
     let shop = Credentials::new("shop", "hunter2-of-the-shop");
     let at = broker.to_string();
@@ -88,13 +89,13 @@ fn processes_of_a_cluster_ask_who_calls_and_keep_what_they_know() {
         [admin.secret.reveal(), shop.secret.reveal(), members().secret.reveal()].map(str::to_owned);
     let config = wire(broker, Some(&admin)).ask_plain(RequestCode::GetBrokerConfig, vec![]);
     let mut told = vec![String::from_utf8(config.unwrap()).unwrap()];
-    told.extend([&map, &work, &door].map(Process::said));
+    told.extend([&name_server, &broker_process, &proxy_process].map(Process::said));
     told.push(tool(&admin, nameserver, &["listUser", "-b", &at]));
     assert!(told[0].contains("authenticationEnabled=true") && told[4].contains("shop"), "{told:?}");
     for (text, secret) in told.iter().flat_map(|text| secrets.iter().map(move |it| (text, it))) {
         assert!(!text.contains(secret.as_str()), "{secret} is told:\n{text}");
     }
-    drop((map, work, door));
+    drop((name_server, broker_process, proxy_process));
     let mut found = Vec::new();
     files(data.path(), &mut found);
     for path in found {
@@ -149,7 +150,7 @@ fn granted(what: &str, mut ask: impl FnMut() -> i32) {
 fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     let data = tempfile::tempdir().unwrap();
     let folder = |name: &str| data.path().join(name);
-    let (mut map, nameserver) = cluster::nameserver(&folder("map")).unwrap();
+    let (mut name_server, nameserver) = cluster::nameserver(&folder("nameserver")).unwrap();
     // What is acknowledged is at the slave, too: so each state shows that the two understand each other.
     let group = [("brokerName", "b-a"), ("mappedFileSizeCommitLog", "1048576")];
     let of_master = [("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2")];
@@ -168,7 +169,7 @@ fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     let config = wire(broker, None).ask_plain(RequestCode::GetBrokerConfig, vec![]).unwrap();
     let mut config = java_properties::read(std::str::from_utf8(&config).unwrap());
     replicas.set(config.remove("haListenPort").unwrap()).unwrap();
-    let (mut door, mut proxy) = cluster::proxy(nameserver, &[]).unwrap();
+    let (mut proxy_process, mut proxy) = cluster::proxy(nameserver, &[]).unwrap();
     granted("a topic", || {
         wire(broker, None).call(ask::request(&ask::topic("orders", 1))).unwrap().code
     });
@@ -197,17 +198,17 @@ fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     stop(&mut slave);
     (slave, _) = start("slave", copy.port(), &of_brokers);
     goes_on(None, proxy, "its slave, too");
-    stop(&mut map);
+    stop(&mut name_server);
     let port = nameserver.port().to_string();
-    let of_map = [pairs(&first), vec![("listenPort", &*port)]].concat();
-    (map, _) = cluster::nameserver_with(&folder("map"), &of_map).unwrap();
+    let of_nameserver = [pairs(&first), vec![("listenPort", &*port)]].concat();
+    (name_server, _) = cluster::nameserver_with(&folder("nameserver"), &of_nameserver).unwrap();
     goes_on(None, proxy, "the nameserver, too");
-    stop(&mut door);
-    (door, proxy) = cluster::proxy(nameserver, &pairs(&first)).unwrap();
+    stop(&mut proxy_process);
+    (proxy_process, proxy) = cluster::proxy(nameserver, &pairs(&first)).unwrap();
     goes_on(None, proxy, "all ask");
     let admin = admin();
     goes_on(Some(&admin), proxy, "who signs");
-    for process in [&master, &map, &door] {
+    for process in [&master, &name_server, &proxy_process] {
         let named = |line: &str| line.contains("served a request of nobody").then_some(());
         process.line(named).unwrap();
     }
@@ -230,14 +231,14 @@ fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
         wire(address, Some(&admin)).ask_plain(code, last.clone()).unwrap();
         goes_on(Some(&admin), proxy, "some refuse who does not sign");
     }
-    stop(&mut door);
-    (door, proxy) = cluster::proxy(nameserver, &pairs(&asking("enforcing"))).unwrap();
+    stop(&mut proxy_process);
+    (proxy_process, proxy) = cluster::proxy(nameserver, &pairs(&asking("enforcing"))).unwrap();
     goes_on(Some(&admin), proxy, "all refuse who does not sign");
     for address in [broker, copy, proxy] {
         let sent = wire(address, None).call(ask::plain_send("orders", 0, b"x")).unwrap();
         assert_eq!(sent.code, refused, "{address}: {:?}", sent.remark);
     }
-    drop((master, slave, map, door));
+    drop((master, slave, name_server, proxy_process));
 }
 
 /// An official client of this user.
@@ -265,7 +266,7 @@ fn official_clients_are_served_as_what_their_users_may() {
     let data = tempfile::tempdir().unwrap();
     let admin = admin();
     let server = Standalone::start(&data.path().join("ours"), &pairs(&of_broker(&admin))).unwrap();
-    let (map, at) = (server.nameserver.to_string(), server.broker.to_string());
+    let (name_server, at) = (server.nameserver.to_string(), server.broker.to_string());
     let mut own = wire(server.broker, Some(&admin));
     // The names that the cases of the suites have.
     for topic in ["orders", "salaries", "T-shop-send", "T-other-send"] {
@@ -273,12 +274,13 @@ fn official_clients_are_served_as_what_their_users_may() {
     }
     let home = data.path().join("home");
     let mqadmin = |args: &[&str]| stock::mqadmin_as(&home, &admin, args).unwrap();
-    let said = mqadmin(&["createUser", "-n", &map, "-b", &at, "-u", "shop", "-p", "sesame"]);
+    let said =
+        mqadmin(&["createUser", "-n", &name_server, "-b", &at, "-u", "shop", "-p", "sesame"]);
     assert!(said.contains("success"), "{said}");
     let resources = "Topic:orders,Topic:T-shop*,Group:shop,Group:G-shop*";
     let allow = ["-s", "User:shop", "-r", resources, "-a", "Pub,Sub", "-d", "Allow"];
-    mqadmin(&[&["createAcl", "-n", &map, "-b", &at][..], &allow].concat());
-    let listed = mqadmin(&["listAcl", "-n", &map, "-b", &at]);
+    mqadmin(&[&["createAcl", "-n", &name_server, "-b", &at][..], &allow].concat());
+    let listed = mqadmin(&["listAcl", "-n", &name_server, "-b", &at]);
     assert!(listed.contains("User:shop") && listed.contains("Topic:T-shop*"), "{listed}");
 
     let [shop, guess] = ["sesame", "guessed"].map(|secret| Credentials::new("shop", secret));
@@ -291,7 +293,7 @@ fn official_clients_are_served_as_what_their_users_may() {
         // What is refused is so by the server, whatever the client.
         let versions: &[&str] = if expected { &["5.5.0", "4.9.8"] } else { &["5.5.0"] };
         for version in versions {
-            let args = ["java-produce", version, &map, "--topic", topic, "--count", "1"];
+            let args = ["java-produce", version, &name_server, "--topic", topic, "--count", "1"];
             let (_, said) = client(who, &args);
             let stored = said.lines().any(|line| line.split(' ').count() == 4);
             assert_eq!(stored, expected, "{version} {who:?} {topic}:\n{said}");
@@ -300,7 +302,7 @@ fn official_clients_are_served_as_what_their_users_may() {
         let (ended_well, said) = client(who, &args);
         assert_eq!(ended_well, expected, "{who:?} {run}:\n{said}");
     }
-    let args = ["java-consume", "5.5.0", &map, "--topic", "orders", "--group", "shop"];
+    let args = ["java-consume", "5.5.0", &name_server, "--topic", "orders", "--group", "shop"];
     let consumer = Process::start(command(Some(&shop), &args)).unwrap();
     // A first rebalance that is skipped comes 20 s later.
     let patience = Duration::from_secs(60);

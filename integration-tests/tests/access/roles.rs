@@ -87,21 +87,23 @@ impl Roles {
         let all = [&pairs(&others)[..], more.all, &[("httpPort", "0")]].concat();
         let own =
             [("enableControllerInNamesrv", "true"), ("controllerDLegerPeers", peers.as_str())];
-        let (map, nameserver) =
-            cluster::nameserver_with(&data.path().join("map"), &[&all[..], &own].concat()).unwrap();
-        let controller =
-            map.line(|line| cluster::logged_address(line, "the controller is ready")).unwrap();
+        let (name_server, nameserver) =
+            cluster::nameserver_with(&data.path().join("nameserver"), &[&all[..], &own].concat())
+                .unwrap();
+        let controller = name_server
+            .line(|line| cluster::logged_address(line, "the controller is ready"))
+            .unwrap();
         let own =
             [&all[..], &pairs(&first), more.broker, &[("mappedFileSizeCommitLog", "1048576")]]
                 .concat();
-        let (work, broker) =
+        let (broker_process, broker) =
             cluster::broker(&data.path().join("store"), &nameserver.to_string(), &own).unwrap();
         let key = home.path().join("events.key");
         std::fs::write(&key, BASE64_STANDARD.encode([7; 32])).unwrap();
         let own = [&all[..], more.proxy, &[("eventKeyFile", key.to_str().unwrap())]].concat();
-        let (door, proxy) = cluster::proxy(nameserver, &own).unwrap();
+        let (proxy_process, proxy) = cluster::proxy(nameserver, &own).unwrap();
         let roles = Self {
-            processes: [map, work, door],
+            processes: [name_server, broker_process, proxy_process],
             nameserver,
             controller,
             broker,

@@ -34,9 +34,9 @@ fn proxy(nameserver: SocketAddr) -> (Process, SocketAddr) {
 impl Stage {
     fn start() -> Self {
         let data = tempfile::tempdir().unwrap();
-        let nameserver = cluster::nameserver(&data.path().join("map")).unwrap();
+        let nameserver = cluster::nameserver(&data.path().join("nameserver")).unwrap();
         let broker =
-            cluster::broker(&data.path().join("work"), &nameserver.1.to_string(), &[]).unwrap();
+            cluster::broker(&data.path().join("broker"), &nameserver.1.to_string(), &[]).unwrap();
         let proxies = [proxy(nameserver.1), proxy(nameserver.1)];
         Self { nameserver, broker, proxies, events: 0, repeated: HashSet::new(), data }
     }
@@ -80,7 +80,7 @@ impl Stage {
     fn restart_broker(&mut self) {
         self.broker.0.kill();
         let (port, nameserver) = (self.broker.1.port().to_string(), self.nameserver.1.to_string());
-        let place = self.data.path().join("work");
+        let place = self.data.path().join("broker");
         self.broker = cluster::broker(&place, &nameserver, &[("listenPort", &port)]).unwrap();
     }
 
@@ -203,7 +203,7 @@ fn check_order(got: &[Got]) {
 #[test]
 fn a_new_proxy_starts_no_second_set_of_rules_while_their_broker_is_down() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let address = nameserver.to_string();
     let routed = |topic: &str| {
         let arguments = ["admin", "topicRoute", "-n", address.as_str(), "-t", topic];

@@ -28,9 +28,9 @@ fn soon(proxy: SocketAddr, name: &str, target: &Target) -> i64 {
 #[test]
 fn each_time_fires_once_whichever_proxy_is_killed() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (_broker, _) =
-        cluster::broker(&data.path().join("work"), &nameserver.to_string(), &[]).unwrap();
+        cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &[]).unwrap();
     let start = || cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
     let target = Target::start(TAKES);
     // One of these two looks after the schedules.

@@ -196,9 +196,9 @@ fn a_user_begins_with_one_command() {
 #[test]
 fn every_proxy_knows_a_schema_within_seconds_and_after_a_start() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let (_broker, _) =
-        cluster::broker(&data.path().join("work"), &nameserver.to_string(), &[]).unwrap();
+        cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &[]).unwrap();
     let start = || cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
     let ((_one, first), (_two, second)) = (start(), start());
     ask(first, "PUT", SCHEMA, &json!({"enforce": "reject", "schema": {"required": ["n"]}}));

@@ -16,7 +16,7 @@ use super::target::{TAKES, Target, rule, try_ask, until};
 #[test]
 fn what_is_stored_at_the_offsets_of_lost_messages_is_read() {
     let data = tempfile::tempdir().unwrap();
-    let (_map, nameserver) = cluster::nameserver(&data.path().join("map")).unwrap();
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let start = |store: &str, port: &str| {
         let settings = [("listenPort", port), ("mappedFileSizeCommitLog", "8388608")];
         cluster::broker(&data.path().join(store), &nameserver.to_string(), &settings).unwrap()

@@ -29,14 +29,14 @@ use tokio::runtime::Handle;
 
 use crate::audit;
 
+mod binding;
 mod body;
 mod health;
-mod place;
 mod serve;
 
+pub use binding::{ADDRESS_KEY, BadBinding, Binding, PORT_KEY};
 pub use body::Body;
 pub use health::Health;
-pub use place::{ADDRESS_KEY, NotAPlace, PORT_KEY, Place};
 pub use serve::{HttpServer, serve_connection};
 
 /// What a handler is given.

@@ -40,13 +40,13 @@ pub trait Service: Send + Sync + 'static {
 
 /// An address that is held while one server after the other serves it: who connects in between is served by the next.
 #[derive(Debug)]
-pub struct Place {
+pub struct HeldPort {
     socket: socket2::Socket,
     pub address: SocketAddr,
     handed_over: Arc<LeftOpen>,
 }
 
-/// The connections that wait for the next server of a [`Place`], which may have begun already.
+/// The connections that wait for the next server of a [`HeldPort`], which may have begun already.
 #[derive(Debug, Default)]
 struct LeftOpen {
     connections: Mutex<Vec<HandedOver>>,
@@ -62,7 +62,7 @@ impl LeftOpen {
     }
 }
 
-/// An open connection between two servers of one [`Place`].
+/// An open connection between two servers of one [`HeldPort`].
 #[derive(Debug)]
 struct HandedOver {
     stream: Stream,
@@ -73,7 +73,7 @@ struct HandedOver {
     runtime: Handle,
 }
 
-impl Place {
+impl HeldPort {
     /// Listens on `address`; the error names it.
     pub fn take(address: SocketAddr) -> std::io::Result<Self> {
         let named = |error: std::io::Error| {
@@ -108,7 +108,7 @@ pub struct Server {
 impl Server {
     /// Listens on `address`; the error names it.
     pub fn bind(address: SocketAddr) -> std::io::Result<Self> {
-        Place::take(address)?.server()
+        HeldPort::take(address)?.server()
     }
 
     /// Serves encrypted connections, too, or only such, as `tls` says.

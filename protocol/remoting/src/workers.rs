@@ -73,7 +73,7 @@ impl Workers {
     {
         let load = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
         let worker = self.list.iter().min_by_key(load).expect("there is at least one worker");
-        let place = Place::take(&worker.connections);
+        let place = Counted::take(&worker.connections);
         let connection = async move {
             connection.await;
             drop(place);
@@ -83,16 +83,16 @@ impl Workers {
 }
 
 /// Counts one connection, however it ends.
-struct Place(Arc<AtomicUsize>);
+struct Counted(Arc<AtomicUsize>);
 
-impl Place {
+impl Counted {
     fn take(connections: &Arc<AtomicUsize>) -> Self {
         connections.fetch_add(1, Ordering::Relaxed);
         Self(connections.clone())
     }
 }
 
-impl Drop for Place {
+impl Drop for Counted {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

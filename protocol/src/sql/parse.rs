@@ -1,6 +1,6 @@
 //! The grammar, from the weakest operator to the strongest; what cannot mean anything is refused with its place.
 
-use super::{Constant, Expr, Order, Place, compare};
+use super::{Anchor, Constant, Expr, Order, compare};
 
 /// Bytes of an expression.
 pub const EXPRESSION_BYTES_MAX: usize = 16 * 1024;
@@ -319,9 +319,9 @@ impl Parser {
         let expr = match word {
             Word::Between => self.between(left, not)?,
             Word::In => self.within(left, not)?,
-            Word::Contains => self.like(left, Place::Anywhere, not)?,
-            Word::StartsWith => self.like(left, Place::Start, not)?,
-            Word::EndsWith => self.like(left, Place::End, not)?,
+            Word::Contains => self.like(left, Anchor::Anywhere, not)?,
+            Word::StartsWith => self.like(left, Anchor::Start, not)?,
+            Word::EndsWith => self.like(left, Anchor::End, not)?,
             _ => {
                 self.next = start;
                 return Ok((left, false));
@@ -365,7 +365,7 @@ impl Parser {
         Ok(Expr::In { property, texts, not })
     }
 
-    fn like(&mut self, left: Expr, place: Place, not: bool) -> Result<Expr, SqlError> {
+    fn like(&mut self, left: Expr, place: Anchor, not: bool) -> Result<Expr, SqlError> {
         let text = self.text()?;
         Ok(Expr::Like { expr: left.into(), place, text, not })
     }

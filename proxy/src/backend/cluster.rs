@@ -51,7 +51,7 @@ pub struct Cluster {
     /// For what is asked for every message: to wake another thread for it would cost more than to ask.
     links: Mutex<HashMap<ThreadId, Arc<Link>>>,
     tls: Option<Connector>,
-    foreign: Option<Foreign>,
+    other_cluster: Option<OtherCluster>,
     own: Option<Credentials>,
     /// Whose users callers have to be, if they are asked.
     users: Option<Arc<Users>>,
@@ -69,13 +69,13 @@ pub struct Cluster {
 
 /// How brokers are spoken to that belong to somebody else.
 #[derive(Clone)]
-pub struct Foreign {
+pub struct OtherCluster {
     pub signer: Option<Credentials>,
     /// Nameservers tell addresses; which of them are dialled is decided here.
     pub finds: Arc<Finds>,
 }
 
-impl std::fmt::Debug for Foreign {
+impl std::fmt::Debug for OtherCluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Foreign").field("signer", &self.signer).finish_non_exhaustive()
     }
@@ -137,7 +137,7 @@ impl Cluster {
             pool: Pool::serving(shutdown.clone(), incoming),
             links: Mutex::default(),
             tls: None,
-            foreign: None,
+            other_cluster: None,
             own: None,
             users: None,
             asks: Asks::Nothing,
@@ -158,10 +158,10 @@ impl Cluster {
     }
 
     /// The same for a cluster to which messages are sent and nothing else.
-    pub fn with_foreign(self, foreign: Foreign) -> Self {
-        let pool = self.pool.signing_as(foreign.signer.clone());
-        let pool = pool.with_finds(Some(foreign.finds.clone()));
-        Self { pool, foreign: Some(foreign), ..self }
+    pub fn of_other_cluster(self, other_cluster: OtherCluster) -> Self {
+        let pool = self.pool.signing_as(other_cluster.signer.clone());
+        let pool = pool.with_finds(Some(other_cluster.finds.clone()));
+        Self { pool, other_cluster: Some(other_cluster), ..self }
     }
 
     /// The same in the name of this proxy, if it has one, and for users of the brokers alone if `access` says so.
@@ -206,7 +206,7 @@ impl Cluster {
         let open = || {
             let pool = Pool::new(self.shutdown.clone()).with_tls(self.tls.clone());
             let mut pool = pool.signing_as(self.own.clone());
-            if let Some(Foreign { signer, finds }) = &self.foreign {
+            if let Some(OtherCluster { signer, finds }) = &self.other_cluster {
                 pool = pool.signing_as(signer.clone()).with_finds(Some(finds.clone()));
             }
             let waiting = Waiting::new(&self.shutdown).with_tls(self.tls.as_ref());

@@ -52,7 +52,7 @@ where
 {
     let bridge = bridge.clone();
     move |request| {
-        if is_foreign(request.header("origin"), request.header("host")) {
+        if is_cross_origin(request.header("origin"), request.header("host")) {
             let message = "requests of other web sites are not served";
             return Box::pin(async move { Reply::error(StatusCode::FORBIDDEN, message) });
         }
@@ -80,7 +80,7 @@ fn puts_events(request: &Request) -> bool {
 }
 
 /// Whether a browser sends this for a page of another server: its user has not asked for it.
-fn is_foreign(origin: Option<&str>, host: Option<&str>) -> bool {
+fn is_cross_origin(origin: Option<&str>, host: Option<&str>) -> bool {
     let Some(origin) = origin else { return false };
     origin.split_once("://").map(|(_, host)| host) != host
 }
@@ -422,14 +422,14 @@ mod tests {
 
     #[test]
     fn a_page_of_another_server_may_not_ask() {
-        for (origin, host, foreign) in [
+        for (origin, host, cross_origin) in [
             (None, Some("127.0.0.1:8081"), false),
             (Some("http://127.0.0.1:8081"), Some("127.0.0.1:8081"), false),
             (Some("https://evil.example"), Some("127.0.0.1:8081"), true),
             (Some("null"), Some("127.0.0.1:8081"), true),
             (Some("http://127.0.0.1:9000"), Some("127.0.0.1:8081"), true),
         ] {
-            assert_eq!(is_foreign(origin, host), foreign, "{origin:?}");
+            assert_eq!(is_cross_origin(origin, host), cross_origin, "{origin:?}");
         }
     }
 }

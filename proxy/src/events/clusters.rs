@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 
 use super::Bridge;
 use crate::backend::Backend;
-use crate::backend::cluster::{Cluster, Foreign};
+use crate::backend::cluster::{Cluster, OtherCluster};
 
 /// Other clusters to which connections are kept.
 const CLUSTERS_MAX: usize = 64;
@@ -39,7 +39,7 @@ impl Bridge {
         }
         let addresses = nameservers.split(';').map(str::trim).filter(|one| !one.is_empty());
         let addresses = addresses.map(str::to_owned).collect();
-        // Brokers are where a foreign nameserver says: all are looked at like any other target.
+        // Brokers are where the other cluster's nameserver says: all are looked at like any other target.
         let bridge = Arc::downgrade(self);
         let finds = move |address: String| -> BoxFuture<'static, Result<SocketAddr, String>> {
             let bridge = bridge.clone();
@@ -57,8 +57,9 @@ impl Bridge {
                 Ok(*all.iter().find(|address| address.is_ipv4()).unwrap_or(&all[0]))
             })
         };
-        let foreign = Foreign { signer: signer.clone(), finds: Arc::new(finds) };
-        let cluster = Cluster::new(addresses, self.ending.clone(), |_, _| {}).with_foreign(foreign);
+        let other_cluster = OtherCluster { signer: signer.clone(), finds: Arc::new(finds) };
+        let cluster =
+            Cluster::new(addresses, self.ending.clone(), |_, _| {}).of_other_cluster(other_cluster);
         let backend = Arc::new(Backend::Cluster(Arc::new(cluster)));
         clusters.insert(key, (signer, backend.clone()));
         backend

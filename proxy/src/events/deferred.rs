@@ -13,7 +13,7 @@ use protocol::record::Record;
 use tracing::{debug, warn};
 
 use super::guards::CHECKED;
-use super::job::{Job, Place};
+use super::job::{InFlight, Job};
 use super::ready::Aim;
 use super::stored::{bytes, fingerprint, read_event};
 use super::{Bridge, topics};
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) enum Queued {
     InMemory(Box<Job>),
-    Deferred { place: Arc<Place>, offset: i64, first_ms: i64, hash: u64 },
+    Deferred { place: Arc<InFlight>, offset: i64, first_ms: i64, hash: u64 },
 }
 
 impl Queued {
@@ -81,7 +81,7 @@ fn identity(event: &Event) -> u64 {
 /// The event at an offset with its size and fingerprint, however long its broker is away.
 async fn read(
     bridge: &Bridge,
-    place: &Place,
+    place: &InFlight,
     offset: i64,
 ) -> Option<(Event, usize, Option<Fingerprint>)> {
     let (group, queue) = (place.reader.group(), &place.queue);

@@ -16,7 +16,7 @@ use super::topics::Queue;
 
 /// What a reader has read and nobody has settled yet.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct InFlight {
     pub(super) reader: Reader,
     pub(super) queue: Queue,
     /// The reader has ended: nobody hears any more what is settled.
@@ -38,13 +38,13 @@ pub(super) struct Job {
     pub(super) first_ms: i64,
     pub(super) replay: Option<String>,
     /// Whose window it is in, and where.
-    pub(super) place: Arc<Place>,
+    pub(super) place: Arc<InFlight>,
     pub(super) offset: i64,
     /// Nobody else is held up if this waits: its reader works for this target alone.
     pub(super) alone: bool,
 }
 
-impl Place {
+impl InFlight {
     /// Changes the window, and wakes the reader if it waits for that.
     pub(super) fn change(&self, change: impl FnOnce(&mut Window)) {
         let mut window = self.window.lock();
@@ -61,7 +61,7 @@ impl Job {
     pub(super) fn new(
         aim: &Aim,
         event: Arc<Event>,
-        place: Arc<Place>,
+        place: Arc<InFlight>,
         offset: i64,
         fingerprint: Option<Fingerprint>,
         alone: bool,

@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 
 use super::Bridge;
 use super::guards::CHECKED;
-use super::job::{Job, Place};
+use super::job::{InFlight, Job};
 use super::lane::Lane;
 use super::parked::Parked;
 use super::positions::{Reader, begin, commit, committed};
@@ -73,7 +73,7 @@ pub(super) async fn run(bridge: Arc<Bridge>, reader: Reader, queue: Queue, stop:
     };
     let watch = Watch::at(&bridge.proxy.backend, &queue, position).await;
     let window = Mutex::new(Window::new(position));
-    let place = Arc::new(Place { reader, queue, stop, window, changed: Notify::new() });
+    let place = Arc::new(InFlight { reader, queue, stop, window, changed: Notify::new() });
     let reading =
         Reading { bridge, group, place, until_ms, committed: position, watch, only_lane: None };
     reading.run().await;
@@ -108,7 +108,7 @@ fn start_ms(start: Start, created_ms: i64) -> Option<i64> {
 struct Reading {
     bridge: Arc<Bridge>,
     group: String,
-    place: Arc<Place>,
+    place: Arc<InFlight>,
     until_ms: Option<i64>,
     committed: i64,
     watch: Watch,
@@ -375,7 +375,7 @@ impl Reading {
 }
 
 /// A queue, what is asked of it, how long that may wait, and what is known of it.
-type Asked = (Arc<Place>, PullMessage, Duration, Watch);
+type Asked = (Arc<InFlight>, PullMessage, Duration, Watch);
 
 /// The answer, and when it was asked for.
 ///

@@ -15,7 +15,7 @@ use super::{check, time};
 use crate::proxy::Proxy;
 
 /// A queue by name: its topic, its broker, its number.
-pub(super) struct Place<'a> {
+pub(super) struct NamedQueue<'a> {
     pub(super) topic: &'a str,
     pub(super) broker: String,
     pub(super) queue_id: i32,
@@ -25,7 +25,7 @@ pub(super) struct Place<'a> {
 pub(super) async fn place<'a>(
     proxy: &Proxy,
     queue: Option<&'a MessageQueue>,
-) -> Result<Place<'a>, Failure> {
+) -> Result<NamedQueue<'a>, Failure> {
     let topic = check::topic(queue.and_then(|queue| queue.topic.as_ref()))?;
     let route = proxy.route(topic).await?;
     let bad = |message: String| Failure::new(Code::BadRequest, message);
@@ -39,7 +39,7 @@ pub(super) async fn place<'a>(
     if !(0..holder.read_queues.max(holder.write_queues)).contains(&queue.id) {
         return Err(bad(format!("the topic `{topic}` has no queue {} there", queue.id)));
     }
-    Ok(Place { topic, broker: holder.broker.clone(), queue_id: queue.id })
+    Ok(NamedQueue { topic, broker: holder.broker.clone(), queue_id: queue.id })
 }
 
 pub(super) async fn update(
@@ -50,7 +50,8 @@ pub(super) async fn update(
     if request.offset < 0 {
         return Err(Failure::new(Code::IllegalOffset, "the offset is below 0"));
     }
-    let Place { topic, broker, queue_id } = place(proxy, request.message_queue.as_ref()).await?;
+    let NamedQueue { topic, broker, queue_id } =
+        place(proxy, request.message_queue.as_ref()).await?;
     let header = UpdateConsumerOffset {
         consumer_group: group.to_owned(),
         topic: topic.to_owned(),
@@ -66,7 +67,8 @@ pub(super) async fn get(
     request: GetOffsetRequest,
 ) -> Result<GetOffsetResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
-    let Place { topic, broker, queue_id } = place(proxy, request.message_queue.as_ref()).await?;
+    let NamedQueue { topic, broker, queue_id } =
+        place(proxy, request.message_queue.as_ref()).await?;
     let header = QueryConsumerOffset {
         consumer_group: group.to_owned(),
         topic: topic.to_owned(),
@@ -87,7 +89,8 @@ pub(super) async fn query(
     proxy: &Proxy,
     request: QueryOffsetRequest,
 ) -> Result<QueryOffsetResponse, Failure> {
-    let Place { topic, broker, queue_id } = place(proxy, request.message_queue.as_ref()).await?;
+    let NamedQueue { topic, broker, queue_id } =
+        place(proxy, request.message_queue.as_ref()).await?;
     let topic = topic.to_owned();
     let offset = match request.query_offset_policy() {
         QueryOffsetPolicy::Beginning => {

@@ -132,14 +132,14 @@ pub fn refuse(request: &Command<'_>, out: &mut Outbox) {
 }
 
 /// A proxy before a fake nameserver.
-pub fn proxy(map: &Fake, config: Config) -> (Running, Shutdown) {
-    proxy_of(&[map], config)
+pub fn proxy(name_server: &Fake, config: Config) -> (Running, Shutdown) {
+    proxy_of(&[name_server], config)
 }
 
 /// The same before several.
 pub fn proxy_of(maps: &[&Fake], config: Config) -> (Running, Shutdown) {
     let shutdown = Shutdown::new();
-    let nameservers = maps.iter().map(|map| map.address.to_string()).collect();
+    let nameservers = maps.iter().map(|name_server| name_server.address.to_string()).collect();
     let config = Config { listeners: vec![super::any()], nameservers, ..config };
     (proxy::process::start(config, shutdown.clone()).unwrap(), shutdown)
 }

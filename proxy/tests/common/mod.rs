@@ -67,13 +67,13 @@ pub enum Way {
 
 pub struct Stage {
     pub way: Way,
-    pub work: Work,
+    pub broker_process: Work,
     pub proxy: Running,
     pub pool: Pool,
     caller: Caller,
     shutdown: Shutdown,
     /// Ends the proxy alone.
-    door: Shutdown,
+    proxy_shutdown: Shutdown,
     _folder: tempfile::TempDir,
 }
 
@@ -134,16 +134,17 @@ impl Stage {
     async fn started(way: Way, mut config: Config, admin: Option<&Credentials>) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let shutdown = Shutdown::new();
-        let mut map = nameserver::config::Config::new(&folder.path().join("map"));
-        map.access = config.access.clone();
-        let map = nameserver::start(map, ([127, 0, 0, 1], 0).into(), shutdown.clone());
-        let map = map.await.unwrap().address.to_string();
+        let mut name_server = nameserver::config::Config::new(&folder.path().join("nameserver"));
+        name_server.access = config.access.clone();
+        let name_server =
+            nameserver::start(name_server, ([127, 0, 0, 1], 0).into(), shutdown.clone());
+        let name_server = name_server.await.unwrap().address.to_string();
         let root = folder.path().join("store").display().to_string();
         let given = [
             ("storePathRootDir", root.as_str()),
             ("listenPort", "0"),
             ("brokerName", "b-a"),
-            ("namesrvAddr", &map),
+            ("namesrvAddr", &name_server),
             ("mappedFileSizeCommitLog", "16777216"),
         ];
         let mut given = given.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
@@ -158,17 +159,20 @@ impl Stage {
             given.push(("innerClientAuthenticationCredentials".to_owned(), own.text()));
         }
         let settings = broker::config::Config::new(given).unwrap();
-        let work = broker::process::start(settings, shutdown.clone()).await.unwrap();
-        config.nameservers = vec![map];
+        let broker_process = broker::process::start(settings, shutdown.clone()).await.unwrap();
+        config.nameservers = vec![name_server];
         config.listeners = vec![any()];
-        let door = shutdown.child_token();
+        let proxy_shutdown = shutdown.child_token();
         let proxy = match way {
-            Way::Inside => proxy::process::start_local(config, &work, door.clone()).unwrap(),
-            Way::Cluster => proxy::process::start(config, door.clone()).unwrap(),
+            Way::Inside => {
+                proxy::process::start_local(config, &broker_process, proxy_shutdown.clone())
+                    .unwrap()
+            }
+            Way::Cluster => proxy::process::start(config, proxy_shutdown.clone()).unwrap(),
         };
         let caller = Caller::new(proxy.addresses[0], "tester").await;
         let pool = Pool::new(shutdown.clone()).signing_as(admin.cloned());
-        Self { way, work, proxy, pool, caller, shutdown, door, _folder: folder }
+        Self { way, broker_process, proxy, pool, caller, shutdown, proxy_shutdown, _folder: folder }
     }
 
     /// Another client.
@@ -177,7 +181,7 @@ impl Stage {
     }
 
     pub async fn admin(&self, command: Command<'static>) {
-        let address = self.work.address.to_string();
+        let address = self.broker_process.address.to_string();
         let reply = self.pool.call(&address, command, WAIT).await.unwrap();
         assert_eq!(reply.code, 0, "{:?}", reply.remark);
     }
@@ -212,21 +216,21 @@ impl Stage {
     pub async fn end(self) {
         self.shutdown.cancel();
         tokio::time::timeout(WAIT, self.proxy.finished()).await.unwrap();
-        tokio::time::timeout(WAIT, self.work.finished()).await.unwrap().unwrap();
+        tokio::time::timeout(WAIT, self.broker_process.finished()).await.unwrap().unwrap();
     }
 
     /// Ends the proxy and leaves the broker.
     pub async fn end_proxy(self) -> Alone {
-        let Self { proxy, work, pool, shutdown, door, _folder, .. } = self;
-        door.cancel();
+        let Self { proxy, broker_process, pool, shutdown, proxy_shutdown, _folder, .. } = self;
+        proxy_shutdown.cancel();
         tokio::time::timeout(WAIT, proxy.finished()).await.unwrap();
-        Alone { work, pool, shutdown, _folder }
+        Alone { broker_process, pool, shutdown, _folder }
     }
 }
 
 /// A broker whose proxy has ended.
 pub struct Alone {
-    pub work: Work,
+    pub broker_process: Work,
     pub pool: Pool,
     shutdown: Shutdown,
     _folder: tempfile::TempDir,
@@ -235,7 +239,7 @@ pub struct Alone {
 impl Alone {
     pub async fn end(self) {
         self.shutdown.cancel();
-        tokio::time::timeout(WAIT, self.work.finished()).await.unwrap().unwrap();
+        tokio::time::timeout(WAIT, self.broker_process.finished()).await.unwrap().unwrap();
     }
 }
 

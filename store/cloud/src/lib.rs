@@ -40,7 +40,7 @@ pub enum Kind {
 
 /// Where an object store is, and who we are there.
 #[derive(Clone, Default)]
-pub struct Place {
+pub struct Location {
     pub kind: Kind,
     /// Empty for the cloud's own.
     pub endpoint: String,
@@ -55,13 +55,13 @@ pub struct Place {
     pub secret_key: String,
 }
 
-impl std::fmt::Debug for Place {
+impl std::fmt::Debug for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.text())
     }
 }
 
-impl Place {
+impl Location {
     /// The account at Azure, as the first name of the endpoint's host.
     fn account(&self) -> Option<&str> {
         Some(self.endpoint.split_once("://")?.1.split_once('.')?.0)
@@ -128,7 +128,7 @@ pub enum OpenError {
 }
 
 /// Makes an object store ready. Nothing is asked of it yet.
-pub fn open(place: &Place) -> Result<Arc<dyn Remote>, OpenError> {
+pub fn open(place: &Location) -> Result<Arc<dyn Remote>, OpenError> {
     if place.bucket.is_empty() {
         return Err(OpenError::Bucket);
     }
@@ -163,7 +163,7 @@ pub fn open(place: &Place) -> Result<Arc<dyn Remote>, OpenError> {
 }
 
 fn client(
-    place: &Place,
+    place: &Location,
     by_role: bool,
     timeout: Duration,
     limit: Duration,
@@ -362,7 +362,8 @@ mod tests {
 
     #[test]
     fn the_endpoint_names_the_account() {
-        let place = Place { endpoint: "https://ours.blob.invalid".into(), ..Place::default() };
-        assert_eq!((place.account(), Place::default().account()), (Some("ours"), None));
+        let place =
+            Location { endpoint: "https://ours.blob.invalid".into(), ..Location::default() };
+        assert_eq!((place.account(), Location::default().account()), (Some("ours"), None));
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use cloud::{Kind, OpenError, Place, open};
+use cloud::{Kind, Location, OpenError, open};
 use ring::hmac;
 use store::tier::{Alone, Directory, PIECE_BYTES, Remote, RemoteError, Settings};
 use store::{Access, All, Batch, Cleaning, Clock, Config, Limits, NewMessage, Store};
@@ -29,7 +29,7 @@ const BODY_AT: usize = 88;
 /// A server that ends with its test.
 struct Server {
     child: Child,
-    place: Place,
+    place: Location,
     _dir: tempfile::TempDir,
 }
 
@@ -121,9 +121,9 @@ fn create_container(port: u16) {
 
 const BUCKET: &str = "logs";
 
-fn place(port: u16) -> Place {
+fn place(port: u16) -> Location {
     let [access_key, secret_key] = CREDENTIALS.map(str::to_owned);
-    Place {
+    Location {
         kind: Kind::S3,
         endpoint: format!("http://127.0.0.1:{port}"),
         region: "us-east-1".into(),
@@ -220,7 +220,7 @@ fn a_model_of_googles_interface_does_what_the_store_relies_on() {
     write!(account, r#"{{"private_key":{key:?},"private_key_id":"1","client_email":"test"}}"#)
         .unwrap();
     let secret_key = account.path().display().to_string();
-    check(&open(&Place { kind: Kind::Google, secret_key, ..place(google::serve()) }).unwrap());
+    check(&open(&Location { kind: Kind::Google, secret_key, ..place(google::serve()) }).unwrap());
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn what_makes_no_url_is_refused_at_the_start() {
         ("HTTP://127.0.0.1:1/", "tenant:logs", None),
         ("https://[::1]:1/s3", BUCKET, None),
     ] {
-        let place = Place { endpoint: endpoint.into(), bucket: bucket.into(), ..place(1) };
+        let place = Location { endpoint: endpoint.into(), bucket: bucket.into(), ..place(1) };
         let said = open(&place).err().map(|error| error.to_string());
         let key = said.as_deref().and_then(|said| said.split(' ').next());
         assert_eq!(key, refused, "{endpoint} {bucket}");
@@ -336,8 +336,11 @@ fn what_makes_no_url_is_refused_at_the_start() {
 fn without_credentials_nobody_is_asked_for_any() {
     for kind in [Kind::S3, Kind::Azure, Kind::Google] {
         let place =
-            Place { kind, access_key: String::new(), secret_key: String::new(), ..place(1) };
+            Location { kind, access_key: String::new(), secret_key: String::new(), ..place(1) };
         assert!(matches!(open(&place), Err(OpenError::Credentials)), "{kind:?}");
-        assert!(matches!(open(&Place { bucket: String::new(), ..place }), Err(OpenError::Bucket)));
+        assert!(matches!(
+            open(&Location { bucket: String::new(), ..place }),
+            Err(OpenError::Bucket)
+        ));
     }
 }

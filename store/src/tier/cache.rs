@@ -56,11 +56,11 @@ pub(crate) struct Chunk {
     pub(crate) first: i64,
     pub(crate) end: i64,
     pub(crate) data: Bytes,
-    pub(crate) records: Vec<Place>,
+    pub(crate) records: Vec<CachedRecord>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct CachedRecord {
     pub(crate) offset: i64,
     /// How many offsets it has.
     pub(crate) offsets: u16,
@@ -70,24 +70,24 @@ pub(crate) struct Place {
     pub(crate) size: u32,
 }
 
-impl Place {
+impl CachedRecord {
     pub(crate) fn end(&self) -> i64 {
         self.offset + i64::from(self.offsets)
     }
 }
 
 impl Chunk {
-    pub(crate) fn record(&self, place: &Place) -> Bytes {
+    pub(crate) fn record(&self, place: &CachedRecord) -> Bytes {
         self.data.slice(place.at as usize..(place.at + place.size) as usize)
     }
 
     /// The records from an offset on.
-    pub(crate) fn from(&self, offset: i64) -> &[Place] {
+    pub(crate) fn from(&self, offset: i64) -> &[CachedRecord] {
         &self.records[self.records.partition_point(|place| place.end() <= offset)..]
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        (self.data.len() + self.records.len() * size_of::<Place>()) as u64
+        (self.data.len() + self.records.len() * size_of::<CachedRecord>()) as u64
     }
 }
 

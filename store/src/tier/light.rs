@@ -7,7 +7,7 @@ use protocol::record::Record;
 
 use crate::queue::Topic;
 use crate::shared::Core;
-use crate::tier::cache::{Chunk, Place};
+use crate::tier::cache::{CachedRecord, Chunk};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::{Index, Run, light};
@@ -58,7 +58,7 @@ impl Core {
                 Ok((*from, tier.block(entry, *from, block)?))
             })?);
         }
-        let (mut data, mut records) = (Vec::new(), Vec::<Place>::new());
+        let (mut data, mut records) = (Vec::new(), Vec::<CachedRecord>::new());
         for (offset, from, at) in found {
             let bytes = &read[&from][at..];
             let (record, size) =
@@ -75,7 +75,14 @@ impl Core {
             let meaning = self.meaning(&topic, record.sys_flag, record.properties, &mut Vec::new());
             let tags_code = meaning.tags.code(record.store_timestamp);
             let at = data.len() as u32;
-            records.push(Place { offset, offsets: 1, position, tags_code, at, size: size as u32 });
+            records.push(CachedRecord {
+                offset,
+                offsets: 1,
+                position,
+                tags_code,
+                at,
+                size: size as u32,
+            });
             data.extend_from_slice(&bytes[..size]);
         }
         Ok(Chunk { first, end, data: data.into(), records })

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use crate::queue::QueueRef;
 use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
 use crate::shared::{Core, Store};
-use crate::tier::cache::{Chunk, Place};
+use crate::tier::cache::{CachedRecord, Chunk};
 use crate::tier::catalog::{Span, is_own};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
@@ -195,7 +195,7 @@ impl Core {
         for (queue_id, chunk) in loaded {
             let Some(owner) = self.queues.find(topic, queue_id) else { continue };
             // The object may also hold these offsets of a deleted topic of the same name.
-            let is_deleted = |place: &Place| place.position < deleted_at;
+            let is_deleted = |place: &CachedRecord| place.position < deleted_at;
             if chunk.records.first().is_some_and(is_deleted) {
                 continue;
             }
@@ -270,7 +270,7 @@ impl Core {
             let topic = topic.get_or_insert_with(|| crate::queue::Topic::new(record.topic));
             keys.clear();
             let meaning = self.meaning(topic, record.sys_flag, record.properties, &mut keys);
-            records.push(Place {
+            records.push(CachedRecord {
                 offset: record.queue_offset,
                 offsets: meaning.offsets.max(1),
                 position: record.physical_offset.cast_unsigned(),

@@ -8,7 +8,7 @@ fn appends_stop_when_the_disk_is_full_and_go_on_by_themselves() {
     let available = Arc::new(AtomicU64::new(500 << 20));
     let probe = available.clone();
     let disk = store::Disk::new(move |_| {
-        Ok(Room { total_bytes: 1000 << 20, available_bytes: probe.load(Ordering::SeqCst) })
+        Ok(DiskSpace { total_bytes: 1000 << 20, available_bytes: probe.load(Ordering::SeqCst) })
     });
     let store = Store::open(Config { disk, ..config(dir.path()) }).unwrap();
     send(&store, "t", 0, b"before");
@@ -36,7 +36,7 @@ fn the_disk_of_what_is_derived_may_be_full_alone() {
     let disk = store::Disk::new(move |path| {
         let is_full = path != of_log && probe.load(Ordering::SeqCst);
         let available_bytes = if is_full { 10 << 20 } else { 500 << 20 };
-        Ok(Room { total_bytes: 1000 << 20, available_bytes })
+        Ok(DiskSpace { total_bytes: 1000 << 20, available_bytes })
     });
     let store = Store::open(Config { disk, ..config(dir.path()) }).unwrap();
     let mut batch = Batch::new();

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use common::{NOW, assert_derived_from_log, bodies, config, message, open, read, send, send_at};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use store::{Access, AppendError, Batch, Config, OpenError, Room, Status, StockFiles, Store};
+use store::{Access, AppendError, Batch, Config, DiskSpace, OpenError, Status, StockFiles, Store};
 
 fn log_file(root: &Path, base: u64) -> PathBuf {
     root.join("commitlog").join(format!("{base:020}"))

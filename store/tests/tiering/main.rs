@@ -30,8 +30,8 @@ use store::tier::{
     Alone, Directory, Level, Listed, Owner, Remote, RemoteError, Role, Settings, Upload, restore,
 };
 use store::{
-    Access, All, AppendError, Boundary, Cleaning, Config, Disk, KeyKind, KeyQuery, Limits,
-    Retention, Room, Status, Store,
+    Access, All, AppendError, Boundary, Cleaning, Config, Disk, DiskSpace, KeyKind, KeyQuery,
+    Limits, Retention, Status, Store,
 };
 
 const HOUR_MS: i64 = 3_600_000;
@@ -564,7 +564,7 @@ fn a_full_disk_says_that_it_waits_for_the_object_store() {
         let probe = available.clone();
         let disk = Disk::new(move |_| {
             let available_bytes = probe.load(Ordering::SeqCst);
-            Ok(Room { total_bytes: 1000, available_bytes })
+            Ok(DiskSpace { total_bytes: 1000, available_bytes })
         });
         let retention = Retention { free_bytes_min: 0, ..Retention::default() };
         let config = Config { tier: Some(tier), disk, retention, ..config(dir.path()) };

@@ -266,13 +266,13 @@ pub fn address_of(broker: &BrokerData) -> Option<&str> {
 
 /// A queue and the broker to ask about it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct BrokerQueue {
     pub queue: MessageQueue,
     pub address: String,
 }
 
 /// The queues of a topic that can be read, or written.
-pub fn queues(topic: &str, route: &TopicRouteData, perm: i32) -> Vec<Place> {
+pub fn queues(topic: &str, route: &TopicRouteData, perm: i32) -> Vec<BrokerQueue> {
     let mut places = Vec::new();
     for data in route.queue_datas.iter().filter(|data| data.perm & perm != 0) {
         let broker = route.broker_datas.iter().find(|it| it.broker_name == data.broker_name);
@@ -283,7 +283,7 @@ pub fn queues(topic: &str, route: &TopicRouteData, perm: i32) -> Vec<Place> {
         };
         let Some(address) = address else { continue };
         let count = if perm == perm::WRITE { data.write_queue_nums } else { data.read_queue_nums };
-        places.extend((0..count).map(|id| Place {
+        places.extend((0..count).map(|id| BrokerQueue {
             queue: MessageQueue::new(topic, data.broker_name.clone(), id),
             address: address.to_owned(),
         }));

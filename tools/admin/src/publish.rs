@@ -20,7 +20,7 @@ use remoting::{clock, pool};
 use serde_json::json;
 use tokio::sync::mpsc;
 
-use crate::cluster::{Cluster, Place, queues};
+use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::complete;
 use crate::failure::{Exit, Failure};
 use crate::output::{Format, Table};
@@ -199,7 +199,7 @@ pub struct Producer<'c> {
     topic: String,
     /// All messages go to one queue.
     is_ordered: bool,
-    places: Vec<Place>,
+    places: Vec<BrokerQueue>,
     next: usize,
     ids: UniqueIds,
     /// What all messages have in common, as it is stored.
@@ -278,7 +278,11 @@ impl<'c> Producer<'c> {
 }
 
 /// Where to send after a failure, given where queues are found now.
-fn moved(before: &[Place], mut found: Vec<Place>, is_ordered: bool) -> Vec<Place> {
+fn moved(
+    before: &[BrokerQueue],
+    mut found: Vec<BrokerQueue>,
+    is_ordered: bool,
+) -> Vec<BrokerQueue> {
     if is_ordered {
         // In another queue messages would lose their order: this one is waited for while it has no master.
         found.retain(|place| before.iter().any(|known| known.queue == place.queue));
@@ -298,7 +302,11 @@ fn patience(error: &Failure) -> Duration {
 }
 
 /// The queues that messages may go to.
-async fn places(cluster: &Cluster, topic: &str, order_by: Option<&str>) -> Result<Vec<Place>> {
+async fn places(
+    cluster: &Cluster,
+    topic: &str,
+    order_by: Option<&str>,
+) -> Result<Vec<BrokerQueue>> {
     let (route, new) = cluster.route_for_sending(topic).await?;
     let mut places = queues(topic, &route, perm::WRITE);
     if new {
@@ -383,7 +391,7 @@ async fn dispatch(
 /// Sends one message to one queue, with its properties as they are stored.
 pub async fn send(
     cluster: &Cluster,
-    place: &Place,
+    place: &BrokerQueue,
     properties: &[u8],
     body: &[u8],
     now_ms: i64,
@@ -433,7 +441,7 @@ mod tests {
 
     #[test]
     fn messages_in_order_wait_for_their_queue() {
-        let place = |broker: &str, address: &str| Place {
+        let place = |broker: &str, address: &str| BrokerQueue {
             queue: MessageQueue::new("t", broker, 0),
             address: address.to_owned(),
         };

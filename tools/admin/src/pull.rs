@@ -9,7 +9,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
 use crate::ask::unreadable;
-use crate::cluster::{Cluster, Place};
+use crate::cluster::{BrokerQueue, Cluster};
 use crate::failure::Failure;
 use crate::message::{Message, decode_all};
 
@@ -60,7 +60,12 @@ impl Default for Pull<'_> {
 
 impl Cluster {
     /// Takes what comes next in a queue.
-    pub async fn pull(&self, place: &Place, from: i64, how: Pull<'_>) -> Result<Pulled, Failure> {
+    pub async fn pull(
+        &self,
+        place: &BrokerQueue,
+        from: i64,
+        how: Pull<'_>,
+    ) -> Result<Pulled, Failure> {
         let queue = &place.queue;
         let mut header =
             PullMessage::everything(how.group, &queue.topic, queue.queue_id, from, how.messages);

@@ -14,7 +14,7 @@ use protocol::header::offset::{GetMaxOffset, GetMinOffset, SearchOffset};
 use protocol::perm;
 use protocol::properties::KEY_SEPARATOR;
 
-use crate::cluster::{Cluster, Place, queues};
+use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::complete;
 use crate::failure::Failure;
 use crate::message::Message;
@@ -97,7 +97,7 @@ impl From {
 /// One queue that is read.
 #[derive(Debug, Clone)]
 struct Reading {
-    place: Place,
+    place: BrokerQueue,
     next: i64,
     /// Where reading ends, unless it goes on.
     end: i64,
@@ -131,7 +131,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
 }
 
 /// The queues of the topic, and whether it had to be waited for.
-async fn places(cluster: &Cluster, args: &Args) -> Result<(Vec<Place>, bool)> {
+async fn places(cluster: &Cluster, args: &Args) -> Result<(Vec<BrokerQueue>, bool)> {
     let mut waited = false;
     loop {
         if let Some(route) = cluster.route_if_any(&args.topic).await? {
@@ -151,7 +151,7 @@ async fn places(cluster: &Cluster, args: &Args) -> Result<(Vec<Place>, bool)> {
     }
 }
 
-async fn start_of(cluster: &Cluster, place: Place, from: Option<From>) -> Result<Reading> {
+async fn start_of(cluster: &Cluster, place: BrokerQueue, from: Option<From>) -> Result<Reading> {
     let (topic, queue_id) = (place.queue.topic.clone(), place.queue.queue_id);
     let max = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
     let end = cluster.ask(&place.address, &max).await?.0.offset;

@@ -6,7 +6,7 @@ use super::figures::{Errors, Figures};
 use super::process::{self, Use};
 use super::wire::Wire;
 use super::{poll, target};
-use engine::{Engine, Place, Receiving, Sending};
+use engine::{Destination, Engine, Receiving, Sending};
 
 mod calls;
 mod engine;
@@ -130,9 +130,9 @@ pub(crate) struct Idle {
 }
 
 impl Target {
-    fn place(&self) -> Place {
+    fn place(&self) -> Destination {
         let (proxy, topic, group) = (self.proxy.clone(), self.topic.clone(), self.group.clone());
-        Place { proxy, topic, group }
+        Destination { proxy, topic, group }
     }
 
     /// Creates the topic if the broker is known.
@@ -204,7 +204,7 @@ impl Window {
 pub(super) fn first_send(proxy: &str, broker: &str) -> Result<()> {
     let topic = "bench-first-grpc".to_owned();
     target::create_topics(&mut Wire::connect(broker)?, std::slice::from_ref(&topic), 1)?;
-    let place = Place { proxy: proxy.to_owned(), topic, group: String::new() };
+    let place = Destination { proxy: proxy.to_owned(), topic, group: String::new() };
     let sending = Sending { connections: 1, depth: 1, batch: 1, size: 1, rate: None };
     let mut engine = Engine::new(place, Some(sending), None)?;
     engine.run(5.0, |tally| tally.sent > 0 || !tally.errors.is_empty())?;

@@ -10,7 +10,7 @@ use super::scan::Leaf;
 use crate::decimal::Decimal;
 use crate::hash::{self, AsIsBuild};
 use crate::pattern::fold::folded;
-use crate::pattern::predicate::{Network, Place, Predicate, Relation, Scalar, Wildcard, address};
+use crate::pattern::predicate::{Anchor, Network, Predicate, Relation, Scalar, Wildcard, address};
 
 /// Bytes of a prefix, a suffix and a part that are looked up; the rest is judged.
 const EDGE_BYTES: usize = 16;
@@ -508,11 +508,11 @@ fn part(node: u32, text: &str) -> Access {
     }
 }
 
-fn folded_access(node: u32, place: Place, text: &str) -> Access {
+fn folded_access(node: u32, place: Anchor, text: &str) -> Access {
     match place {
-        Place::Whole => Access::Key(key(node, Kind::Folded, text.as_bytes())),
-        Place::Start => edge(node, Kind::FoldedPrefix, text, true),
-        Place::End => edge(node, Kind::FoldedSuffix, text, false),
+        Anchor::Whole => Access::Key(key(node, Kind::Folded, text.as_bytes())),
+        Anchor::Start => edge(node, Kind::FoldedPrefix, text, true),
+        Anchor::End => edge(node, Kind::FoldedSuffix, text, false),
     }
 }
 

@@ -16,12 +16,12 @@ use crate::view;
 pub(super) struct Leaf<'e> {
     pub(super) node: u32,
     value: Held<'e>,
-    pub(super) place: Place,
+    pub(super) place: ArrayElement,
 }
 
 /// The element of the outermost array in which a value stands beside others that may be asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ArrayElement {
     /// The array's path.
     pub(super) array: u32,
     /// Counted through the event from 1; 0 outside of arrays.
@@ -30,9 +30,9 @@ pub(super) struct Place {
     pub(super) nested: bool,
 }
 
-const OUTSIDE: Place = Place { array: ROOT, element: 0, nested: false };
+const OUTSIDE: ArrayElement = ArrayElement { array: ROOT, element: 0, nested: false };
 /// Where a key may stand twice, nothing is known.
-const ANYWHERE: Place = Place { array: ROOT, element: 1, nested: true };
+const ANYWHERE: ArrayElement = ArrayElement { array: ROOT, element: 1, nested: true };
 
 #[derive(Debug, Clone)]
 enum Held<'e> {
@@ -96,7 +96,7 @@ struct Scanner<'e, 'p> {
 
 /// The text is known to be JSON; what would not be is passed over.
 impl<'e> Scanner<'e, '_> {
-    fn keep(&mut self, node: u32, value: Held<'e>, place: Place) {
+    fn keep(&mut self, node: u32, value: Held<'e>, place: ArrayElement) {
         if self.paths.node(node).is_wanted() {
             self.leaves.push(Leaf { node, value, place });
         }
@@ -114,7 +114,7 @@ impl<'e> Scanner<'e, '_> {
         self.peek()
     }
 
-    fn value(&mut self, node: u32, place: Place) {
+    fn value(&mut self, node: u32, place: ArrayElement) {
         let after = self.left.saturating_sub(self.paths.node(node).ends());
         match self.next() {
             b'{' => {
@@ -155,23 +155,23 @@ impl<'e> Scanner<'e, '_> {
     }
 
     /// The place of the next element of an array.
-    fn element(&mut self, array: u32, place: Place) -> Place {
+    fn element(&mut self, array: u32, place: ArrayElement) -> ArrayElement {
         if !self.paths.node(array).has_children() {
             return place;
         }
         if place.element > 0 {
-            return Place { nested: true, ..place };
+            return ArrayElement { nested: true, ..place };
         }
         self.elements += 1;
-        Place { array, element: self.elements, nested: false }
+        ArrayElement { array, element: self.elements, nested: false }
     }
 
-    fn word(&mut self, node: u32, length: usize, value: Held<'e>, place: Place) {
+    fn word(&mut self, node: u32, length: usize, value: Held<'e>, place: ArrayElement) {
         self.at += length;
         self.keep(node, value, place);
     }
 
-    fn object(&mut self, node: u32, place: Place) {
+    fn object(&mut self, node: u32, place: ArrayElement) {
         self.at += 1;
         while self.next() == b'"' {
             let child = self.key(node);
@@ -263,7 +263,7 @@ impl<'e> Scanner<'e, '_> {
     }
 
     /// A value that was read already.
-    fn tree(&mut self, value: &Value<'e>, node: u32, place: Place) {
+    fn tree(&mut self, value: &Value<'e>, node: u32, place: ArrayElement) {
         match value {
             Value::Null => self.keep(node, Held::Null, place),
             Value::Bool(truth) => self.keep(node, Held::Bool(*truth), place),

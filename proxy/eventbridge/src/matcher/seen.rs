@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use smallvec::SmallVec;
 
 use super::index;
-use super::scan::{Leaf, Leaves, Place};
+use super::scan::{ArrayElement, Leaf, Leaves};
 use crate::event::Event;
 use crate::json::Json;
 use crate::pattern::predicate::Scalar;
@@ -33,7 +33,7 @@ pub(super) enum Found {
     Within(Places),
 }
 
-pub(super) type Places = SmallVec<[Place; 4]>;
+pub(super) type Places = SmallVec<[ArrayElement; 4]>;
 
 impl<'e> Seen<'e> {
     pub(super) fn new(event: &'e Event, leaves: Leaves<'e>) -> Self {

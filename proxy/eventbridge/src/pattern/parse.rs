@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::fold::folded;
-use super::predicate::{Network, Place, Predicate, Relation, Wildcard, address};
+use super::predicate::{Anchor, Network, Predicate, Relation, Wildcard, address};
 use super::tree::{self, COMBINATIONS_MAX, Term};
 use super::{Dialect, Expr, Field};
 use crate::decimal::Decimal;
@@ -325,11 +325,11 @@ impl Parser {
     /// Operators that ask something of a text.
     fn text_operator(&mut self, name: &str, value: &Json<'_>) -> Parsed<Predicate> {
         let place = match name {
-            "prefix" => Place::Start,
-            "suffix" => Place::End,
-            _ => Place::Whole,
+            "prefix" => Anchor::Start,
+            "suffix" => Anchor::End,
+            _ => Anchor::Whole,
         };
-        if let (Place::Start | Place::End, Value::Object(operators)) = (place, &value.value) {
+        if let (Anchor::Start | Anchor::End, Value::Object(operators)) = (place, &value.value) {
             return match &operators[..] {
                 [inner] if inner.key == "equals-ignore-case" => {
                     Ok(self.ignore_case(place, text(&inner.key, &inner.value)?))
@@ -354,7 +354,7 @@ impl Parser {
         }
     }
 
-    fn ignore_case(&self, place: Place, text: &str) -> Predicate {
+    fn ignore_case(&self, place: Anchor, text: &str) -> Predicate {
         match self.dialect {
             Dialect::Ferro => Predicate::IgnoreCase(place, folded(text).into()),
             Dialect::Aws => Predicate::IgnoreCaseAws(place, text.into()),

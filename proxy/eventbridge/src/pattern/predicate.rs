@@ -25,9 +25,9 @@ pub(crate) enum Predicate {
     Suffix(Box<str>),
     Contains(Box<str>),
     /// Whole text, start or end, without regard to case; the text is folded.
-    IgnoreCase(Place, Box<str>),
+    IgnoreCase(Anchor, Box<str>),
     /// The same by Amazon's rule; the text is as it was written.
-    IgnoreCaseAws(Place, Box<str>),
+    IgnoreCaseAws(Anchor, Box<str>),
     Wildcard(Wildcard),
     Regex(Box<regex::Regex>),
     /// All must hold.
@@ -42,7 +42,7 @@ pub(crate) enum Predicate {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Place {
+pub(crate) enum Anchor {
     Whole,
     Start,
     End,
@@ -96,16 +96,16 @@ impl Predicate {
             Self::IgnoreCase(place, wanted) => {
                 let (mut seen, mut wanted) = (text.chars().map(fold), wanted.chars());
                 match place {
-                    Place::Whole => seen.eq(wanted),
-                    Place::Start => wanted.all(|c| seen.next() == Some(c)),
-                    Place::End => wanted.rev().all(|c| seen.next_back() == Some(c)),
+                    Anchor::Whole => seen.eq(wanted),
+                    Anchor::Start => wanted.all(|c| seen.next() == Some(c)),
+                    Anchor::End => wanted.rev().all(|c| seen.next_back() == Some(c)),
                 }
             }
-            Self::IgnoreCaseAws(Place::Whole, wanted) => {
+            Self::IgnoreCaseAws(Anchor::Whole, wanted) => {
                 strip_prefix_aws(wanted, text).is_some_and(str::is_empty)
             }
-            Self::IgnoreCaseAws(Place::Start, wanted) => strip_prefix_aws(wanted, text).is_some(),
-            Self::IgnoreCaseAws(Place::End, wanted) => has_suffix_aws(wanted, text),
+            Self::IgnoreCaseAws(Anchor::Start, wanted) => strip_prefix_aws(wanted, text).is_some(),
+            Self::IgnoreCaseAws(Anchor::End, wanted) => has_suffix_aws(wanted, text),
             Self::Wildcard(wildcard) => wildcard.holds(text),
             Self::Regex(regex) => regex.is_match(text),
             Self::Cidr(network) => address(text).is_some_and(|address| network.has(address)),

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use protocol::body::MessageQueue;
 use protocol::record::JavaHash;
 
-use crate::cluster::Place;
+use crate::cluster::BrokerQueue;
 use crate::message::Message;
 use crate::time;
 
@@ -47,7 +47,7 @@ fn by_hash<T>(items: &mut [T], mut buckets: usize, hash: impl Fn(&T) -> i32) {
 }
 
 /// Queues as a client goes through them.
-pub(super) fn queue_set(mut places: Vec<Place>) -> Vec<Place> {
+pub(super) fn queue_set(mut places: Vec<BrokerQueue>) -> Vec<BrokerQueue> {
     let text = |text: &str| JavaHash::default().with(text.as_bytes()).0;
     by_hash(&mut places, BUCKETS, |place| {
         let MessageQueue { topic, broker_name, queue_id } = &place.queue;
@@ -175,7 +175,7 @@ mod tests {
             "{MSG_REGION=r, UNIQ_KEY=u, CLUSTER=c, MIN_OFFSET=0, TAGS=a, KEYS=k, WAIT=true, TRACE_ON=true, MAX_OFFSET=5}"
         );
         assert_eq!(map([], BUCKETS), "{}");
-        let queue = |id| Place {
+        let queue = |id| BrokerQueue {
             queue: MessageQueue::new("CompareOrders", "broker-a", id),
             address: String::new(),
         };

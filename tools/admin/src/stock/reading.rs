@@ -9,7 +9,7 @@ use protocol::perm;
 use super::call::{Call, plain};
 use super::java;
 use super::messages::with_positions;
-use crate::cluster::{Cluster, Place, queues};
+use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::failure::Failure;
 use crate::message::{Message, decode_all};
 use crate::pull::{MESSAGES, Pull, Pulled, Status};
@@ -17,7 +17,7 @@ use crate::pull::{MESSAGES, Pull, Pulled, Status};
 /// Where a queue begins and ends, or the parts between two times.
 async fn reach(
     cluster: &Cluster,
-    place: &Place,
+    place: &BrokerQueue,
     begin: Option<i64>,
     end: Option<i64>,
 ) -> Result<(i64, i64), Failure> {
@@ -141,12 +141,15 @@ async fn place(
     topic: &str,
     broker: &str,
     queue_id: i32,
-) -> Result<Place, Failure> {
+) -> Result<BrokerQueue, Failure> {
     let route = cluster.route(topic).await?;
     let address = route.broker_datas.iter().find(|it| it.broker_name == broker);
     let address = address.and_then(crate::cluster::address_of);
     let address = address.ok_or_else(|| plain(format!("The broker[{broker}] not exist")))?;
-    Ok(Place { queue: MessageQueue::new(topic, broker, queue_id), address: address.to_owned() })
+    Ok(BrokerQueue {
+        queue: MessageQueue::new(topic, broker, queue_id),
+        address: address.to_owned(),
+    })
 }
 
 pub(super) async fn print_queue(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -253,7 +256,7 @@ fn misuse(call: &Call<'_>, count: i64) -> Result<Option<&'static str>, Failure> 
 
 async fn consume_queue(
     call: &mut Call<'_>,
-    place: &Place,
+    place: &BrokerQueue,
     group: &str,
     min: i64,
     max: i64,

@@ -8,7 +8,7 @@ use remoting::clock;
 
 use super::call::Call;
 use super::java;
-use crate::cluster::{Cluster, Place, queues};
+use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::failure::Failure;
 use crate::message::Message;
 use crate::publish::{self, Sent};
@@ -16,7 +16,7 @@ use crate::publish::{self, Sent};
 /// Sends one message after the other, to the queues of a topic in turns.
 struct Sender<'c> {
     cluster: &'c Cluster,
-    places: Vec<Place>,
+    places: Vec<BrokerQueue>,
     next: usize,
     ids: protocol::id::UniqueIds,
 }
@@ -35,7 +35,7 @@ impl<'c> Sender<'c> {
         &mut self,
         own: &[(&str, &str)],
         body: &[u8],
-    ) -> Result<(Place, String, Sent), Failure> {
+    ) -> Result<(BrokerQueue, String, Sent), Failure> {
         let place = self.places[self.next % self.places.len()].clone();
         self.next += 1;
         let now = clock::now_ms();
@@ -49,7 +49,7 @@ impl<'c> Sender<'c> {
     }
 }
 
-fn text(place: &Place, id: &str, sent: &Sent) -> String {
+fn text(place: &BrokerQueue, id: &str, sent: &Sent) -> String {
     format!(
         "SendResult [sendStatus={}, msgId={id}, offsetMsgId={}, messageQueue={}, queueOffset={}, recallHandle={}]",
         sent.status,

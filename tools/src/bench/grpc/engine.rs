@@ -48,7 +48,7 @@ pub(super) struct Receiving {
 
 /// Who talks to whom.
 #[derive(Debug, Clone)]
-pub(super) struct Place {
+pub(super) struct Destination {
     pub(super) proxy: String,
     pub(super) topic: String,
     pub(super) group: String,
@@ -57,7 +57,7 @@ pub(super) struct Place {
 pub(super) struct Engine {
     poll: Poll,
     clients: Vec<Client>,
-    place: Place,
+    place: Destination,
     sending: Option<Sending>,
     send: Send,
     receiving: Option<(Receiving, Vec<u8>, Acks)>,
@@ -139,7 +139,7 @@ impl Pace {
 
 impl Client {
     /// Connects as a client of this role, and says hello as SDKs do.
-    fn connect(place: &Place, role: ClientType, number: usize) -> Result<Self> {
+    fn connect(place: &Destination, role: ClientType, number: usize) -> Result<Self> {
         let id = format!("bench@{}@{number}@{:x}", std::process::id(), clock::now_ms());
         let mut client = Self {
             connection: Connection::connect(&place.proxy)?,
@@ -171,7 +171,7 @@ impl Client {
     }
 
     /// One call whose answer is waited for.
-    fn ask(&mut self, place: &Place, rpc: Rpc, request: &[u8]) -> Result<Vec<u8>> {
+    fn ask(&mut self, place: &Destination, rpc: Rpc, request: &[u8]) -> Result<Vec<u8>> {
         let fields = calls::fields(rpc, &place.proxy, &self.id);
         let wanted = self.connection.call(rpc.path(), &fields, request, false);
         let (mut answer, mut ended) = (None, false);
@@ -193,7 +193,7 @@ impl Client {
 
 impl Engine {
     pub(super) fn new(
-        place: Place,
+        place: Destination,
         sending: Option<Sending>,
         receiving: Option<Receiving>,
     ) -> Result<Self> {

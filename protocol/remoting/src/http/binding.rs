@@ -9,22 +9,22 @@ pub const ADDRESS_KEY: &str = "httpAddress";
 
 /// Where to listen, if at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Place {
+pub struct Binding {
     pub address: Option<SocketAddr>,
     /// Nobody asked for this port: another process may have it.
     pub optional: bool,
 }
 
-/// A value that names no place.
+/// A value that is no port or address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum NotAPlace {
+pub enum BadBinding {
     #[error("`{PORT_KEY}` cannot be `{0}`: it is a port between 0 and 65535, or `off`")]
     Port(String),
     #[error("`{ADDRESS_KEY}` cannot be `{0}`: it is an IP address to listen on")]
     Address(String),
 }
 
-impl Place {
+impl Binding {
     /// Loopback, at a port that was not asked for.
     pub fn default_for(port: u16) -> Self {
         let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
@@ -35,14 +35,14 @@ impl Place {
     pub fn read<'a>(
         value: impl Fn(&str) -> Option<&'a str>,
         default_port: u16,
-    ) -> Result<Self, NotAPlace> {
+    ) -> Result<Self, BadBinding> {
         let ip = match value(ADDRESS_KEY) {
-            Some(text) => text.parse().map_err(|_| NotAPlace::Address(text.to_owned()))?,
+            Some(text) => text.parse().map_err(|_| BadBinding::Address(text.to_owned()))?,
             None => IpAddr::V4(Ipv4Addr::LOCALHOST),
         };
         let port = match value(PORT_KEY) {
             Some("off") => return Ok(Self { address: None, optional: false }),
-            Some(text) => Some(text.parse().map_err(|_| NotAPlace::Port(text.to_owned()))?),
+            Some(text) => Some(text.parse().map_err(|_| BadBinding::Port(text.to_owned()))?),
             None => None,
         };
         let address = SocketAddr::new(ip, port.unwrap_or(default_port));
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn only_a_port_that_was_asked_for_has_to_be_free() {
         let read = |port: Option<&'static str>, address: Option<&'static str>| {
-            Place::read(|key| if key == PORT_KEY { port } else { address }, 5557)
+            Binding::read(|key| if key == PORT_KEY { port } else { address }, 5557)
                 .map(|place| (place.address.map(|it| it.to_string()), place.optional))
                 .map_err(|error| error.to_string())
         };
