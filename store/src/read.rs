@@ -13,6 +13,7 @@ use tracing::error;
 
 use crate::queue::{Queue, QueueRef, Unit, units};
 use crate::read::types::{Access, Entry, Filter, Limits, Read, ReadError, Status};
+use crate::repairs::is_sound;
 use crate::segment::{Segment, mapped};
 use crate::shared::{Core, Store};
 
@@ -592,17 +593,6 @@ fn check_records(mut bytes: &[u8], run: &Run) -> Result<(), ReadError> {
         position += size as u64;
     }
     if bytes.is_empty() { Ok(()) } else { Err(damaged("a queue and the log disagree on a size")) }
-}
-
-/// Whether a record is as it was written, as far as its format can tell.
-pub(crate) fn is_sound(bytes: &[u8], position: u64) -> bool {
-    Record::decode(bytes)
-        .is_ok_and(|(record, size)| size == bytes.len() && is_sound_record(&record, position))
-}
-
-/// The same for one that is decoded already.
-pub(crate) fn is_sound_record(record: &Record<'_>, position: u64) -> bool {
-    record.physical_offset == position.cast_signed() && record.check_body().is_ok()
 }
 
 fn damaged(what: &'static str) -> ReadError {

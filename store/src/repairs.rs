@@ -7,8 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use protocol::record::{BLANK_BYTES, Record, RecordError};
 
-use crate::read::is_sound_record;
-
 /// Records that wait at a time. A reader that meets one more asks again.
 const WANTED_MAX: usize = 1024;
 
@@ -94,4 +92,15 @@ pub fn damaged_in(log: &[u8], base: u64) -> Vec<Damaged> {
         }
     }
     damaged
+}
+
+/// Whether a record is as it was written, as far as its format can tell.
+pub(crate) fn is_sound(bytes: &[u8], position: u64) -> bool {
+    Record::decode(bytes)
+        .is_ok_and(|(record, size)| size == bytes.len() && is_sound_record(&record, position))
+}
+
+/// The same for one that is decoded already.
+fn is_sound_record(record: &Record<'_>, position: u64) -> bool {
+    record.physical_offset == position.cast_signed() && record.check_body().is_ok()
 }
