@@ -57,6 +57,9 @@ fn a_target_that_cannot_work_is_refused_with_the_place() {
         (json!({"edits": [{"op": "delete", "path": "$.id"}]}), "edits"),
         (json!({"config": {"url": "127.0.0.1/hook"}}), "config.url"),
         (json!({"config": {"url": target.url(), "format": "xml"}}), "config.format"),
+        (json!({"config": {"url": target.url(), "method": "POST /"}}), "config.method"),
+        (json!({"type": "rocketmq", "config": {"topic": "no topic"}}), "config.topic"),
+        (json!({"type": "file", "config": {"path": "../out"}}), "config.path"),
         (json!({"config": {"url": target.url(), "body": {"form": "PATH"}}}), "config.body"),
     ] {
         let (status, answer) =

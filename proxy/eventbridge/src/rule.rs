@@ -16,7 +16,7 @@ pub use connection::{Auth, ClientIn, Connection, Destination};
 pub use invocation::{HIDDEN, HTTP_PARAMETERS_MAX, HttpParameter, Invocation};
 pub use target::{
     BATCH_COUNT_MAX, BATCH_WINDOW_MS_MAX, Batch, CONCURRENCY_MAX, Kind, Order, PARAMETERS_MAX,
-    Parameter, Target,
+    Parameter, Target, check_file_name, check_target_topic,
 };
 
 /// The bus that is there without being made.

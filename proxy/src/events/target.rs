@@ -10,7 +10,7 @@ use auth::Credentials;
 use bytes::Bytes;
 use eventbridge::delivery::Verdict;
 use eventbridge::event::Event;
-use eventbridge::rule::{Auth, Connection, Kind, Parameter, check_name};
+use eventbridge::rule::{Auth, Connection, Kind, Parameter, check_file_name, check_target_topic};
 use protocol::properties::{self, name as property};
 use tokio::io::AsyncWriteExt as _;
 
@@ -150,10 +150,7 @@ async fn to_topic(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ende
     for job in jobs {
         let event = forwarded(aim, job)?;
         let topic = required(aim, "topic", &event)?;
-        protocol::name::check_topic(&topic).map_err(never)?;
-        if !protocol::name::may_send_to(&topic) || protocol::name::is_system_topic(&topic) {
-            return Err(never(format!("`{topic}` belongs to the system")));
-        }
+        check_target_topic(&topic).map_err(never)?;
         let (mut stored, mut body) = event.to_message();
         if let Some(made) = text(aim, "body", &event)? {
             body = made.into();
@@ -243,10 +240,7 @@ async fn to_file(bridge: &Bridge, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
     };
     // A name within one folder, which no user's text leads out of.
     let name = required(aim, "path", &*leaving(aim, &jobs[0])?)?;
-    check_name("path", &name).map_err(never)?;
-    if name.starts_with('.') {
-        return Err(never("the name of a file does not begin with a dot"));
-    }
+    check_file_name(&name).map_err(never)?;
     let lines = lines(aim, jobs)?;
     let written = async {
         tokio::fs::create_dir_all(folder).await?;

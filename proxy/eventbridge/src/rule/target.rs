@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::name;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -170,7 +171,7 @@ impl Parameter {
         if let Some(Err(error)) = Self::made(value) {
             return Some(format!("{error}; `form`, `value` and `template` are strings"));
         }
-        let text = value.as_str().unwrap_or_default();
+        let text = &*value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         match name {
             "url" if !matches!(scheme.as_deref(), Some("http" | "https")) => {
@@ -179,6 +180,11 @@ impl Parameter {
             "format" if !matches!(text, "binary" | "structured" | "data") => {
                 Some(format!("binary, structured or data, not {value}"))
             }
+            "method" if text.contains(|it: char| !it.is_ascii_graphic()) => {
+                Some(format!("one word such as POST or PUT, not {value}"))
+            }
+            "topic" => check_target_topic(text).err(),
+            "path" => check_file_name(text).err(),
             _ => None,
         }
     }
@@ -192,6 +198,22 @@ impl Parameter {
             Self::Made(made) => in_amazons_way(made),
         }
     }
+}
+
+/// Whether a target may send to this topic.
+pub fn check_target_topic(topic: &str) -> Result<(), String> {
+    name::check_topic(topic).map_err(|error| error.to_string())?;
+    if !name::may_send_to(topic) || name::is_system_topic(topic) {
+        return Err(format!("`{topic}` belongs to the system"));
+    }
+    Ok(())
+}
+
+/// Whether a target may write to a file of this name, which then lies in the folder for such files.
+pub fn check_file_name(file: &str) -> Result<(), String> {
+    let said = |why: &str| format!("`{file}` is no name of a file in `eventFileDirectory`: {why}");
+    check_name("path", file).map_err(|invalid| said(&invalid.reason))?;
+    if file.starts_with('.') { Err(said("it begins with a dot")) } else { Ok(()) }
 }
 
 /// The same with Amazon's paths and templates.
