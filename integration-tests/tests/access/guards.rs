@@ -159,8 +159,14 @@ fn an_address_has_no_more_connections_than_its_limit() {
             let mut wire = wire(address, None);
             wire.call(ask::request(&ask::topic("orders", 1))).ok().map(|_| wire)
         };
-        let open: Vec<Wire> = std::iter::from_fn(served).take(LIMIT + 1).collect();
-        assert!((1..=LIMIT).contains(&open.len()), "{address} serves {}", open.len());
+        // The connections that the proxy made to the broker for these clients close a moment after theirs.
+        let mut open: Vec<Wire> = Vec::new();
+        until("a first connection", || {
+            open.extend(served());
+            !open.is_empty()
+        });
+        open.extend(std::iter::from_fn(served).take(LIMIT));
+        assert!(open.len() <= LIMIT, "{address} serves {}", open.len());
         drop(open);
         until("closed connections count no more", || served().is_some());
     }
