@@ -123,4 +123,37 @@ mod tests {
     fn the_command_line_holds_together() {
         Cli::command().debug_assert();
     }
+
+    /// The arguments of each call of this program in the shell examples of a page.
+    fn examples(page: &str) -> Vec<Vec<String>> {
+        let page = page.replace("\\\n", " ").replace("; ferromq", "\nferromq").replace("PID", "1");
+        let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+        let lines = blocks.flat_map(str::lines).filter(|line| line.contains("ferromq "));
+        let mut calls = Vec::new();
+        for line in lines {
+            let words = shlex::split(line).unwrap_or_else(|| panic!("cannot split {line}"));
+            let commands = words.split(|word| matches!(word.as_str(), "|" | "&&" | "<" | ">"));
+            let is_ours = |word: &String| word == "ferromq" || word.ends_with("release/ferromq");
+            calls.extend(commands.filter(|it| it.first().is_some_and(is_ours)).map(<[_]>::to_vec));
+        }
+        calls
+    }
+
+    #[test]
+    fn every_command_in_the_manual_has_flags_that_exist() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let docs = std::fs::read_dir(root.join("docs")).unwrap().map(|it| it.unwrap().path());
+        let others = ["README.md", "tools/README.md", "deploy/README.md"].map(|it| root.join(it));
+        let mut count = 0;
+        for page in docs.chain(others) {
+            for call in examples(&std::fs::read_to_string(&page).unwrap()) {
+                if let Err(error) = Cli::try_parse_from(&call) {
+                    // `--help` ends the parser, too.
+                    assert!(!error.use_stderr(), "{}: {call:?}: {error}", page.display());
+                }
+                count += 1;
+            }
+        }
+        assert!(count > 80, "only {count} commands were found");
+    }
 }
