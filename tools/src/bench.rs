@@ -56,7 +56,8 @@ enum Workload {
 
 pub(crate) fn run(args: Args) -> Result<()> {
     // The caller reports an error as an event.
-    tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).init();
+    let log = tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false);
+    log.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init();
     match args.workload {
         Workload::Send(args) => send::run(&args)?.print(args.target.json),
         Workload::Pull(args) => pull::run(&args)?.print(args.target.json),
