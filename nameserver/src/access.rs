@@ -7,6 +7,7 @@ use auth::nameserver::changes_mode;
 use auth::{Access, signature};
 use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::request::RequestCode;
 use remoting::pool::{Failed, Pool};
 use remoting::users::{Brokers, Users};
 
@@ -40,6 +41,10 @@ impl Guard {
         request: &Command<'_>,
         source: IpAddr,
     ) -> Option<Result<(), Refusal>> {
+        let is_for_route = request.code == RequestCode::GetRouteInfo.to_wire();
+        if is_for_route && server.config.load().has_open_routes() {
+            return Some(Ok(()));
+        }
         let is_signed = signature::signer(request).is_some();
         if server.is_permissive() && !is_signed && !changes_mode(request) {
             server.unsigned.served_remoting(source, request);

@@ -11,9 +11,13 @@ use remoting::settings::Kind::{Flag, Int, Long, Text};
 use remoting::settings::{self, Accepted, Problem, Problems, Setting};
 use remoting::tls;
 
+/// Request codes that need no signature, as at a broker. Here only that for routes counts.
+pub const WHITELIST: &str = "authenticationWhitelist";
+
 /// Every key of a stock nameserver's configuration file.
 #[rustfmt::skip]
 pub static KEYS: &[Setting] = &[
+    Setting::new(WHITELIST, Text, "").unset(),
     Setting::new("bindAddress", Text, "127.0.0.1"),
     Setting::new("configBlackList", Text, "configBlackList;configStorePath;kvConfigPath"),
     Setting::new("configStorePath", Text, "").unset(),
@@ -82,7 +86,8 @@ pub static KEYS: &[Setting] = &[
 const PROTECTED: &[&str] = &["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
 
 /// Keys that are looked at once, when the process starts.
-const START_ONLY: &[&str] = &["bindAddress", "enableControllerInNamesrv", "listenPort", "useTLS"];
+const START_ONLY: &[&str] =
+    &[WHITELIST, "bindAddress", "enableControllerInNamesrv", "listenPort", "useTLS"];
 
 /// How a nameserver is to behave.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -283,6 +288,13 @@ impl Config {
         self.values.insert("listenPort", address.port().to_string());
         self.listen = address;
         self
+    }
+
+    /// Whether anybody may ask for routes: the admin tool and the pull consumer of the Go client do not sign that.
+    pub(crate) fn has_open_routes(&self) -> bool {
+        let routes = protocol::request::RequestCode::GetRouteInfo.to_wire();
+        let mut codes = self.values.get(WHITELIST).into_iter().flat_map(|it| it.split(','));
+        codes.any(|code| code.trim().parse() == Ok(routes))
     }
 
     /// All keys and values, sorted.

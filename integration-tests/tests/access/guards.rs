@@ -9,6 +9,7 @@ use integration_tests::access::members;
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Standalone, workspace};
 use integration_tests::wire::Wire;
+use protocol::header::route::GetRouteInfo;
 use protocol::header::send::Send;
 use protocol::proxy_header;
 use protocol::reply::ReplyCode;
@@ -169,6 +170,19 @@ fn an_address_has_no_more_connections_than_its_limit() {
         assert!(open.len() <= LIMIT, "{address} serves {}", open.len());
         drop(open);
         until("closed connections count no more", || served().is_some());
+    }
+}
+
+#[test]
+fn a_nameserver_tells_strangers_routes_if_asked_to_and_nothing_else() {
+    let denied = ReplyCode::NoPermission.to_wire();
+    let route = GetRouteInfo { topic: "orders".to_owned(), accept_standard_json_only: None };
+    for (codes, expected) in [("106", denied), ("106, 105", 0)] {
+        let all = &[("authenticationWhitelist", codes)];
+        let roles = Roles::start(&More { all, ..More::default() });
+        let mut stranger = wire(roles.nameserver, None);
+        assert_eq!(stranger.call(ask::request(&route)).unwrap().code, expected, "{codes}");
+        assert!(stranger.ask_plain(Code::GetBrokerClusterInfo, Vec::new()).is_err());
     }
 }
 
