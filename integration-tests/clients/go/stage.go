@@ -65,6 +65,10 @@ func prepare(namesrv, cluster string) (*ground, error) {
 	}
 	g.broker = fmt.Sprintf("%s:%d", id.Addr, id.Port)
 	g.admin, err = admin.NewAdmin(admin.WithResolver(primitive.NewPassthroughResolver([]string{namesrv})), admin.WithCredentials(user))
+	if err == nil && !user.IsEmpty() {
+		// The admin tool signs nothing until this was called.
+		_, err = g.admin.GetAllSubscriptionGroup(ctx, g.broker, 5*time.Second)
+	}
 	return g, err
 }
 

@@ -47,6 +47,7 @@ func (b *byBody) CheckLocalTransaction(m *primitive.MessageExt) primitive.LocalT
 func (s *stage) transactions(listener primitive.TransactionListener) rocketmq.TransactionProducer {
 	p, err := rocketmq.NewTransactionProducer(listener,
 		producer.WithNameServer(primitive.NamesrvAddr{s.namesrv}),
+		producer.WithCredentials(user),
 		producer.WithGroupName(s.fresh("P")),
 		producer.WithInstanceName(s.fresh("suite")))
 	must(err, "a transaction producer")
