@@ -45,7 +45,11 @@ fn main() -> Result<ExitCode> {
             .iter()
             .map(|name| known(name).with_context(|| format!("no client {name}")))
             .collect::<Result<_>>()?,
-        None => CLIENTS.map(|(name, _)| name).to_vec(),
+        None => {
+            let names = CLIENTS.into_iter().map(|(name, _)| name);
+            // The official Rust client has no TLS that works.
+            names.filter(|name| !(tls && name.starts_with("rust-"))).collect()
+        }
     };
     let results = suites::run_all(&clients, &place, &listed("--only").unwrap_or_default())?;
     for (client, outcomes) in &results {
