@@ -177,10 +177,11 @@ fn an_address_has_no_more_connections_than_its_limit() {
 fn a_nameserver_tells_strangers_routes_if_asked_to_and_nothing_else() {
     let denied = ReplyCode::NoPermission.to_wire();
     let route = GetRouteInfo { topic: "orders".to_owned(), accept_standard_json_only: None };
-    for (codes, expected) in [("106", denied), ("106, 105", 0)] {
-        let all = &[("authenticationWhitelist", codes)];
-        let roles = Roles::start(&More { all, ..More::default() });
-        let mut stranger = wire(roles.nameserver, None);
+    for (codes, expected) in [("106", denied), ("106, 105", ReplyCode::TopicNotExist.to_wire())] {
+        let data = tempfile::tempdir().unwrap();
+        let settings = [("auth.enabled", "true"), ("authenticationWhitelist", codes)];
+        let server = Standalone::start(data.path(), &settings).unwrap();
+        let mut stranger = wire(server.nameserver, None);
         assert_eq!(stranger.call(ask::request(&route)).unwrap().code, expected, "{codes}");
         assert!(stranger.ask_plain(Code::GetBrokerClusterInfo, Vec::new()).is_err());
     }
