@@ -3,15 +3,16 @@
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use protocol::grpc::Endpoints;
+use remoting::handoff;
 use remoting::http::{self as web, Router};
 use remoting::opening::{self, Language, Refused};
 use remoting::process::Shutdown;
@@ -217,13 +218,16 @@ async fn serve_http(
     shutdown: Shutdown,
     drain_max: Duration,
 ) -> Result<(), String> {
+    let tasks = StreamTasks::default();
+    let next_waits = tasks.next_waits.clone();
     let answer = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+        next_waits.store(request.uri().path().ends_with("/ReceiveMessage"), Ordering::Relaxed);
         request.extensions_mut().insert(connection.clone());
         let mut service = service.clone();
         // In a box, which goes when the answer begins: most streams are polls that go on for long after that.
         Box::pin(async move { service.call(request).await })
     });
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let mut builder = http2::Builder::new(tasks);
     builder
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
@@ -245,6 +249,23 @@ async fn serve_http(
         }
     };
     ended.unwrap_or(Ok(())).map_err(|error| error.to_string())
+}
+
+/// Starts the task of each HTTP/2 stream. One that waits for messages may be run by the worker that stores them.
+#[derive(Clone, Default)]
+struct StreamTasks {
+    /// Of the request that came last: `hyper` starts its task next, and does not say which request that is for.
+    next_waits: Arc<AtomicBool>,
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamTasks {
+    fn execute(&self, stream: F) {
+        if self.next_waits.load(Ordering::Relaxed) {
+            handoff::spawn(Box::pin(stream));
+        } else {
+            tokio::spawn(stream);
+        }
+    }
 }
 
 /// What is served on a connection, by the beginning of the path.

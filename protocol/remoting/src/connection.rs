@@ -20,6 +20,7 @@ use tracing::{debug, error, warn};
 
 use crate::busy_poll::BusyPoll;
 use crate::clock;
+use crate::handoff;
 use crate::latency::{Latencies, Meter};
 use crate::outbox::{Chunk, Later, Outbox, Pause, ReplyTo};
 use crate::peer::Peer;
@@ -39,6 +40,9 @@ const LINGER_QUIET_MAX: Duration = Duration::from_millis(20);
 
 /// Answers gathered for one write; at the limit they are written before more is served.
 const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A peer that was silent for so long does not send as fast as it is answered. Consumers that wait for its messages are answered first.
+const UNHURRIED: Duration = Duration::from_millis(1);
 
 /// The connection that was served last.
 static SERVED_LAST: AtomicU64 = AtomicU64::new(0);
@@ -195,11 +199,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.begun = !self.input.is_empty();
         self.go_on(session, peer, shutdown).await?;
         self.measure(clock::instant(), false);
-        // Each look at a token takes its lock, which all threads would fight for.
+        // Each check of a token takes its lock, which all threads would fight for.
         let mut ended = std::pin::pin!(shutdown.child_token().cancelled_owned());
         loop {
             self.reserve();
-            let looks = self.busy_poll.is_on() && self.goes_on_looking(peer);
+            let polls = self.busy_poll.is_on() && self.goes_on_polling(peer);
             tokio::select! {
                 biased;
                 () = &mut ended => return self.drain(session).await,
@@ -221,7 +225,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     self.out.alone = SERVED_LAST.swap(peer.id, Ordering::Relaxed) == peer.id;
                     self.arrived = clock::instant();
                     self.busy_poll.arrived(self.out.alone, self.arrived);
+                    let woken = handoff::woken();
                     self.decode(session, peer)?;
+                    if handoff::woken() != woken && self.busy_poll.silence(self.arrived) >= UNHURRIED {
+                        handoff::give_way().await;
+                    }
                 }
                 _ = idle.tick() => {
                     let waits = !self.later.is_empty() || self.out.pause.is_some();
@@ -231,7 +239,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     continue;
                 }
                 // Others that are ready are served in between.
-                () = tokio::task::yield_now(), if looks => continue,
+                () = tokio::task::yield_now(), if polls => continue,
             }
             self.take_ready();
             self.write_all(peer, shutdown).await?;
@@ -247,7 +255,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.meter.ended(&mut self.out.now.answered, self.arrived, now, lost);
     }
 
-    fn goes_on_looking(&mut self, peer: &Peer) -> bool {
+    fn goes_on_polling(&mut self, peer: &Peer) -> bool {
         let alone = self.later.is_empty() && SERVED_LAST.load(Ordering::Relaxed) == peer.id;
         self.busy_poll.goes_on(alone, clock::instant())
     }
@@ -413,9 +421,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         while self.written < self.out.now.len() {
-            let mut slices: Vec<IoSlice<'_>> = Vec::new();
-            self.out.now.slices(self.written, &mut slices);
-            let count = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &slices))?;
+            let stream = Pin::new(&mut self.stream);
+            let count = if let Some(bytes) = self.out.now.in_one_piece() {
+                ready!(stream.poll_write(cx, &bytes[self.written..]))?
+            } else {
+                let mut slices: Vec<IoSlice<'_>> = Vec::new();
+                self.out.now.slices(self.written, &mut slices);
+                ready!(stream.poll_write_vectored(cx, &slices))?
+            };
             if count == 0 {
                 return Poll::Ready(
                     Err(std::io::Error::from(std::io::ErrorKind::WriteZero).into()),

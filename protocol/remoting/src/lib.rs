@@ -6,6 +6,7 @@ mod busy_poll;
 pub mod cache;
 pub mod clock;
 pub mod connection;
+pub mod handoff;
 pub mod http;
 pub mod inside;
 pub mod latency;

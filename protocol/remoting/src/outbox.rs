@@ -206,6 +206,11 @@ impl Chunk {
         self.text.len() + self.body_bytes
     }
 
+    /// The frames, unless a body lies apart.
+    pub(crate) fn in_one_piece(&self) -> Option<&[u8]> {
+        self.bodies.is_empty().then_some(&self.text)
+    }
+
     /// The bytes from `written` on, in order, as many parts as `slices` takes.
     pub(crate) fn slices<'a>(&'a self, mut written: usize, slices: &mut Vec<IoSlice<'a>>) {
         const PARTS_MAX: usize = 64;

@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use crate::connection::{self, Session};
+use crate::handoff;
 use crate::opening::{self, Language, Opened, Refused, Stream};
 use crate::peer::Peer;
 use crate::process::Shutdown;
@@ -185,7 +186,7 @@ impl Server {
                     run_session(stream, unserved, addresses, certified, &service, shutdown).await;
                 handed_over.add(open);
             };
-            tasks.spawn_on(serving, &runtime);
+            handoff::spawn_on(&runtime, Box::pin(tasks.track_future(serving)));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Threads that serve connections. Each has a runtime of its own, and a connection stays where it began.
+//! Threads that serve connections. Each has a runtime of its own, and a connection belongs to the one where it began.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::task::TaskTracker;
 
+use crate::handoff::{self, Team};
 use crate::process::{DropGuard, Shutdown};
 
 /// Threads for work that blocks, of all workers together.
@@ -43,10 +44,10 @@ impl Workers {
     /// goes from core to core; neither is worth it when all tasks are short and many.
     pub fn start() -> std::io::Result<Self> {
         let count = thread::available_parallelism().map_or(1, usize::from);
-        let stop = Shutdown::new();
+        let (stop, team) = (Shutdown::new(), Team::default());
         let mut list = Vec::with_capacity(count);
         for number in 0..count {
-            let runtime = Builder::new_current_thread()
+            let runtime = handoff::watch_sleep(&mut Builder::new_current_thread())
                 .enable_all()
                 .thread_name("worker-blocking")
                 .max_blocking_threads((BLOCKING_THREADS_MAX / count).max(1))
@@ -57,10 +58,11 @@ impl Workers {
                     tokio::time::sleep(PULSE).await;
                 }
             });
-            let stopped = stop.clone();
-            thread::Builder::new()
-                .name(format!("worker-{number}"))
-                .spawn(move || runtime.block_on(stopped.cancelled()))?;
+            let (stopped, team) = (stop.clone(), team.clone());
+            thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
+                runtime.spawn(handoff::join(team));
+                runtime.block_on(stopped.cancelled());
+            })?;
             list.push(Worker { runtime: handle, connections: Arc::default() });
         }
         Ok(Self { list, _stop: Some(stop.drop_guard()) })
@@ -73,12 +75,12 @@ impl Workers {
     {
         let load = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
         let worker = self.list.iter().min_by_key(load).expect("there is at least one worker");
-        let place = Counted::take(&worker.connections);
+        let counted = Counted::take(&worker.connections);
         let connection = async move {
             connection.await;
-            drop(place);
+            drop(counted);
         };
-        tasks.spawn_on(connection, &worker.runtime);
+        handoff::spawn_on(&worker.runtime, Box::pin(tasks.track_future(connection)));
     }
 }
 

@@ -1,0 +1,228 @@
+//! A quiet worker runs the task that it wakes, instead of waking the thread of that task.
+//!
+//! On an idle machine, waking a thread costs more than answering a long poll. Under load nobody sleeps for long,
+//! and every task stays on its own thread.
+
+use std::cell::{Cell, OnceCell};
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::mpsc;
+
+use crate::clock;
+
+/// A worker that has slept for so long has time for others.
+const SLEPT_MIN: Duration = Duration::from_micros(50);
+/// Turns that it gives to tasks of other workers before it has to sleep again. One answer over gRPC takes two or three.
+const TURNS_MAX: u32 = 6;
+
+thread_local! {
+    /// Empty on a thread that is no worker.
+    static HERE: OnceCell<Here> = const { OnceCell::new() };
+}
+
+/// What a task does.
+pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Workers that end together. A task may keep a timer of any worker that has run it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Team(Arc<()>);
+
+/// What others know of a worker.
+struct Home {
+    team: Team,
+    asleep: AtomicBool,
+    /// Its tasks that have ended on other threads. They hold nothing any more, so nobody wakes it for them.
+    ended: Mutex<Vec<Waker>>,
+}
+
+/// What a worker knows of itself.
+struct Here {
+    home: Arc<Home>,
+    asleep_since: Cell<Instant>,
+    turns: Cell<u32>,
+    guests: mpsc::UnboundedSender<Arc<Task>>,
+    woken: Cell<u64>,
+}
+
+struct Task {
+    /// Locked while it is polled; `None` once it has ended.
+    future: Mutex<Option<Job>>,
+    home: Arc<Home>,
+    /// Has it polled on its own thread.
+    at_home: OnceLock<Waker>,
+    /// It waits for its turn on another thread.
+    is_guest: AtomicBool,
+}
+
+/// Has the runtime of a worker tell when its thread sleeps.
+pub(crate) fn watch_sleep(builder: &mut Builder) -> &mut Builder {
+    builder
+        .on_thread_park(|| with_here(|here| here.fall_asleep(clock::instant())).unwrap_or_default())
+        .on_thread_unpark(|| with_here(|here| here.wake_up(clock::instant())).unwrap_or_default())
+}
+
+/// Makes this thread a worker of `team`. What is returned runs the tasks that it takes over.
+pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
+    let (guests, mut arriving) = mpsc::unbounded_channel::<Arc<Task>>();
+    let here = Here {
+        home: Arc::new(Home { team, asleep: AtomicBool::new(false), ended: Mutex::default() }),
+        asleep_since: Cell::new(clock::instant()),
+        turns: Cell::new(0),
+        guests,
+        woken: Cell::new(0),
+    };
+    assert!(HERE.with(|cell| cell.set(here).is_ok()), "a thread becomes a worker once");
+    async move {
+        while let Some(task) = arriving.recv().await {
+            task.run_as_guest();
+        }
+    }
+}
+
+/// Starts a task on this thread. If that is a worker, others of its team may run the task while it sleeps.
+pub fn spawn(future: Job) {
+    let Some(home) = with_here(|here| here.home.clone()) else {
+        tokio::spawn(future);
+        return;
+    };
+    let (future, at_home) = (Mutex::new(Some(future)), OnceLock::new());
+    let task = Arc::new(Task { future, home, at_home, is_guest: AtomicBool::new(false) });
+    tokio::spawn(AtHome { waker: task.clone().into(), task });
+}
+
+/// The same on the thread of `runtime`.
+pub(crate) fn spawn_on(runtime: &Handle, future: Job) {
+    runtime.spawn(async move { spawn(future) });
+}
+
+/// How many tasks this thread has woken that it will run itself.
+pub(crate) fn woken() -> u64 {
+    with_here(|here| here.woken.get()).unwrap_or(0)
+}
+
+/// Lets the tasks run that are ready on this thread. Unlike `yield_now`, it does not ask the kernel for more.
+pub(crate) async fn give_way() {
+    let mut gave_way = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut gave_way, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+fn with_here<T>(act: impl FnOnce(&Here) -> T) -> Option<T> {
+    HERE.try_with(|here| here.get().map(act)).ok().flatten()
+}
+
+impl Here {
+    fn fall_asleep(&self, now: Instant) {
+        self.turns.set(0);
+        self.asleep_since.set(now);
+        self.home.asleep.store(true, Ordering::Relaxed);
+    }
+
+    fn wake_up(&self, now: Instant) {
+        self.home.asleep.store(false, Ordering::Relaxed);
+        if now.saturating_duration_since(self.asleep_since.get()) >= SLEPT_MIN {
+            self.turns.set(TURNS_MAX);
+        }
+        self.home.ended.lock().drain(..).for_each(Waker::wake);
+    }
+
+    /// False if the task has to be woken on its own thread.
+    fn take_over(&self, task: &Arc<Task>) -> bool {
+        if Arc::ptr_eq(&self.home, &task.home) {
+            self.woken.set(self.woken.get() + 1);
+            return false;
+        }
+        let is_ours = Arc::ptr_eq(&self.home.team.0, &task.home.team.0);
+        if self.turns.get() == 0 || !is_ours || !task.home.asleep.load(Ordering::Relaxed) {
+            return false;
+        }
+        // With the swap before its turn: that turn sees what it is woken for now.
+        if task.is_guest.swap(true, Ordering::AcqRel) {
+            return true;
+        }
+        self.turns.set(self.turns.get() - 1);
+        self.woken.set(self.woken.get() + 1);
+        self.guests.send(task.clone()).is_ok()
+    }
+}
+
+impl Task {
+    fn run_as_guest(self: Arc<Self>) {
+        self.is_guest.swap(false, Ordering::AcqRel);
+        let Some(mut future) = self.future.try_lock() else { return self.wake_at_home() };
+        let waker = Waker::from(self.clone());
+        // A defect ends that task alone, as on its own thread.
+        let turn = catch_unwind(AssertUnwindSafe(|| take_turn(&mut future, &waker)));
+        if !matches!(turn, Ok(Poll::Pending)) {
+            self.home.ended.lock().extend(self.at_home.get().cloned());
+        }
+    }
+
+    fn wake_at_home(&self) {
+        self.at_home.get().into_iter().for_each(Waker::wake_by_ref);
+    }
+}
+
+/// Polls once. A future that has ended or panicked is gone, so that no other thread polls it again.
+fn take_turn(future: &mut Option<Job>, waker: &Waker) -> Poll<()> {
+    let Some(mut running) = future.take() else { return Poll::Ready(()) };
+    let turn = running.as_mut().poll(&mut Context::from_waker(waker));
+    if turn.is_pending() {
+        *future = Some(running);
+    }
+    turn
+}
+
+impl Wake for Task {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if with_here(|here| here.take_over(self)) != Some(true) {
+            self.wake_at_home();
+        }
+    }
+}
+
+/// What the runtime of a task's own thread polls.
+struct AtHome {
+    task: Arc<Task>,
+    waker: Waker,
+}
+
+impl Future for AtHome {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        // A spawned task has one waker for life.
+        self.task.at_home.get_or_init(|| cx.waker().clone());
+        // Waits for one turn at most. Other threads only try this lock, and no other is held here.
+        take_turn(&mut self.task.future.lock(), &self.waker)
+    }
+}
+
+impl Drop for AtHome {
+    fn drop(&mut self) {
+        // What the future waits for has its waker, and would keep it alive.
+        let future = self.task.future.lock().take();
+        drop(future);
+    }
+}
+
+#[cfg(test)]
+mod tests;
