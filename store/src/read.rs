@@ -23,7 +23,7 @@ const STEP: usize = 128;
 /// cores more, fighting for the mapping's count of references, than the copy does.
 const GATHER_BYTES_MAX: usize = 2048;
 /// The processor cannot guess where the next record of a queue lies; it is told so many records ahead.
-const PREFETCH_RUNS: usize = 2;
+const PREFETCH_RUNS: usize = 4;
 /// Of so much at the end of the log nobody asks whether it is in memory: consumers that keep up pay nothing.
 const SURELY_CACHED_BYTES: u64 = 1 << 20;
 
