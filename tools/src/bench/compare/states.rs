@@ -1,9 +1,10 @@
 //! What is measured of a server apart from loads: starts, restarts, rest, memory.
 
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use remoting::clock;
 
 use super::rows::{self, State};
@@ -13,6 +14,8 @@ use crate::bench::target::Header;
 use crate::bench::{disk, process, send};
 
 const MIB: f64 = 1024.0 * 1024.0;
+/// How often the memory of a server under load is read.
+const SAMPLE_EVERY: Duration = Duration::from_millis(10);
 
 type Measured = Vec<(String, f64)>;
 
@@ -27,17 +30,7 @@ impl Comparison {
                 Ok(vec![("start on an empty store, ms".to_owned(), millis)])
             }
             State::Idle => self.idle(kind, setting),
-            State::Memory => {
-                let server = self.ground.start(kind, setting)?;
-                let count = self.effort.memory_messages;
-                self.fill(Header::Binary, &server, count)?;
-                let used = process::of(server.process.id())?;
-                let after = format!("after {:.1}M messages, MiB", count as f64 / 1e6);
-                Ok(vec![
-                    (format!("anonymous RSS {after}"), used.rss_anon_bytes as f64 / MIB),
-                    (format!("RSS {after}"), used.rss_bytes as f64 / MIB),
-                ])
-            }
+            State::Memory => self.memory(kind, setting),
             State::RestartLog => {
                 let server = self.ground.start(kind, setting)?;
                 let gigabytes = self.args.restart_gb;
@@ -66,6 +59,30 @@ impl Comparison {
             ("idle RSS, MiB".to_owned(), after.rss_bytes as f64 / MIB),
             ("idle anonymous RSS, MiB".to_owned(), after.rss_anon_bytes as f64 / MIB),
             ("threads".to_owned(), after.threads as f64),
+        ])
+    }
+
+    fn memory(&self, kind: Kind, setting: Setting) -> Result<Measured> {
+        let server = self.ground.start(kind, setting)?;
+        let (pid, count) = (server.process.id(), self.effort.memory_messages);
+        let (sending, has_ended) = mpsc::channel::<()>();
+        let sampler = thread::spawn(move || {
+            let mut peak = 0;
+            while has_ended.recv_timeout(SAMPLE_EVERY) == Err(RecvTimeoutError::Timeout) {
+                peak = peak.max(process::of(pid)?.rss_anon_bytes);
+            }
+            anyhow::Ok(peak)
+        });
+        self.fill(Header::Binary, &server, count)?;
+        drop(sending);
+        let peak = sampler.join().map_err(|_| anyhow!("the sampler of memory panicked"))??;
+        let used = process::of(pid)?;
+        let messages = format!("{:.1}M messages, MiB", count as f64 / 1e6);
+        let peak = peak.max(used.rss_anon_bytes);
+        Ok(vec![
+            (format!("anonymous RSS at most during {messages}"), peak as f64 / MIB),
+            (format!("anonymous RSS after {messages}"), used.rss_anon_bytes as f64 / MIB),
+            (format!("RSS after {messages}"), used.rss_bytes as f64 / MIB),
         ])
     }
 
