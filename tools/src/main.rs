@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 
+mod allocator;
 mod bench;
 mod config;
 mod demo;
@@ -18,9 +19,6 @@ mod store;
 mod timer;
 
 use flags::{BrokerRole, ControllerRole, ProxyRole, Role, Standalone};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A message broker that RocketMQ clients cannot tell from their own.
 #[derive(Debug, Parser)]
@@ -65,6 +63,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    allocator::configure();
     if admin::is_mqadmin() {
         return admin::run_mqadmin();
     }
