@@ -42,7 +42,10 @@ const COLUMNS: [Column; 5] = [
     ("messages/s", |run| run.per_second),
     ("p50 µs", |run| run.latency.p50),
     ("p99 µs", |run| run.latency.p99),
-    ("server CPU s per million", |run| run.server.map_or(0.0, |server| server.us_per_message)),
+    // A server that got no message through has no cost for one.
+    ("server CPU s per million", |run| {
+        run.server.filter(|_| run.messages > 0).map_or(0.0, |server| server.us_per_message)
+    }),
     ("server RSS MiB", |run| run.server.map_or(0.0, |server| server.rss_bytes as f64 / MIB)),
 ];
 
