@@ -1,9 +1,9 @@
 //! Who asks, and whether they may: looked at before any request is served.
 
 pub mod connections;
-pub mod old_files;
-pub mod pace;
 pub mod permit;
+pub mod plain_acl;
+pub mod quotas;
 pub mod requests;
 
 use std::net::IpAddr;

@@ -13,9 +13,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
+use crate::commit;
 use crate::commit::Committed;
 use crate::error::{defect, not_durable};
-use crate::{commit, registration};
+use crate::process::registration;
 
 /// A request with whoever asks and whoever is asked.
 #[derive(Debug, Clone, Copy)]

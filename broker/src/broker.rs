@@ -29,18 +29,18 @@ use crate::admin::repeats::Repeats;
 use crate::commit::flush_waiters::AllFlushWaiters;
 use crate::config::Config;
 use crate::consume::long_polling::WaitingPulls;
-use crate::error::{invalid, refused, topic_missing};
-use crate::lite::Lite;
-use crate::pass_on::passed_on::PassedOn;
+use crate::delay::Timers;
+use crate::error::{invalid, refused, topic_missing, unwritten};
+use crate::lite::{Lite, light_queues};
+use crate::monitoring::stats::Stats;
+use crate::replica::forward::in_flight::InFlight;
 use crate::state::clients::{Changed, Clients};
 use crate::state::events::Event;
+use crate::state::follower_tables::FollowerTables;
 use crate::state::groups::GROUPS_MAX;
-use crate::state::inherited::Inherited;
 use crate::state::journal::JournalError;
 use crate::state::topics::{self, TOPICS_MAX, Topic};
 use crate::state::{Replaced, State};
-use crate::stats::Stats;
-use crate::timer::Timers;
 use crate::transaction::pending::Transactions;
 
 /// The generation of the topic table that each nameserver has, where it is known.
@@ -80,7 +80,7 @@ pub struct Broker {
     /// Where the master is, as nameservers say.
     pub master: watch::Sender<Option<Master>>,
     pub from_master: Mutex<Transfer>,
-    pub passed_on: PassedOn,
+    pub forwarding: InFlight,
     pub store_host: SocketAddr,
     /// The end of the log in which a first message counts as recent: what the store has in memory of it.
     pub recent_bytes: u64,
@@ -95,7 +95,7 @@ pub struct Broker {
     pub deciding: Mutex<()>,
     /// What operators have changed a moment ago.
     pub repeats: Mutex<Repeats>,
-    pub light_queues: crate::light::Count,
+    pub light_queues: light_queues::Quota,
     pub lite: Lite,
     unique_ids: Mutex<UniqueIds>,
 }
@@ -106,19 +106,19 @@ impl Broker {
         self.started.elapsed()
     }
 
-    /// Puts the parts together and reads the tables back; [`crate::load`] does the rest.
+    /// Puts the parts together and reads the tables back; [`crate::process::load`] does the rest.
     pub fn new(
         config: Config,
         store: Arc<Store>,
         pool: Pool,
         store_host: SocketAddr,
         shutdown: Shutdown,
-        inherited: Option<Inherited>,
+        follower_tables: Option<FollowerTables>,
     ) -> Result<(Self, Replaced), JournalError> {
-        let stats = inherited
+        let stats = follower_tables
             .as_ref()
             .map_or_else(|| Arc::new(Stats::new(&config.cluster)), |it| it.stats.clone());
-        let (state, replaced) = State::open(&store, &stats, &config, store_host, inherited)?;
+        let (state, replaced) = State::open(&store, &stats, &config, store_host, follower_tables)?;
         let timers = Timers::open(&store, &config, &state.timers.lock())?;
         let broker = Self {
             store,
@@ -137,7 +137,7 @@ impl Broker {
             follows: config.follows,
             from_master: Mutex::default(),
             master: watch::Sender::new(None),
-            passed_on: PassedOn::default(),
+            forwarding: InFlight::default(),
             store_host,
             recent_bytes: config.store_settings().hot_bytes_max,
             started_ms: clock::now_ms(),
@@ -146,7 +146,7 @@ impl Broker {
             unsigned: Unsigned::default(),
             deciding: Mutex::new(()),
             repeats: Mutex::default(),
-            light_queues: crate::light::Count::default(),
+            light_queues: light_queues::Quota::default(),
             lite: Lite::default(),
             unique_ids: Mutex::new(UniqueIds::new(store_host.ip(), std::process::id(), 0)),
             config: ArcSwap::from_pointee(config),
@@ -164,7 +164,7 @@ impl Broker {
         let recorded = self.state.record(events);
         recorded.map_err(|error| match error {
             JournalError::Append(error) => refused(error),
-            error => Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string()),
+            error => unwritten(error),
         })
     }
 
@@ -179,7 +179,7 @@ impl Broker {
         let recorded = self.state.record_with(batch, events);
         let appended = recorded.map_err(|error| {
             self.stats.flow.put_failed(&error, messages);
-            Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())
+            unwritten(error)
         })?;
         self.stats.flow.put(messages, batch.bytes());
         self.arrived(batch);
@@ -193,8 +193,7 @@ impl Broker {
         events: &[Event],
     ) -> Result<Appended, Refusal> {
         let recorded = self.state.record_own_with(batch, events);
-        let appended = recorded
-            .map_err(|error| Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string()))?;
+        let appended = recorded.map_err(unwritten)?;
         self.arrived(batch);
         Ok(appended)
     }
@@ -372,7 +371,7 @@ pub(crate) mod tests {
         let settings = store::Config { maintenance: false, ..config.store_settings() };
         let (store, shutdown) = (Store::open(settings).unwrap(), Shutdown::new());
         let (pool, host) = (Pool::new(shutdown.clone()), ([127, 0, 0, 1], 10911).into());
-        crate::load::load(config, store, pool, host, shutdown, None).unwrap()
+        crate::process::load::load(config, store, pool, host, shutdown, None).unwrap()
     }
 
     /// Deletes log files as if all were old, and lets go of them whoever holds them.
@@ -383,8 +382,8 @@ pub(crate) mod tests {
         delete().unwrap();
         broker.state.journal.snapshot(&broker.store, now_ms, || broker.state.events()).unwrap();
         broker.state.pops.write(&broker.store, now_ms, true).unwrap();
-        crate::timer::deliver::step(broker).unwrap();
-        crate::compaction::keep::step(broker).unwrap();
+        crate::delay::deliver::step(broker).unwrap();
+        crate::compaction::step(broker).unwrap();
         delete().unwrap();
     }
 

@@ -1,6 +1,7 @@
-//! Consumers that pull: reading queues, waiting, offsets, and giving messages back.
+//! Consuming: heartbeats, queue assignment, pull, long polling, offsets and send-back.
 
 pub mod assignment;
+pub mod clients;
 pub mod filter;
 pub mod find;
 pub mod long_polling;

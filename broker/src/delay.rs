@@ -4,9 +4,9 @@
 //! delivered is an event in the same group as the messages, so that neither is in the log without the other.
 
 pub(crate) mod deliver;
-pub mod hand_over;
 pub mod requests;
-pub mod saving;
+pub mod save_index;
+pub mod stock;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;

@@ -39,6 +39,11 @@ pub fn not_pushed(error: PushError) -> Refusal {
     }
 }
 
+/// The journal of the state or of pops takes nothing.
+pub fn unwritten(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())
+}
+
 /// Why nobody knows whether something is on disk.
 pub fn not_durable(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())

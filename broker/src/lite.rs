@@ -6,6 +6,7 @@
 pub mod bound;
 pub mod expiry;
 pub mod inbox;
+pub mod light_queues;
 pub mod manage;
 pub mod requests;
 pub mod subscriptions;

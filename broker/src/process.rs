@@ -1,5 +1,8 @@
 //! The start and the end of a broker: open the store, listen, work; drain, flush, leave.
 
+pub mod load;
+pub mod registration;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
@@ -25,8 +28,8 @@ use crate::broker::Broker;
 use crate::config::replicas::BrokerRole;
 use crate::config::{Config, is_loopback, tiering};
 use crate::state::files::{self, Writer};
-use crate::state::inherited::Inherited;
-use crate::{compaction, consume, lite, load, pop, registration, replica, timer, transaction};
+use crate::state::follower_tables::FollowerTables;
+use crate::{compaction, consume, delay, lite, pop, replica, transaction};
 
 /// How often clients that went silent are looked for.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
@@ -218,7 +221,7 @@ pub(crate) async fn serve(
     ports: &Ports,
     store: &Arc<Store>,
     leads: Option<Settings>,
-    inherited: Option<Inherited>,
+    follower_tables: Option<FollowerTables>,
     shutdown: Shutdown,
 ) -> anyhow::Result<Running> {
     let server = ports.listen()?;
@@ -236,7 +239,7 @@ pub(crate) async fn serve(
     let fast = config.port.checked_sub(2).map(|port| SocketAddr::new(config.bind_ip, port));
     let for_broker = shutdown.clone();
     let broker = tokio::task::spawn_blocking(move || {
-        load::load(config, opened, pool, store_host, for_broker, inherited)
+        load::load(config, opened, pool, store_host, for_broker, follower_tables)
     })
     .await?
     .context("cannot read the broker's state")?;
@@ -264,9 +267,9 @@ pub(crate) async fn serve(
     let files = if follows {
         tokio::spawn(read_on(broker.clone()))
     } else {
-        serving.spawn(timer::deliver::run(broker.clone()));
-        serving.spawn(timer::saving::run(broker.clone()));
-        serving.spawn(compaction::keep::run(broker.clone()));
+        serving.spawn(delay::deliver::run(broker.clone()));
+        serving.spawn(delay::save_index::run(broker.clone()));
+        serving.spawn(compaction::run(broker.clone()));
         serving.spawn(transaction::check::run(broker.clone()));
         serving.spawn(write_pops(broker.clone()));
         serving.spawn(lite::expiry::run(broker.clone()));

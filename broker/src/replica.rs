@@ -1,11 +1,12 @@
 //! A broker whose role changes: master, follower, or waiting for an election. The store stays open through it all, but
 //! where the log has to be cut or begun anew.
 
-mod between;
 pub(crate) mod epochs;
+mod find_master;
+pub mod forward;
 mod members;
+mod no_role;
 pub(crate) mod repair;
-mod seeker;
 mod stock_master;
 
 use std::path::Path;
@@ -25,14 +26,14 @@ use store::Store;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
 
-use self::seeker::Seeker;
+use self::find_master::MasterFinder;
 use crate::broker::{Broker, Master};
 use crate::config::Config;
 use crate::config::replicas::BrokerRole;
 use crate::config::tiering::Answers;
 use crate::process::{self, Ports};
 use crate::state::files;
-use crate::state::inherited::Inherited;
+use crate::state::follower_tables::FollowerTables;
 
 /// How long what used a store may take to let go of it.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
@@ -63,7 +64,7 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
         told: told.clone(),
         shutdown: shutdown.clone(),
         led: None,
-        inherited: None,
+        follower_tables: None,
     };
     let first = match host.config.replicas.role {
         _ if host.config.replicas.by_controller => {
@@ -113,7 +114,7 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
 /// Serves clients that do not know yet who is master now.
 async fn pass_on_the_rest(answers: &Answers) {
     let goes_on =
-        || answers.broker().is_some_and(|broker| broker.passed_on.goes_on(clock::now_ms()));
+        || answers.broker().is_some_and(|broker| broker.forwarding.goes_on(clock::now_ms()));
     let begun = clock::instant();
     tokio::time::sleep(PASSES_ON_MIN).await;
     while goes_on() && begun.elapsed() < PASSES_ON_MAX {
@@ -146,7 +147,7 @@ struct Host {
     /// The newest epoch that this process was master of.
     led: Option<i32>,
     /// What the last role has read, if it followed.
-    inherited: Option<Inherited>,
+    follower_tables: Option<FollowerTables>,
 }
 
 type Done = oneshot::Sender<Result<(), OrderError>>;
@@ -222,7 +223,7 @@ impl Host {
         match Connector::new(&self.config.tls) {
             Ok(tls) => {
                 let (ports, replica) = (self.ports.clone(), self.replica.clone());
-                tokio::spawn(between::serve(ports, replica, tls, life.clone()));
+                tokio::spawn(no_role::serve(ports, replica, tls, life.clone()));
             }
             Err(error) => warn!(%error, "clients are not served while this broker has no role"),
         }
@@ -250,7 +251,7 @@ impl Host {
             &self.ports,
             store,
             Some(settings),
-            self.inherited.take(),
+            self.follower_tables.take(),
             life.clone(),
         )
         .await;
@@ -303,9 +304,15 @@ impl Host {
         self.config.id = self.replica.id().unwrap_or(self.config.id);
         let mut config = self.config.clone();
         config.follows = true;
-        let running =
-            process::serve(config, &self.ports, store, None, self.inherited.take(), life.clone())
-                .await?;
+        let running = process::serve(
+            config,
+            &self.ports,
+            store,
+            None,
+            self.follower_tables.take(),
+            life.clone(),
+        )
+        .await?;
         let _ = running.broker.process.set(self.shutdown.clone());
         if !master.is_empty() {
             let master = Master { clients: Some(master.to_owned()), replicas: String::new() };
@@ -317,7 +324,7 @@ impl Host {
         info!(epoch, address = %running.address, "broker ready as a slave");
         let tls = Connector::new(&self.config.tls)?;
         let pool = Pool::new(life.clone()).with_tls(tls.clone());
-        let seeker = Seeker {
+        let finder = MasterFinder {
             broker: running.broker.clone(),
             replica: self.replica.clone(),
             master: master.to_owned(),
@@ -328,18 +335,18 @@ impl Host {
         // Who is about to end copies no more: the master would wait for it.
         let is_leaving = self.told.is_cancelled();
         let seeking = async {
-            if is_leaving { std::future::pending().await } else { seeker.run(life).await }
+            if is_leaving { std::future::pending().await } else { finder.run(life).await }
         };
         let next = tokio::select! {
             next = self.next_order() => next,
             cut = seeking => Next::Cut(cut),
         };
         life.cancel();
-        drop(seeker);
+        drop(finder);
         let broker = running.broker.clone();
         running.ended().await?;
         if self.config.replicas.by_controller && matches!(next, Next::Order(..)) {
-            self.inherited = Some(broker.state.hand_over());
+            self.follower_tables = Some(broker.state.hand_over());
         }
         self.keep_settings(&broker);
         Ok(next)

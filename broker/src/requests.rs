@@ -11,13 +11,14 @@ use crate::admin::{
 use crate::answer::{
     Context, Outcome, announced, answer, blocking, blocking_durably, durably, later,
 };
+use crate::consume::clients;
 use crate::consume::{assignment, find, offsets as consume_offsets, pull, send_back};
+use crate::delay::requests as timers;
 use crate::lite;
 use crate::pop::requests as pop;
 use crate::produce::reply;
 use crate::replica::epochs;
-use crate::timer::requests as timers;
-use crate::{clients, transaction};
+use crate::transaction;
 
 /// One kind of request.
 #[derive(Debug, Clone, Copy)]

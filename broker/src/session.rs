@@ -20,12 +20,13 @@ use tokio::sync::Semaphore;
 use tracing::error;
 
 use crate::access::connections::ConnectionPermit;
-use crate::access::{self, Guard, pace};
+use crate::access::{self, Guard, quotas};
 use crate::answer::{Context, THREADS_PER_CONNECTION_MAX};
 use crate::broker::Broker;
 use crate::commit;
-use crate::pass_on::{self, carried::Carried};
 use crate::produce::send::{BEHIND_MAX, SendBatch};
+use crate::replica::forward;
+use crate::replica::forward::carry_over::CarryOver;
 use crate::requests::{Request, Run};
 
 /// A connection that a client or tool made.
@@ -47,7 +48,7 @@ pub struct Session {
     /// Among the connections of whoever asked last.
     place: Option<ConnectionPermit>,
     /// What this broker serves first in its next role.
-    carried: Carried,
+    carry_over: CarryOver,
 }
 
 impl Service for Broker {
@@ -65,7 +66,7 @@ impl Service for Broker {
             behind_since: None,
             slowed: None,
             place: None,
-            carried: Carried::default(),
+            carry_over: CarryOver::default(),
         }
     }
 }
@@ -113,8 +114,8 @@ impl connection::Session for Session {
         if self.fast || !self.broker.changes_role() {
             return None;
         }
-        self.sends.abandon(&pass_on::for_master("it has just become one"), out);
-        Some(self.carried.take().chain(self.held.take()).collect())
+        self.sends.abandon(&forward::for_master("it has just become one"), out);
+        Some(self.carry_over.take().chain(self.held.take()).collect())
     }
 }
 
@@ -160,24 +161,24 @@ impl Session {
             return self.sends.add(&self.broker, &self.peer, request, out);
         }
         let send: Send<'_> = request.fields.read()?;
-        if let Err(spent) = pace::send_may_pass(&self.broker, principal, &send) {
+        if let Err(spent) = quotas::send_may_pass(&self.broker, principal, &send) {
             let since = *self.slowed.get_or_insert_with(clock::instant);
             // A proxy has many clients, who must not wait for one of them; an unsigned request may be one's.
             let is_user = principal.is_some_and(|principal| !principal.is_member());
-            if !is_user || since.elapsed() >= pace::WAIT_MAX {
+            if !is_user || since.elapsed() >= quotas::WAIT_MAX {
                 self.slowed = None;
-                return Err(pace::too_fast(&spent));
+                return Err(quotas::too_fast(&spent));
             }
             self.sends.commit(&self.broker, out);
             if !out.is_paused() {
-                out.pause(tokio::time::sleep(spent.wait.min(pace::WAIT_MAX)));
+                out.pause(tokio::time::sleep(spent.wait.min(quotas::WAIT_MAX)));
             }
             self.held = Some(request.clone().into_owned());
             return Ok(());
         }
         self.slowed = None;
         self.sends.add(&self.broker, &self.peer, request, out)?;
-        pace::sent(&self.broker, principal, &send, request);
+        quotas::sent(&self.broker, principal, &send, request);
         Ok(())
     }
 
@@ -222,12 +223,12 @@ impl Session {
             && let Some(row) = row
         {
             let slaves_are_read = self.broker.config.load().replicas.may_be_read();
-            let passes_on = row.is_for_all_members() || pass_on::is_due(&self.broker);
+            let passes_on = row.is_for_all_members() || forward::is_due(&self.broker);
             if row.is_for_master(slaves_are_read) && passes_on {
-                return pass_on::pass_on(&self.broker, request, &self.carried, out);
+                return forward::to_master(&self.broker, request, &self.carry_over, out);
             }
             if row.is_for_master(true) {
-                let refusal = pass_on::for_master("only its master takes this");
+                let refusal = forward::for_master("only its master takes this");
                 return out.now.refuse(to, &refusal);
             }
         }
@@ -304,7 +305,7 @@ impl Session {
             return out.now.refuse(to, &Refusal::unsupported(request.code));
         };
         if self.broker.process.get().is_some() {
-            self.carried.note(row.code, request);
+            self.carry_over.note(row.code, request);
         }
         let Self { broker, peer, threads, .. } = self;
         let (needs, needs_copies) = (row.needs, row.needs_copies());

@@ -1,17 +1,19 @@
 //! What a broker remembers: tables that are folded from events of the log, and from RocketMQ's files.
 //!
-//! It needs no client and no network: a replica keeps it up to date without serving anybody.
+//! It imports nothing that serves requests, so a replica keeps it up to date without clients.
 
 pub mod attributes;
 pub mod checkpoint;
 pub mod clients;
+pub mod compaction;
 pub mod events;
 pub mod files;
+pub mod follower_tables;
 pub mod groups;
-pub mod inherited;
 pub mod journal;
 pub mod locks;
 pub mod offsets;
+pub mod pops;
 pub mod request_modes;
 pub mod topics;
 pub mod users;
@@ -29,18 +31,19 @@ use store::{Appended, Batch, Store};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::compaction::Compaction;
+use self::compaction::Compaction;
 use crate::config::Config;
-use crate::pop::event::Event as PopEvent;
-use crate::pop::{self, Pops};
-use crate::stats::Stats;
+use crate::error::unwritten;
+use crate::monitoring::stats::Stats;
 use events::Event;
 use files::Found;
+use follower_tables::FollowerTables;
 use groups::Groups;
-use inherited::Inherited;
 use journal::{Journal, JournalError, Reading, Told};
 use locks::Locks;
 use offsets::Offsets;
+use pops::Pops;
+use pops::event::Event as PopEvent;
 use request_modes::RequestModes;
 use topics::Topics;
 use users::Users;
@@ -77,7 +80,7 @@ impl State {
         stats: &Arc<Stats>,
         config: &Config,
         store_host: SocketAddr,
-        inherited: Option<Inherited>,
+        follower_tables: Option<FollowerTables>,
     ) -> Result<(Self, Replaced), JournalError> {
         let mut state = Self {
             journal: Journal::open(store, &config.store_root, store_host)?,
@@ -96,8 +99,8 @@ impl State {
             topic_changes: watch::Sender::new(()),
             reading: Mutex::default(),
         };
-        let has_inherited = inherited.is_some();
-        if let Some(Inherited { topics, offsets, others, reading, .. }) = inherited {
+        let was_follower = follower_tables.is_some();
+        if let Some(FollowerTables { topics, offsets, others, reading, .. }) = follower_tables {
             (state.topics, state.offsets, state.reading) = (topics, offsets, reading.into());
             let now_ms = clock::now_ms();
             others.iter().for_each(|event| state.apply(event, now_ms));
@@ -111,7 +114,7 @@ impl State {
             return Ok((state, Replaced::default()));
         }
         let mut replaced = Replaced::default();
-        if has_inherited {
+        if was_follower {
             state.read_on()?;
             state.journal.write_on(store, std::mem::take(state.reading.get_mut()))?;
         } else {
@@ -125,8 +128,8 @@ impl State {
     }
 
     /// The tables of a follower whose role has ended.
-    pub fn hand_over(&self) -> Inherited {
-        Inherited {
+    pub fn hand_over(&self) -> FollowerTables {
+        FollowerTables {
             stats: self.stats.clone(),
             topics: self.topics.clone(),
             offsets: self.offsets.clone(),
@@ -404,7 +407,7 @@ impl State {
 
     /// A group was told to go on from somewhere else, which counts for what it pops, too.
     fn move_pops(&self, group: &str, topic: &str, queue_id: i32, to: i64, now_ms: i64) {
-        let event = |ledger: &pop::ledger::Ledger| {
+        let event = |ledger: &pops::ledger::Ledger| {
             // What is held, or settled beyond, comes again, too.
             let is_there = ledger.committed() == to && ledger.next() == to;
             (!is_there).then_some(PopEvent::Moved { to, at_ms: now_ms })
@@ -413,7 +416,7 @@ impl State {
         let written = moved.and_then(|moved| {
             // It must not be lost when the power is, since the rest of this change is not.
             let flushed = if moved { self.pops.journal.flush(&self.store, now_ms) } else { Ok(()) };
-            flushed.map_err(|error| pop::unwritten(&error))
+            flushed.map_err(unwritten)
         });
         if let Err(error) = written {
             warn!(group, topic, queue_id, to, %error, "cannot write that a group that pops was moved");

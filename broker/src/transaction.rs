@@ -26,7 +26,7 @@ use crate::config::Config;
 use crate::error::invalid;
 use crate::error::not_pushed;
 use crate::error::unreadable;
-use crate::metrics::traffic::MessageType;
+use crate::monitoring::metrics::traffic::MessageType;
 use ledger::{End, State};
 
 /// The group whose offsets say how far the queues of halves and ends are done with.

@@ -62,7 +62,8 @@ impl Stage {
         let shutdown = Shutdown::new();
         let pool = Pool::new(shutdown.clone());
         let host = ([127, 0, 0, 1], 10911).into();
-        let broker = broker::load::load(config, store, pool, host, shutdown.clone(), None).unwrap();
+        let broker =
+            broker::process::load::load(config, store, pool, host, shutdown.clone(), None).unwrap();
         let (inside, _) = Inside::open(&broker, shutdown.clone());
         Self { broker, inside, shutdown, available, folder }
     }

@@ -27,6 +27,26 @@ fn few_files_import_each_other() {
 }
 
 #[test]
+fn the_state_of_a_broker_imports_nothing_that_serves() {
+    const ALLOWED: [&str; 7] = [
+        "state",
+        "config",
+        "error",
+        // Topics hold their counters, so that a send need not search for them.
+        "monitoring::stats",
+        "monitoring::metrics::names",
+        "monitoring::metrics::tiered",
+        "monitoring::metrics::traffic",
+    ];
+    let modules = modules(&workspace().join("broker/src"));
+    for name in modules.keys().filter(|name| name.starts_with("state")) {
+        let mut others = reached(&modules, name);
+        others.retain(|other| !ALLOWED.iter().any(|allowed| other.starts_with(allowed)));
+        assert!(others.is_empty(), "{name} imports {others:?}");
+    }
+}
+
+#[test]
 fn a_circle_is_seen() {
     let files = [
         ("a", "use crate::{b::{self, B}, d};"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use broker::metrics::names::{CONSUMERS, labels};
+use broker::monitoring::metrics::names::{CONSUMERS, labels};
 use parking_lot::RwLock;
 use protocol::grpc::{ClientType, Code};
 use telemetry::{Histogram, Metric, Page, Unit};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use broker::config::tiering::Answers;
-use broker::metrics::Metrics;
-use broker::readiness;
+use broker::monitoring::metrics::Metrics;
+use broker::monitoring::readiness;
 use broker::replica::Replica;
 use remoting::clock;
 use remoting::http::{
@@ -241,7 +241,7 @@ mod tests {
         let of_roles = [
             remoting::latency::METRICS,
             remoting::unsigned::METRICS,
-            broker::metrics::names::METRICS,
+            broker::monitoring::metrics::names::METRICS,
             proxy::metrics::METRICS,
             proxy::metrics::EVENTS,
             controller::metrics::METRICS,

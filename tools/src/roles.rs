@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use auth::{Credentials, Secret};
 use broker::config::Config;
-use broker::metrics::Metrics;
+use broker::monitoring::metrics::Metrics;
 use remoting::{clock, process, tls};
 use tracing::{info, warn};
 

@@ -112,8 +112,8 @@ pub(crate) fn run(args: Args) -> Result<()> {
 fn hand_back_timers(config: Config, store: &Arc<Store>) -> Result<()> {
     let (shutdown, host) = (Shutdown::new(), SocketAddr::new(config.advertised_ip, config.port));
     let pool = Pool::new(shutdown.clone());
-    let broker = broker::load::load(config, store.clone(), pool, host, shutdown, None)?;
-    Ok(broker::timer::hand_over::hand_back(&broker)?)
+    let broker = broker::process::load::load(config, store.clone(), pool, host, shutdown, None)?;
+    Ok(broker::delay::stock::hand_back(&broker)?)
 }
 
 /// Shows people its progress, and returns what is to be said at the end.

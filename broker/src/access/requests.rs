@@ -19,7 +19,7 @@ use tracing::warn;
 use crate::admin::once::once;
 use crate::answer::{Context, Outcome};
 use crate::error::invalid;
-use crate::pass_on::is_passed_on;
+use crate::replica::forward::is_forwarded;
 use crate::state::events::Event;
 
 /// Users a broker may have.
@@ -124,7 +124,7 @@ pub fn create_user(context: &Context<'_>) -> Outcome {
     once(context, &name, || {
         let access = context.broker.state.users.access();
         match access.user(&name) {
-            Some(known) if *known == user && is_passed_on(context.request) => return Ok(done()),
+            Some(known) if *known == user && is_forwarded(context.request) => return Ok(done()),
             Some(_) => return Err(invalid(format_args!("User:{name} exists already"))),
             None if access.users().count() >= USERS_MAX => {
                 return Err(invalid(format_args!("a broker may have {USERS_MAX} users")));
@@ -259,7 +259,7 @@ pub fn delete_acl(context: &Context<'_>) -> Outcome {
     once(context, &format!("{subject} {kind:?} {resource}"), || {
         let known = context.broker.state.users.access().acl(&subject).cloned();
         let Some(mut acl) = known else {
-            if is_passed_on(context.request) {
+            if is_forwarded(context.request) {
                 return Ok(done());
             }
             let remark = format!("User:{subject} has no policy");

@@ -18,9 +18,9 @@ use super::{body, done, stored_at};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::invalid;
+use crate::monitoring::stats::kind;
 use crate::state::events::Event;
 use crate::state::topics::Topic;
-use crate::stats::kind;
 
 /// Offsets copied in one event record.
 const CLONED_AT_ONCE: usize = 10_000;

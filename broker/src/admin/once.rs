@@ -3,16 +3,16 @@
 use super::done;
 use super::repeats::Asked;
 use crate::answer::{Context, Outcome};
-use crate::pass_on::is_passed_on;
+use crate::replica::forward::is_forwarded;
 
 /// Makes a change unless it is made: what was done since, by somebody else, is to stay. The caller holds `deciding`.
 pub fn once(context: &Context<'_>, name: &str, change: impl FnOnce() -> Outcome) -> Outcome {
-    let (broker, passed_on) = (context.broker, is_passed_on(context.request));
+    let (broker, forwarded) = (context.broker, is_forwarded(context.request));
     let asked = Asked::new(context.request.code, name, &context.request.body);
-    if broker.repeats.lock().is_one(&asked, passed_on, broker.running()) {
+    if broker.repeats.lock().is_one(&asked, forwarded, broker.running()) {
         return Ok(done());
     }
     let outcome = change()?;
-    broker.repeats.lock().add(asked, passed_on, broker.running());
+    broker.repeats.lock().add(asked, forwarded, broker.running());
     Ok(outcome)
 }

@@ -40,22 +40,22 @@ struct Change {
 
 impl Repeats {
     /// Whether a request means a change that is made. Tools ask the members in any order, but the master only once.
-    pub fn is_one(&mut self, asked: &Asked, passed_on: bool, now: Duration) -> bool {
+    pub fn is_one(&mut self, asked: &Asked, forwarded: bool, now: Duration) -> bool {
         let known = self.0.iter_mut().find(|it| it.asked == *asked);
         let Some(known) = known.filter(|it| now.saturating_sub(it.at) <= SAME_WITHIN) else {
             return false;
         };
-        let is_made = passed_on || !known.master_asked;
-        known.master_asked |= !passed_on;
+        let is_made = forwarded || !known.master_asked;
+        known.master_asked |= !forwarded;
         is_made
     }
 
-    pub fn add(&mut self, asked: Asked, passed_on: bool, now: Duration) {
+    pub fn add(&mut self, asked: Asked, forwarded: bool, now: Duration) {
         self.0.retain(|it| it.asked != asked);
         if self.0.len() == CHANGES_MAX {
             self.0.pop_front();
         }
-        self.0.push_back(Change { asked, at: now, master_asked: !passed_on });
+        self.0.push_back(Change { asked, at: now, master_asked: !forwarded });
     }
 
     /// Somebody has created this on purpose after it was deleted: if only slaves were asked for that, whoever deletes it
@@ -82,12 +82,12 @@ mod tests {
     fn members_that_are_asked_in_turn_make_a_change_once() {
         let check = |asked: &[(bool, u64)], expected: &[bool]| {
             let mut repeats = Repeats::default();
-            for ((passed_on, second), expected) in asked.iter().zip(expected) {
+            for ((forwarded, second), expected) in asked.iter().zip(expected) {
                 let now = Duration::from_secs(*second);
-                let changes = !repeats.is_one(&deletion("t"), *passed_on, now);
+                let changes = !repeats.is_one(&deletion("t"), *forwarded, now);
                 assert_eq!(changes, *expected, "at {second} of {asked:?}");
                 if changes {
-                    repeats.add(deletion("t"), *passed_on, now);
+                    repeats.add(deletion("t"), *forwarded, now);
                 }
             }
         };

@@ -21,7 +21,7 @@ use super::{body, failed};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::unreadable;
-use crate::stats::Sums;
+use crate::monitoring::stats::Sums;
 
 type Table = BTreeMap<String, String>;
 

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::{Config, ConfigError};
 use crate::broker::Broker;
-use crate::metrics::tiered::{Counts, Measured};
+use crate::monitoring::metrics::tiered::{Counts, Measured};
 
 const HOUR_MS: i64 = 3_600_000;
 

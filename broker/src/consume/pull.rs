@@ -17,17 +17,17 @@ use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, Limits, QueueRef, Read, Status};
 use tokio::sync::Semaphore;
 
-use crate::access::pace;
+use crate::access::quotas;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::filter::Wanted;
 use crate::consume::long_polling::WAITING_MAX;
 use crate::consume::readable::Readable;
-use crate::metrics::tiered;
-use crate::pop::pulled::PullFrom;
+use crate::monitoring::metrics::tiered;
+use crate::monitoring::traces;
 use crate::state::groups::FORBIDDEN_READ;
+use crate::state::pops::pulled::PullFrom;
 use crate::state::topics::Topic;
-use crate::traces;
 
 /// Units of a queue looked at for one pull that filters.
 const SCAN_MAX: usize = 4096;
@@ -93,7 +93,7 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
     if pull.follow_reset(&mut out.now) || pull.follow_pops(&mut out.now) {
         return;
     }
-    if pace::group_waits(&pull.broker, &pull.request.consumer_group).is_some() {
+    if quotas::group_waits(&pull.broker, &pull.request.consumer_group).is_some() {
         pull.to = to.polling();
         return out.later(pull.wait_for_turn());
     }
@@ -297,8 +297,8 @@ impl Pull {
     /// Reads when the group has had no more than its quota.
     async fn wait_for_turn(self) -> Chunk {
         let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
-        let most = asked.clamp(pace::WAIT_MAX, WAIT_MAX);
-        match pace::turn_of_group(&self.broker, &self.request.consumer_group, most).await {
+        let most = asked.clamp(quotas::WAIT_MAX, WAIT_MAX);
+        match quotas::turn_of_group(&self.broker, &self.request.consumer_group, most).await {
             Ok(()) => self.read_cold().await,
             Err(refusal) => Chunk::refusal(self.to, &refusal),
         }
@@ -409,7 +409,7 @@ impl Pull {
             self.broker.stats.given(group, topic, read.entries.len(), read.bytes);
             traces::received(&self.request.consumer_group, &read.slices);
             let group = &self.request.consumer_group;
-            pace::given(&self.broker, group, read.entries.len(), read.bytes);
+            quotas::given(&self.broker, group, read.entries.len(), read.bytes);
         }
     }
 

@@ -21,9 +21,9 @@ use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::error::not_pushed;
 use crate::error::unreadable;
+use crate::monitoring::stats::kind;
 use crate::produce::destination::delayed;
 use crate::state::topics::Topic;
-use crate::stats::kind;
 
 /// Code 36. Reads the message from the log, which may have to wait for the disk.
 pub fn send_back(context: &Context<'_>, out: &mut Outbox) {

@@ -15,7 +15,7 @@ use tracing::{error, warn};
 use super::{Pending, UNSAVED_MAX, entry, wait_until};
 use crate::broker::Broker;
 use crate::error::{not_pushed, topic_missing, unreadable};
-use crate::metrics::traffic::MessageType;
+use crate::monitoring::metrics::traffic::MessageType;
 use crate::state::events::Event;
 use crate::transaction::copy;
 

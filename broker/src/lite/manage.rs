@@ -23,7 +23,7 @@ use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::assignment;
 use crate::error::invalid;
-use crate::light::quota;
+use crate::lite::light_queues;
 
 /// Lite topics of a client, or of a group, in one answer.
 const NAMED_MAX: usize = 10_000;
@@ -48,7 +48,7 @@ pub fn broker(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let parents = broker.state.topics.all();
     let parents = parents.iter().filter(|topic| topic.is_lite());
-    let light_queues = count(quota::count(broker));
+    let light_queues = count(light_queues::count(&broker.store));
     let taken = broker.state.pops.all();
     let taken = taken.iter().filter(|it| light::lite_topic(&it.topic).is_some()).count();
     let config = broker.config.load();
@@ -79,7 +79,7 @@ pub fn parent_topic(context: &Context<'_>) -> Outcome {
     let known = parent(broker, &topic)?;
     body(&GetParentTopicInfoResponseBody {
         ttl: expiry::minutes(&known),
-        lmq_num: count(quota::count(broker)),
+        lmq_num: count(light_queues::count(&broker.store)),
         lite_topic_count: count(expiry::queues_of(broker, &topic).len()),
         groups: groups_by_parent(broker).remove(&topic),
         topic,

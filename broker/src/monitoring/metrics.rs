@@ -24,7 +24,7 @@ use telemetry::{Metric, Page};
 use crate::broker::Broker;
 use crate::config::Config;
 use crate::config::tiering::Answers;
-use crate::stats::{NotTaken, kind};
+use crate::monitoring::stats::{NotTaken, kind};
 use names::{DURATIONS_US, labels};
 use times::Times;
 

@@ -3,7 +3,7 @@
 use replication::Replica;
 
 use crate::config::tiering::Answers;
-use crate::registration;
+use crate::process::registration;
 
 /// Why not, if not. `replica` is there where the role may change. Looks only at what is known.
 pub fn check(answers: &Answers, replica: Option<&Replica>) -> Result<(), String> {

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use protocol::body::{BrokerStatsData, BrokerStatsItem};
+use protocol::light;
 use remoting::latency::Latencies;
 
-use crate::light::counted_as;
-use crate::metrics::tiered::Reads;
-use crate::metrics::traffic::Traffic;
+use crate::monitoring::metrics::tiered::Reads;
+use crate::monitoring::metrics::traffic::Traffic;
 pub use flow::{Flow, NotTaken, Sums};
 
 /// Something counted: how much, in how many steps.
@@ -118,6 +118,16 @@ pub struct Stats {
     table: Mutex<HashMap<&'static str, HashMap<String, Arc<Counter>>>>,
     /// By topic.
     traffic: Mutex<HashMap<Box<str>, Arc<Traffic>>>,
+}
+
+/// What a topic or a group is counted as: a lite topic as its parent, other light ones all together. There may be
+/// many, and none for long.
+pub fn counted_as(name: &str) -> &str {
+    match light::lite_topic(name) {
+        Some((parent, _)) => parent,
+        None if light::is_light(name) => light::PREFIX,
+        None => name,
+    }
 }
 
 /// Names of counters; the key of a group's counter is `topic@group`.

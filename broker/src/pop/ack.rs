@@ -1,7 +1,6 @@
 //! Settling: acknowledgements, hiding anew, and what was delivered too often.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use protocol::header::pop::ChangeInvisibleTimeReply;
 use protocol::record::Record;
@@ -10,16 +9,16 @@ use remoting::clock;
 use store::{Access, Limits};
 use tracing::{info, warn};
 
-use super::basket::Dead;
-use super::event::Event;
+use super::batch::Dead;
 use super::handle::{Handle, ORDER_REVIVE_QUEUE};
-use super::ledger::{IN_FLIGHT_MAX, Run, Runs};
-use super::{Kind, PopQueue, PopSubscription};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
 use crate::consume::send_back;
 use crate::error::unreadable;
-use crate::traces;
+use crate::monitoring::traces;
+use crate::state::pops::event::Event;
+use crate::state::pops::ledger::{IN_FLIGHT_MAX, Run, Runs};
+use crate::state::pops::{Kind, PopQueue, PopSubscription};
 
 /// How soon a message is tried again that could not be moved to the dead letters.
 const BURY_AGAIN_MS: i64 = 10_000;
@@ -77,7 +76,7 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     let mut stale = 0;
     let mut runs = Runs::new();
     let mut ledger = pop_queue.ledger.lock();
-    if pop_queue.gone.load(Ordering::Relaxed) {
+    if pop_queue.is_gone() {
         return Ok(all());
     }
     for run in messages {
@@ -211,7 +210,7 @@ pub(super) fn bury(broker: &Broker, subscription: &PopSubscription, dead: &Dead)
     let buried = store_dead(broker, group, dead);
     let now_ms = clock::now_ms();
     let mut ledger = pop_queue.ledger.lock();
-    if pop_queue.gone.load(Ordering::Relaxed) {
+    if pop_queue.is_gone() {
         // Its offset must not outlive the topic or the group.
         return;
     }

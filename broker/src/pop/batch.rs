@@ -8,9 +8,9 @@ use remoting::clock;
 use smallvec::SmallVec;
 use store::{Access, QueueRef, Read};
 
-use super::ledger::Runs;
-use super::{Kind, PopQueue};
 use crate::broker::Broker;
+use crate::state::pops::ledger::Runs;
+use crate::state::pops::{Kind, PopQueue};
 
 /// One message that was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) type Cold = SmallVec<[(QueueRef, i64, usize); 2]>;
 
 /// What is being put together for one request.
 #[derive(Debug)]
-pub(super) struct Basket {
+pub(super) struct PopBatch {
     pub(super) access: Access,
     pub(super) now_ms: i64,
     pub(super) bytes_max: usize,
@@ -97,7 +97,7 @@ impl Taken {
     }
 }
 
-impl Basket {
+impl PopBatch {
     pub(super) fn new(broker: &Broker, access: Access) -> Self {
         Self {
             access,

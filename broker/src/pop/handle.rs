@@ -39,12 +39,6 @@ impl Handle {
         let offset = words.next().map(str::parse).transpose().map_err(|_| malformed())?;
         Ok(Self { popped_ms, revive_queue, retry, queue_id, offset })
     }
-
-    /// The number drawn for a group and a life of a topic, as clients send it back.
-    pub fn nonce(random: u32) -> i32 {
-        // Above what other brokers number their revive queues with.
-        (random & 0x3fff_ffff).cast_signed() | 0x4000_0000
-    }
 }
 
 /// Whether this word marks a message of the group's retries.

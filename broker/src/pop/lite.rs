@@ -13,19 +13,19 @@ use remoting::clock;
 use store::Access;
 use tracing::warn;
 
-use super::basket::{Basket, Cold};
+use super::batch::{Cold, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
 use super::take::{ANSWER_EARLIER_MS, HIDDEN_MS, LATE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
 use super::wait::{COLD_MAX, LOOK_AGAIN, until_due, warm};
-use super::{Kind, WAITING_MAX};
-use crate::access::pace;
+use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::filter::{Tags, Wanted};
 use crate::lite::Rules;
 use crate::lite::bound::{group, readable_parent};
 use crate::lite::inbox::Inbox;
+use crate::monitoring::traces;
 use crate::state::clients::CLIENT_ID_BYTES_MAX;
-use crate::traces;
+use crate::state::pops::{Kind, WAITING_MAX};
 
 /// A request that may be served.
 #[derive(Debug)]
@@ -134,44 +134,43 @@ impl LitePop {
 
     /// Takes what there is now. All of it has one pop time, by which it is settled.
     fn look(&self, inbox: &Inbox, access: Access) -> Result<Look, Refusal> {
-        let mut basket = Basket::new(&self.broker, access);
-        let mut left = inbox.list.lock().begin(self.attempt, basket.now_ms);
+        let mut batch = PopBatch::new(&self.broker, access);
+        let mut left = inbox.list.lock().begin(self.attempt, batch.now_ms);
         let mut failed = None;
-        while left > 0 && basket.messages.len() < self.max && basket.bytes < basket.bytes_max {
+        while left > 0 && batch.messages.len() < self.max && batch.bytes < batch.bytes_max {
             left -= 1;
             let Some(queue) = inbox.list.lock().take_first() else { break };
-            let before = basket.messages.len();
-            basket.due_ms = None;
+            let before = batch.messages.len();
+            batch.due_ms = None;
             let taken = self.pop_of(&queue).and_then(|pop| {
-                pop.queue(&mut basket, Kind::Topic, &pop.topic, light::QUEUE_ID)?;
-                pop.bury(std::mem::take(&mut basket.dead));
+                pop.queue(&mut batch, Kind::Topic, &pop.topic, light::QUEUE_ID)?;
+                pop.bury(std::mem::take(&mut batch.dead));
                 Ok(())
             });
             let mut list = inbox.list.lock();
-            if basket.messages.len() > before {
-                list.took(&queue, basket.now_ms);
+            if batch.messages.len() > before {
+                list.took(&queue, batch.now_ms);
             }
-            if taken.is_err() || !basket.cold.is_empty() {
+            if taken.is_err() || !batch.cold.is_empty() {
                 list.put_back(queue);
                 failed = taken.err();
                 break;
             }
             // What is due and could not be had is looked at again a little later.
-            let soon_ms = basket.now_ms + LOOK_AGAIN.as_millis() as i64;
-            let took = basket.messages.len() > before;
-            let due_ms =
-                basket.due_ms.map(|due_ms| if took { due_ms } else { due_ms.max(soon_ms) });
+            let soon_ms = batch.now_ms + LOOK_AGAIN.as_millis() as i64;
+            let took = batch.messages.len() > before;
+            let due_ms = batch.due_ms.map(|due_ms| if took { due_ms } else { due_ms.max(soon_ms) });
             list.look_again(&queue, due_ms);
         }
-        if basket.messages.is_empty() {
+        if batch.messages.is_empty() {
             if let Some(refusal) = failed {
                 return Err(refusal);
             }
-            if !basket.cold.is_empty() {
-                return Ok(Look::Cold(basket.cold));
+            if !batch.cold.is_empty() {
+                return Ok(Look::Cold(batch.cold));
             }
             let due_ms = inbox.list.lock().due_ms();
-            return Ok(Look::Nothing { due_in_ms: due_ms.map(|due_ms| due_ms - basket.now_ms) });
+            return Ok(Look::Nothing { due_in_ms: due_ms.map(|due_ms| due_ms - batch.now_ms) });
         }
         if let Some(refusal) = failed {
             warn!(client = self.client, %refusal, "a lite topic cannot be read now");
@@ -180,13 +179,13 @@ impl LitePop {
             // For another request of this client, or of its group.
             inbox.arrived.notify_one();
         }
-        count(&self.broker, &self.group, &self.parent, basket.messages.len(), basket.bytes);
-        traces::received(&self.group, &basket.slices);
+        count(&self.broker, &self.group, &self.parent, batch.messages.len(), batch.bytes);
+        traces::received(&self.group, &batch.slices);
         let times: Vec<String> =
-            basket.messages.iter().map(|message| message.times.to_string()).collect();
-        let mut reply = self.reply(ReplyCode::Success, basket.now_ms);
+            batch.messages.iter().map(|message| message.times.to_string()).collect();
+        let mut reply = self.reply(ReplyCode::Success, batch.now_ms);
         reply.header.order_count_info = Some(times.join(";"));
-        reply.slices = basket.slices;
+        reply.slices = batch.slices;
         Ok(Look::Found(reply))
     }
 
@@ -207,7 +206,7 @@ impl LitePop {
         let this = Arc::new(self);
         let most = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
-        pace::turn_of_group(&this.broker, &this.group, most).await?;
+        quotas::turn_of_group(&this.broker, &this.group, most).await?;
         let shutdown = this.broker.shutdown.clone();
         let mut place: Option<WaitPermit> = None;
         let mut colds = 0;

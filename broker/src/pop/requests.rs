@@ -15,13 +15,13 @@ use store::{Access, QueueRef};
 
 use super::ack::{self, Ack};
 use super::handle::{self, Handle};
-use super::ledger::Runs;
 use super::take::{Look, Pop, PopReply};
-use super::{Kind, ledger};
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
 use crate::lite;
+use crate::state::pops::ledger::Runs;
+use crate::state::pops::{Kind, ledger};
 use crate::state::topics::Topic;
 
 /// Code 200050.

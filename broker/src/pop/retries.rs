@@ -7,10 +7,10 @@ use protocol::reply::Refusal;
 use store::{Access, Limits, Status};
 use tracing::warn;
 
-use super::Kind;
 use super::take::SCAN_MAX;
 use crate::broker::Broker;
 use crate::error::unreadable;
+use crate::state::pops::Kind;
 use crate::state::topics::Topic;
 
 /// Commits what groups have popped of their retries, up to the first that is not settled: tools see it, and

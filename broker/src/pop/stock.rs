@@ -20,9 +20,9 @@ use store::{Access, Batch, Filter, Limits, NewMessage, QueueRef};
 use tracing::{info, warn};
 
 use crate::broker::Broker;
+use crate::delay::{self, wait_until};
 use crate::error::{not_pushed, unreadable};
 use crate::state::events::Event;
-use crate::timer::{hand_over, wait_until};
 use crate::transaction::copy;
 use checkpoints::{ACK_TAGS, CHECKPOINT_TAG, Checkpoint, Unacknowledged};
 
@@ -151,7 +151,7 @@ fn unacknowledged(broker: &Broker) -> Result<(Unacknowledged, Vec<Event>), Refus
     let is_checkpoint = |code| code == tags_code(CHECKPOINT_TAG.as_bytes());
     let (mut found, mut done) = (Unacknowledged::default(), Vec::new());
     let (mut with_acks, mut revived_ms) = (Vec::new(), HashMap::new());
-    let unread = hand_over::unread_by_stock(&config.store_root).map_err(unreadable)?;
+    let unread = delay::stock::unread_by_stock(&config.store_root).map_err(unreadable)?;
     let mut stock_ran = unread.is_some();
     for (queue_id, queue) in store.queues_of(&revive) {
         let last = offsets.committed(REVIVE_GROUP, &revive, queue_id).unwrap_or(-1);

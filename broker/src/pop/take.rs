@@ -14,23 +14,23 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use store::{Access, Filter, Limits, QueueRef, Read, ReadError, Status};
 
-use super::basket::{Basket, Cold, Dead, Message, Part, Taken, delivered_again};
-use super::event::{Event, Popped};
+use super::batch::{Cold, Dead, Message, Part, PopBatch, Taken, delivered_again};
 use super::handle::ORDER_REVIVE_QUEUE;
-use super::ledger::{Ledger, Offer, Run, Runs, runs};
-use super::pulled::HELD_MS;
-use super::wait_queues::WaitQueue;
-use super::{Kind, PopQueue, PopSubscription};
-use crate::access::pace;
+use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::filter::Wanted;
 use crate::consume::offsets::begins_lately;
 use crate::consume::readable::Readable;
 use crate::error::invalid;
 use crate::error::unreadable;
-use crate::metrics::tiered;
+use crate::monitoring::metrics::tiered;
+use crate::monitoring::traces;
+use crate::state::pops::event::{Event, Popped};
+use crate::state::pops::ledger::{Ledger, Offer, Run, Runs, runs};
+use crate::state::pops::pulled::HELD_MS;
+use crate::state::pops::wait_queues::WaitQueue;
+use crate::state::pops::{Kind, PopQueue, PopSubscription};
 use crate::state::topics::Topic;
-use crate::traces;
 
 /// Messages one request may ask for.
 pub const MESSAGES_MAX: i32 = 32;
@@ -184,32 +184,32 @@ impl Pop {
 
     /// Takes what there is now, on a thread that may wait for the disk or on one that may not.
     pub fn look(&self, access: Access) -> Result<Look, Refusal> {
-        let mut basket = Basket::new(&self.broker, access);
+        let mut batch = PopBatch::new(&self.broker, access);
         let turn = self.subscription.turn.fetch_add(1, Ordering::Relaxed);
         // Retries get the first look in one of five, so that neither side waits for the other to run dry.
         let retries_first = turn.is_multiple_of(5);
         let looked = if turn % 100 < self.priority_percent {
-            self.by_priority(&mut basket, turn)
+            self.by_priority(&mut batch, turn)
         } else if retries_first {
-            self.retries(&mut basket, turn).and_then(|()| self.queues(&mut basket, turn))
+            self.retries(&mut batch, turn).and_then(|()| self.queues(&mut batch, turn))
         } else {
-            self.queues(&mut basket, turn).and_then(|()| self.retries(&mut basket, turn))
+            self.queues(&mut batch, turn).and_then(|()| self.retries(&mut batch, turn))
         };
         // What was handed out is handed out: it comes with the answer even if another queue had a problem.
-        let is_partial = looked.is_err() || !basket.cold.is_empty();
-        if basket.messages.is_empty() {
+        let is_partial = looked.is_err() || !batch.cold.is_empty();
+        if batch.messages.is_empty() {
             looked?;
         } else if is_partial {
             // Nobody knows what is left there, and whoever is served wakes no others.
             self.wait_queue().wake();
         }
-        self.bury(std::mem::take(&mut basket.dead));
-        if basket.messages.is_empty() && !basket.cold.is_empty() {
-            return Ok(Look::Cold(basket.cold));
+        self.bury(std::mem::take(&mut batch.dead));
+        if batch.messages.is_empty() && !batch.cold.is_empty() {
+            return Ok(Look::Cold(batch.cold));
         }
-        let due_in_ms = basket.due_ms.map(|due_ms| due_ms - basket.now_ms);
-        let more = basket.more;
-        let reply = self.reply(basket);
+        let due_in_ms = batch.due_ms.map(|due_ms| due_ms - batch.now_ms);
+        let more = batch.more;
+        let reply = self.reply(batch);
         Ok(if reply.messages.is_empty() {
             Look::Nothing { due_in_ms, more, reply }
         } else {
@@ -218,7 +218,7 @@ impl Pop {
     }
 
     /// The queues from the highest priority to the lowest; what is delivered again comes before all that or after it.
-    fn by_priority(&self, basket: &mut Basket, turn: u32) -> Result<(), Refusal> {
+    fn by_priority(&self, batch: &mut PopBatch, turn: u32) -> Result<(), Refusal> {
         let config = self.broker.config.load();
         let (ascending, again) = (config.priority_ascending, config.priority_retry_percent);
         let parts = match turn % 100 < again {
@@ -227,33 +227,33 @@ impl Pop {
         };
         let count = self.topic.readable_count().max(0);
         for part in parts {
-            basket.part = part;
+            batch.part = part;
             for step in 0..count {
                 let queue_id = if ascending { count - 1 - step } else { step };
-                self.queue(basket, Kind::Topic, &self.topic, queue_id)?;
+                self.queue(batch, Kind::Topic, &self.topic, queue_id)?;
             }
             if part == Part::Again {
                 // Queues that cannot be read any more may have something that was taken while they could.
                 for pop_queue in self.subscription.pop_queues_from(Kind::Topic, count) {
-                    self.take(basket, &pop_queue, false)?;
+                    self.take(batch, &pop_queue, false)?;
                 }
-                basket.part = Part::All;
-                self.retries(basket, turn)?;
+                batch.part = Part::All;
+                self.retries(batch, turn)?;
             }
         }
         Ok(())
     }
 
-    fn queues(&self, basket: &mut Basket, turn: u32) -> Result<(), Refusal> {
+    fn queues(&self, batch: &mut PopBatch, turn: u32) -> Result<(), Refusal> {
         if self.queue_id >= 0 {
-            return self.queue(basket, Kind::Topic, &self.topic, self.queue_id);
+            return self.queue(batch, Kind::Topic, &self.topic, self.queue_id);
         }
-        self.all_queues(basket, Kind::Topic, &self.topic, turn)
+        self.all_queues(batch, Kind::Topic, &self.topic, turn)
     }
 
-    fn retries(&self, basket: &mut Basket, turn: u32) -> Result<(), Refusal> {
+    fn retries(&self, batch: &mut PopBatch, turn: u32) -> Result<(), Refusal> {
         match self.retry_topic() {
-            Some(topic) => self.all_queues(basket, Kind::Retry, &topic, turn),
+            Some(topic) => self.all_queues(batch, Kind::Retry, &topic, turn),
             None => Ok(()),
         }
     }
@@ -269,7 +269,7 @@ impl Pop {
 
     fn all_queues(
         &self,
-        basket: &mut Basket,
+        batch: &mut PopBatch,
         kind: Kind,
         topic: &Arc<Topic>,
         turn: u32,
@@ -277,18 +277,18 @@ impl Pop {
         let count = topic.readable_count().max(0).unsigned_abs();
         for step in 0..count {
             let queue_id = (turn.wrapping_add(step) % count).cast_signed();
-            self.queue(basket, kind, topic, queue_id)?;
+            self.queue(batch, kind, topic, queue_id)?;
         }
         // Queues that cannot be read any more may have something that was taken while they could.
         for pop_queue in self.subscription.pop_queues_from(kind, count.cast_signed()) {
-            self.take(basket, &pop_queue, false)?;
+            self.take(batch, &pop_queue, false)?;
         }
         Ok(())
     }
 
     pub(super) fn queue(
         &self,
-        basket: &mut Basket,
+        batch: &mut PopBatch,
         kind: Kind,
         topic: &Arc<Topic>,
         queue_id: i32,
@@ -300,10 +300,10 @@ impl Pop {
             None if !topic.holds(queue_id) => return Ok(()),
             None => {
                 let queue = topic.queue(&broker.store, queue_id)?;
-                let from = match self.start(&topic.name, kind, queue_id, queue, basket.access) {
+                let from = match self.start(&topic.name, kind, queue_id, queue, batch.access) {
                     Ok(from) => from,
                     Err(ReadError::Cold) => {
-                        basket.cold.push((queue, 0, 1));
+                        batch.cold.push((queue, 0, 1));
                         return Ok(());
                     }
                     Err(error) => return Err(unreadable(error)),
@@ -314,15 +314,15 @@ impl Pop {
                     &self.subscription,
                     (kind, queue_id),
                     queue,
-                    basket.now_ms,
+                    batch.now_ms,
                     from,
                     is_gone,
                 )?;
                 let mut ledger = pop_queue.ledger.lock();
                 if kind == Kind::Topic
-                    && let Some(next) = self.given_to_pulls(queue_id, basket.now_ms)
+                    && let Some(next) = self.given_to_pulls(queue_id, batch.now_ms)
                 {
-                    broker.state.pops.hold(&pop_queue, &mut ledger, next, basket.now_ms);
+                    broker.state.pops.hold(&pop_queue, &mut ledger, next, batch.now_ms);
                 }
                 // Whoever asks where the group is, or goes over to pulling, is told from the first pop on.
                 self.publish(&pop_queue, &ledger);
@@ -330,7 +330,7 @@ impl Pop {
                 pop_queue
             }
         };
-        self.take(basket, &pop_queue, true)
+        self.take(batch, &pop_queue, true)
     }
 
     /// How far members of the group have pulled this queue a moment ago, who may still work on it.
@@ -367,18 +367,18 @@ impl Pop {
 
     fn take(
         &self,
-        basket: &mut Basket,
+        batch: &mut PopBatch,
         pop_queue: &Arc<PopQueue>,
         is_readable: bool,
     ) -> Result<(), Refusal> {
         let store = &self.broker.store;
         let mut ledger = pop_queue.ledger.lock();
-        if pop_queue.gone.load(Ordering::Relaxed) {
+        if pop_queue.is_gone() {
             return Ok(());
         }
         // Not before the lock: what others have taken lies before it.
         let max_offset = store.max_offset(pop_queue.queue);
-        let now_ms = basket.now_ms;
+        let now_ms = batch.now_ms;
         let committed = ledger.committed();
         self.follow_pulls(pop_queue, &mut ledger, max_offset, now_ms)?;
         if ledger.next() > max_offset {
@@ -386,12 +386,12 @@ impl Pop {
             let event = Event::Moved { to: max_offset, at_ms: now_ms };
             self.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
         }
-        let want = self.max - basket.messages.len();
-        let mut offer = match basket.part {
+        let want = self.max - batch.messages.len();
+        let mut offer = match batch.part {
             Part::Fresh => ledger.offer_fresh(now_ms, want),
             Part::All | Part::Again => self.offer(&ledger, now_ms, want),
         };
-        if basket.part == Part::Again {
+        if batch.part == Part::Again {
             offer.fresh = 0;
         }
         if !is_readable {
@@ -399,15 +399,15 @@ impl Pop {
         }
         let mut taken = Taken::default();
         for (run, attempts) in &offer.again {
-            if self.order && !basket.cold.is_empty() {
+            if self.order && !batch.cold.is_empty() {
                 break;
             }
-            self.again(basket, pop_queue, *run, *attempts, offer.retaken, &mut taken)?;
+            self.again(batch, pop_queue, *run, *attempts, offer.retaken, &mut taken)?;
         }
-        let full = basket.bytes + taken.bytes >= basket.bytes_max;
+        let full = batch.bytes + taken.bytes >= batch.bytes_max;
         let mut next = ledger.next();
-        if offer.fresh > 0 && next < max_offset && !full && basket.cold.is_empty() {
-            next = self.fresh(basket, pop_queue, &mut ledger, offer.fresh, &mut taken)?;
+        if offer.fresh > 0 && next < max_offset && !full && batch.cold.is_empty() {
+            next = self.fresh(batch, pop_queue, &mut ledger, offer.fresh, &mut taken)?;
         }
         if !taken.gone.is_empty() {
             let gone = Event::Acked(std::mem::take(&mut taken.gone));
@@ -426,28 +426,28 @@ impl Pop {
             });
             self.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
         }
-        self.keep_dead(basket, pop_queue, &mut ledger, std::mem::take(&mut taken.dead))?;
-        basket.due_ms = [basket.due_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
+        self.keep_dead(batch, pop_queue, &mut ledger, std::mem::take(&mut taken.dead))?;
+        batch.due_ms = [batch.due_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
         if is_readable && !(self.order && ledger.is_blocked(now_ms, 0)) {
-            basket.rest += (max_offset - next).max(0);
+            batch.rest += (max_offset - next).max(0);
         }
         if ledger.committed() != committed {
             self.publish(pop_queue, &ledger);
         }
         drop(ledger);
-        basket.put(pop_queue, taken, self.order);
+        batch.put(pop_queue, taken, self.order);
         Ok(())
     }
 
     /// The broker takes for itself what was delivered too often, until it is among the dead letters.
     fn keep_dead(
         &self,
-        basket: &mut Basket,
+        batch: &mut PopBatch,
         pop_queue: &Arc<PopQueue>,
         ledger: &mut Ledger,
         dead: Vec<(i64, i32)>,
     ) -> Result<(), Refusal> {
-        let now_ms = basket.now_ms;
+        let now_ms = batch.now_ms;
         for (offset, times) in dead {
             let event = Event::Popped(Popped {
                 at_ms: now_ms,
@@ -459,7 +459,7 @@ impl Pop {
                 next: ledger.next(),
             });
             self.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
-            basket.dead.push(Dead {
+            batch.dead.push(Dead {
                 pop_queue: pop_queue.clone(),
                 offset,
                 times,
@@ -470,7 +470,7 @@ impl Pop {
     }
 
     fn publish(&self, pop_queue: &PopQueue, ledger: &Ledger) {
-        if pop_queue.kind == Kind::Topic && !pop_queue.gone.load(Ordering::Relaxed) {
+        if pop_queue.kind == Kind::Topic && !pop_queue.is_gone() {
             let PopSubscription { group, topic, .. } = &*self.subscription;
             self.broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed());
         }
@@ -502,7 +502,7 @@ impl Pop {
     /// Messages that were delivered before: copies that say how often.
     fn again(
         &self,
-        basket: &mut Basket,
+        batch: &mut PopBatch,
         pop_queue: &PopQueue,
         run: Run,
         attempts: u16,
@@ -513,11 +513,11 @@ impl Pop {
         let read = loop {
             let span = usize::try_from(run.last() - run.first + 1).unwrap_or(64);
             let limits = Limits { messages: span, bytes: usize::MAX, scan: span };
-            let read = self.read(basket, pop_queue, run.first, limits, store::All)?;
+            let read = self.read(batch, pop_queue, run.first, limits, store::All)?;
             match read.status {
                 Status::Found => break read,
                 Status::Cold => {
-                    basket.cold.push((pop_queue.queue, run.first, span));
+                    batch.cold.push((pop_queue.queue, run.first, span));
                     return Ok(());
                 }
                 // Retention was here; what it has left is still to be had.
@@ -540,7 +540,7 @@ impl Pop {
                 bit @ 0..64 => 1u64 << bit,
                 _ => continue,
             };
-            if run.bits & bit == 0 || basket.bytes + taken.bytes >= basket.bytes_max {
+            if run.bits & bit == 0 || batch.bytes + taken.bytes >= batch.bytes_max {
                 found |= bit;
                 continue;
             }
@@ -563,20 +563,20 @@ impl Pop {
     /// Messages that were never handed out, as they lie in the log. Returns where they end.
     fn fresh(
         &self,
-        basket: &mut Basket,
+        batch: &mut PopBatch,
         pop_queue: &PopQueue,
         ledger: &mut Ledger,
         count: usize,
         taken: &mut Taken,
     ) -> Result<i64, Refusal> {
-        let bytes = basket.bytes_max - (basket.bytes + taken.bytes).min(basket.bytes_max);
+        let bytes = batch.bytes_max - (batch.bytes + taken.bytes).min(batch.bytes_max);
         let limits = Limits { messages: count, bytes: bytes.max(1), scan: SCAN_MAX };
         // A second and a third time when retention was here.
         for _ in 0..3 {
             let read = match pop_queue.kind {
-                Kind::Topic => self.read(basket, pop_queue, ledger.next(), limits, &self.wanted)?,
+                Kind::Topic => self.read(batch, pop_queue, ledger.next(), limits, &self.wanted)?,
                 Kind::Retry => self.read(
-                    basket,
+                    batch,
                     pop_queue,
                     ledger.next(),
                     limits,
@@ -591,11 +591,11 @@ impl Pop {
                     return Ok(next);
                 }
                 Status::NoMatch => {
-                    basket.more |= read.next_offset < read.max_offset;
+                    batch.more |= read.next_offset < read.max_offset;
                     return Ok(read.next_offset);
                 }
                 Status::Cold => {
-                    basket.cold.push((pop_queue.queue, ledger.next(), count));
+                    batch.cold.push((pop_queue.queue, ledger.next(), count));
                     return Ok(ledger.next());
                 }
                 // Of a compacted topic nothing may be left between here and the end.
@@ -603,7 +603,7 @@ impl Pop {
                 Status::BeyondEnd | Status::Empty => return Ok(ledger.next()),
                 Status::BelowMin => {
                     let event = Event::Advanced { to: read.next_offset };
-                    self.broker.state.pops.record(pop_queue, ledger, &event, basket.now_ms)?;
+                    self.broker.state.pops.record(pop_queue, ledger, &event, batch.now_ms)?;
                 }
             }
         }
@@ -619,17 +619,17 @@ impl Pop {
 
     fn read(
         &self,
-        basket: &Basket,
+        batch: &PopBatch,
         pop_queue: &PopQueue,
         offset: i64,
         limits: Limits,
         filter: impl Filter,
     ) -> Result<Read, Refusal> {
-        let begun = tiered::begin(basket.access == Access::Blocking);
+        let begun = tiered::begin(batch.access == Access::Blocking);
         let read = self.readable(pop_queue.kind, pop_queue.queue).read(
             offset,
             limits,
-            basket.access,
+            batch.access,
             filter,
         );
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
@@ -651,31 +651,31 @@ impl Pop {
         });
     }
 
-    fn reply(&self, basket: Basket) -> PopReply {
+    fn reply(&self, batch: PopBatch) -> PopReply {
         let order_counts =
-            (self.order && !basket.order_counts.is_empty()).then_some(basket.order_counts);
-        let found = !basket.messages.is_empty();
+            (self.order && !batch.order_counts.is_empty()).then_some(batch.order_counts);
+        let found = !batch.messages.is_empty();
         if found {
             let PopSubscription { group, topic, .. } = &*self.subscription;
-            count(&self.broker, group, topic, basket.messages.len(), basket.bytes);
-            traces::received(&self.subscription.group, &basket.slices);
+            count(&self.broker, group, topic, batch.messages.len(), batch.bytes);
+            traces::received(&self.subscription.group, &batch.slices);
         }
         let header = PopMessageReply {
-            pop_time: basket.now_ms,
+            pop_time: batch.now_ms,
             invisible_time: self.hidden_ms,
             revive_qid: if self.order { ORDER_REVIVE_QUEUE } else { self.subscription.nonce },
-            rest_num: basket.rest,
-            start_offset_info: Some(basket.start_offsets),
-            msg_offset_info: Some(basket.offsets),
+            rest_num: batch.rest,
+            start_offset_info: Some(batch.start_offsets),
+            msg_offset_info: Some(batch.offsets),
             order_count_info: order_counts,
         };
         let code = if found { ReplyCode::Success } else { ReplyCode::PollingTimeout };
-        PopReply { code, header, slices: basket.slices, messages: basket.messages }
+        PopReply { code, header, slices: batch.slices, messages: batch.messages }
     }
 
     /// Whether its group has to wait before it may take more.
     pub(super) fn comes_too_soon(&self) -> bool {
-        pace::group_waits(&self.broker, &self.subscription.group).is_some()
+        quotas::group_waits(&self.broker, &self.subscription.group).is_some()
     }
 
     /// Whether the client wants to wait for messages.
@@ -707,7 +707,7 @@ impl Pop {
 
     /// The next messages, which stay where they are. May wait for the disk.
     pub fn peek(&self) -> Result<PopReply, Refusal> {
-        let mut basket = Basket::new(&self.broker, Access::Blocking);
+        let mut batch = PopBatch::new(&self.broker, Access::Blocking);
         let count = self.topic.readable_count();
         let queues = if self.queue_id >= 0 { self.queue_id..self.queue_id + 1 } else { 0..count };
         for queue_id in queues.filter(|queue_id| self.topic.holds(*queue_id)) {
@@ -721,13 +721,12 @@ impl Pop {
                 }
             };
             let store = &self.broker.store;
-            basket.rest += (store.max_offset(queue) - next).max(0);
-            let messages = self.max - basket.messages.len().min(self.max);
-            if messages == 0 || basket.bytes >= basket.bytes_max {
+            batch.rest += (store.max_offset(queue) - next).max(0);
+            let messages = self.max - batch.messages.len().min(self.max);
+            if messages == 0 || batch.bytes >= batch.bytes_max {
                 continue;
             }
-            let limits =
-                Limits { messages, bytes: basket.bytes_max - basket.bytes, scan: SCAN_MAX };
+            let limits = Limits { messages, bytes: batch.bytes_max - batch.bytes, scan: SCAN_MAX };
             let readable = self.readable(Kind::Topic, queue);
             let read = readable.read(next, limits, Access::Blocking, store::All);
             let mut read = read.map_err(unreadable)?;
@@ -742,11 +741,11 @@ impl Pop {
                 bytes: entry.size,
                 times: 0,
             };
-            basket.messages.extend(read.entries.iter().map(message));
-            basket.bytes += read.bytes;
-            basket.slices.extend(read.slices);
+            batch.messages.extend(read.entries.iter().map(message));
+            batch.bytes += read.bytes;
+            batch.slices.extend(read.slices);
         }
-        Ok(self.reply(basket))
+        Ok(self.reply(batch))
     }
 }
 
@@ -754,5 +753,5 @@ impl Pop {
 pub(super) fn count(broker: &Broker, group: &str, topic: &str, messages: usize, bytes: usize) {
     broker.stats.flow.pulled(messages);
     broker.stats.given(group, topic, messages, bytes);
-    pace::given(broker, group, messages, bytes);
+    quotas::given(broker, group, messages, bytes);
 }

@@ -10,14 +10,14 @@ use remoting::clock;
 use remoting::process::Shutdown;
 use store::{Access, Limits};
 
-use super::Kind;
-use super::basket::Cold;
+use super::batch::Cold;
 use super::take::{Look, Pop, PopReply, SCAN_MAX};
-use super::wait_queues::Ticket;
-use crate::access::pace;
+use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
 use crate::error::unreadable;
+use crate::state::pops::Kind;
+use crate::state::pops::wait_queues::Ticket;
 
 /// How often what is to be taken is brought into memory before the queues are looked at beside the disk.
 pub(super) const COLD_MAX: u32 = 3;
@@ -125,7 +125,7 @@ impl Pop {
         let mut ticket: Option<Ticket> = None;
         let most = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
-        pace::turn_of_group(&self.broker, &self.subscription.group, most).await?;
+        quotas::turn_of_group(&self.broker, &self.subscription.group, most).await?;
         let shutdown = self.broker.shutdown.clone();
         let mut full = false;
         let mut colds = 0;

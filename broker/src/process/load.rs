@@ -12,13 +12,14 @@ use remoting::process::Shutdown;
 use store::Store;
 use tracing::{info, warn};
 
-use crate::access::old_files;
+use crate::access::plain_acl;
 use crate::broker::Broker;
 use crate::config::Config;
 use crate::state::events::Event;
-use crate::state::inherited::Inherited;
+use crate::state::follower_tables::FollowerTables;
 use crate::state::journal::JournalError;
-use crate::{pop, transaction};
+use crate::state::pops;
+use crate::transaction;
 
 /// Puts a broker together over an open store. It serves nobody yet.
 pub fn load(
@@ -27,18 +28,19 @@ pub fn load(
     pool: Pool,
     store_host: SocketAddr,
     shutdown: Shutdown,
-    inherited: Option<Inherited>,
+    follower_tables: Option<FollowerTables>,
 ) -> Result<Arc<Broker>, JournalError> {
     let root = config.store_root.clone();
-    let (broker, replaced) = Broker::new(config, store, pool, store_host, shutdown, inherited)?;
+    let (broker, replaced) =
+        Broker::new(config, store, pool, store_host, shutdown, follower_tables)?;
     if broker.follows {
         return Ok(Arc::new(broker));
     }
     transaction::check::load(&broker).map_err(std::io::Error::from)?;
-    crate::timer::hand_over::take_over(&broker).map_err(std::io::Error::other)?;
-    pop::fold::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;
+    crate::delay::stock::take_over(&broker).map_err(std::io::Error::other)?;
+    pops::replay::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;
     let old_access = broker.config.load().old_access.clone();
-    old_access.map_or(Ok(()), |conf| old_files::take_over(&broker, &conf))?;
+    old_access.map_or(Ok(()), |conf| plain_acl::take_over(&broker, &conf))?;
     first_user(&broker, &root)?;
     if broker.config.load().authenticates {
         if let Some(key) = broker.state.users.key_to_share() {

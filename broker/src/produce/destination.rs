@@ -16,9 +16,9 @@ use remoting::clock;
 use super::properties::{Seen, without_broker_only};
 use crate::broker::Broker;
 use crate::config::Config;
+use crate::delay::wait_until;
 use crate::error::{illegal, invalid, topic_missing};
 use crate::state::topics::{self, Topic};
-use crate::timer::wait_until;
 use crate::transaction;
 
 /// Where one message goes.
@@ -58,7 +58,7 @@ pub(super) fn choose<'a>(
         properties::set(properties.to_mut(), property::INNER_MULTI_DISPATCH, queue.as_bytes());
     }
     if let Some(names) = lite_queue.as_ref().map(String::as_bytes).or(seen.light_queues) {
-        crate::light::quota::check(broker, config, send.topic, names)?;
+        broker.light_queues.check(&broker.store, config, send.topic, names)?;
     }
     let reconsume_times = send.reconsume_times.unwrap_or(0);
     let retried = name::retry_group(send.topic);

@@ -26,14 +26,13 @@ use super::properties::{Seen, separator, without_broker_only};
 use crate::broker::Broker;
 use crate::commit;
 use crate::commit::flush_waiters::FlushWaiters;
-use crate::compaction::Condition;
 use crate::config::Config;
 use crate::error::{illegal, invalid, not_pushed, refused};
-use crate::light::quota;
-use crate::metrics::traffic::{MessageType, Uncounted};
-use crate::registration::caught_up;
+use crate::monitoring::metrics::traffic::{MessageType, Uncounted};
+use crate::monitoring::traces::{self, Steps};
+use crate::process::registration::caught_up;
+use crate::state::compaction::Condition;
 use crate::state::topics::Topic;
-use crate::traces::{self, Steps};
 
 /// Bytes of a group after which it is committed although more could be collected.
 const GROUP_BYTES_MAX: usize = 1 << 20;
@@ -345,7 +344,12 @@ impl SendBatch {
                 return Err(illegal("a batch may be neither delayed nor transactional".to_owned()));
             }
             if let Some(names) = seen.light_queues {
-                quota::check(broker, &broker.config.load(), send.topic, names)?;
+                broker.light_queues.check(
+                    &broker.store,
+                    &broker.config.load(),
+                    send.topic,
+                    names,
+                )?;
             }
             if messages.len() == BATCH_MESSAGES_MAX {
                 return Err(illegal(format!("a batch may have {BATCH_MESSAGES_MAX} messages")));

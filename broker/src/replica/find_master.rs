@@ -26,7 +26,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(10);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Looks for the master and follows it, again and again.
-pub(super) struct Seeker {
+pub(super) struct MasterFinder {
     pub(super) broker: Arc<Broker>,
     pub(super) replica: Replica,
     /// The master's address for clients; empty where nameservers or the configuration say it.
@@ -37,7 +37,7 @@ pub(super) struct Seeker {
     pub(super) pool: Pool,
 }
 
-impl Seeker {
+impl MasterFinder {
     /// Returns when the log has to be cut: where, or nothing if all of it goes.
     pub(super) async fn run(&self, life: &Shutdown) -> Option<u64> {
         let broker = &self.broker;

@@ -1,7 +1,7 @@
-//! What a slave passes on to its master: clients go on while the route they know is an old one.
+//! A slave forwards requests to its master, so that clients with an outdated route go on working.
 
-pub mod carried;
-pub mod passed_on;
+pub mod carry_over;
+pub mod in_flight;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use remoting::peer::CallError;
 use remoting::pool::Pool;
 
 use crate::broker::Broker;
-use carried::Carried;
+use carry_over::CarryOver;
 
 /// How long a master may take: longer than any client waits, also for messages that are yet to come.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
@@ -38,20 +38,25 @@ pub fn is_due(broker: &Broker) -> bool {
 }
 
 /// Whether a slave has passed this on. Whoever asks all members of a group may have asked the master before.
-pub fn is_passed_on(request: &Command<'_>) -> bool {
+pub fn is_forwarded(request: &Command<'_>) -> bool {
     request.remark.as_deref() == Some(MARK)
 }
 
 /// Has the master answer. A request is passed on once: two brokers that take each other for the master refuse it.
-pub fn pass_on(broker: &Arc<Broker>, request: &Command<'_>, carried: &Carried, out: &mut Outbox) {
+pub fn to_master(
+    broker: &Arc<Broker>,
+    request: &Command<'_>,
+    carry_over: &CarryOver,
+    out: &mut Outbox,
+) {
     let to = ReplyTo::new(request);
-    if is_passed_on(request) {
+    if is_forwarded(request) {
         return out.now.refuse(to, &for_master(BOTH_SLAVES));
     }
     let (broker, request) = (broker.clone(), request.clone().into_owned());
-    let unserved = carried.unserved.clone();
+    let unserved = carry_over.unserved.clone();
     out.later(async move {
-        let on_its_way = broker.passed_on.begin();
+        let in_flight = broker.forwarding.begin();
         let role_ends = async {
             broker.shutdown.cancelled().await;
             tokio::time::sleep(LAST_ANSWER_MAX).await;
@@ -66,7 +71,7 @@ pub fn pass_on(broker: &Arc<Broker>, request: &Command<'_>, carried: &Carried, o
             return Chunk::default();
         }
         if answered.is_ok() {
-            on_its_way.answered(clock::now_ms());
+            in_flight.answered(clock::now_ms());
         }
         let mut chunk = Chunk::default();
         match answered {

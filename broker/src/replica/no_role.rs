@@ -1,4 +1,4 @@
-//! A broker that has no role yet, or no more: it serves nobody, but passes on what is for the master once that is known.
+//! A broker between two roles: it serves nobody, but forwards requests to the master once that is known.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,9 @@ use remoting::tls::Connector;
 use replication::Replica;
 use tracing::warn;
 
-use crate::pass_on::{self, carried::Carried};
 use crate::process::Ports;
+use crate::replica::forward;
+use crate::replica::forward::carry_over::CarryOver;
 use crate::requests::Request;
 
 /// How long clients wait for an answer while no master is known; most of the time one is found soon.
@@ -45,25 +46,25 @@ pub(super) async fn serve(
     let _calls = calls.clone().drop_guard();
     let pool = Arc::new(Pool::new(calls).with_tls(tls));
     match ports.listen() {
-        Ok(server) => server.serve(Arc::new(Between::new(replica, pool)), life).await,
+        Ok(server) => server.serve(Arc::new(NoRole::new(replica, pool)), life).await,
         Err(error) => warn!(%error, "clients are not served while this broker has no role"),
     }
 }
 
 #[derive(Debug)]
-struct Between {
+struct NoRole {
     replica: Replica,
     pool: Arc<Pool>,
-    carried: Carried,
+    carry_over: CarryOver,
 }
 
-impl Between {
+impl NoRole {
     fn new(replica: Replica, pool: Arc<Pool>) -> Self {
-        Self { replica, pool, carried: Carried::default() }
+        Self { replica, pool, carry_over: CarryOver::default() }
     }
 }
 
-impl Service for Between {
+impl Service for NoRole {
     type Session = Self;
 
     fn open(self: &Arc<Self>, _: &Arc<Peer>) -> Self {
@@ -71,26 +72,26 @@ impl Service for Between {
     }
 }
 
-impl Session for Between {
+impl Session for NoRole {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
         let row = RequestCode::from_wire(request.code).and_then(Request::find);
         if let Some(row) = row {
-            self.carried.note(row.code, &request);
+            self.carry_over.note(row.code, &request);
         }
-        let is_passed_on =
-            row.is_some_and(|row| row.is_for_master(false)) && !pass_on::is_passed_on(&request);
-        let Some(master) = self.replica.elected().filter(|_| is_passed_on) else {
+        let is_forwarded =
+            row.is_some_and(|row| row.is_for_master(false)) && !forward::is_forwarded(&request);
+        let Some(master) = self.replica.elected().filter(|_| is_forwarded) else {
             let remark = "this broker waits until its group has a master; ask again";
             return out.now.refuse(to, &Refusal::new(ReplyCode::ServiceNotAvailable, remark));
         };
         let (pool, request) = (self.pool.clone(), request.into_owned());
         out.later(async move {
             let mut chunk = Chunk::default();
-            match pass_on::ask(&pool, &master, request, to.oneway).await {
+            match forward::ask(&pool, &master, request, to.oneway).await {
                 Ok(Some(reply)) => chunk.answer(to, reply),
                 Ok(None) => {}
-                Err(why) => chunk.refuse(to, &pass_on::for_master(&why)),
+                Err(why) => chunk.refuse(to, &forward::for_master(&why)),
             }
             chunk
         });
@@ -101,6 +102,6 @@ impl Session for Between {
     fn closed(&mut self) {}
 
     fn hand_over(&mut self, _: &mut Outbox) -> Option<Vec<Command<'static>>> {
-        Some(self.carried.take().collect())
+        Some(self.carry_over.take().collect())
     }
 }

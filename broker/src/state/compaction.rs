@@ -1,9 +1,7 @@
-//! Compacted topics: of each key only the last message counts, and that one is kept for ever.
+//! The keys of compacted topics: of each key only the last message counts, and that one is kept for ever.
 //!
 //! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
 //! of one is deleted, it is written again, as it was, into a queue of the broker's own.
-
-pub mod keep;
 
 use std::collections::HashMap;
 use std::io;
@@ -29,14 +27,14 @@ pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
 const UNCONFIRMED_LOOKS_MAX: u32 = 50;
 const A_MOMENT: Duration = Duration::from_millis(1);
 /// Messages and bytes that are read, or kept, together.
-const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 1024 };
+pub(crate) const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 1024 };
 
 /// The keys of all compacted topics.
 #[derive(Debug)]
 pub struct Compaction {
-    queues: Mutex<HashMap<QueueRef, Arc<Mutex<Keys>>>>,
+    pub(crate) queues: Mutex<HashMap<QueueRef, Arc<Mutex<Keys>>>>,
     /// What lies behind this is looked through before it is deleted.
-    hold: Hold,
+    pub(crate) hold: Hold,
 }
 
 /// A message that is stored only if its key is as its producer thinks.
@@ -84,7 +82,7 @@ impl Compaction {
         Ok(())
     }
 
-    fn keys(&self, queue: QueueRef) -> Arc<Mutex<Keys>> {
+    pub(crate) fn keys(&self, queue: QueueRef) -> Arc<Mutex<Keys>> {
         self.queues.lock().entry(queue).or_default().clone()
     }
 
@@ -190,7 +188,7 @@ impl Compaction {
 }
 
 /// The key of a message of a compacted topic: all of `KEYS`, as with stock.
-fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
+pub(crate) fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
     properties::get(record.properties, property::KEYS).unwrap_or_default()
 }
 
@@ -207,7 +205,7 @@ fn follow(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io
 
 /// Reads what was stored since, however long that takes, as long as it is to `go_on`. Others get at the keys in
 /// between: they may be on a thread that serves connections.
-fn catch_up(
+pub(crate) fn catch_up(
     store: &Store,
     queue: QueueRef,
     keys: &Mutex<Keys>,
@@ -314,10 +312,10 @@ mod tests {
     use protocol::header::pop::PopMessage;
     use store::NewMessage;
 
-    use super::keep::step;
     use super::*;
     use crate::broker::Broker;
     use crate::broker::tests::{blank, delete_expired, make_static};
+    use crate::compaction::step;
     use crate::consume::readable::Readable;
     use crate::pop::take::{Look, Pop};
     use crate::state::events::Event;

@@ -6,11 +6,11 @@ use super::events::Event;
 use super::journal::Reading;
 use super::offsets::Offsets;
 use super::topics::Topics;
-use crate::stats::Stats;
+use crate::monitoring::stats::Stats;
 
 /// Valid while the store that it was read from stays open: a log that is cut says something else.
 #[derive(Debug)]
-pub struct Inherited {
+pub struct FollowerTables {
     /// Topics count into these.
     pub(crate) stats: Arc<Stats>,
     pub(super) topics: Arc<Topics>,

@@ -1,23 +1,12 @@
-//! POP: messages are taken one by one, hidden for a while, and settled one by one.
-//!
-//! One [`ledger::Ledger`] for each group, topic and queue is the whole state; this file is who has which.
+//! What groups have popped: one [`ledger::Ledger`] for each group, topic and queue, and the journal that keeps them.
 
-pub mod ack;
-pub(crate) mod basket;
 pub mod event;
-pub mod fold;
-pub mod handle;
 pub mod journal;
 pub mod ledger;
-pub mod lite;
 #[cfg(test)]
 mod model;
 pub mod pulled;
-pub mod requests;
-pub mod retries;
-pub mod stock;
-pub mod take;
-mod wait;
+pub mod replay;
 pub mod wait_queues;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -33,9 +22,9 @@ use protocol::{light, name};
 use store::{QueueRef, Store};
 use tracing::warn;
 
+use crate::error::unwritten;
 use crate::state::journal::JournalError;
 use event::{Event, put};
-use handle::Handle;
 use journal::Journal;
 use ledger::Ledger;
 use pulled::Pulled;
@@ -55,9 +44,9 @@ pub struct Pops {
     by_topic: RwLock<HashMap<Box<str>, Vec<Arc<PopSubscription>>>>,
     last_id: AtomicU32,
     ledgers: AtomicUsize,
-    waiting: Arc<AtomicUsize>,
+    pub(crate) waiting: Arc<AtomicUsize>,
     /// Groups that have settled retries since their offset was last seen to.
-    acked_retries: Mutex<BTreeSet<Box<str>>>,
+    pub(crate) acked_retries: Mutex<BTreeSet<Box<str>>>,
     pub journal: Journal,
 }
 
@@ -129,7 +118,7 @@ impl Pops {
             return known;
         }
         let random = RandomState::new().build_hasher().finish();
-        self.insert(group, topic, Handle::nonce(random as u32))
+        self.insert(group, topic, nonce(random as u32))
     }
 
     fn insert(&self, group: &str, topic: &str, nonce: i32) -> Arc<PopSubscription> {
@@ -201,7 +190,7 @@ impl Pops {
         ledger: &Ledger,
         now_ms: i64,
     ) -> Result<(), Refusal> {
-        if pop_queue.gone.load(Ordering::Relaxed) {
+        if pop_queue.is_gone() {
             return Ok(());
         }
         self.journal.add(now_ms, |out, base_ms| {
@@ -228,7 +217,7 @@ impl Pops {
         event: &Event,
         now_ms: i64,
     ) -> Result<(), Refusal> {
-        if !pop_queue.gone.load(Ordering::Relaxed) {
+        if !pop_queue.is_gone() {
             self.journal.add(now_ms, |out, base_ms| {
                 put(out, pop_queue.id.into());
                 event.write(out, ledger, base_ms);
@@ -264,7 +253,7 @@ impl Pops {
                         self.declare(&subscription, &pop_queue, &pop_queue.ledger.lock(), now_ms)?;
                         if self.journal.wants_flush(now_ms) {
                             let flushed = self.journal.flush(store, now_ms);
-                            flushed.map_err(|error| unwritten(&error))?;
+                            flushed.map_err(unwritten)?;
                         }
                     }
                 }
@@ -468,8 +457,10 @@ impl Pops {
     }
 }
 
-pub(crate) fn unwritten(error: &JournalError) -> Refusal {
-    Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())
+/// The number drawn for a group and a life of a topic. Clients send it back as the revive queue of a receipt handle.
+fn nonce(random: u32) -> i32 {
+    // Above what other brokers number their revive queues with.
+    (random & 0x3fff_ffff).cast_signed() | 0x4000_0000
 }
 
 impl PopQueue {
@@ -477,6 +468,11 @@ impl PopQueue {
         let (ledger, gone) = (Mutex::new(ledger), AtomicBool::new(false));
         let pulled = Mutex::default();
         Self { id, kind, queue_id, queue, ledger, pulled, gone }
+    }
+
+    /// Whether its ledger is forgotten. The answer holds while the ledger is locked.
+    pub fn is_gone(&self) -> bool {
+        self.gone.load(Ordering::Relaxed)
     }
 }
 
@@ -490,7 +486,7 @@ impl PopSubscription {
     }
 
     /// Those with at least this number.
-    fn pop_queues_from(&self, kind: Kind, queue_id: i32) -> Vec<Arc<PopQueue>> {
+    pub(crate) fn pop_queues_from(&self, kind: Kind, queue_id: i32) -> Vec<Arc<PopQueue>> {
         let pop_queues = self.pop_queues.read();
         pop_queues
             .range((kind, queue_id)..=(kind, i32::MAX))
@@ -506,8 +502,8 @@ impl PopSubscription {
 
 #[cfg(test)]
 mod tests {
-    use super::fold::Fold;
     use super::journal::Part;
+    use super::replay::Fold;
     use super::*;
 
     fn open(root: &Path) -> (Arc<Store>, Pops) {

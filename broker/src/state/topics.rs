@@ -12,9 +12,9 @@ use protocol::{light, name};
 use store::{QueueRef, Store};
 
 use crate::config::Config;
-use crate::metrics::traffic::Traffic;
+use crate::monitoring::metrics::traffic::Traffic;
+use crate::monitoring::stats::{Counter, Stats, kind};
 use crate::state::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, QUEUE_TYPE};
-use crate::stats::{Counter, Stats, kind};
 
 /// Queues a topic may have.
 pub const QUEUES_MAX: i32 = 65_535;

@@ -6,10 +6,10 @@ use std::thread::ThreadId;
 use std::time::Duration;
 
 use auth::{Access, Asks, Mode};
-use broker::access::pace;
+use broker::access::quotas;
 use broker::broker::Broker;
-use broker::pop::ledger::{Run, Runs};
 use broker::pop::{self, ack, take};
+use broker::state::pops::ledger::{Run, Runs};
 use parking_lot::{Mutex, RwLockReadGuard};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
@@ -66,7 +66,7 @@ impl Local {
     }
 
     pub(super) fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
-        pace::user_sends(&self.broker, user, messages, bytes).map_err(failed)
+        quotas::user_sends(&self.broker, user, messages, bytes).map_err(failed)
     }
 
     /// All users there are.

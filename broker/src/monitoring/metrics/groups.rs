@@ -11,9 +11,9 @@ use super::flag;
 use super::names::{self, labels};
 use super::times::{OfGroup, Times, Which};
 use crate::broker::Broker;
-use crate::light::counted_as;
-use crate::pop::Kind;
+use crate::monitoring::stats::counted_as;
 use crate::state::offsets;
+use crate::state::pops::Kind;
 
 /// How far a group is with one queue, or several.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -7,14 +7,14 @@ use protocol::frame::Command;
 use protocol::request::RequestCode;
 
 #[derive(Debug, Default)]
-pub struct Carried {
+pub struct CarryOver {
     /// The client's last one. Without it a new master would not know its consumers until their next, 30 s later.
     heartbeat: Option<Command<'static>>,
     /// Passed on, and served by nobody.
     pub(super) unserved: Arc<Mutex<Vec<Command<'static>>>>,
 }
 
-impl Carried {
+impl CarryOver {
     /// Keeps what a request says of the client.
     pub fn note(&mut self, code: RequestCode, request: &Command<'_>) {
         match code {

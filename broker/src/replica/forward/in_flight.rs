@@ -1,4 +1,4 @@
-//! What a slave is passing on, and until when clients took it for the master.
+//! The requests that a slave is forwarding, and until when clients took it for the master.
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
@@ -6,19 +6,19 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 const QUIET_MS: i64 = 1000;
 
 #[derive(Debug, Default)]
-pub struct PassedOn {
+pub struct InFlight {
     now: AtomicUsize,
     answered_ms: AtomicI64,
 }
 
-/// One request on its way, also if nobody waits for its answer to the end.
+/// One forwarded request. It also ends if nobody waits for its answer to the end.
 #[derive(Debug)]
-pub struct OnItsWay<'a>(&'a PassedOn);
+pub struct InFlightGuard<'a>(&'a InFlight);
 
-impl PassedOn {
-    pub fn begin(&self) -> OnItsWay<'_> {
+impl InFlight {
+    pub fn begin(&self) -> InFlightGuard<'_> {
         self.now.fetch_add(1, Ordering::Relaxed);
-        OnItsWay(self)
+        InFlightGuard(self)
     }
 
     /// Whether clients still take this slave for the master.
@@ -28,14 +28,14 @@ impl PassedOn {
     }
 }
 
-impl OnItsWay<'_> {
+impl InFlightGuard<'_> {
     /// The master has answered.
     pub fn answered(&self, now_ms: i64) {
         self.0.answered_ms.store(now_ms, Ordering::Relaxed);
     }
 }
 
-impl Drop for OnItsWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.now.fetch_sub(1, Ordering::Relaxed);
     }
@@ -47,12 +47,12 @@ mod tests {
 
     #[test]
     fn clients_come_until_they_are_silent_for_a_second() {
-        let passed_on = PassedOn::default();
-        assert!(!passed_on.goes_on(10_000), "nobody came");
-        let one = passed_on.begin();
-        assert!(passed_on.goes_on(10_000), "one waits");
+        let in_flight = InFlight::default();
+        assert!(!in_flight.goes_on(10_000), "nobody came");
+        let one = in_flight.begin();
+        assert!(in_flight.goes_on(10_000), "one waits");
         one.answered(20_000);
         drop(one);
-        assert_eq!([21_000, 21_001].map(|now_ms| passed_on.goes_on(now_ms)), [true, false]);
+        assert_eq!([21_000, 21_001].map(|now_ms| in_flight.goes_on(now_ms)), [true, false]);
     }
 }

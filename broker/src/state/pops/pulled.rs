@@ -69,7 +69,7 @@ impl Pops {
     }
 
     /// Keeps what was pulled before `next` from those who pop.
-    pub(super) fn hold(&self, pop_queue: &PopQueue, ledger: &mut Ledger, next: i64, now_ms: i64) {
+    pub(crate) fn hold(&self, pop_queue: &PopQueue, ledger: &mut Ledger, next: i64, now_ms: i64) {
         let first = ledger.next();
         let room = IN_FLIGHT_MAX.saturating_sub(ledger.in_flight());
         if next <= first || usize::try_from(next - first).is_ok_and(|count| count > room) {

@@ -20,7 +20,7 @@ pub struct WaitQueues {
 #[derive(Debug, Default)]
 pub struct WaitQueue {
     /// Something may be there to take.
-    pub(super) arrived: Notify,
+    pub(crate) arrived: Notify,
     waiting: AtomicUsize,
     /// Those among them that do not take whatever comes.
     particular: AtomicUsize,
@@ -31,7 +31,7 @@ const ANY_QUEUE: i32 = -1;
 
 impl WaitQueues {
     /// Where requests wait for a queue, or for any if its number is below zero.
-    pub(super) fn wait_queue(&self, queue_id: i32, order: bool) -> Arc<WaitQueue> {
+    pub(crate) fn wait_queue(&self, queue_id: i32, order: bool) -> Arc<WaitQueue> {
         let key = (queue_id.max(ANY_QUEUE), order);
         if let Some(wait_queue) = self.by_queue.read().get(&key) {
             return wait_queue.clone();
@@ -80,7 +80,7 @@ impl WaitQueues {
 
 impl WaitQueue {
     /// Somebody shall look again; everybody, when not everybody can take everything.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
         }
@@ -106,7 +106,7 @@ pub struct Ticket {
 
 impl Ticket {
     /// Takes a place, unless too many wait. Look once more after this: what arrives from now on is noticed.
-    pub(super) fn take(
+    pub(crate) fn take(
         all: &Arc<AtomicUsize>,
         here_max: usize,
         subscription: &Arc<PopSubscription>,
@@ -128,7 +128,7 @@ impl Ticket {
 
     /// Gives up the place of somebody who got something and has told others of what is left. To wake one of them
     /// now would be for nothing, and costs as much as to serve one.
-    pub(super) fn served(mut self) {
+    pub(crate) fn served(mut self) {
         self.served = true;
     }
 }

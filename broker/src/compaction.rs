@@ -1,4 +1,4 @@
-//! Writes the last messages of keys again before their log files are deleted.
+//! Compaction: writes the last messages of keys again before their log files are deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +10,9 @@ use remoting::clock;
 use store::{Access, Batch, NewMessage, QueueRef};
 use tracing::{error, warn};
 
-use super::{LIMITS, TOPIC, catch_up, key_of};
 use crate::broker::Broker;
 use crate::error::unreadable;
+use crate::state::compaction::{LIMITS, TOPIC, catch_up, key_of};
 
 /// How often log files are looked for that wait to be deleted.
 const PERIOD: Duration = Duration::from_secs(1);

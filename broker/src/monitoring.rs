@@ -1,0 +1,6 @@
+//! What operators watch: statistics for tools, metrics, traces and readiness.
+
+pub mod metrics;
+pub mod readiness;
+pub mod stats;
+pub mod traces;
