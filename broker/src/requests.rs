@@ -5,6 +5,7 @@ use protocol::request::RequestCode::{self, self as Code};
 use remoting::outbox::Outbox;
 
 use crate::access::requests as access;
+use crate::access::resources::{self, Resources};
 use crate::admin::{
     self, cleaning, config, groups, offsets, queue, reset, runtime, static_topics, topics,
 };
@@ -26,10 +27,25 @@ pub struct Request {
     pub code: RequestCode,
     pub run: Run,
     pub needs: Need,
+    pub resources: Resources,
+    /// It has to be signed even with `auth.mode=permissive`, so that nobody makes a user for later.
+    pub always_signed: bool,
+    /// Clients or replicas send it all the time, so the audit trail leaves it out.
+    routine: bool,
     /// It enters the log, and waits like sends while the disk is behind.
     pub writes: bool,
+    /// It is refused while too few replicas are in sync, and no success before enough have it.
+    pub needs_copies: bool,
     /// It is also served at the port for sends, where nothing may wait that consumers wait with.
     pub fast_port: bool,
+    /// A slave serves it if consumers may read from slaves. It keeps their offsets in memory, so that they go on from
+    /// there while the master is away.
+    slave_read: bool,
+    /// Stock tools ask it of every member of a group. A slave forwards it however long it has been one, and its master
+    /// says yes to what is so already.
+    pub all_members: bool,
+    /// Replicas ask it of a master that does not serve readers yet.
+    pub for_replicas: bool,
 }
 
 type Handler = fn(&Context<'_>) -> Outcome;
@@ -53,6 +69,7 @@ pub enum Run {
     Own(fn(&Context<'_>, &mut Outbox)),
 }
 
+use Resources::{AckHeader, Body, Later, OptionalHeader};
 use Run::{Announced, AtOnce, Blocking, BlockingCommitted, Committed, Own, Send as Collected};
 
 impl Request {
@@ -75,73 +92,80 @@ impl Request {
     }
 
     /// Whether a slave leaves it to its master: what is written, and what consumers do, unless they may read from slaves.
-    /// Then it keeps their offsets in memory, so that they go on from there while the master is away.
     pub fn is_for_master(&self, slaves_are_read: bool) -> bool {
-        let consumes = matches!(
-            self.code,
-            Code::PullMessage
-                | Code::LitePullMessage
-                | Code::UpdateConsumerOffset
-                | Code::QueryConsumerOffset
-                | Code::GetMaxOffset
-                | Code::GetMinOffset
-                | Code::LockBatchMq
-                | Code::UnlockBatchMq
-        );
-        matches!(self.run, Run::Send) || if consumes { !slaves_are_read } else { self.writes }
+        if self.slave_read { !slaves_are_read } else { self.writes }
     }
 
-    /// Whether it is refused while too few replicas are in sync, and no success before enough have it. What consumers have
-    /// got and done goes on, as with stock: if that is lost, messages come again.
-    pub fn needs_copies(&self) -> bool {
-        let consumes = matches!(
-            self.code,
-            Code::PopMessage
-                | Code::AckMessage
-                | Code::BatchAckMessage
-                | Code::ChangeInvisibleTime
-                | Code::UpdateConsumerOffset
-                | Code::CloneGroupOffset
-                | Code::InvokeBrokerToResetOffset
-                | Code::PopLiteMessage
-                | Code::LiteSubscriptionCtl
-        );
-        matches!(self.run, Run::Send) || self.writes && !consumes
-    }
-
-    /// Whether stock tools ask it of every member of a group. A slave passes it on however long it has been one, and its
-    /// master says yes to what is so already.
-    pub fn is_for_all_members(&self) -> bool {
-        matches!(
-            self.code,
-            Code::DeleteSubscriptionGroup
-                | Code::DeleteTopicInBroker
-                | Code::CleanUnusedTopic
-                | Code::AuthCreateUser
-                | Code::AuthUpdateUser
-                | Code::AuthDeleteUser
-                | Code::AuthCreateAcl
-                | Code::AuthUpdateAcl
-                | Code::AuthDeleteAcl
-        )
-    }
-
-    /// Whether replicas ask it of a master that does not serve readers yet.
-    pub fn is_for_replicas(&self) -> bool {
-        self.code == Code::ExchangeBrokerHaInfo
+    /// Whether it changes what others rely on, so that the audit trail has it.
+    pub fn is_audited(&self) -> bool {
+        use Action::{Create, Delete, Update};
+        !self.routine
+            && self.needs.any.iter().any(|action| matches!(action, Create | Delete | Update))
     }
 
     const fn writes(self) -> Self {
+        Self { writes: true, needs_copies: true, ..self }
+    }
+
+    /// It writes what consumers have got or done. That goes on without enough replicas, as with stock: if it is lost,
+    /// messages come again.
+    const fn writes_progress(self) -> Self {
         Self { writes: true, ..self }
     }
 
     const fn not_on_fast_port(self) -> Self {
         Self { fast_port: false, ..self }
     }
+
+    const fn slave_read(self) -> Self {
+        Self { slave_read: true, ..self }
+    }
+
+    const fn all_members(self) -> Self {
+        Self { all_members: true, ..self }
+    }
+
+    const fn for_replicas(self) -> Self {
+        Self { for_replicas: true, ..self }
+    }
+
+    const fn routine(self) -> Self {
+        Self { routine: true, ..self }
+    }
+
+    const fn always_signed(self) -> Self {
+        Self { always_signed: true, ..self }
+    }
+
+    const fn names(self, resources: Resources) -> Self {
+        Self { resources, ..self }
+    }
 }
 
 const fn on(kind: Kind, any: &'static [Action], code: RequestCode, run: Run) -> Request {
-    Request { code, run, needs: Need { kind, any }, writes: false, fast_port: true }
+    Request {
+        code,
+        run,
+        needs: Need { kind, any },
+        resources: Resources::Header,
+        always_signed: false,
+        routine: false,
+        writes: false,
+        needs_copies: false,
+        fast_port: true,
+        slave_read: false,
+        all_members: false,
+        for_replicas: false,
+    }
+}
+
+const fn send(code: RequestCode, run: Run) -> Request {
+    topic(PUB, code, run).writes().names(Resources::SendHeader)
+}
+
+/// Requests about users and their permissions.
+const fn users(any: &'static [Action], code: RequestCode, run: Run) -> Request {
+    cluster(any, code, run).always_signed()
 }
 
 const fn topic(any: &'static [Action], code: RequestCode, run: Run) -> Request {
@@ -152,9 +176,13 @@ const fn group(any: &'static [Action], code: RequestCode, run: Run) -> Request {
     on(Kind::Group, any, code, run)
 }
 
+const fn both(any: &'static [Action], code: RequestCode, run: Run) -> Request {
+    on(Kind::GroupAndTopic, any, code, run)
+}
+
 /// What consumers do with a topic in the name of their group.
 const fn consume(code: RequestCode, run: Run) -> Request {
-    on(Kind::GroupAndTopic, SUB, code, run)
+    both(SUB, code, run)
 }
 
 const fn cluster(any: &'static [Action], code: RequestCode, run: Run) -> Request {
@@ -169,77 +197,98 @@ const DELETE: &[Action] = &[Action::Delete];
 const GET: &[Action] = &[Action::Get];
 const LIST: &[Action] = &[Action::List];
 /// What consumers ask of what they consume, and tools, too.
-const LOOK: &[Action] = &[Action::Sub, Action::Get];
-const MOVE: &[Action] = &[Action::Sub, Action::Update];
+const SUB_OR_GET: &[Action] = &[Action::Sub, Action::Get];
+const SUB_OR_UPDATE: &[Action] = &[Action::Sub, Action::Update];
 
 /// Every request that a broker serves.
 pub const TABLE: &[Request] = &[
     // Producing
-    topic(PUB, Code::SendMessage, Collected),
-    topic(PUB, Code::SendMessageV2, Collected),
-    topic(PUB, Code::SendBatchMessage, Collected),
-    topic(PUB, Code::SendReplyMessage, Own(reply::send_reply)).writes(),
-    topic(PUB, Code::SendReplyMessageV2, Own(reply::send_reply)).writes(),
+    send(Code::SendMessage, Collected),
+    send(Code::SendMessageV2, Collected),
+    send(Code::SendBatchMessage, Collected),
+    send(Code::SendReplyMessage, Own(reply::send_reply)),
+    send(Code::SendReplyMessageV2, Own(reply::send_reply)),
     topic(PUB, Code::RecallMessage, BlockingCommitted(timers::recall)).writes(),
-    topic(PUB, Code::EndTransaction, BlockingCommitted(transaction::end)).writes(),
+    topic(PUB, Code::EndTransaction, BlockingCommitted(transaction::end)).writes().names(Later),
     // Consuming by pulling
-    consume(Code::PullMessage, Own(pull::pull)).not_on_fast_port(),
-    consume(Code::LitePullMessage, Own(pull::pull)).not_on_fast_port(),
+    consume(Code::PullMessage, Own(pull::pull)).not_on_fast_port().slave_read(),
+    consume(Code::LitePullMessage, Own(pull::pull)).not_on_fast_port().slave_read(),
     consume(Code::ConsumerSendMsgBack, Own(send_back::send_back)).writes(),
-    on(Kind::GroupAndTopic, LOOK, Code::QueryConsumerOffset, Own(consume_offsets::query)),
-    on(Kind::GroupAndTopic, MOVE, Code::UpdateConsumerOffset, Committed(consume_offsets::update))
-        .writes(),
-    topic(LOOK, Code::GetMaxOffset, AtOnce(consume_offsets::max)),
-    topic(LOOK, Code::GetMinOffset, AtOnce(consume_offsets::min)),
-    topic(LOOK, Code::SearchOffsetByTimestamp, Blocking(consume_offsets::search)),
-    topic(LOOK, Code::GetEarliestMsgStoretime, Blocking(consume_offsets::earliest)),
+    both(SUB_OR_GET, Code::QueryConsumerOffset, Own(consume_offsets::query)).slave_read(),
+    both(SUB_OR_UPDATE, Code::UpdateConsumerOffset, Committed(consume_offsets::update))
+        .writes_progress()
+        .slave_read()
+        .routine(),
+    topic(SUB_OR_GET, Code::GetMaxOffset, AtOnce(consume_offsets::max)).slave_read(),
+    topic(SUB_OR_GET, Code::GetMinOffset, AtOnce(consume_offsets::min)).slave_read(),
+    topic(SUB_OR_GET, Code::SearchOffsetByTimestamp, Blocking(consume_offsets::search)),
+    topic(SUB_OR_GET, Code::GetEarliestMsgStoretime, Blocking(consume_offsets::earliest)),
     // Consuming by popping
-    consume(Code::PopMessage, Own(pop::pop)).writes().not_on_fast_port(),
+    consume(Code::PopMessage, Own(pop::pop)).writes_progress().not_on_fast_port(),
     consume(Code::PeekMessage, Own(pop::peek)).not_on_fast_port(),
     consume(Code::Notification, Own(pop::notification)).not_on_fast_port(),
-    consume(Code::AckMessage, AtOnce(pop::ack)).writes(),
-    consume(Code::BatchAckMessage, AtOnce(pop::batch_ack)).writes(),
-    consume(Code::ChangeInvisibleTime, AtOnce(pop::change_invisible)).writes(),
-    on(Kind::GroupAndTopic, LOOK, Code::PollingInfo, AtOnce(pop::polling_info)).not_on_fast_port(),
-    consume(Code::QueryAssignment, Own(assignment::query)),
+    consume(Code::AckMessage, AtOnce(pop::ack)).writes_progress().names(AckHeader),
+    consume(Code::BatchAckMessage, AtOnce(pop::batch_ack))
+        .writes_progress()
+        .names(Body(resources::batch_ack)),
+    consume(Code::ChangeInvisibleTime, AtOnce(pop::change_invisible))
+        .writes_progress()
+        .names(AckHeader),
+    both(SUB_OR_GET, Code::PollingInfo, AtOnce(pop::polling_info)).not_on_fast_port(),
+    consume(Code::QueryAssignment, Own(assignment::query)).names(Body(resources::group_of_topic)),
     // Consuming lite topics
-    consume(Code::PopLiteMessage, Own(lite::requests::pop)).writes().not_on_fast_port(),
-    consume(Code::LiteSubscriptionCtl, BlockingCommitted(lite::requests::subscribe)).writes(),
+    consume(Code::PopLiteMessage, Own(lite::requests::pop)).writes_progress().not_on_fast_port(),
+    consume(Code::LiteSubscriptionCtl, BlockingCommitted(lite::requests::subscribe))
+        .writes_progress()
+        .names(Body(resources::lite_subscriptions)),
     cluster(GET, Code::GetBrokerLiteInfo, Blocking(lite::manage::broker)),
     topic(GET, Code::GetParentTopicInfo, Blocking(lite::manage::parent_topic)),
     topic(GET, Code::GetLiteTopicInfo, Own(lite::manage::lite_topic)),
-    on(Kind::GroupAndTopic, GET, Code::GetLiteClientInfo, AtOnce(lite::manage::client)),
+    both(GET, Code::GetLiteClientInfo, AtOnce(lite::manage::client)),
     group(GET, Code::GetLiteGroupInfo, Blocking(lite::manage::lite_group)),
     group(UPDATE, Code::TriggerLiteDispatch, Blocking(lite::manage::dispatch)),
-    on(Kind::GroupAndTopic, UPDATE, Code::SetMessageRequestMode, Committed(assignment::set_mode))
-        .writes(),
+    both(UPDATE, Code::SetMessageRequestMode, Committed(assignment::set_mode))
+        .writes()
+        .names(Body(resources::group_of_topic)),
     cluster(GET, Code::GetAllMessageRequestMode, AtOnce(assignment::modes)),
     // Clients and their groups
-    group(SUB, Code::Heartbeat, AtOnce(clients::heartbeat)),
-    group(SUB, Code::UnregisterClient, AtOnce(clients::unregister)),
-    group(SUB, Code::CheckClientConfig, AtOnce(clients::check_config)),
-    group(LOOK, Code::GetConsumerListByGroup, AtOnce(clients::consumer_list)),
-    group(SUB, Code::LockBatchMq, Committed(clients::lock)),
-    group(SUB, Code::UnlockBatchMq, Committed(clients::unlock)),
+    group(SUB, Code::Heartbeat, AtOnce(clients::heartbeat)).names(Body(resources::heartbeat)),
+    // Producers leave without having needed a permission.
+    group(SUB, Code::UnregisterClient, AtOnce(clients::unregister)).names(OptionalHeader),
+    // It says what the client will ask for; that is checked when it does.
+    group(SUB, Code::CheckClientConfig, AtOnce(clients::check_config)).names(Later),
+    group(SUB_OR_GET, Code::GetConsumerListByGroup, AtOnce(clients::consumer_list)),
+    group(SUB, Code::LockBatchMq, Committed(clients::lock))
+        .slave_read()
+        .names(Body(resources::locks)),
+    group(SUB, Code::UnlockBatchMq, Committed(clients::unlock))
+        .slave_read()
+        .names(Body(resources::locks)),
     // Finding messages
-    topic(LOOK, Code::QueryMessage, Blocking(find::by_key)),
-    topic(LOOK, Code::ViewMessageById, Blocking(find::by_position)),
+    topic(SUB_OR_GET, Code::QueryMessage, Blocking(find::by_key)),
+    topic(SUB_OR_GET, Code::ViewMessageById, Blocking(find::by_position)).names(Later),
     // Messages that wait for their time
     topic(GET, Code::ListTimers, Blocking(timers::list)),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),
     // Topics
     topic(CREATE, Code::UpdateTopic, Announced(topics::update)).writes(),
-    topic(CREATE, Code::UpdateTopicList, Announced(topics::update_list)).writes(),
-    topic(DELETE, Code::DeleteTopicInBroker, Announced(topics::delete)).writes(),
+    topic(CREATE, Code::UpdateTopicList, Announced(topics::update_list))
+        .writes()
+        .names(Body(resources::topics)),
+    topic(DELETE, Code::DeleteTopicInBroker, Announced(topics::delete)).writes().all_members(),
     topic(GET, Code::GetTopicConfig, AtOnce(static_topics::config)),
     topic(CREATE, Code::UpdateStaticTopic, Announced(static_topics::update)).writes(),
     cluster(LIST, Code::GetAllTopicConfig, AtOnce(topics::page)),
     cluster(LIST, Code::GetSystemTopicListFromBroker, AtOnce(topics::system)),
     topic(GET, Code::GetTopicStatsInfo, Blocking(topics::stats)),
     // Groups
-    group(CREATE, Code::UpdateSubscriptionGroup, Committed(groups::update)).writes(),
-    group(CREATE, Code::UpdateSubscriptionGroupList, Committed(groups::update_list)).writes(),
-    group(DELETE, Code::DeleteSubscriptionGroup, Committed(groups::delete)).writes(),
+    group(CREATE, Code::UpdateSubscriptionGroup, Committed(groups::update))
+        .writes()
+        .names(Body(resources::group)),
+    group(CREATE, Code::UpdateSubscriptionGroupList, Committed(groups::update_list))
+        .writes()
+        .names(Body(resources::groups)),
+    group(DELETE, Code::DeleteSubscriptionGroup, Committed(groups::delete)).writes().all_members(),
     group(GET, Code::GetSubscriptionGroupConfig, Committed(groups::config)),
     cluster(LIST, Code::GetAllSubscriptionGroupConfig, AtOnce(groups::page)),
     group(UPDATE, Code::UpdateAndGetGroupForbidden, Committed(groups::forbid)).writes(),
@@ -249,14 +298,9 @@ pub const TABLE: &[Request] = &[
     topic(GET, Code::QueryConsumeTimeSpan, Blocking(offsets::time_span)),
     group(GET, Code::QueryCorrectionOffset, AtOnce(offsets::correction)),
     cluster(GET, Code::GetAllConsumerOffset, AtOnce(offsets::all)),
-    group(UPDATE, Code::CloneGroupOffset, Committed(offsets::clone)).writes(),
-    on(
-        Kind::GroupAndTopic,
-        UPDATE,
-        Code::InvokeBrokerToResetOffset,
-        BlockingCommitted(reset::reset),
-    )
-    .writes(),
+    group(UPDATE, Code::CloneGroupOffset, Committed(offsets::clone)).writes_progress(),
+    both(UPDATE, Code::InvokeBrokerToResetOffset, BlockingCommitted(reset::reset))
+        .writes_progress(),
     // Who is connected
     group(GET, Code::GetConsumerConnectionList, AtOnce(admin::clients::consumers)),
     cluster(GET, Code::GetProducerConnectionList, AtOnce(admin::clients::producers)),
@@ -285,7 +329,9 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::GetBrokerConfig, AtOnce(config::get)),
     cluster(UPDATE, Code::UpdateBrokerConfig, Blocking(config::update)),
     // Replicas and tools that copy the state
-    cluster(UPDATE, Code::ExchangeBrokerHaInfo, AtOnce(runtime::exchange_ha_info)),
+    cluster(UPDATE, Code::ExchangeBrokerHaInfo, AtOnce(runtime::exchange_ha_info))
+        .for_replicas()
+        .routine(),
     cluster(GET, Code::GetBrokerHaStatus, AtOnce(runtime::ha_status)),
     cluster(GET, Code::GetBrokerEpochCache, Blocking(epochs::tell)),
     cluster(GET, Code::GetAllDelayOffset, AtOnce(timers::level_offsets)),
@@ -293,22 +339,24 @@ pub const TABLE: &[Request] = &[
     cluster(UPDATE, Code::ResetMasterFlushOffset, AtOnce(|_| Ok(admin::done()))),
     cluster(UPDATE, Code::PopRollback, AtOnce(|_| Ok(admin::done()))),
     // Users and what they may do
-    cluster(UPDATE, Code::AuthCreateUser, Committed(access::create_user)).writes(),
-    cluster(UPDATE, Code::AuthUpdateUser, Committed(access::update_user)).writes(),
-    cluster(UPDATE, Code::AuthDeleteUser, Committed(access::delete_user)).writes(),
-    cluster(GET, Code::AuthGetUser, AtOnce(access::get_user)),
-    cluster(GET, Code::AuthListUser, AtOnce(access::list_users)),
-    cluster(UPDATE, Code::AuthCreateAcl, Committed(access::create_acl)).writes(),
-    cluster(UPDATE, Code::AuthUpdateAcl, Committed(access::update_acl)).writes(),
-    cluster(UPDATE, Code::AuthDeleteAcl, Committed(access::delete_acl)).writes(),
-    cluster(GET, Code::AuthGetAcl, AtOnce(access::get_acl)),
-    cluster(GET, Code::AuthListAcl, AtOnce(access::list_acls)),
+    users(UPDATE, Code::AuthCreateUser, Committed(access::create_user)).writes().all_members(),
+    users(UPDATE, Code::AuthUpdateUser, Committed(access::update_user)).writes().all_members(),
+    users(UPDATE, Code::AuthDeleteUser, Committed(access::delete_user)).writes().all_members(),
+    users(GET, Code::AuthGetUser, AtOnce(access::get_user)),
+    users(GET, Code::AuthListUser, AtOnce(access::list_users)),
+    users(UPDATE, Code::AuthCreateAcl, Committed(access::create_acl)).writes().all_members(),
+    users(UPDATE, Code::AuthUpdateAcl, Committed(access::update_acl)).writes().all_members(),
+    users(UPDATE, Code::AuthDeleteAcl, Committed(access::delete_acl)).writes().all_members(),
+    users(GET, Code::AuthGetAcl, AtOnce(access::get_acl)),
+    users(GET, Code::AuthListAcl, AtOnce(access::list_acls)),
     // The store
     topic(UPDATE, Code::ResumeCheckHalfMessage, BlockingCommitted(transaction::resume)).writes(),
     topic(GET, Code::QueryConsumeQueue, Blocking(queue::entries)),
     cluster(UPDATE, Code::DeleteExpiredCommitLog, Blocking(cleaning::expired_log)),
     cluster(UPDATE, Code::CleanExpiredConsumeQueue, AtOnce(cleaning::expired_queues)),
-    cluster(UPDATE, Code::CleanUnusedTopic, BlockingCommitted(cleaning::unused_topics)).writes(),
+    cluster(UPDATE, Code::CleanUnusedTopic, BlockingCommitted(cleaning::unused_topics))
+        .writes()
+        .all_members(),
 ];
 
 /// The row of each code; a number beyond the table where there is none.

@@ -123,7 +123,7 @@ impl Session {
     fn admit(&self, request: &Command<'_>, row: &Request) -> Result<Option<Principal>, Refusal> {
         let (broker, peer) = (&self.broker, &self.peer);
         let (config, users, source) = (broker.config.load(), &broker.state.users, peer.remote.ip());
-        if self.guard.passes_over(&config, users, request, row) {
+        if self.guard.serves_unsigned(&config, users, request, row) {
             broker.unsigned.served_remoting(source, request);
             return Ok(None);
         }
@@ -195,7 +195,7 @@ impl Session {
         }
         let certified = self.certified(request);
         let request = certified.as_ref().unwrap_or(request);
-        if !row.is_some_and(access::is_change) {
+        if !row.is_some_and(Request::is_audited) {
             return self.serve_row(request, row, to, out);
         }
         audit::Entry::of(request, self.peer.remote.ip()).watch(request.code, out, |out| {
@@ -223,7 +223,7 @@ impl Session {
             && let Some(row) = row
         {
             let slaves_are_read = self.broker.config.load().replicas.may_be_read();
-            let passes_on = row.is_for_all_members() || forward::is_due(&self.broker);
+            let passes_on = row.all_members || forward::is_due(&self.broker);
             if row.is_for_master(slaves_are_read) && passes_on {
                 return forward::to_master(&self.broker, request, &self.carry_over, out);
             }
@@ -232,7 +232,7 @@ impl Session {
                 return out.now.refuse(to, &refusal);
             }
         }
-        if row.is_some_and(Request::needs_copies)
+        if row.is_some_and(|row| row.needs_copies)
             && let Some(handed_over) = self.broker.leader.get().and_then(|it| it.handed_over())
         {
             self.sends.commit(&self.broker, out);
@@ -269,7 +269,7 @@ impl Session {
     ) {
         // What was sent before counts for what is asked after it.
         self.sends.commit(&self.broker, out);
-        if row.is_some_and(Request::needs_copies)
+        if row.is_some_and(|row| row.needs_copies)
             && let Err(refusal) = commit::may_begin(&self.broker)
         {
             return out.now.refuse(to, &refusal);
@@ -293,7 +293,7 @@ impl Session {
         }
         if let Some(leader) = self.broker.leader.get()
             && !leader.is_ready()
-            && row.is_some_and(|row| !row.is_for_replicas())
+            && row.is_some_and(|row| !row.for_replicas)
         {
             // Readers see nothing that could be taken back: the others get it first.
             let leader = leader.clone();
@@ -308,7 +308,7 @@ impl Session {
             self.carry_over.note(row.code, request);
         }
         let Self { broker, peer, threads, .. } = self;
-        let (needs, needs_copies) = (row.needs, row.needs_copies());
+        let (needs, needs_copies) = (row.needs, row.needs_copies);
         let context =
             Context { broker, peer, request, to, needs, needs_copies, principal, threads };
         row.serve(&context, out);

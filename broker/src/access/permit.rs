@@ -12,7 +12,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use crate::answer::Context;
 use crate::broker::Broker;
 
-pub(super) type Check<'c> = dyn FnMut(Named<'_>, &[Action]) -> Result<(), Refusal> + 'c;
+pub type Check<'c> = dyn FnMut(Named<'_>, &[Action]) -> Result<(), Refusal> + 'c;
 
 /// Who asks, and what for.
 #[derive(Debug, Clone)]

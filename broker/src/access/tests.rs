@@ -1,9 +1,10 @@
 //! Every request of the table, asked by everybody there may be: what is served is what the table says.
 
 use auth::{Acl, Credentials, Decision, Entry, Policy, PolicyType, Secret};
-use auth::{User, UserStatus, UserType};
+use auth::{Kind, User, UserStatus, UserType};
 use protocol::fields::Fields;
 use protocol::header::Empty;
+use protocol::request::RequestCode as Code;
 
 use super::*;
 use crate::requests::TABLE;
