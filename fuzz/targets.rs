@@ -51,14 +51,14 @@ fn frame(input: &[u8]) {
     let _ = frame_len(input);
     let mut frame = input.to_vec();
     let Ok(command) = Command::decode(&mut frame) else { return };
-    fn look<T: for<'f> Header<'f>>(command: &Command<'_>) {
+    fn read_header<T: for<'f> Header<'f>>(command: &Command<'_>) {
         let _ = command.fields.read::<T>();
     }
     let _ = command.fields.read::<Send<'_>>();
-    look::<PullMessage>(&command);
-    look::<PullMessageReply>(&command);
-    look::<UpdateConsumerOffset>(&command);
-    look::<RegisterBroker>(&command);
+    read_header::<PullMessage>(&command);
+    read_header::<PullMessageReply>(&command);
+    read_header::<UpdateConsumerOffset>(&command);
+    read_header::<RegisterBroker>(&command);
 
     let mut once = Vec::new();
     command.encode(&mut once);

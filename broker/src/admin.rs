@@ -1,4 +1,4 @@
-//! What operators ask: by subject, one file each.
+//! Admin requests, one file for each subject.
 
 pub mod cleaning;
 pub mod clients;

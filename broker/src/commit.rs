@@ -97,8 +97,8 @@ impl Future for Committed {
 #[cfg(test)]
 mod tests {
     use replication::InSync;
+    use replication::authentication::Entry;
     use replication::leader::Settings;
-    use replication::proof::Entry;
     use replication::replica_set::{Limits, Rule};
     use store::{Clock, Config, Store};
 

@@ -37,8 +37,8 @@ pub async fn run(broker: Arc<Broker>) {
         let for_step = broker.clone();
         match tokio::task::spawn_blocking(move || step(&for_step)).await {
             Ok(Ok(())) => {}
-            Ok(Err(refusal)) => warn!(error = %refusal, "cannot keep messages of compacted topics"),
-            Err(defect) => error!(%defect, "keeping messages of compacted topics met a defect"),
+            Ok(Err(refusal)) => warn!(error = %refusal, "compaction failed"),
+            Err(defect) => error!(%defect, "compaction panicked"),
         }
     }
 }
@@ -80,9 +80,9 @@ fn keep(broker: &Broker, queue: QueueRef, to: u64) -> Result<(), Refusal> {
     let (store, compaction) = (&broker.store, &broker.state.compaction);
     let keys = compaction.keys(queue);
     catch_up(store, queue, &keys, || true).map_err(unreadable)?;
-    let kept: Vec<_> = keys.lock().kept(0).filter(|(_, place)| place.position < to).collect();
-    for (offset, place) in kept {
-        let bytes = store.known_message_at(place.position).map_err(unreadable)?;
+    let kept: Vec<_> = keys.lock().kept(0).filter(|(_, location)| location.position < to).collect();
+    for (offset, location) in kept {
+        let bytes = store.known_message_at(location.position).map_err(unreadable)?;
         if let Some((outer, _)) = bytes.as_ref().and_then(|bytes| Record::decode(bytes).ok()) {
             keep_one(broker, &mut keys.lock(), offset, outer.body, to)?;
         }
@@ -131,8 +131,8 @@ fn keep_one(
     broker.store.push(&mut batch, queue, &message).map_err(crate::error::not_pushed)?;
     broker.store.append_own(&mut batch, now_ms).map_err(crate::error::refused)?;
     if let Some(stored) = batch.entries().next() {
-        let place = Location { position: stored.position, size: stored.size };
-        keys.keep(offset, key, record.body.is_empty(), place);
+        let location = Location { position: stored.position, size: stored.size };
+        keys.keep(offset, key, record.body.is_empty(), location);
     }
     Ok(())
 }

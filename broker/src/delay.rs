@@ -1,4 +1,4 @@
-//! Messages that wait for their time: delays of any length, and the delay levels.
+//! Delayed messages: timers of any length, and the delay levels.
 //!
 //! They lie in one queue of the log, where a stock broker looks for them, too. An index says which is due next; what was
 //! delivered is an event in the same group as the messages, so that neither is in the log without the other.
@@ -66,7 +66,7 @@ impl Timers {
         let (files, mut manifest) = Files::open(&config.store_root.join("ferromq/timers"))?;
         let end = manifest.runs.iter().map(|run| run.end).max().unwrap_or(0);
         if manifest.followed > max || end > store.appended_position() {
-            warn!("the index of delayed messages is of another log, and is built anew");
+            warn!("the timer index does not match the log; rebuilding it");
             manifest = timer::Manifest::default();
         }
         let index = Index::open(files, &manifest.runs, progress)?;

@@ -1,4 +1,4 @@
-//! The start and the end of a broker: open the store, listen, work; drain, flush, leave.
+//! Start and shutdown of a broker: open the store, listen, work; drain, flush, unregister.
 
 pub mod load;
 pub mod registration;
@@ -89,7 +89,7 @@ async fn start_as_master(config: Config, shutdown: Shutdown) -> anyhow::Result<R
 pub(crate) struct Ports {
     tls: Arc<Acceptor>,
     /// Held from one role to the next, until the process ends.
-    place: Mutex<Option<HeldPort>>,
+    port: Mutex<Option<HeldPort>>,
     /// Connections stay on their threads from one role to the next.
     workers: Arc<Workers>,
     /// What the store asks the broker of the moment.
@@ -99,13 +99,13 @@ pub(crate) struct Ports {
 impl Ports {
     pub(crate) fn listen(&self) -> std::io::Result<Server> {
         let ended = || std::io::Error::other("the process ends");
-        let server = self.place.lock().as_ref().ok_or_else(ended)?.server()?;
+        let server = self.port.lock().as_ref().ok_or_else(ended)?.server()?;
         Ok(server.with_tls(self.tls.clone()))
     }
 
     /// Nobody is to connect any more.
     pub(crate) fn close(&self) {
-        self.place.lock().take();
+        self.port.lock().take();
     }
 }
 
@@ -126,20 +126,20 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
         info!(
             changed = ?config.changed,
             path = %path.display(),
-            "settings that were changed while running hold over the configuration file"
+            "settings changed at run time override the configuration file"
         );
     }
     warn_of_keys(&config);
     let tls = Acceptor::new(config.tls.clone(), &[])?;
-    let place = HeldPort::take(SocketAddr::new(config.bind_ip, config.port))?;
-    config.port = place.address.port();
+    let port = HeldPort::take(SocketAddr::new(config.bind_ip, config.port))?;
+    config.port = port.address.port();
     config.values.insert("listenPort".to_owned(), config.port.to_string());
     if let Some(doubt) = doubt_of_address(&config) {
         warn!(advertised = config.address(), bound = %config.bind_ip, "{doubt}; set brokerIP1");
     }
     let answers = Arc::default();
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
-    Ok((config, Ports { tls, place: Mutex::new(Some(place)), workers, answers }))
+    Ok((config, Ports { tls, port: Mutex::new(Some(port)), workers, answers }))
 }
 
 pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result<Arc<Store>> {
@@ -295,8 +295,8 @@ async fn read_on(broker: Arc<Broker>) {
         let step = tokio::task::spawn_blocking(move || for_step.state.read_on());
         match step.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => warn!(%error, "cannot read what the master remembers"),
-            Err(defect) => error!(%defect, "reading what the master remembers met a defect"),
+            Ok(Err(error)) => warn!(%error, "cannot replay the master's state"),
+            Err(defect) => error!(%defect, "replaying the master's state panicked"),
         }
     }
 }
@@ -354,10 +354,10 @@ impl Running {
         let broker = self.broker.clone();
         tokio::task::spawn_blocking(move || {
             if let Err(error) = broker.state.pops.write(&broker.store, clock::now_ms(), true) {
-                warn!(%error, "what was popped last is not in the log; the next start finds it beside it");
+                warn!(%error, "the newest pop state is not in the log; the next start reads it from the tail file");
             }
             if let Err(error) = broker.timers.close(&broker.store, &broker.state.timers) {
-                warn!(%error, "cannot write down which messages wait; the next start finds them in the log");
+                warn!(%error, "cannot save the timer index; the next start rebuilds it from the log");
             }
         })
         .await?;
@@ -379,10 +379,10 @@ fn warn_of_keys(config: &Config) {
         warn!(keys = tuning.join(" "), "keys that only tune a JVM have no effect");
     }
     if !unserved.is_empty() {
-        warn!(keys = unserved.join(" "), "keys of what is not served yet have no effect");
+        warn!(keys = unserved.join(" "), "keys of unsupported features have no effect");
     }
     if !config.passed_over.is_empty() {
-        warn!(keys = config.passed_over.join(" "), "keys of older brokers are passed over");
+        warn!(keys = config.passed_over.join(" "), "keys of older brokers are ignored");
     }
 }
 
@@ -401,7 +401,7 @@ fn doubt_of_address(config: &Config) -> Option<&'static str> {
         .then_some("clients on other machines are told an address they cannot reach")
 }
 
-/// Brings what was popped and settled into the log.
+/// Brings what was popped and acknowledged into the log.
 async fn write_pops(broker: Arc<Broker>) {
     /// Steps left out while there is nothing to write: only sweeps need them then, and have time.
     const RESTS_MAX: u32 = 20;
@@ -429,8 +429,8 @@ async fn write_pops(broker: Arc<Broker>) {
         });
         match step.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => warn!(%error, "cannot write what was popped"),
-            Err(defect) => error!(%defect, "writing what was popped met a defect"),
+            Ok(Err(error)) => warn!(%error, "cannot write the pop state"),
+            Err(defect) => error!(%defect, "writing the pop state panicked"),
         }
     }
 }
@@ -453,7 +453,7 @@ async fn expire_clients(broker: Arc<Broker>) {
             && !broker.follows
             && let Err(refusal) = broker.record(&unlocked)
         {
-            warn!(reason = %refusal.remark, "cannot write down that locks have ended");
+            warn!(reason = %refusal.remark, "cannot record expired queue locks");
         }
         debug_assert!(SAMPLE_PERIOD == EXPIRY_PERIOD, "one tick serves both");
         broker.stats.sample(clock::now_ms());
@@ -484,14 +484,14 @@ async fn write_files(broker: Arc<Broker>, root: PathBuf) {
         let (for_step, for_root) = (broker.clone(), root.clone());
         let step = tokio::task::spawn_blocking(move || {
             if let Err(error) = write_once(&for_step, &for_root, &mut writer, with_offsets) {
-                warn!(%error, "cannot write the files of the state; the log has it all");
+                warn!(%error, "cannot write config/*.json; the log has the whole state");
             }
             writer
         });
         match step.await {
             Ok(again) => writer = again,
             Err(defect) => {
-                error!(%defect, "writing the files of the state met a defect");
+                error!(%defect, "writing config/*.json panicked");
                 writer = Writer::default();
             }
         }

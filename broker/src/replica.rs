@@ -38,11 +38,11 @@ use crate::state::follower_tables::FollowerTables;
 /// How long what used a store may take to let go of it.
 const LEAVE_MAX: Duration = Duration::from_secs(10);
 const A_MOMENT: Duration = Duration::from_millis(5);
-/// How long a broker that ends passes on what clients with an old route want: by then they have asked for a new one.
-const PASSES_ON_MAX: Duration = Duration::from_secs(31);
+/// How long a broker that ends forwards what clients with an old route want: by then they have asked for a new one.
+const FORWARDING_MAX: Duration = Duration::from_secs(31);
 /// And how long it waits for the first of them.
-const PASSES_ON_MIN: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(100);
+const FORWARDING_MIN: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Runs a broker that has a role in a group until it is `told` to end and the group can do without it. `begun` is given the
 /// handle that tells the role, and by which a controller changes it, and what knows the broker of the moment.
@@ -85,7 +85,7 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
             let answers = host.ports.answers.clone();
             tokio::spawn(async move {
                 if listening.await {
-                    pass_on_the_rest(&answers).await;
+                    forward_the_rest(&answers).await;
                 }
                 shutdown.cancel();
             });
@@ -112,13 +112,13 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
 }
 
 /// Serves clients that do not know yet who is master now.
-async fn pass_on_the_rest(answers: &Answers) {
+async fn forward_the_rest(answers: &Answers) {
     let goes_on =
         || answers.broker().is_some_and(|broker| broker.forwarding.goes_on(clock::now_ms()));
     let begun = clock::instant();
-    tokio::time::sleep(PASSES_ON_MIN).await;
-    while goes_on() && begun.elapsed() < PASSES_ON_MAX {
-        tokio::time::sleep(LOOK).await;
+    tokio::time::sleep(FORWARDING_MIN).await;
+    while goes_on() && begun.elapsed() < FORWARDING_MAX {
+        tokio::time::sleep(POLL_PERIOD).await;
     }
 }
 
@@ -163,7 +163,7 @@ enum Next {
 impl Host {
     async fn run(&mut self, mut order: Order) -> Result<()> {
         let mut store = {
-            let _life = self.config.replicas.by_controller.then(|| self.pass_on_meanwhile());
+            let _life = self.config.replicas.by_controller.then(|| self.forward_meanwhile());
             process::open_store(&self.config, &self.ports).await?
         };
         let mut done = None;
@@ -213,12 +213,12 @@ impl Host {
         store.follow();
         self.replica.is_now(Role::Waiting, store, None);
         answer(done, Ok(()));
-        let _life = self.pass_on_meanwhile();
+        let _life = self.forward_meanwhile();
         self.next_order().await
     }
 
     /// Has clients served by the master, once that is known, until what this returns is dropped.
-    fn pass_on_meanwhile(&self) -> DropGuard {
+    fn forward_meanwhile(&self) -> DropGuard {
         let life = self.shutdown.child_token();
         match Connector::new(&self.config.tls) {
             Ok(tls) => {
@@ -402,7 +402,7 @@ fn forget_derived(root: &Path) {
     if let Err(error) = std::fs::remove_dir_all(&timers)
         && error.kind() != std::io::ErrorKind::NotFound
     {
-        warn!(path = %timers.display(), %error, "cannot remove what the log does not say any more");
+        warn!(path = %timers.display(), %error, "cannot remove outdated state files");
     }
     let tables = files::FILES
         .iter()
@@ -417,7 +417,7 @@ fn forget_derived(root: &Path) {
     for name in tables.chain(ours.map(str::to_owned)) {
         match std::fs::remove_file(root.join(&name)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                warn!(name, %error, "cannot remove what the log does not say any more");
+                warn!(name, %error, "cannot remove outdated state files");
             }
             _ => {}
         }
@@ -433,7 +433,7 @@ fn put_aside(config: &Config) -> Result<()> {
             .with_context(|| format!("cannot remove {}", aside.display()))?;
     }
     std::fs::rename(&log, &aside).with_context(|| format!("cannot move {}", log.display()))?;
-    warn!(path = %aside.display(), "the log that was here is put aside; it may be deleted");
+    warn!(path = %aside.display(), "the old log was moved aside; it may be deleted");
     for derived in ["ferromq", "epochFileCheckpoint"] {
         let path = config.store_root.join(derived);
         let gone = if path.is_dir() {

@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tracing::error;
 
 use crate::access::connections::ConnectionPermit;
-use crate::access::{self, Guard, quotas};
+use crate::access::{Guard, quotas};
 use crate::answer::{Context, THREADS_PER_CONNECTION_MAX};
 use crate::broker::Broker;
 use crate::commit;
@@ -46,7 +46,7 @@ pub struct Session {
     /// Since when sends wait that came too soon.
     slowed: Option<Instant>,
     /// Among the connections of whoever asked last.
-    place: Option<ConnectionPermit>,
+    permit: Option<ConnectionPermit>,
     /// What this broker serves first in its next role.
     carry_over: CarryOver,
 }
@@ -65,7 +65,7 @@ impl Service for Broker {
             held: None,
             behind_since: None,
             slowed: None,
-            place: None,
+            permit: None,
             carry_over: CarryOver::default(),
         }
     }
@@ -77,7 +77,7 @@ impl connection::Session for Session {
         // A defect ends the request that met it, nothing else.
         let outcome = catch_unwind(AssertUnwindSafe(|| self.serve(&request, to, out)));
         if outcome.is_err() {
-            error!(code = request.code, peer = %self.peer.remote, "a request met a defect");
+            error!(code = request.code, peer = %self.peer.remote, "a request panicked");
             let refusal = crate::error::defect();
             out.now.refuse(to, &refusal);
             self.sends.abandon(&refusal, out);
@@ -140,10 +140,10 @@ impl Session {
     }
 
     /// One connection more for whoever asks.
-    fn take_place(&mut self, principal: &Principal) -> Result<(), Refusal> {
-        if self.place.as_ref().is_none_or(|place| !place.is_of(principal.name())) {
+    fn take_permit(&mut self, principal: &Principal) -> Result<(), Refusal> {
+        if self.permit.as_ref().is_none_or(|permit| !permit.is_of(principal.name())) {
             let max = self.broker.config.load().quotas.connections(principal.name());
-            self.place =
+            self.permit =
                 Some(ConnectionPermit::take(&self.broker.connections, principal.name(), max)?);
         }
         Ok(())
@@ -223,8 +223,8 @@ impl Session {
             && let Some(row) = row
         {
             let slaves_are_read = self.broker.config.load().replicas.may_be_read();
-            let passes_on = row.all_members || forward::is_due(&self.broker);
-            if row.is_for_master(slaves_are_read) && passes_on {
+            let forwards = row.all_members || forward::is_due(&self.broker);
+            if row.is_for_master(slaves_are_read) && forwards {
                 return forward::to_master(&self.broker, request, &self.carry_over, out);
             }
             if row.is_for_master(true) {
@@ -245,7 +245,7 @@ impl Session {
             return;
         }
         if let Some(principal) = &principal
-            && let Err(refusal) = self.take_place(principal)
+            && let Err(refusal) = self.take_permit(principal)
         {
             return out.now.refuse(to, &refusal);
         }

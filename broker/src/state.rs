@@ -1,4 +1,4 @@
-//! What a broker remembers: tables that are folded from events of the log, and from RocketMQ's files.
+//! What a broker remembers: tables that are replayed from events of the log, and from RocketMQ's files.
 //!
 //! It imports nothing that serves requests, so a replica keeps it up to date without clients.
 
@@ -170,7 +170,7 @@ impl State {
             }
         })?;
         if found.is_replaced() {
-            warn!("another broker has changed the files of the state; they win over the log");
+            warn!("another broker has changed config/*.json; they override the log");
             self.forget_for(&found, now_ms);
             self.take_files(&found, now_ms, |replaced, _| replaced);
         }
@@ -218,7 +218,7 @@ impl State {
         match self.journal.record(&self.store, &missing, now_ms, make) {
             // Every start makes them where they are missing, so they need not be in the log.
             Err(error) if error.is_passing() => {
-                warn!(%error, "cannot write down the topics of the broker's own");
+                warn!(%error, "cannot record the system topics");
                 make();
                 Ok(())
             }
@@ -401,14 +401,14 @@ impl State {
         if self.pops.forget(group, topic, now_ms)
             && let Err(error) = self.pops.journal.flush(&self.store, now_ms)
         {
-            warn!(group, topic, %error, "cannot write that nobody pops any more");
+            warn!(group, topic, %error, "cannot record the removal of pop state");
         }
     }
 
     /// A group was told to go on from somewhere else, which counts for what it pops, too.
     fn move_pops(&self, group: &str, topic: &str, queue_id: i32, to: i64, now_ms: i64) {
         let event = |ledger: &pops::ledger::Ledger| {
-            // What is held, or settled beyond, comes again, too.
+            // What is held, or acknowledged beyond, comes again, too.
             let is_there = ledger.committed() == to && ledger.next() == to;
             (!is_there).then_some(PopEvent::Moved { to, at_ms: now_ms })
         };
@@ -419,7 +419,7 @@ impl State {
             flushed.map_err(unwritten)
         });
         if let Err(error) = written {
-            warn!(group, topic, queue_id, to, %error, "cannot write that a group that pops was moved");
+            warn!(group, topic, queue_id, to, %error, "cannot record an offset reset in the pop state");
         }
     }
 

@@ -155,7 +155,7 @@ impl Stage {
 }
 
 #[tokio::test]
-async fn a_broker_starts_on_a_full_disk_and_what_was_popped_is_settled_there() {
+async fn a_broker_starts_on_a_full_disk_and_what_was_popped_is_acknowledged_there() {
     let stage = Stage::on(tempfile::tempdir().unwrap(), ROOM);
     stage.topic().await;
     for _ in 0..8 {
@@ -172,7 +172,7 @@ async fn a_broker_starts_on_a_full_disk_and_what_was_popped_is_settled_there() {
         stage = stage.again(available_bytes).await;
         let refused = ReplyCode::ServiceNotAvailable.to_wire();
         assert_eq!(stage.send(b"x").await, refused, "{available_bytes}");
-        assert_eq!(stage.pop().await, [], "all are hidden or settled");
+        assert_eq!(stage.pop().await, [], "all are hidden or acknowledged");
         assert_eq!(stage.ack(&got[at]).await, 0, "{available_bytes}");
     }
     let stage = stage.again(ROOM).await;

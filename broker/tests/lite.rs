@@ -208,7 +208,7 @@ async fn a_client_gets_what_comes_to_its_lite_topics_in_order_and_once() {
     let early = stage.pop(0, 60_000).await;
     assert_eq!(bodies(&early), "early:0");
     assert_eq!(stage.pop(0, 60_000).await, []);
-    // Another lite topic goes on; this one waits until its message is settled.
+    // Another lite topic goes on; this one waits until its message is acknowledged.
     let (woken, ()) = tokio::join!(stage.pop(50_000, 60_000), async {
         stage.say("s1", "late").await;
         stage.say("other", "nobody subscribes").await;
@@ -218,7 +218,7 @@ async fn a_client_gets_what_comes_to_its_lite_topics_in_order_and_once() {
     let (late, acked) = tokio::join!(stage.pop(50_000, 60_000), stage.ack(&early[0]));
     assert_eq!((bodies(&late).as_str(), acked), ("late:0", 0));
 
-    // What is not settled comes again after a restart, when its time is over, and what is does not.
+    // What is not acknowledged comes again after a restart, when its time is over, and what is does not.
     let hide = ChangeInvisibleTime {
         consumer_group: GROUP.to_owned(),
         topic: PARENT.to_owned(),

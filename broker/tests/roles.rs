@@ -275,7 +275,7 @@ async fn users_and_groups_may_be_changed_at_every_member_as_stock_tools_do() {
         let request = DeleteAcl { subject: subject(), policy_type: None, resource: None };
         pool.ask(address, &request, Vec::new(), WAIT).await.unwrap();
     }
-    // The group that was made again meanwhile stays, whenever the slave passes on what it was asked.
+    // The group that was made again meanwhile stays, whenever the slave forwards what it was asked.
     let make = || {
         pool.ask_plain(&members[0].address, RequestCode::UpdateSubscriptionGroup, group("g"), WAIT)
     };

@@ -1,4 +1,4 @@
-//! Sends that are called at the same time share a request.
+//! Automatic batching: sends that are called at the same time share a request.
 //!
 //! The first one lets every other task have its turn before it leaves. On an idle client that takes no time, and on a busy
 //! one many come along: those whose answers came with the same request go on, and send again, together.

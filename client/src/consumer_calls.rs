@@ -1,4 +1,4 @@
-//! The calls of a consumer: receive, acknowledge, hide for longer, give up.
+//! The calls of a consumer: receive, acknowledge, change the invisible time, forward to the dead letters.
 
 use std::time::Duration;
 
@@ -123,7 +123,7 @@ async fn follow(
                 return Ok(false);
             }
             Err(_) => {
-                warn!("a receive came to a halt before its end");
+                warn!("a receive stalled");
                 return Ok(false);
             }
         }

@@ -481,7 +481,7 @@ impl Core {
                 if status.code == Code::UnrecognizedClientType as i32 {
                     session.introduce_again();
                 } else if let Err(error) = error::check(Some(&status), "") {
-                    warn!(proxy = %session.address, %error, "a heartbeat was not taken");
+                    warn!(proxy = %session.address, %error, "a heartbeat failed");
                 }
             }
             Ok(Err(status)) => debug!(proxy = %session.address, %status, "no heartbeat"),

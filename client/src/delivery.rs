@@ -1,4 +1,4 @@
-//! A message that was received, with what is needed to settle it.
+//! A message that was received, with what is needed to acknowledge it.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -31,7 +31,7 @@ pub struct Delivery {
     pub attempt: u32,
     pub queue_id: i32,
     pub queue_offset: i64,
-    /// What settles it.
+    /// What acknowledges it.
     pub receipt_handle: String,
     /// Where it came from; receipts are renewed there.
     pub(crate) proxy: Address,

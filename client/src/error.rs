@@ -29,8 +29,10 @@ pub enum Error {
     Unauthenticated { reason: String },
     #[error("this is not allowed with these credentials ({reason}); ask for the permission")]
     Forbidden { reason: String },
-    /// The message was settled already, or its time ran out and it is delivered again.
-    #[error("the receipt is no longer valid ({reason}); the message is settled or comes again")]
+    /// The message was acknowledged already, or its time ran out and it is delivered again.
+    #[error(
+        "the receipt is no longer valid ({reason}); the message is acknowledged or comes again"
+    )]
     ReceiptInvalid { reason: String },
     #[error("the topic does not take messages of this type ({reason}); use the topic made for it")]
     WrongMessageType { reason: String },

@@ -1,13 +1,14 @@
 #![doc = include_str!("../README.md")]
 
+mod batch;
 mod body;
+mod consumer_calls;
 mod core;
 mod credentials;
 mod delivery;
 mod dial;
 mod endpoints;
 mod error;
-mod gather;
 mod id;
 pub mod message;
 mod name;
@@ -18,7 +19,6 @@ mod retry;
 mod route;
 mod session;
 mod settings;
-mod settle;
 pub mod simple;
 pub mod timers;
 mod transaction;

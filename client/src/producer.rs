@@ -15,11 +15,11 @@ use tokio::task::JoinSet;
 use tokio_util::sync::DropGuard;
 use tracing::{Instrument as _, debug, debug_span, warn};
 
+use crate::batch::{Gathering, Joined};
 use crate::core::Core;
 use crate::delivery::Delivery;
 use crate::endpoints::Address;
 use crate::error::{self, Error};
-use crate::gather::{Gathering, Joined};
 use crate::message::{Envelope, Message};
 use crate::name::Topic;
 use crate::options::Options;

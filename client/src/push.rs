@@ -1,4 +1,4 @@
-//! A consumer that calls a listener with each message, and settles it by what the listener says.
+//! A consumer that calls a listener with each message, and acknowledges or retries it as the listener says.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -25,7 +25,7 @@ use crate::session::{Heard, Stub};
 use crate::settings::{Agreed, Filter, Role};
 use crate::simple::consumer_role;
 use cache::{Amount, Cache};
-use consume::{Consumption, Listener};
+use consume::{ConsumeService, Listener};
 use queue::Reader;
 
 mod cache;
@@ -185,7 +185,7 @@ impl Builder {
         let (acks, done) = mpsc::channel(self.limits.messages.min(CACHED_MESSAGES));
         let consuming = TaskTracker::new();
         let receiving = core.stop.child_token();
-        let consumption = Consumption {
+        let service = ConsumeService {
             core: core.clone(),
             receiving: receiving.clone(),
             group,
@@ -196,10 +196,10 @@ impl Builder {
         };
         let subscriptions = Arc::new(RwLock::new(subscriptions));
         let changed = Arc::new(Notify::new());
-        core.tasks.spawn(consumption.clone().acknowledge_all(done));
-        core.tasks.spawn(verify(consumption.clone(), asked));
+        core.tasks.spawn(service.clone().acknowledge_all(done));
+        core.tasks.spawn(verify(service.clone(), asked));
         let assignments = Assignments {
-            consumption,
+            service,
             subscriptions: subscriptions.clone(),
             limits: self.limits,
             stop: receiving.clone(),
@@ -224,7 +224,7 @@ type Key = (Topic, String, i32);
 
 /// Which queues are read.
 struct Assignments {
-    consumption: Consumption,
+    service: ConsumeService,
     subscriptions: Arc<RwLock<BTreeMap<Topic, Filter>>>,
     limits: Amount,
     stop: CancellationToken,
@@ -256,10 +256,10 @@ impl Assignments {
     }
 
     async fn ask(&self, topic: &Topic) -> Result<Vec<grpc::MessageQueue>, Error> {
-        let core = &self.consumption.core;
+        let core = &self.service.core;
         let request = grpc::QueryAssignmentRequest {
             topic: Some(core.resource(topic.as_str())),
-            group: Some(core.resource(self.consumption.group.as_str())),
+            group: Some(core.resource(self.service.group.as_str())),
             endpoints: Some(core.options.endpoints.to_wire()),
         };
         let call = |mut stub: Stub, request| async move {
@@ -288,7 +288,7 @@ impl Assignments {
             let stop = self.stop.child_token();
             self.readers.insert(key, (filter.clone(), stop.clone()));
             let reader = Reader {
-                consumption: self.consumption.clone(),
+                service: self.service.clone(),
                 queue,
                 filter: filter.clone(),
                 limits: self.limits,
@@ -296,7 +296,7 @@ impl Assignments {
                 cache: Arc::new(Cache::default()),
                 stop,
             };
-            self.consumption.core.tasks.spawn(reader.run());
+            self.service.core.tasks.spawn(reader.run());
         }
         self.queues.store(self.readers.len(), Ordering::Relaxed);
     }
@@ -315,28 +315,28 @@ impl Assignments {
 }
 
 /// Has the listener try messages that an operator sends, and tells how it went.
-async fn verify(consumption: Consumption, mut asked: mpsc::Receiver<Heard>) {
+async fn verify(service: ConsumeService, mut asked: mpsc::Receiver<Heard>) {
     loop {
         let heard = tokio::select! {
             heard = asked.recv() => heard,
-            () = consumption.core.stop.cancelled() => return,
+            () = service.core.stop.cancelled() => return,
         };
         let Some(heard) = heard else { return };
         let Command::VerifyMessageCommand(command) = &heard.command else { continue };
         let result = grpc::VerifyMessageResult { nonce: command.nonce.clone() };
         let message = command.message.clone().unwrap_or_default();
         let (delivery, damage) = Delivery::open(message, &heard.proxy);
-        let code = match (consumption.core.agreed().fifo, damage) {
+        let code = match (service.core.agreed().fifo, damage) {
             (true, _) => Code::VerifyFifoMessageUnsupported,
             (false, Some(_)) => Code::MessageCorrupted,
             (false, None) => {
                 let delivery = Arc::new(delivery);
                 tokio::select! {
-                    outcome = consumption.listen(&delivery) => match outcome {
+                    outcome = service.listen(&delivery) => match outcome {
                         Outcome::Success => Code::Ok,
                         Outcome::Failure => Code::FailedToConsumeMessage,
                     },
-                    () = consumption.core.stop.cancelled() => return,
+                    () = service.core.stop.cancelled() => return,
                 }
             }
         };

@@ -200,7 +200,7 @@ pub(crate) async fn keep(
         }
         match hub.dialler.channel(&session.address) {
             Ok(channel) => session.stub.store(Arc::new(stub(channel))),
-            Err(error) => warn!(proxy = %session.address, %error, "cannot be dialled"),
+            Err(error) => warn!(proxy = %session.address, %error, "cannot connect"),
         }
         if was_up {
             session.set(State::Connecting, &hub);

@@ -1,4 +1,4 @@
-//! A consumer that asks for messages and settles each when it likes.
+//! A consumer that asks for messages and acknowledges each when it likes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use parking_lot::RwLock;
 use tokio_util::sync::DropGuard;
 use tracing::warn;
 
+use crate::consumer_calls::{self, Wanted};
 use crate::core::Core;
 use crate::delivery::Delivery;
 use crate::error::Error;
 use crate::name::{Group, Topic};
 use crate::options::Options;
 use crate::settings::{Agreed, Filter, LONG_POLLING_MAX, Role};
-use crate::settle::{self, Wanted};
 
 const AWAIT: Duration = Duration::from_secs(15);
 const INVISIBLE_MAX: Duration = Duration::from_secs(12 * 3600);
@@ -83,7 +83,7 @@ impl SimpleConsumer {
             polling: self.await_duration,
             attempt_id: None,
         };
-        let received = settle::receive(&self.core, wanted).await?;
+        let received = consumer_calls::receive(&self.core, wanted).await?;
         for (delivery, damage) in &received.damaged {
             // It comes again, and in the end it is a dead letter.
             warn!(%topic, delivery.message_id, damage, "leaving out a damaged message");
@@ -93,7 +93,8 @@ impl SimpleConsumer {
 
     /// Says that a message has been dealt with.
     pub async fn ack(&self, delivery: &Delivery) -> Result<(), Error> {
-        let outcomes = settle::acknowledge(&self.core, self.group.as_str(), &[delivery]).await?;
+        let outcomes =
+            consumer_calls::acknowledge(&self.core, self.group.as_str(), &[delivery]).await?;
         outcomes.into_iter().collect()
     }
 
@@ -105,16 +106,16 @@ impl SimpleConsumer {
             groups.entry((&delivery.topic, &delivery.proxy)).or_default().push(at);
         }
         let mut outcomes: Vec<Result<(), Error>> = vec![Ok(()); deliveries.len()];
-        for places in groups.into_values() {
-            let some: Vec<&Delivery> = places.iter().map(|at| &deliveries[*at]).collect();
-            match settle::acknowledge(&self.core, self.group.as_str(), &some).await {
+        for indexes in groups.into_values() {
+            let some: Vec<&Delivery> = indexes.iter().map(|at| &deliveries[*at]).collect();
+            match consumer_calls::acknowledge(&self.core, self.group.as_str(), &some).await {
                 Ok(each) => {
-                    for (at, outcome) in places.into_iter().zip(each) {
+                    for (at, outcome) in indexes.into_iter().zip(each) {
                         outcomes[at] = outcome;
                     }
                 }
                 Err(error) => {
-                    for at in places {
+                    for at in indexes {
                         outcomes[at] = Err(error.clone());
                     }
                 }
@@ -132,7 +133,7 @@ impl SimpleConsumer {
     ) -> Result<(), Error> {
         check_invisible(invisible)?;
         let group = self.group.as_str();
-        let handle = settle::hide(&self.core, group, delivery, invisible).await?;
+        let handle = consumer_calls::hide(&self.core, group, delivery, invisible).await?;
         delivery.receipt_handle = handle;
         Ok(())
     }

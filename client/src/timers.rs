@@ -1,4 +1,4 @@
-//! Messages that wait for their time, for whoever looks after a cluster: which ones there are, and taking them back.
+//! Lists and cancels pending delayed messages.
 //!
 //! Brokers are asked themselves, over the remoting protocol; producers take back their own messages with
 //! [`Producer::recall`](crate::Producer::recall).

@@ -1,4 +1,4 @@
-//! A message that waits for its sender to say whether it counts.
+//! A transactional message, until its sender commits it or rolls it back.
 
 use std::sync::Arc;
 

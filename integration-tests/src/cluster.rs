@@ -256,7 +256,7 @@ impl Cluster {
     }
 
     /// Where clients find it.
-    pub fn place(&self, tls: bool) -> Deployment {
+    pub fn deployment(&self, tls: bool) -> Deployment {
         let endpoints = self.proxy.to_string();
         Deployment { side: Side::Ours, nameserver: self.nameserver, endpoints, tls }
     }

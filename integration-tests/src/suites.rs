@@ -152,17 +152,17 @@ fn exception(side: Side, client: &str, case: &str) -> Option<&'static str> {
 /// machine a case may run out of patience. What is wrong with a server fails twice.
 pub fn run(
     client: &str,
-    place: &Deployment,
+    deployment: &Deployment,
     only: &[&str],
 ) -> Result<BTreeMap<&'static str, Outcome>> {
     let offered = offered(client)?;
     let wanted = |case: &&Case| only.is_empty() || only.contains(&case.name);
     let wanted: Vec<Case> = offered.iter().filter(wanted).copied().collect();
-    let mut outcomes = attempt(client, place, &wanted)?;
+    let mut outcomes = attempt(client, deployment, &wanted)?;
     let failed = |case: &&Case| matches!(outcomes.get(case.name), Some(Outcome::Failed(_)));
     let failed: Vec<Case> = wanted.iter().filter(failed).copied().collect();
     if (1..=TRIED_AGAIN_MAX).contains(&failed.len()) {
-        outcomes.extend(attempt(client, place, &failed)?);
+        outcomes.extend(attempt(client, deployment, &failed)?);
     }
     Ok(outcomes)
 }
@@ -170,7 +170,7 @@ pub fn run(
 /// Runs these clients' suites, `LANES` of them at a time, in the order given.
 pub fn run_all(
     clients: &[&'static str],
-    place: &Deployment,
+    deployment: &Deployment,
     only: &[&str],
 ) -> Result<Vec<(&'static str, BTreeMap<&'static str, Outcome>)>> {
     let next = AtomicUsize::new(0);
@@ -179,7 +179,7 @@ pub fn run_all(
         for _ in 0..LANES {
             scope.spawn(|| {
                 while let Some(client) = clients.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let outcomes = run(client, place, only);
+                    let outcomes = run(client, deployment, only);
                     done.lock().unwrap_or_else(PoisonError::into_inner).insert(*client, outcomes);
                 }
             });
@@ -205,17 +205,17 @@ pub fn offered(client: &str) -> Result<Vec<Case>> {
 
 fn attempt(
     client: &str,
-    place: &Deployment,
+    deployment: &Deployment,
     cases: &[Case],
 ) -> Result<BTreeMap<&'static str, Outcome>> {
     let run = format!("{:x}", rand::random::<u32>());
     // Python understands only the customized waits, Node only the exponential ones.
     let waits = if client.starts_with("python") { Waits::Listed } else { Waits::Growing };
-    prepare(place.nameserver, &run, cases, waits)?;
+    prepare(deployment.nameserver, &run, cases, waits)?;
     let names: Vec<&str> = cases.iter().map(|case| case.name).collect();
     let only = names.join(",");
-    let mut args = vec!["--endpoints", &place.endpoints, "--run", &run, "--only", &only];
-    if place.tls {
+    let mut args = vec!["--endpoints", &deployment.endpoints, "--run", &run, "--only", &only];
+    if deployment.tls {
         args.push("--tls");
     }
     let (said, _) = script(client, &args)?;
@@ -228,7 +228,7 @@ fn attempt(
     for case in cases {
         let passed = said.lines().any(|line| is_about(line, "PASS ", case.name, ' '));
         let failed = said.lines().find(|line| is_about(line, "FAIL ", case.name, ':'));
-        let why = exception(place.side, client, case.name);
+        let why = exception(deployment.side, client, case.name);
         let outcome = match (passed, failed, why) {
             (true, _, why) if why.is_none_or(|why| why.starts_with(SOMETIMES)) => Outcome::Passed,
             (true, _, _) => Outcome::Unexpected,

@@ -102,12 +102,12 @@ impl Remembered {
         ask::make_group(wire, "readers").unwrap();
         assert_eq!(lock(wire, "first"), 1);
 
-        for body in ["settled", "in hand", "new"] {
+        for body in ["acknowledged", "in hand", "new"] {
             let sent = wire.call(ask::plain_send("popped", 0, body.as_bytes())).unwrap();
             assert_eq!(sent.code, 0, "{:?}", sent.remark);
         }
         let (reply, popped) = pop(wire, 2);
-        assert_eq!(popped, ["settled", "in hand"]);
+        assert_eq!(popped, ["acknowledged", "in hand"]);
         let reply = reply.unwrap();
         let handle = |offset: i64| AckMessage {
             consumer_group: "poppers".to_owned(),
@@ -161,7 +161,7 @@ impl Remembered {
         assert_eq!(wire.ask(&ask::query_offset(&self.consumed)).unwrap().0.offset, 2);
         assert_eq!(lock(wire, "second"), 0, "the queue is another client's");
         assert_eq!(lock(wire, "first"), 1);
-        assert_eq!(pop(wire, 32).1, ["new"], "what is settled or in hand does not come again");
+        assert_eq!(pop(wire, 32).1, ["new"], "what is acknowledged or in hand does not come again");
         wire.ask(&self.popped).expect("the handle is as good as before");
         let (_, commit_log_offset) = id::decode_offset_id(&self.half.msg_id).unwrap();
         let end = EndTransaction {
@@ -192,7 +192,7 @@ fn switch_under_a_client(demo: &Demo) {
     let heartbeat = br#"{"clientID":"stays","consumerDataSet":[{"groupName":"readers"}]}"#;
     wire.ask_plain(RequestCode::Heartbeat, heartbeat.to_vec()).unwrap();
     until("a switch", || switch_master(&demo.controllers).ok()).unwrap();
-    until("a send that is passed on", || {
+    until("a send that is forwarded", || {
         let reply = wire.call(ask::plain_send("switched", 0, b"x")).expect("it stays connected");
         let stored: SendMessageReply = reply.fields.read().ok()?;
         (id::decode_offset_id(&stored.msg_id).unwrap().0 != before).then_some(())
@@ -221,7 +221,7 @@ fn killed_masters_are_replaced_and_nothing_is_forgotten() {
         // The one that was killed has come back, follows, and may become master again.
         master = demo.master().unwrap();
     }
-    // Told to end, a master hands over first, and passes on what comes by the old route until nobody does any more.
+    // Told to end, a master hands over first, and forwards what comes by the old route until nobody does any more.
     let before = master_address(demo.nameserver).unwrap();
     kill_process(master.pid, Signal::TERM).unwrap();
     let mut gap = Duration::ZERO;

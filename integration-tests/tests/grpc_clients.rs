@@ -26,8 +26,8 @@ const SAMPLE: [&str; 8] = [
 const TLS_CLIENTS: [&str; 3] = ["java-5.2.0", "java-5.0.7", "go-5.1.4"];
 
 /// Runs the cases and demands that each ended as it should, and that no process of ours complained.
-fn passes(clients: &[&'static str], place: &Deployment, only: &[&str], ours: &[Process]) {
-    let results = suites::run_all(clients, place, only).unwrap();
+fn passes(clients: &[&'static str], deployment: &Deployment, only: &[&str], ours: &[Process]) {
+    let results = suites::run_all(clients, deployment, only).unwrap();
     println!("{}", suites::table(&results));
     let mut wrong = String::new();
     for (client, outcomes) in &results {
@@ -48,7 +48,7 @@ fn again() -> &'static [&'static str] {
     if stock::is_sample() { &SAMPLE } else { &[] }
 }
 
-fn place(side: Side, nameserver: SocketAddr, proxy: SocketAddr) -> Deployment {
+fn deployment(side: Side, nameserver: SocketAddr, proxy: SocketAddr) -> Deployment {
     Deployment { side, nameserver, endpoints: proxy.to_string(), tls: false }
 }
 
@@ -59,8 +59,8 @@ fn every_client_works_with_a_proxy_before_a_broker() {
     }
     let cluster = Cluster::start().unwrap();
     let all = CLIENTS.map(|(name, _)| name);
-    passes(&all, &cluster.place(false), &[], &cluster.processes);
-    passes(&TLS_CLIENTS, &cluster.place(true), &SAMPLE, &cluster.processes);
+    passes(&all, &cluster.deployment(false), &[], &cluster.processes);
+    passes(&TLS_CLIENTS, &cluster.deployment(true), &SAMPLE, &cluster.processes);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_client_may_be_given_several_proxies() {
     }
     let cluster = Cluster::start().unwrap();
     let (_second, other) = cluster::proxy(cluster.nameserver, &[]).unwrap();
-    let mut here = cluster.place(false);
+    let mut here = cluster.deployment(false);
     here.endpoints = format!("{};{other}", here.endpoints);
     let some = ["send", "simple-ack", "push"];
     passes(&["python-5.1.2", "java-5.2.0"], &here, &some, &cluster.processes);
@@ -94,7 +94,7 @@ fn our_proxy_works_before_a_stock_broker() {
     let (_broker_process, _) =
         stock::broker_with(&home, nameserver, "stock-broker", &settings).unwrap();
     let (proxy_process, proxy) = cluster::proxy(nameserver, &[]).unwrap();
-    let here = place(Side::OurProxy, nameserver, proxy);
+    let here = deployment(Side::OurProxy, nameserver, proxy);
     passes(&["java-5.2.0", "python-5.1.2"], &here, again(), &[proxy_process]);
 }
 
@@ -109,6 +109,6 @@ fn a_stock_proxy_works_before_our_broker() {
     let (broker_process, _) =
         cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &filters).unwrap();
     let (_proxy_process, proxy) = stock::proxy(&data.path().join("proxy"), nameserver).unwrap();
-    let here = place(Side::StockProxy, nameserver, proxy);
+    let here = deployment(Side::StockProxy, nameserver, proxy);
     passes(&["java-5.2.0", "python-5.1.2"], &here, again(), &[name_server, broker_process]);
 }

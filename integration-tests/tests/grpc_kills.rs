@@ -38,7 +38,7 @@ struct History {
 impl History {
     fn of(load: &Process) -> Self {
         let mut history = Self::default();
-        let mut settled = HashSet::new();
+        let mut acked = HashSet::new();
         for line in load.said().lines() {
             let mut words = line.split(' ');
             let (Some(at), Some(what), Some(body)) = (words.next(), words.next(), words.next())
@@ -51,13 +51,13 @@ impl History {
             match what {
                 "sent" => history.sent.push((at, body)),
                 "acked" => {
-                    settled.insert(body.clone());
+                    acked.insert(body.clone());
                     history.acked.push((at, body));
                 }
                 "got" => {
                     // As attempt 1 it is the same text stored twice: sent again when no answer came.
                     let again = words.next() != Some("1");
-                    history.back += usize::from(again && settled.contains(&body));
+                    history.back += usize::from(again && acked.contains(&body));
                     *history.got.entry(body).or_default() += 1;
                 }
                 _ => {}

@@ -1,4 +1,4 @@
-//! Who asks, and whether they may. The users are those of the brokers that are registered here.
+//! Authentication and authorization, with the users of the brokers that are registered here.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -281,7 +281,7 @@ mod tests {
     fn a_value_is_found_as_by_splitting_wherever_it_stands() {
         for (number, shift) in (0..4usize.pow(7)).zip((0..11).cycle()) {
             let letters =
-                (0..7).map(|place| [b'a', 0x82, NAME_END, VALUE_END][number >> (2 * place) & 3]);
+                (0..7).map(|index| [b'a', 0x82, NAME_END, VALUE_END][number >> (2 * index) & 3]);
             let bytes = [vec![3; shift], vec![VALUE_END], letters.collect()].concat();
             let split = bytes.split(|byte| *byte == VALUE_END);
             let expected = split

@@ -30,9 +30,9 @@ impl RecallHandle<'_> {
         for group in bytes.chunks(3) {
             let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
             let word = byte(0) << 16 | byte(1) << 8 | byte(2);
-            for place in 0..4 {
-                let digit = ALPHABET[(word >> (18 - 6 * place) & 63) as usize];
-                text.push(if place <= group.len() { char::from(digit) } else { '=' });
+            for index in 0..4 {
+                let digit = ALPHABET[(word >> (18 - 6 * index) & 63) as usize];
+                text.push(if index <= group.len() { char::from(digit) } else { '=' });
             }
         }
         text

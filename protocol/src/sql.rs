@@ -36,7 +36,7 @@ enum Expr {
     },
     Like {
         expr: Box<Expr>,
-        place: Anchor,
+        anchor: Anchor,
         text: String,
         not: bool,
     },
@@ -135,8 +135,8 @@ impl Expr {
                 Value::Text(text) => Value::Bool(texts.iter().any(|known| known == text) != *not),
                 _ => Value::Unknown,
             },
-            Self::Like { expr, place, text, not } => match expr.value(properties)? {
-                Value::Text(of) if !text.is_empty() => Value::Bool(place.has(of, text) != *not),
+            Self::Like { expr, anchor, text, not } => match expr.value(properties)? {
+                Value::Text(of) if !text.is_empty() => Value::Bool(anchor.has(of, text) != *not),
                 _ => Value::Bool(false),
             },
         })

@@ -183,7 +183,7 @@ impl Backend {
         }
     }
 
-    /// Settles messages of one broker that were taken from `topic` by `group`; as many outcomes as handles.
+    /// Acknowledges messages of one broker that were taken from `topic` by `group`; as many outcomes as handles.
     pub async fn ack(
         &self,
         broker: &str,
@@ -200,7 +200,7 @@ impl Backend {
         }
     }
 
-    /// The same one by one, as brokers settle messages of lite topics.
+    /// The same one by one, as brokers acknowledge messages of lite topics.
     async fn ack_each(
         &self,
         broker: &str,
@@ -356,9 +356,9 @@ impl Backend {
     ) -> Result<Command<'static>, Failed> {
         match (self, admitted) {
             (Self::Cluster(cluster), true) => cluster.nameserver(command).await,
-            (Self::Cluster(cluster), false) => cluster.pass_on(command).await,
+            (Self::Cluster(cluster), false) => cluster.forward(command).await,
             (Self::Local(local), true) => local.nameserver(command).await,
-            (Self::Local(local), false) => local.pass_on(command).await,
+            (Self::Local(local), false) => local.forward(command).await,
         }
     }
 

@@ -44,7 +44,7 @@ pub enum Notice {
 }
 
 impl Notice {
-    /// Reads a request of a broker; `None` when it is none that is passed on.
+    /// Reads a request of a broker; `None` when it is none that is forwarded.
     pub fn read(request: &Command<'_>) -> Option<Self> {
         match RequestCode::from_wire(request.code)? {
             RequestCode::CheckTransactionState => Question::read(request).map(Self::Transaction),
@@ -77,7 +77,7 @@ impl Question {
 }
 
 /// Passes notices on until the process ends.
-pub async fn pass_on(proxy: Arc<Proxy>, mut notices: mpsc::Receiver<Notice>, shutdown: Shutdown) {
+pub async fn forward(proxy: Arc<Proxy>, mut notices: mpsc::Receiver<Notice>, shutdown: Shutdown) {
     while let Some(Some(notice)) = shutdown.run_until_cancelled(notices.recv()).await {
         match notice {
             Notice::Transaction(question) => {
@@ -174,7 +174,7 @@ pub async fn report(proxy: Arc<Proxy>, shutdown: Shutdown) {
         let brokers = match proxy.backend.brokers().await {
             Ok(brokers) => brokers,
             Err(error) => {
-                warn!(%error, "brokers cannot be told who produces");
+                warn!(%error, "cannot register producers with the brokers");
                 continue;
             }
         };

@@ -35,22 +35,25 @@ where
     type Encode = T;
     type Decode = U;
     type Encoder = <ProstCodec<T, U> as Codec>::Encoder;
-    type Decoder = Careful<<ProstCodec<T, U> as Codec>::Decoder>;
+    type Decoder = BoundedDecoder<<ProstCodec<T, U> as Codec>::Decoder>;
 
     fn encoder(&mut self) -> Self::Encoder {
         ProstCodec::<T, U>::raw_encoder(BufferSettings::new(BUFFER_BYTES, YIELD_BYTES))
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        Careful(ProstCodec::<T, U>::raw_decoder(BufferSettings::new(BUFFER_BYTES, YIELD_BYTES)))
+        BoundedDecoder(ProstCodec::<T, U>::raw_decoder(BufferSettings::new(
+            BUFFER_BYTES,
+            YIELD_BYTES,
+        )))
     }
 }
 
 /// Counts fields before it decodes them.
 #[derive(Debug)]
-pub(crate) struct Careful<D>(D);
+pub(crate) struct BoundedDecoder<D>(D);
 
-impl<D> Decoder for Careful<D>
+impl<D> Decoder for BoundedDecoder<D>
 where
     D: Decoder<Error = Refused>,
     D::Item: Asked,

@@ -219,7 +219,7 @@ impl Config {
                 || tls::is_key(key);
             if !is_known {
                 let meant = closest(names.iter().copied().chain(OWN_KEYS), key);
-                warn!(key, meant, "a key that nobody knows is passed over");
+                warn!(key, meant, "ignoring an unknown key");
             }
             is_known
         });

@@ -13,6 +13,7 @@ mod job;
 mod keep;
 mod keys;
 mod lane;
+mod liveness;
 mod manage;
 mod members;
 pub(crate) mod needs;
@@ -21,7 +22,6 @@ mod past;
 mod plan;
 mod positions;
 mod problem;
-mod pulse;
 mod reader;
 mod ready;
 mod records;
@@ -61,7 +61,7 @@ use history::History;
 use lane::Lane;
 use plan::Plan;
 use problem::Problem;
-use ready::Aim;
+use ready::ReadyTarget;
 use records::Records;
 use target::Tokens;
 use topics::Placed;
@@ -132,7 +132,7 @@ impl Bridge {
         };
         let local = listeners.first().map_or(LOOPBACK, |first| first.bind.ip());
         let ids = UniqueIds::new(local, std::process::id(), rand::random());
-        let me = format!("{}@{:08x}{}", proxy.own_id, rand::random::<u32>(), pulse::MARK);
+        let me = format!("{}@{:08x}{}", proxy.own_id, rand::random::<u32>(), liveness::MARK);
         let ending = proxy.ending.clone();
         Arc::new(Self {
             proxy,
@@ -163,12 +163,15 @@ impl Bridge {
     }
 
     /// What is on its way to a target.
-    fn lane(&self, aim: &Arc<Aim>) -> Arc<Lane> {
+    fn lane(&self, ready_target: &Arc<ReadyTarget>) -> Arc<Lane> {
         let mut lanes = self.lanes.lock();
-        if let Some(lane) = lanes.get(&aim.path) {
+        if let Some(lane) = lanes.get(&ready_target.path) {
             return lane.clone();
         }
-        lanes.entry(aim.path.clone()).or_insert_with(|| Lane::new(aim.clone())).clone()
+        lanes
+            .entry(ready_target.path.clone())
+            .or_insert_with(|| Lane::new(ready_target.clone()))
+            .clone()
     }
 
     fn message_id(&self) -> String {
@@ -199,11 +202,11 @@ impl Bridge {
             }
         };
         let mut outcomes: Vec<Result<Placed, NotPut>> = Vec::with_capacity(events.len());
-        let (mut places, mut messages) = (Vec::new(), Vec::with_capacity(events.len()));
+        let (mut indexes, mut messages) = (Vec::new(), Vec::with_capacity(events.len()));
         for event in &events {
             match passed.next().unwrap_or(Ok(())).and_then(|()| self.entry(event)) {
                 Ok(entry) => {
-                    places.push(outcomes.len());
+                    indexes.push(outcomes.len());
                     messages.push((job::key(event).map(str::to_owned), entry));
                     // Replaced below by what becomes of it.
                     outcomes.push(Err(NotPut::Failed(topics::nowhere())));
@@ -212,8 +215,8 @@ impl Bridge {
             }
         }
         let stored = topics::store(backend, bus.topic(), &route, messages).await;
-        for (place, stored) in places.into_iter().zip(stored) {
-            outcomes[place] = stored.and_then(Placed::confirmed).map_err(NotPut::Failed);
+        for (index, stored) in indexes.into_iter().zip(stored) {
+            outcomes[index] = stored.and_then(Placed::confirmed).map_err(NotPut::Failed);
         }
         self.buses.received(name, outcomes.iter().filter(|outcome| outcome.is_ok()).count());
         Ok(outcomes)

@@ -1,4 +1,4 @@
-//! The receipt handle: what a consumer shows to settle a message. Where it lies, who hid it and until when.
+//! The receipt handle: what a consumer shows to acknowledge a message. Where it lies, who hid it and until when.
 //!
 //! Eight words as the broker made them (the *extra info*), a ninth: where the message lies in the log, and for messages
 //! of lite topics a tenth: which one it is.
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retried_message_is_settled_in_its_retry_topic() {
+    fn a_retried_message_is_acknowledged_in_its_retry_topic() {
         for (flag, topic) in [("0", "t"), ("1", "%RETRY%g_t"), ("2", "%RETRY%g+t")] {
             let text = format!("7 1 6 3 {flag} b 2 9");
             assert_eq!(Handle::parse(&text).unwrap().real_topic("t", "g"), topic);

@@ -3,7 +3,7 @@
 pub mod admin;
 mod authority;
 pub mod backend;
-pub mod checks;
+pub mod broker_requests;
 pub mod clients;
 mod codec;
 pub mod config;

@@ -65,12 +65,12 @@ pub fn check_topic(
 
 /// Counts what may be done so many times a second.
 #[derive(Debug, Default)]
-pub struct Pace {
+pub struct RateLimit {
     second: Option<Instant>,
     done: u32,
 }
 
-impl Pace {
+impl RateLimit {
     /// Whether it may be done once more now.
     pub fn admits(&mut self, per_second: u32, now: Instant) -> bool {
         if self.second.is_none_or(|begun| now.duration_since(begun) >= Duration::from_secs(1)) {
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_second_has_room_for_so_many() {
-        let (mut pace, now) = (Pace::default(), remoting::clock::instant());
+        let (mut pace, now) = (RateLimit::default(), remoting::clock::instant());
         assert_eq!([(); 3].map(|()| pace.admits(2, now)), [true, true, false]);
         assert!(pace.admits(2, now + Duration::from_secs(1)));
     }

@@ -66,7 +66,7 @@ fn lite_message(
     let lite_topic = properties::get_str(record.properties, name::LITE_TOPIC);
     let offset = properties::get_number(record.properties, name::INNER_MULTI_QUEUE_OFFSET);
     let (Some(lite_topic), Some(offset)) = (lite_topic, offset) else {
-        warn!(broker, topic = topic.name, "a message of a lite topic does not say where it stands");
+        warn!(broker, topic = topic.name, "a message of a lite topic has no queue offset");
         return None;
     };
     let start = handle::Taken {
@@ -177,15 +177,15 @@ fn starts(info: &str) -> HashMap<(&str, i32), i64> {
 fn counts(info: &str) -> HashMap<(i32, Option<i64>), i32> {
     let read = |entry: &str| {
         let mut words = entry.split(' ').skip(1);
-        let (place, times) = (words.next()?, words.next()?.parse().ok()?);
-        let place = match place.strip_prefix("qo") {
-            Some(place) => {
-                let (queue, offset) = place.split_once('%')?;
+        let (position, times) = (words.next()?, words.next()?.parse().ok()?);
+        let position = match position.strip_prefix("qo") {
+            Some(position) => {
+                let (queue, offset) = position.split_once('%')?;
                 (queue.parse().ok()?, Some(offset.parse().ok()?))
             }
-            None => (place.parse().ok()?, None),
+            None => (position.parse().ok()?, None),
         };
-        Some((place, times))
+        Some((position, times))
     };
     info.split(';').filter_map(read).collect()
 }

@@ -18,7 +18,7 @@ use tracing::warn;
 use crate::backend::Backend;
 use crate::backend::cluster::Cluster;
 use crate::backend::local::Local;
-use crate::checks::{self, NOTICES_MAX, Notice};
+use crate::broker_requests::{self, NOTICES_MAX, Notice};
 use crate::config::Config;
 use crate::events::{Bridge, Vault};
 use crate::grpc::query_route::endpoints_of;
@@ -39,7 +39,7 @@ pub struct Running {
     pub routes: Arc<Router>,
     serving: JoinSet<()>,
     renewing: JoinHandle<()>,
-    /// Ends renewals, when nobody settles anything any more.
+    /// Ends renewals, when nobody acknowledges anything any more.
     served: DropGuard,
     /// Ends our own connections, after everything that may use them.
     calls: Option<DropGuard>,
@@ -49,7 +49,7 @@ pub struct Running {
 
 /// Listens before a cluster; when this returns, the proxy serves.
 pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
-    let (pass_on, notices) = mpsc::channel(NOTICES_MAX);
+    let (sender, notices) = mpsc::channel(NOTICES_MAX);
     // Calls outlive the listeners: what is in flight still needs brokers.
     let calls = Shutdown::new();
     let tls = Connector::new(&config.tls)?;
@@ -57,7 +57,7 @@ pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
         match Notice::read(&request) {
             // What finds no room is said again.
             Some(notice) => {
-                let _ = pass_on.try_send(notice);
+                let _ = sender.try_send(notice);
             }
             None => {
                 out.now.refuse(ReplyTo::new(&request), &Refusal::unsupported(request.code));
@@ -68,8 +68,8 @@ pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
     let proxy = Proxy::new(config, Backend::Cluster(cluster), shutdown.clone());
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
     let mut running = serve(proxy.clone(), &workers, calls.clone(), shutdown.clone())?;
-    running.serving.spawn(checks::pass_on(proxy.clone(), notices, shutdown.clone()));
-    running.serving.spawn(checks::report(proxy, shutdown));
+    running.serving.spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()));
+    running.serving.spawn(broker_requests::report(proxy, shutdown));
     running.calls = Some(calls.drop_guard());
     Ok(running)
 }
@@ -80,13 +80,13 @@ pub fn start_local(
     work: &broker::process::Running,
     shutdown: Shutdown,
 ) -> anyhow::Result<Running> {
-    let (pass_on, notices) = mpsc::channel(NOTICES_MAX);
+    let (sender, notices) = mpsc::channel(NOTICES_MAX);
     let calls = Shutdown::new();
     let (local, mut asked) = Local::new(work.broker.clone(), calls.clone());
     let proxy = Proxy::new(config, Backend::Local(local), shutdown.clone());
     if proxy.config.access.authenticates && proxy.backend.asks() == Asks::Nothing {
         warn!(
-            "nobody is asked who they are, as the broker in this process asks nobody; set auth.enabled=true for it"
+            "clients are not authenticated, as the broker in this process has no authentication; set auth.enabled=true for it"
         );
     }
     let mut running = serve(proxy.clone(), &work.workers, calls.clone(), shutdown.clone())?;
@@ -95,12 +95,12 @@ pub fn start_local(
         while let Some(Some(request)) = ended.run_until_cancelled(asked.recv()).await {
             if let Some(notice) = Notice::read(&request) {
                 // What finds no room is said again.
-                let _ = pass_on.try_send(notice);
+                let _ = sender.try_send(notice);
             }
         }
     });
-    running.serving.spawn(checks::pass_on(proxy.clone(), notices, shutdown.clone()));
-    running.serving.spawn(checks::report(proxy, shutdown));
+    running.serving.spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()));
+    running.serving.spawn(broker_requests::report(proxy, shutdown));
     running.calls = Some(calls.drop_guard());
     Ok(running)
 }
@@ -137,7 +137,7 @@ fn serve(
         let remoting_service = Arc::new(remoting_service);
         let listener = match Listener::bind(listener.bind, advertise) {
             Err(error) if listener.optional => {
-                warn!(%error, "remoting clients come in beside those of gRPC only");
+                warn!(%error, "remoting clients are served only on the gRPC port");
                 continue;
             }
             bound => bound?,
@@ -188,12 +188,12 @@ fn advertised(text: &str) -> anyhow::Result<protocol::grpc::Endpoints> {
 }
 
 impl Running {
-    /// Waits for the shutdown and for what is in flight, and gives back what only this proxy could settle.
+    /// Waits for the shutdown and for what is in flight, and gives back what only this proxy could acknowledge.
     pub async fn finished(mut self) {
         while self.serving.join_next().await.is_some() {}
         drop(self.served);
         if let Err(error) = self.renewing.await {
-            warn!(%error, "messages come back only after their time");
+            warn!(%error, "cannot release messages; they are redelivered after their invisible time");
         }
         drop(self.calls);
     }

@@ -25,9 +25,9 @@ use crate::clients::Clients;
 use crate::config::Config;
 use crate::grpc::status::Failure;
 use crate::handle::Handle;
-use crate::lite::Pace;
+use crate::lite::RateLimit;
 use crate::metrics::Requests;
-use crate::receipts::{Left, Receipts, Settled};
+use crate::receipts::{Left, Receipts, Released};
 
 /// One proxy.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub struct Proxy {
     /// Set off when a renewal has ended.
     pub renewed: Notify,
     /// How many subscriptions to lite topics there have been in this second.
-    pub subscribing: Mutex<Pace>,
+    pub subscribing: Mutex<RateLimit>,
     /// Whose turn it is among equals: queues, brokers, producers.
     pub turn: AtomicUsize,
     pub stats: Stats,
@@ -140,7 +140,7 @@ impl Proxy {
 
     /// The newest handles of messages whose receipts may have been renewed; renewed no more from here on.
     /// One whose renewal does not end stays what it is, and its client may ask again.
-    pub async fn settle(
+    pub async fn release_receipts(
         &self,
         client: &str,
         group: &str,
@@ -154,19 +154,19 @@ impl Proxy {
                 let mut renewed = pin!(self.renewed.notified());
                 // From here on no renewal ends unseen.
                 renewed.as_mut().enable();
-                let mut settled = true;
+                let mut all_released = true;
                 {
                     let mut receipts = self.receipts.lock();
                     let open = newest.iter_mut().zip(handles).filter(|(newest, _)| newest.is_err());
                     for (newest, handle) in open {
-                        match receipts.settle(client, group, handle) {
-                            Settled::Unknown => *newest = Ok((*handle).to_owned()),
-                            Settled::Now(handle) => *newest = Ok(handle),
-                            Settled::Busy => settled = false,
+                        match receipts.release_receipts(client, group, handle) {
+                            Released::Unknown => *newest = Ok((*handle).to_owned()),
+                            Released::Now(handle) => *newest = Ok(handle),
+                            Released::Busy => all_released = false,
                         }
                     }
                 }
-                if settled {
+                if all_released {
                     break;
                 }
                 renewed.await;
@@ -178,13 +178,13 @@ impl Proxy {
     }
 
     /// The same for one message.
-    pub async fn settle_one(
+    pub async fn release_receipt(
         &self,
         client: &str,
         group: &str,
         handle: &str,
     ) -> Result<String, Failure> {
-        let mut newest = self.settle(client, group, &[handle]).await;
+        let mut newest = self.release_receipts(client, group, &[handle]).await;
         newest.pop().expect("as many as handles")
     }
 
@@ -199,13 +199,13 @@ impl Proxy {
         let mut done = vec![false; handles.len()];
         while let Some(first) = done.iter().position(|done| !done) {
             let broker = handles[first].broker;
-            let places: Vec<usize> =
+            let indexes: Vec<usize> =
                 (first..handles.len()).filter(|at| handles[*at].broker == broker).collect();
-            let of_broker: Vec<Handle<'_>> = places.iter().map(|at| handles[*at]).collect();
+            let of_broker: Vec<Handle<'_>> = indexes.iter().map(|at| handles[*at]).collect();
             let answers = self.backend.ack(broker, group, topic, &of_broker).await;
-            for (place, answer) in places.into_iter().zip(answers) {
-                done[place] = true;
-                outcomes[place] = answer.map_err(settling);
+            for (index, answer) in indexes.into_iter().zip(answers) {
+                done[index] = true;
+                outcomes[index] = answer.map_err(ack_failure);
             }
         }
         outcomes
@@ -222,7 +222,7 @@ impl Proxy {
     ) -> Result<String, Failure> {
         let reply = self.backend.hide(group, topic, handle, invisible_ms, suspend).await;
         let ChangeInvisibleTimeReply { pop_time, invisible_time, revive_qid } =
-            reply.map_err(settling)?;
+            reply.map_err(ack_failure)?;
         Ok(handle.renewed(pop_time, invisible_time, revive_qid))
     }
 
@@ -273,8 +273,8 @@ fn accepted(attribute: Option<&str>) -> Option<Vec<MessageType>> {
 pub const MIXED: [MessageType; 4] =
     [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
 
-/// What a broker's refusal to settle means: a message it does not hold under this handle.
-fn settling(failed: remoting::pool::Failed) -> Failure {
+/// What a broker's refusal to acknowledge means: a message it does not hold under this handle.
+fn ack_failure(failed: remoting::pool::Failed) -> Failure {
     use protocol::reply::ReplyCode;
     use remoting::pool::Failed;
     match &failed {

@@ -55,7 +55,7 @@ pub struct Renewal {
 
 /// A receipt that its consumer has done with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Settled {
+pub enum Released {
     /// Nothing is renewed under this handle.
     Unknown,
     /// The handle the broker knows.
@@ -102,13 +102,13 @@ impl Receipts {
         true
     }
 
-    /// The consumer settles the message: nothing is renewed any more.
-    pub fn settle(&mut self, client: &str, group: &str, handle: &str) -> Settled {
-        let Some(held) = self.by_client.get_mut(client) else { return Settled::Unknown };
+    /// The consumer is done with the message: nothing is renewed any more.
+    pub fn release_receipts(&mut self, client: &str, group: &str, handle: &str) -> Released {
+        let Some(held) = self.by_client.get_mut(client) else { return Released::Unknown };
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
         match held.get(&key) {
-            None => return Settled::Unknown,
-            Some(held) if held.busy => return Settled::Busy,
+            None => return Released::Unknown,
+            Some(held) if held.busy => return Released::Busy,
             Some(_) => {}
         }
         let newest = held.remove(&key).map(|held| held.newest).unwrap_or_default();
@@ -116,7 +116,7 @@ impl Receipts {
             self.by_client.remove(client);
         }
         self.count -= 1;
-        Settled::Now(newest)
+        Released::Now(newest)
     }
 
     /// The message did not reach its consumer: nobody has the receipt any more. What the broker knows it by.
@@ -171,7 +171,7 @@ impl Receipts {
     }
 
     /// Whether a renewal still makes sense. If so, it is then to be reported as `renewed` or `failed`, and
-    /// until then the receipt cannot be settled.
+    /// until then the receipt cannot be released.
     pub fn begin(&mut self, renewal: &Renewal, now_ms: i64) -> bool {
         let Some(held) = self.held(renewal) else { return false };
         held.busy = held.visible_at_ms > now_ms;
@@ -197,7 +197,7 @@ impl Receipts {
         held.busy = false;
         held.failures += 1;
         if finally || held.failures >= FAILURES_MAX {
-            self.settle(&renewal.client, &renewal.group, &renewal.handle);
+            self.release_receipts(&renewal.client, &renewal.group, &renewal.handle);
         }
     }
 
@@ -282,21 +282,21 @@ mod tests {
     }
 
     #[test]
-    fn a_consumer_settles_with_the_handle_it_got_and_the_broker_sees_the_newest() {
+    fn a_consumer_acknowledges_with_the_handle_it_got_and_the_broker_sees_the_newest() {
         let mut receipts = taken();
         let renewal = begun(&mut receipts, 55_000);
-        assert_eq!(receipts.settle("c", "g", H), Settled::Busy);
+        assert_eq!(receipts.release_receipts("c", "g", H), Released::Busy);
         assert!(receipts.renewed(&renewal, NEWER.to_owned(), 120_000));
-        assert_eq!(receipts.settle("c", "g", H), Settled::Now(NEWER.to_owned()));
-        assert_eq!(receipts.settle("c", "g", H), Settled::Unknown);
+        assert_eq!(receipts.release_receipts("c", "g", H), Released::Now(NEWER.to_owned()));
+        assert_eq!(receipts.release_receipts("c", "g", H), Released::Unknown);
         assert!(receipts.is_empty() && due(&mut receipts, 115_000).is_empty());
     }
 
     #[test]
-    fn what_waits_for_its_renewal_can_be_settled_and_is_not_renewed_then() {
+    fn what_waits_for_its_renewal_can_be_acknowledged_and_is_not_renewed_then() {
         let mut receipts = taken();
         let renewal = due(&mut receipts, 55_000).pop().unwrap();
-        assert_eq!(receipts.settle("c", "g", H), Settled::Now(H.to_owned()));
+        assert_eq!(receipts.release_receipts("c", "g", H), Released::Now(H.to_owned()));
         assert!(!receipts.begin(&renewal, 55_000));
         let mut receipts = taken();
         let renewal = due(&mut receipts, 55_000).pop().unwrap();

@@ -19,7 +19,7 @@ use crate::receipts::{Left, Renewal};
 /// How long a process that ends takes to give back what nobody else can.
 const RETURN_MAX: Duration = Duration::from_secs(3);
 
-/// Looks at receipts and clients again and again until `served`: until nobody settles anything any more.
+/// Looks at receipts and clients again and again until `served`: until nobody acknowledges anything any more.
 pub async fn run(proxy: Arc<Proxy>, served: Shutdown) {
     let mut period = tokio::time::interval(proxy.config.renew_period);
     let mut renewing: HashMap<String, JoinHandle<()>> = HashMap::new();

@@ -43,7 +43,7 @@ fn hold(proxy: &Running, broker: &str, count: i64) -> Vec<String> {
     handles
 }
 
-fn settle(handles: &[String]) -> AckMessageRequest {
+fn ack_request(handles: &[String]) -> AckMessageRequest {
     let entry = |handle: &String| AckMessageEntry {
         message_id: "01".to_owned(),
         receipt_handle: handle.clone(),
@@ -129,7 +129,7 @@ async fn an_acknowledgement_waits_for_renewals_together_and_not_for_long() {
     until("all are being renewed", || log.count(RequestCode::ChangeInvisibleTime) == 10).await;
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let started = clock::instant();
-    let answer: AckMessageResponse = caller.ask("AckMessage", settle(&handles)).await;
+    let answer: AckMessageResponse = caller.ask("AckMessage", ack_request(&handles)).await;
     // One after the other would take ten.
     assert!(started.elapsed() < Duration::from_secs(8), "{:?}", started.elapsed());
     // Not that the handles are void: their client may try again.
@@ -151,8 +151,9 @@ async fn what_a_replica_leaves_to_its_master_is_asked_again_while_there_is_none(
     let name_server = Fake::map(&[("b", broker.address)]);
     let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
-    let settled: AckMessageResponse = caller.ask("AckMessage", settle(&[handle_at("b", 0)])).await;
-    assert_eq!(codes([settled.status]), [OK]);
+    let acked: AckMessageResponse =
+        caller.ask("AckMessage", ack_request(&[handle_at("b", 0)])).await;
+    assert_eq!(codes([acked.status]), [OK]);
     end(proxy, shutdown).await;
 }
 
@@ -194,7 +195,7 @@ async fn a_proxy_goes_on_with_what_it_knows_when_no_nameserver_answers() {
     let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     let acked = async || {
-        let request = settle(&[handle_at("b", 0)]);
+        let request = ack_request(&[handle_at("b", 0)]);
         let answer: AckMessageResponse = caller.ask("AckMessage", request).await;
         codes([answer.status])
     };
@@ -216,8 +217,9 @@ async fn what_a_nameserver_has_forgotten_the_others_are_asked_for() {
     let (proxy, shutdown) = fake::proxy_of(&[&blank, &name_server], Config::default());
     let caller = Caller::new(proxy.addresses[0], "c").await;
     assert_eq!(codes([caller.send(vec![message("t", "x")]).await.status]), [OK]);
-    let settled: AckMessageResponse = caller.ask("AckMessage", settle(&[handle_at("b", 0)])).await;
-    assert_eq!(codes([settled.status]), [OK]);
+    let acked: AckMessageResponse =
+        caller.ask("AckMessage", ack_request(&[handle_at("b", 0)])).await;
+    assert_eq!(codes([acked.status]), [OK]);
     end(proxy, shutdown).await;
 }
 
@@ -231,7 +233,7 @@ async fn a_broker_that_has_not_registered_again_yet_is_known_all_the_same() {
     for forgotten in [false, true] {
         restarted.store(forgotten, Ordering::Relaxed);
         proxy.proxy.backend.moved();
-        let request = settle(&[handle_at("b", 0)]);
+        let request = ack_request(&[handle_at("b", 0)]);
         let answer: AckMessageResponse = caller.ask("AckMessage", request).await;
         assert_eq!(codes([answer.status]), [OK]);
     }
@@ -289,7 +291,7 @@ async fn a_consumer_learns_whether_it_works_in_order_when_a_broker_can_say_it() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn however_many_wait_nobody_who_settles_is_behind_them() {
+async fn however_many_wait_nobody_who_acknowledges_is_behind_them() {
     let log = Log::default();
     let noted = log.clone();
     let broker = Fake::broker(move |peer, request, out| {
@@ -337,7 +339,7 @@ async fn what_is_in_flight_at_the_end_has_as_long_as_is_configured() {
     let drain_max = Duration::from_millis(100);
     let (proxy, shutdown) = fake::proxy(&name_server, Config { drain_max, ..Config::default() });
     let caller = Caller::new(proxy.addresses[0], "c").await;
-    let request = caller.request(settle(&[handle_at("b", 0)]), None);
+    let request = caller.request(ack_request(&[handle_at("b", 0)]), None);
     let asking = caller.try_ask::<_, AckMessageResponse>("AckMessage", request);
     let ending = async {
         until("the broker is asked", || log.count(RequestCode::AckMessage) == 1).await;

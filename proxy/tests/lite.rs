@@ -273,7 +273,7 @@ async fn lost(telemetry: &mut Telemetry) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_gets_and_settles_messages_of_the_lite_topics_it_wants() {
+async fn a_client_gets_and_acknowledges_messages_of_the_lite_topics_it_wants() {
     let setting = Setting::new().await;
     let (caller, log) = (setting.caller().await, &setting.log);
     let told = caller.describe(lite_consumer()).await;
@@ -315,9 +315,9 @@ async fn a_client_gets_and_settles_messages_of_the_lite_topics_it_wants() {
     request.entries[0].receipt_handle = changed.receipt_handle;
     let answer: AckMessageResponse = caller.ask("AckMessage", request).await;
     assert_eq!(codes([answer.status]), [OK]);
-    let settled: AckMessage = log.last(RequestCode::AckMessage);
-    assert_eq!((settled.lite_topic.as_deref(), settled.offset), (Some("chat-1"), 7));
-    assert_eq!((settled.queue_id, settled.topic.as_str()), (0, "chats"));
+    let acked: AckMessage = log.last(RequestCode::AckMessage);
+    assert_eq!((acked.lite_topic.as_deref(), acked.offset), (Some("chat-1"), 7));
+    assert_eq!((acked.queue_id, acked.topic.as_str()), (0, "chats"));
 
     let leaving = NotifyClientTerminationRequest { group: named("g") };
     let _: NotifyClientTerminationResponse = caller.ask("NotifyClientTermination", leaving).await;

@@ -22,7 +22,7 @@ both_ways! {
     a_receive_ends_within_the_time_of_its_client
     a_receive_that_waits_is_answered_when_a_message_arrives
     a_changed_time_counts_and_the_old_handle_is_void
-    what_pulling_members_gave_back_is_settled_where_it_lies
+    what_pulling_members_gave_back_is_acknowledged_where_it_lies
     what_failed_too_often_is_a_dead_letter
     a_client_that_goes_away_gives_back_what_it_did_not_read
     tags_are_compared_letter_by_letter
@@ -209,12 +209,12 @@ async fn a_changed_time_counts_and_the_old_handle_is_void(stage: Stage) {
     let late = late.status.unwrap();
     assert_eq!(late.code(), Code::InvalidReceiptHandle);
     assert!(late.message.starts_with("INVALID_RECEIPT_HANDLE: "), "{}", late.message);
-    let settled: AckMessageResponse = stage.ask("AckMessage", ack("t", "g", &third)).await;
-    assert_eq!(codes([settled.status]), [OK]);
+    let acked: AckMessageResponse = stage.ask("AckMessage", ack("t", "g", &third)).await;
+    assert_eq!(codes([acked.status]), [OK]);
     stage.end().await;
 }
 
-async fn what_pulling_members_gave_back_is_settled_where_it_lies(stage: Stage) {
+async fn what_pulling_members_gave_back_is_acknowledged_where_it_lies(stage: Stage) {
     stage.topic("t", "NORMAL", 1).await;
     stage.group("g", false, 16).await;
     stage.begun("t", "g").await;

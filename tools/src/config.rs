@@ -22,7 +22,7 @@ const ALL_SECTIONS: &str =
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Given {
     pub(crate) pairs: Vec<(String, String)>,
-    places: BTreeMap<String, String>,
+    origins: BTreeMap<String, String>,
     /// What a stock file says that a stock server passes over, and so do we.
     pub(crate) notes: Vec<String>,
 }
@@ -95,16 +95,16 @@ impl Given {
                 _ => broker::config::read_file(text).map_err(anyhow::Error::from),
             };
             let Accepted { pairs, notes } = accepted.map_err(|error: anyhow::Error| {
-                let place = error.to_string().split('`').nth(1).and_then(|key| find(text, key));
-                let place = place.map(|(line, column)| format!(":{line}:{column}"));
-                error.context(format!("{name}{}", place.unwrap_or_default()))
+                let origin = error.to_string().split('`').nth(1).and_then(|key| find(text, key));
+                let origin = origin.map(|(line, column)| format!(":{line}:{column}"));
+                error.context(format!("{name}{}", origin.unwrap_or_default()))
             })?;
             given.notes = notes;
             pairs
         };
         for (key, value) in pairs {
             if let Some((line, column)) = find(text, &key) {
-                given.places.insert(key.clone(), format!("{name}:{line}:{column}"));
+                given.origins.insert(key.clone(), format!("{name}:{line}:{column}"));
             }
             given.pairs.push((key, value));
         }
@@ -171,9 +171,9 @@ impl Given {
     }
 
     /// Sets a key, over what was said before.
-    pub(crate) fn say(&mut self, key: String, value: String, place: String) {
+    pub(crate) fn say(&mut self, key: String, value: String, origin: String) {
         self.pairs.retain(|(old, _)| *old != key);
-        self.places.insert(key.clone(), place);
+        self.origins.insert(key.clone(), origin);
         self.pairs.push((key, value));
     }
 
@@ -204,9 +204,9 @@ impl Given {
     pub(crate) fn blame(&self, error: impl Into<anyhow::Error>) -> anyhow::Error {
         let error = error.into();
         let said = error.to_string();
-        let place = said.split('`').nth(1).and_then(|key| self.places.get(key));
-        match place {
-            Some(place) => anyhow!("{place}: {said}"),
+        let origin = said.split('`').nth(1).and_then(|key| self.origins.get(key));
+        match origin {
+            Some(origin) => anyhow!("{origin}: {said}"),
             None => error,
         }
     }
@@ -233,11 +233,11 @@ fn read_toml(name: &str, text: &str, section: &'static str) -> Result<Given> {
     })?;
     let mut given = Given::default();
     for (key, value) in file.get_ref() {
-        let place = |at: usize| {
+        let origin = |at: usize| {
             let (line, column) = position(text, at);
             format!("{name}:{line}:{column}")
         };
-        let here = place(key.span().start);
+        let here = origin(key.span().start);
         if !SECTIONS.contains(&key.get_ref().as_ref()) {
             let meant = closest(SECTIONS.into_iter(), key.get_ref());
             let meant = meant.map(|it| format!(", did you mean `[{it}]`?"));
@@ -252,7 +252,7 @@ fn read_toml(name: &str, text: &str, section: &'static str) -> Result<Given> {
             );
         };
         if key.get_ref() == section {
-            take(pairs, "", &place, &mut given)?;
+            take(pairs, "", &origin, &mut given)?;
         }
     }
     Ok(given)
@@ -262,12 +262,12 @@ fn read_toml(name: &str, text: &str, section: &'static str) -> Result<Given> {
 fn take(
     pairs: &DeTable<'_>,
     before: &str,
-    place: &impl Fn(usize) -> String,
+    origin: &impl Fn(usize) -> String,
     given: &mut Given,
 ) -> Result<()> {
     for (key, value) in pairs {
         let name = format!("{before}{}", key.get_ref());
-        let here = place(key.span().start);
+        let here = origin(key.span().start);
         let value = match value.get_ref() {
             DeValue::String(text) => text.to_string(),
             DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
@@ -275,7 +275,7 @@ fn take(
             DeValue::Float(number) => number.as_str().to_owned(),
             DeValue::Boolean(truth) => truth.to_string(),
             DeValue::Table(pairs) => {
-                take(pairs, &format!("{name}."), place, given)?;
+                take(pairs, &format!("{name}."), origin, given)?;
                 continue;
             }
             DeValue::Array(_) | DeValue::Datetime(_) => {

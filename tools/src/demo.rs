@@ -57,7 +57,7 @@ const GROUPS: [&str; 2] = ["broker-a", "broker-b"];
 /// What the producer sends to.
 const TOPIC: &str = "demo";
 const ROUTES_EVERY: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_PERIOD: Duration = Duration::from_millis(100);
 const ANSWER: Duration = Duration::from_secs(1);
 const END_MAX: Duration = Duration::from_secs(10);
 
@@ -277,7 +277,7 @@ async fn watch(
 ) -> Result<()> {
     let pool = Pool::new(shutdown.clone());
     let mut known: BTreeMap<String, String> = BTreeMap::new();
-    while shutdown.run_until_cancelled(tokio::time::sleep(LOOK_EVERY)).await.is_some() {
+    while shutdown.run_until_cancelled(tokio::time::sleep(CHECK_PERIOD)).await.is_some() {
         let at = since(begun);
         for part in &mut *parts {
             if let Some(child) = &mut part.child

@@ -87,8 +87,8 @@ where
             return self.inner.format_event(context, writer, event);
         }
         let now = clock::instant();
-        let place = event.metadata().callsite();
-        let Some(left_out) = self.lines.lock().entry(place).or_default().pass(now) else {
+        let callsite = event.metadata().callsite();
+        let Some(left_out) = self.lines.lock().entry(callsite).or_default().pass(now) else {
             return Ok(());
         };
         match left_out {

@@ -89,7 +89,7 @@ impl Monitoring {
     /// Listens and answers from now on, while the roles are still starting; sends to a collector if the
     /// environment names one, or else `collector` does.
     pub(crate) fn start(
-        place: Binding,
+        binding: Binding,
         collector: &[(&'static str, String)],
         shutdown: &Shutdown,
     ) -> Result<Self> {
@@ -110,7 +110,7 @@ impl Monitoring {
             registry.add([], move |page| spans.write(page));
             tokio::spawn(export::run(target, registry.clone(), tracer, clock::now_ns));
         }
-        let server = listen(place, &health)?;
+        let server = listen(binding, &health)?;
         let monitoring = Self { health, registry, server };
         monitoring.add(&metrics(monitoring.registry.clone()));
         Ok(monitoring)
@@ -166,14 +166,14 @@ impl Monitoring {
     }
 }
 
-fn listen(place: Binding, health: &Arc<Health>) -> Result<Option<HttpServer>> {
-    let Some(address) = place.address else { return Ok(None) };
+fn listen(binding: Binding, health: &Arc<Health>) -> Result<Option<HttpServer>> {
+    let Some(address) = binding.address else { return Ok(None) };
     match HttpServer::start(address, health) {
         Ok(server) => {
             info!(address = %server.address, "probes and metrics are answered over HTTP");
             Ok(Some(server))
         }
-        Err(error) if place.optional => {
+        Err(error) if binding.optional => {
             warn!(%error, "no probes and metrics over HTTP; set {PORT_KEY} to a free port, or to off");
             Ok(None)
         }
@@ -220,8 +220,8 @@ mod tests {
                 "127.0.0.1:7000",
             ),
         ] {
-            let place = take_of_broker(&mut given(text)).unwrap();
-            assert_eq!(place.address.unwrap().to_string(), expected, "{text}");
+            let binding = take_of_broker(&mut given(text)).unwrap();
+            assert_eq!(binding.address.unwrap().to_string(), expected, "{text}");
         }
         let said = collector(&given(
             "metricsExporterType=OTLP_GRPC metricsGrpcExporterTarget=here:4317 \

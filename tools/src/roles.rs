@@ -36,8 +36,8 @@ pub(crate) async fn standalone(args: Standalone) -> Result<()> {
     let shutdown = process::shutdown_on_signal()?;
     let file = Given::load(args.config.as_deref(), "broker")?;
     let mut given = broker_of(&args, &file)?;
-    let place = monitoring::take_of_broker(&mut given)?;
-    let monitoring = Monitoring::start(place, &monitoring::collector(&given), &shutdown)?;
+    let binding = monitoring::take_of_broker(&mut given)?;
+    let monitoring = Monitoring::start(binding, &monitoring::collector(&given), &shutdown)?;
     let config = Config::new(given.clone()).map_err(|error| file.blame(error))?;
     monitoring.limit(Metrics::series_max(&config));
     let own = own_credentials(&config)?;
@@ -267,8 +267,8 @@ pub(crate) async fn nameserver(args: Role) -> Result<()> {
     let shutdown = process::shutdown_on_signal()?;
     let (mut given, home) =
         (nameserver_settings(args.config.as_deref(), &args.settings)?, args.data);
-    let place = monitoring::take(&mut given.pairs, monitoring::NAMESERVER_PORT)?;
-    let monitoring = Monitoring::start(place, &[], &shutdown)?;
+    let binding = monitoring::take(&mut given.pairs, monitoring::NAMESERVER_PORT)?;
+    let monitoring = Monitoring::start(binding, &[], &shutdown)?;
     let (config, without_effect) =
         nameserver_config(given, nameserver::config::Config::read, &home)?;
     warn_of(&without_effect);
@@ -286,8 +286,8 @@ pub(crate) async fn controller(args: ControllerRole) -> Result<()> {
     reload::decline(args.config.as_deref())?;
     let shutdown = process::shutdown_on_signal()?;
     let mut given = nameserver_settings(args.config.as_deref(), &args.settings)?;
-    let place = monitoring::take(&mut given.pairs, monitoring::CONTROLLER_PORT)?;
-    let monitoring = Monitoring::start(place, &[], &shutdown)?;
+    let binding = monitoring::take(&mut given.pairs, monitoring::CONTROLLER_PORT)?;
+    let monitoring = Monitoring::start(binding, &[], &shutdown)?;
     let read = nameserver::config::Config::read_controller;
     let decided = given.has(auth::ONE_SWITCH) || given.has("authenticationEnabled");
     let (config, without_effect) = nameserver_config(given, read, &args.data)?;
@@ -331,8 +331,8 @@ pub(crate) async fn broker(args: BrokerSettings) -> Result<()> {
     let reloads = Reloads::expect(args.config.as_deref(), &args.settings)?;
     let shutdown = process::shutdown_on_signal()?;
     let (mut given, file) = broker_pairs(&args)?;
-    let place = monitoring::take_of_broker(&mut given)?;
-    let monitoring = Monitoring::start(place, &monitoring::collector(&given), &shutdown)?;
+    let binding = monitoring::take_of_broker(&mut given)?;
+    let monitoring = Monitoring::start(binding, &monitoring::collector(&given), &shutdown)?;
     let config = Config::new(given).map_err(|error| file.blame(error))?;
     monitoring.limit(Metrics::series_max(&config));
     let (store, labels) = (config.store_root.clone(), Metrics::labels(&config));

@@ -67,20 +67,20 @@ pub(crate) fn run(args: Args) -> Result<()> {
     let Args { output, command } = args;
     let changed = |said: String| output.print_change(true, &said, &mut std::io::stdout());
     match command {
-        Command::Export(place) => {
-            let files = stock_files(&config(&place)?);
-            let store = open(&place)?;
-            hand_back_timers(config(&place)?, &store)?;
-            let topics = files::read(&place.root).topics.value.topic_config_table;
+        Command::Export(offline) => {
+            let files = stock_files(&config(&offline)?);
+            let store = open(&offline)?;
+            hand_back_timers(config(&offline)?, &store)?;
+            let topics = files::read(&offline.root).topics.value.topic_config_table;
             let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
             store.close_for_stock(files, whole)?;
-            changed(format!("{} can be opened by a stock broker", place.root.display()))?;
+            changed(format!("{} can be opened by a stock broker", offline.root.display()))?;
         }
-        Command::Verify(place) => {
-            let store = open(&place)?;
-            let queues = ["consumequeue", "consumequeue.stock"].map(|name| place.root.join(name));
+        Command::Verify(offline) => {
+            let store = open(&offline)?;
+            let queues = ["consumequeue", "consumequeue.stock"].map(|name| offline.root.join(name));
             let Some(queues) = queues.iter().find(|folder| folder.is_dir()) else {
-                bail!("{} holds no consume queues of a stock broker", place.root.display());
+                bail!("{} holds no consume queues of a stock broker", offline.root.display());
             };
             let comparison = store.verify_against_stock_queues(queues)?;
             if output.is_for_people() {
@@ -158,14 +158,14 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
     Ok(said)
 }
 
-fn config(place: &StoreArgs) -> Result<Config> {
-    let mut given = crate::flags::flag_pairs(&place.settings)?;
-    given.push(("storePathRootDir".to_owned(), place.root.display().to_string()));
+fn config(args: &StoreArgs) -> Result<Config> {
+    let mut given = crate::flags::flag_pairs(&args.settings)?;
+    given.push(("storePathRootDir".to_owned(), args.root.display().to_string()));
     Ok(Config::new(given)?)
 }
 
-fn open(place: &StoreArgs) -> Result<std::sync::Arc<Store>> {
-    let mut settings = config(place)?.store_settings();
+fn open(args: &StoreArgs) -> Result<std::sync::Arc<Store>> {
+    let mut settings = config(args)?.store_settings();
     settings.maintenance = false;
     Ok(Store::open(settings)?)
 }

@@ -1,4 +1,4 @@
-//! Messages that wait for their time: listing them, taking them back.
+//! `ferromq timer`: lists and cancels pending delayed messages.
 
 use std::io::Write;
 use std::time::{Duration, SystemTime};

@@ -83,14 +83,14 @@ impl Keys {
     }
 
     /// The message at this offset was written again, to be kept. It counts as long as its key has no newer one.
-    pub fn keep(&mut self, offset: i64, key: &[u8], tombstone: bool, place: Location) {
+    pub fn keep(&mut self, offset: i64, key: &[u8], tombstone: bool, location: Location) {
         let fresh = || Last { offset, tombstone, value_at: None };
         let last = match self.last.get_mut(key) {
             Some(last) => last,
             None => self.last.entry(key.into()).or_insert_with(fresh),
         };
         if !tombstone {
-            last.value_at = last.value_at.max(Some(place.position));
+            last.value_at = last.value_at.max(Some(location.position));
         }
         if last.offset > offset {
             return;
@@ -98,7 +98,7 @@ impl Keys {
         self.kept.remove(&last.offset);
         (last.offset, last.tombstone) = (offset, tombstone);
         if !tombstone {
-            self.kept.insert(offset, place);
+            self.kept.insert(offset, location);
         }
     }
 
@@ -137,7 +137,7 @@ impl Keys {
 
     /// Messages that were kept, from this offset on.
     pub fn kept(&self, from: i64) -> impl Iterator<Item = (i64, Location)> {
-        self.kept.range(from..).map(|(offset, place)| (*offset, *place))
+        self.kept.range(from..).map(|(offset, location)| (*offset, *location))
     }
 }
 

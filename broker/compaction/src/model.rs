@@ -66,9 +66,9 @@ impl World {
             let (Logged::Message { offset, key, tombstone }
             | Logged::Kept { offset, key, tombstone }) = self.log[at];
             if self.keys.is_wanted(&[key], offset, to as u64) {
-                let place = Location { position: self.log.len() as u64, size: 1 };
+                let location = Location { position: self.log.len() as u64, size: 1 };
                 self.log.push(Logged::Kept { offset, key, tombstone });
-                self.keys.keep(offset, &[key], tombstone, place);
+                self.keys.keep(offset, &[key], tombstone, location);
             }
         }
         self.min = to;
@@ -96,12 +96,12 @@ impl World {
     fn check(&mut self) {
         self.follow();
         let mut seen = BTreeMap::new();
-        for (offset, place) in self.keys.kept(0) {
-            let Logged::Kept { offset: written, key, .. } = self.log[place.position as usize]
+        for (offset, location) in self.keys.kept(0) {
+            let Logged::Kept { offset: written, key, .. } = self.log[location.position as usize]
             else {
                 panic!("nothing was kept there");
             };
-            assert!(written == offset && place.position >= self.min as u64);
+            assert!(written == offset && location.position >= self.min as u64);
             seen.insert(key, offset);
         }
         for logged in &self.log[self.min..] {

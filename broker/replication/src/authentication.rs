@@ -1,4 +1,4 @@
-//! Master and follower prove to each other that they belong to one cluster, before either tells of its log.
+//! Mutual authentication of master and follower, before either tells of its log.
 //!
 //! Each seals what the other has just thought of, with the credentials that both were given.
 

@@ -39,7 +39,7 @@ use crate::replica_set::InSync;
 /// set still follows it. A controller replaces it after `Settings::timeout` at the earliest.
 const LEASE: Duration = Duration::from_secs(2);
 /// How often a master looks whether that is so.
-const LOOK: Duration = Duration::from_millis(100);
+const LEASE_CHECK_PERIOD: Duration = Duration::from_millis(100);
 /// How often a master asks how many replicas its group has.
 const COUNT: Duration = Duration::from_secs(5);
 /// A replica that could not become master is silent for so long, so that another is elected.
@@ -84,7 +84,7 @@ pub async fn run(
             handed_over = listening => handed_over,
             never = lease => match never {},
             () = late => {
-                warn!("the group is not ready to do without this broker, which ends all the same");
+                warn!("the broker group is not ready to lose this broker; shutting down anyway");
                 false
             }
         }
@@ -98,7 +98,7 @@ type Heard = Arc<Mutex<Option<Instant>>>;
 /// A master that nobody confirms stops serving before another begins, whatever else is waited for.
 async fn watch_lease(replica: Replica, heard: Heard) -> Infallible {
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(LEASE_CHECK_PERIOD).await;
         let role = replica.roles().borrow().clone();
         let Role::Master { epoch: Some(epoch) } = role else { continue };
         // A master that has never heard one was made master by somebody else.
@@ -108,7 +108,7 @@ async fn watch_lease(replica: Replica, heard: Heard) -> Infallible {
         }
         warn!(
             epoch,
-            "no controller confirms this master and not all of its replicas follow: it stops serving"
+            "the master's lease has expired and not all replicas follow; it stops serving"
         );
         if let Err(error) = replica.seal(epoch).await {
             warn!(%error, "the master could not be stopped");
@@ -153,7 +153,7 @@ struct Task {
 impl Task {
     async fn run(&mut self, told: &Shutdown) -> bool {
         loop {
-            self.settle().await;
+            self.check_order().await;
             let now = clock::instant();
             let silent = self.silent_until.is_some_and(|until| now < until);
             if !silent {
@@ -200,10 +200,10 @@ impl Task {
             if self.links.have_forgotten(self.id).await {
                 warn!(
                     id = self.id,
-                    "the controllers have forgotten this broker, which comes as a new one"
+                    "the controllers do not know this broker; registering as a new one"
                 );
                 if let Err(error) = fs::remove_file(&self.links.settings.identity) {
-                    warn!(%error, "cannot remove the id that is no longer known");
+                    warn!(%error, "cannot remove the outdated broker id");
                 }
                 self.id = self.links.identify().await;
                 self.replica.set_id(self.id);
@@ -298,7 +298,7 @@ impl Task {
     }
 
     /// Looks whether the last order has become true.
-    async fn settle(&mut self) {
+    async fn check_order(&mut self) {
         let Some(ordered) = &mut self.ordered else { return };
         let Some(becoming) = ordered.becoming.take_if(|becoming| becoming.is_finished()) else {
             let waits = *self.replica.roles().borrow() == Role::Waiting;
@@ -337,7 +337,7 @@ impl Task {
         self.links
             .designate(next)
             .await
-            .inspect_err(|error| warn!(%error, "it stays master"))
+            .inspect_err(|error| warn!(%error, "the handover failed; this broker stays master"))
             .ok()?;
         Some(next)
     }

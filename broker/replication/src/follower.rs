@@ -12,9 +12,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tracing::{debug, info};
 
+use crate::authentication::{self, Side};
 use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
 use crate::leader::{LeaderError, read_frame, send};
-use crate::proof::{self, Side};
 use crate::{SILENCE_MAX, STOCK_SILENCE, stock};
 
 /// Whom to follow, and as who.
@@ -192,15 +192,15 @@ async fn prove(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     input: &mut BytesMut,
 ) -> Result<(), Ended> {
-    let own = proof::question().ok_or(LeaderError::NoRandomness)?;
-    let answer = proof::answer(credentials, Side::Follower, question, &own);
+    let own = authentication::question().ok_or(LeaderError::NoRandomness)?;
+    let answer = authentication::answer(credentials, Side::Follower, question, &own);
     send(stream, &answer.ok_or(LeaderError::NoRandomness)?).await?;
     let answer = match read_in_time(stream, input).await? {
         Frame::Proof(answer) => answer,
         Frame::Refused(reason) => return Err(Ended::Refused(reason)),
         _ => return Err(LeaderError::Unexpected.into()),
     };
-    let proven = proof::check(credentials, Side::Master, &own, &answer);
+    let proven = authentication::check(credentials, Side::Master, &own, &answer);
     proven.map(drop).ok_or_else(|| Ended::Refused("it does not know our credentials".into()))
 }
 

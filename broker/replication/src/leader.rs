@@ -20,8 +20,8 @@ use tokio::task::JoinSet;
 use tokio::time::Timeout;
 use tracing::{debug, info, warn};
 
+use crate::authentication::{self, Entry, Side};
 use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
-use crate::proof::{self, Entry, Side};
 use crate::replica_set::{InSync, Limits, Progress, ReplicaSet, Rule};
 use crate::safe::{Safe, WaitSafe};
 use crate::transfer::Transfer;
@@ -547,16 +547,17 @@ impl Leader {
             }
             Entry::With(credentials) | Entry::WithOrWithout(credentials) => credentials,
         };
-        let question = proof::question().ok_or(LeaderError::NoRandomness)?;
+        let question = authentication::question().ok_or(LeaderError::NoRandomness)?;
         send(stream, &Frame::Question(question.clone())).await?;
         let answer = tokio::time::timeout(SILENCE_MAX, read_frame(stream, input)).await;
         let Frame::Proof(answer) = answer.map_err(|_| LeaderError::Silent)?? else {
             return Err(LeaderError::Unexpected);
         };
-        let Some(in_turn) = proof::check(credentials, Side::Follower, &question, &answer) else {
+        let Some(in_turn) = authentication::check(credentials, Side::Follower, &question, &answer)
+        else {
             return Ok(Some("innerClientAuthenticationCredentials are not the master's"));
         };
-        let own = proof::answer(credentials, Side::Master, &in_turn, "");
+        let own = authentication::answer(credentials, Side::Master, &in_turn, "");
         send(stream, &own.ok_or(LeaderError::NoRandomness)?).await?;
         Ok(None)
     }

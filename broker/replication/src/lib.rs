@@ -1,14 +1,14 @@
 #![doc = include_str!("../README.md")]
 
+pub mod authentication;
 pub mod controlled;
 pub mod follower;
 pub mod frame;
 pub mod leader;
-mod pace;
-pub mod proof;
 pub mod replica;
 pub mod replica_set;
 pub mod safe;
+mod slow_follower;
 mod stock;
 pub mod transfer;
 

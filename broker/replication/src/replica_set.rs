@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::pace::Pace;
+use crate::slow_follower::LagTimer;
 
 /// A follower that had everything so short a time ago is waited for, so that it can join while messages keep coming.
 const NEAR_MS: u64 = 200;
@@ -82,7 +82,7 @@ struct Follower {
     caught_up_ms: u64,
     /// Where the log ended at a time after that.
     mark: (u64, u64),
-    pace: Pace,
+    lag_timer: LagTimer,
     /// It is no member, and nothing more becomes safe without it: next time it has all that was promised.
     awaited: bool,
     /// How often the controller has refused a set in which it was new.
@@ -144,7 +144,7 @@ impl ReplicaSet {
     pub fn advanced(&mut self, own: Progress) -> bool {
         self.own.received = self.own.received.max(own.received);
         self.own.synced = self.own.synced.max(own.synced);
-        self.settle()
+        self.advance_safe()
     }
 
     /// Somebody follows, and has this much that is the same.
@@ -189,7 +189,7 @@ impl ReplicaSet {
         } else if let Some(follower) = self.followers.get_mut(&id) {
             (follower.connected, follower.awaited) = (false, false);
         }
-        self.settle();
+        self.advance_safe();
     }
 
     /// A follower says what it has. Returns whether more is safe; nothing for what it cannot have.
@@ -209,7 +209,7 @@ impl ReplicaSet {
             follower.caught_up_ms = now_ms;
         }
         self.observe_paces(now_ms);
-        Some(self.settle())
+        Some(self.advance_safe())
     }
 
     /// The controller has agreed to this set. An older one than known changes nothing.
@@ -233,7 +233,7 @@ impl ReplicaSet {
             self.asked = None;
         }
         self.in_sync = in_sync;
-        self.settle();
+        self.advance_safe();
     }
 
     /// The change that was asked for was refused, for certain: it will not be made.
@@ -241,7 +241,7 @@ impl ReplicaSet {
         for id in self.asked.take().unwrap_or_default().difference(&self.in_sync.members) {
             self.followers.entry(*id).and_modify(|it| it.refusals = it.refusals.saturating_add(1));
         }
-        self.settle();
+        self.advance_safe();
     }
 
     /// The set that the controller should agree to, if that is another one. What is returned counts as asked for
@@ -261,10 +261,10 @@ impl ReplicaSet {
                 && !self.in_sync.members.contains(id)
                 && follower.connected
                 && is_near
-                && !follower.pace.is_slow(now_ms);
+                && !follower.lag_timer.is_slow(now_ms);
         }
         self.safe_before = self.safe;
-        self.settle();
+        self.advance_safe();
         self.asked.clone()
     }
 
@@ -337,7 +337,7 @@ impl ReplicaSet {
             }
             if follower.refusals > 0 {
                 refused.push((follower.refusals, *id));
-            } else if follower.pace.is_slow(now_ms) {
+            } else if follower.lag_timer.is_slow(now_ms) {
                 slow.push(*id);
             } else {
                 wanted.insert(*id);
@@ -366,8 +366,8 @@ impl ReplicaSet {
         let enough = self.enough().min(self.in_sync.members.len());
         let kept = members().filter(|end| members().filter(|has| has >= end).count() >= enough);
         let kept = kept.max().unwrap_or(0).min(self.has(self.me));
-        for Follower { progress, pace, .. } in self.followers.values_mut() {
-            pace.observe(progress.counted(self.synced), kept, now_ms);
+        for Follower { progress, lag_timer, .. } in self.followers.values_mut() {
+            lag_timer.observe(progress.counted(self.synced), kept, now_ms);
         }
     }
 
@@ -383,7 +383,7 @@ impl ReplicaSet {
         progress.counted(self.synced)
     }
 
-    fn settle(&mut self) -> bool {
+    fn advance_safe(&mut self) -> bool {
         let own = self.counted(self.own);
         let safe = match self.rule {
             Rule::Own => own,

@@ -7,7 +7,7 @@ const SLOW_AFTER_MS: u64 = 5_000;
 
 /// Times one position after the other, from when the others have it until the follower does.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct LagTimer {
     /// The position that is timed, and since when.
     timed: Option<(u64, u64)>,
     /// From when until when the follower was late with everything.
@@ -16,7 +16,7 @@ pub(crate) struct Pace {
     had: u64,
 }
 
-impl Pace {
+impl LagTimer {
     /// The follower `has` the log up to there, and enough `others` up to there.
     pub(crate) fn observe(&mut self, has: u64, others: u64, now_ms: u64) {
         match self.timed.take_if(|(position, _)| has >= *position) {

@@ -1,4 +1,4 @@
-//! Keeps users, topics and groups within their quotas: whoever is too fast waits, and is refused after too long.
+//! Enforces the quotas of users, topics and groups: a request that is too fast waits, and is refused after too long.
 
 use std::time::Duration;
 

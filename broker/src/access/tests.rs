@@ -124,7 +124,7 @@ fn signed(mut request: Command<'static>, user: &str, secret: &str) -> Command<'s
 }
 
 /// What is looked at when it is known which message is meant, or when it is used.
-fn is_looked_at_later(code: Code) -> bool {
+fn is_checked_later(code: Code) -> bool {
     matches!(code, Code::CheckClientConfig | Code::ViewMessageById | Code::EndTransaction)
 }
 
@@ -164,7 +164,7 @@ fn every_request_is_served_to_those_alone_whom_the_table_names() {
     };
     for row in TABLE {
         let request = request(row.code, "orders", "shop");
-        let later = is_looked_at_later(row.code);
+        let later = is_checked_later(row.code);
         check(row, "anonymous", &request, false);
         check(row, "a stranger", &signed(request.clone(), "stranger", SECRET), false);
         check(row, "a wrong secret", &signed(request.clone(), "admin", "guessed"), false);
@@ -196,7 +196,7 @@ fn every_request_is_served_to_those_alone_whom_the_table_names() {
 }
 
 #[test]
-fn a_popped_retry_is_settled_with_the_permissions_that_popped_it() {
+fn a_popped_retry_is_acknowledged_with_the_permissions_that_popped_it() {
     let stage = Stage::new();
     stage.user("ann", UserType::Normal, &["Topic:orders", "Group:shop"], &[Action::Sub]);
     for code in [Code::AckMessage, Code::BatchAckMessage, Code::ChangeInvisibleTime] {
@@ -221,7 +221,7 @@ fn what_is_allowed_does_not_cover_for_what_is_not() {
     let names = ["topic", "originTopic", "b", "consumerGroup", "group", "groupName"];
     let names = names.into_iter().chain(["srcGroup", "destGroup", "compareGroup"]);
     let decoys: Vec<&str> = names.collect();
-    for row in TABLE.iter().filter(|row| !is_looked_at_later(row.code)) {
+    for row in TABLE.iter().filter(|row| !is_checked_later(row.code)) {
         let honest = request(row.code, "orders", "shop");
         for first in [true, false] {
             let mut request = honest.clone();
@@ -234,10 +234,10 @@ fn what_is_allowed_does_not_cover_for_what_is_not() {
                 request.fields = request.fields.with(text(name), text(value));
             }
             let refused = stage.admits(row, &signed(request, "ann", SECRET)).unwrap_err();
-            let place = if first { "before" } else { "behind" };
+            let side = if first { "before" } else { "behind" };
             assert!(
                 refused.remark.contains("no permission"),
-                "{:?}, {place}: {refused:?}",
+                "{:?}, {side}: {refused:?}",
                 row.code
             );
         }

@@ -1,4 +1,4 @@
-//! Getting rid of what nobody needs any more, when an operator says so.
+//! Admin requests that delete expired log files and unused topics.
 
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;

@@ -267,18 +267,18 @@ async fn status_of(
     let answer = match peer.call(Command::request(code, &header), STATUS_TIMEOUT).await {
         Ok(answer) if answer.code == ReplyCode::Success.to_wire() => answer,
         Ok(answer) => {
-            warn!(client_id, code = answer.code, "a consumer does not say where it stands");
+            warn!(client_id, code = answer.code, "a consumer does not report its offsets");
             return None;
         }
         Err(error) => {
-            warn!(client_id, %error, "a consumer does not say where it stands");
+            warn!(client_id, %error, "a consumer does not report its offsets");
             return None;
         }
     };
     match json::read(&answer.body) {
         Ok(status) => Some((client_id, status)),
         Err(error) => {
-            warn!(client_id, %error, "a consumer said where it stands in a way we cannot read");
+            warn!(client_id, %error, "cannot parse the offsets that a consumer reported");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! Consumer groups: made, changed, deleted, listed, and kept from topics.
+//! Consumer groups: created, changed, deleted, listed, and forbidden to read topics.
 
 use std::collections::BTreeSet;
 

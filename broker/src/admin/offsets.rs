@@ -1,4 +1,4 @@
-//! Where groups stand: shown, compared, copied.
+//! Consumer offsets and lag: shown, compared, copied.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -34,7 +34,7 @@ pub struct Repeats(VecDeque<Change>);
 struct Change {
     asked: Asked,
     at: Duration,
-    /// The master itself was asked for it, and not only slaves that pass it on.
+    /// The master itself was asked for it, and not only slaves that forward it.
     master_asked: bool,
 }
 

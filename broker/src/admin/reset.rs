@@ -1,4 +1,4 @@
-//! Code 222: a group is put back, or forward, to a time or an offset.
+//! Code 222: resets a group's offsets to a time or an offset.
 
 use std::collections::BTreeMap;
 

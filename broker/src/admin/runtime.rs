@@ -1,4 +1,4 @@
-//! Figures of the broker as a whole.
+//! Runtime information and statistics of the broker.
 //!
 //! They carry stock's names, all of them, for a tool may read a figure without asking whether it is there:
 //! rocketmq-exporter shows nothing of a broker if one is missing. What describes the inside of a JVM and has

@@ -1,4 +1,4 @@
-//! Topics: made, changed, deleted, listed, and how far they reach.
+//! Topics: created, changed, deleted, listed, and their offsets.
 
 use std::collections::BTreeSet;
 

@@ -2,8 +2,8 @@
 
 use auth::Mode;
 use replication::InSync;
+use replication::authentication::Entry;
 use replication::leader::Settings;
-use replication::proof::Entry;
 use replication::replica_set::{Limits, Rule};
 
 use super::Config;

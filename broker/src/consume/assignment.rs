@@ -1,4 +1,4 @@
-//! Which queues a consumer works on, shared out by the broker, and whether its group pulls them or pops.
+//! Queue assignment by the broker, and the request mode of a group: pull or pop.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

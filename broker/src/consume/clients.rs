@@ -1,4 +1,4 @@
-//! What clients say about themselves and ask about each other.
+//! Heartbeats, unregistering, consumer lists and queue locks.
 
 use std::collections::BTreeSet;
 

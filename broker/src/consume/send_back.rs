@@ -1,4 +1,4 @@
-//! A consumer gives a message back: it comes again later, or goes to the dead letters.
+//! Send-back: a message that a consumer failed on is retried later, or goes to the dead letters.
 
 use std::sync::Arc;
 

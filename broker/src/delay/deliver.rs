@@ -1,4 +1,4 @@
-//! The delivery: look at what came, deliver what is due, make room for the log.
+//! Indexes new delayed messages, delivers those that are due, and rewrites those whose log file expires.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const GATHER: Duration = Duration::from_millis(5);
 /// After a failure nothing is delivered for so long.
 const REST: Duration = Duration::from_secs(1);
 /// A clock that is set is noticed within this time.
-const LOOK: Duration = Duration::from_secs(60);
+const SLEEP_MAX: Duration = Duration::from_secs(60);
 /// Messages and bytes that are delivered as one group.
 pub(super) const GROUP_MESSAGES: usize = 512;
 const GROUP_BYTES: usize = 1 << 20;
@@ -37,7 +37,7 @@ const AHEAD_MS: i64 = 60_000;
 
 /// What becomes of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Onward {
+pub(super) enum Outcome {
     Deliver,
     /// It goes on waiting, further on in the log.
     WriteAgain,
@@ -63,7 +63,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 REST
             }
             Err(defect) => {
-                error!(%defect, "the delivery of delayed messages met a defect");
+                error!(%defect, "the delivery of delayed messages panicked");
                 REST
             }
         };
@@ -89,7 +89,7 @@ pub(crate) fn step(broker: &Broker) -> Result<Duration, Refusal> {
         }
         pending.now_ms = now_ms;
         if pending.take_over_levels(broker, now_ms)?
-            || pending.deliver(broker, now_ms, Onward::Deliver)?
+            || pending.deliver(broker, now_ms, Outcome::Deliver)?
         {
             continue;
         }
@@ -102,11 +102,11 @@ pub(crate) fn step(broker: &Broker) -> Result<Duration, Refusal> {
             pending.unsaved = true;
             continue;
         }
-        let Some(next_ms) = pending.index.next_ms() else { return Ok(LOOK) };
+        let Some(next_ms) = pending.index.next_ms() else { return Ok(SLEEP_MAX) };
         let wait = Duration::from_millis(next_ms.saturating_sub(now_ms).max(1).unsigned_abs());
-        return Ok(wait.min(LOOK));
+        return Ok(wait.min(SLEEP_MAX));
     }
-    Ok(LOOK)
+    Ok(SLEEP_MAX)
 }
 
 impl Pending {
@@ -129,10 +129,9 @@ impl Pending {
                         self.index.add(entry);
                         decoded.iter().for_each(|(record, _)| count(broker, &entry, record));
                     }
-                    None => warn!(
-                        position = at.position,
-                        "passing over a delayed message without a time"
-                    ),
+                    None => {
+                        warn!(position = at.position, "skipping a delayed message without a time")
+                    }
                 }
             }
             self.followed = read.next_offset;
@@ -150,7 +149,7 @@ impl Pending {
         &mut self,
         broker: &Broker,
         now_ms: i64,
-        onward: Onward,
+        onward: Outcome,
     ) -> Result<bool, Refusal> {
         let progress = broker.state.timers.lock().clone();
         let (mut batch, mut taken, mut last, mut stuck) = (Batch::new(), Vec::new(), None, None);
@@ -190,25 +189,25 @@ impl Pending {
         broker: &Broker,
         batch: &mut Batch,
         entry: &Entry,
-        onward: Onward,
+        onward: Outcome,
     ) -> Result<(), Refusal> {
         let position = entry.position();
         let bytes = broker.store.known_message_at(position).map_err(unreadable)?;
         let Some((record, _)) = bytes.as_ref().and_then(|bytes| Record::decode(bytes).ok()) else {
-            warn!(position, "passing over a delayed message that cannot be read");
+            warn!(position, "skipping a delayed message that cannot be read");
             return Ok(());
         };
         if !self.recalled.lets_pass(entry.due_ms, &record) {
             return Ok(());
         }
         let pushed = match onward {
-            Onward::Deliver => push(broker, batch, &record),
-            Onward::WriteAgain => write_again(broker, batch, &record),
+            Outcome::Deliver => push(broker, batch, &record),
+            Outcome::WriteAgain => write_again(broker, batch, &record),
         };
         match pushed {
             // Only what can never be delivered is passed over; the others must not wait for it.
             Err(refusal) if is_hopeless(&refusal) => {
-                warn!(position, error = %refusal, "passing over a delayed message");
+                warn!(position, error = %refusal, "skipping a delayed message");
                 Ok(())
             }
             pushed => pushed,

@@ -1,4 +1,4 @@
-//! Taking back messages that wait, and seeing which ones do.
+//! Recalls, cancels and lists pending delayed messages.
 
 use protocol::body::{DelayOffsetFile, Timer, TimerList};
 use protocol::frame::Command;
@@ -24,7 +24,7 @@ use crate::error::{invalid, not_pushed, unreadable};
 /// Messages one answer lists.
 const LISTED_MAX: i32 = 1000;
 /// Entries of the index that one request goes through, so that deliveries do not wait for it.
-const LOOKED_AT_MAX: usize = 64 * 1024;
+const SCANNED_MAX: usize = 64 * 1024;
 /// Messages with one key that one request takes back.
 const CANCELLED_MAX: usize = 64;
 /// As the stock broker tags what takes a message back.
@@ -178,19 +178,19 @@ pub fn list(context: &Context<'_>) -> Outcome {
         None => Entry::first_at(request.from_ms.unwrap_or(i64::MIN)),
     };
     let progress = broker.state.timers.lock().clone();
-    let (mut found, mut looked_at, mut last) = (Vec::new(), 0, None);
+    let (mut found, mut scanned, mut last) = (Vec::new(), 0, None);
     let next_ms = {
         let pending = broker.timers.pending.lock();
         let see = |entry: Entry| {
             if entry.due_ms >= until_ms {
                 return false;
             }
-            looked_at += 1;
+            scanned += 1;
             if wanted.is_none_or(|topic| topic == entry.topic) {
                 found.push(entry);
             }
             // The next answer would not know of a recall that ends this one.
-            let more = (found.len() < max || entry.is_recall()) && looked_at < LOOKED_AT_MAX;
+            let more = (found.len() < max || entry.is_recall()) && scanned < SCANNED_MAX;
             if !more {
                 last = Some(entry);
             }

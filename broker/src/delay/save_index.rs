@@ -1,4 +1,4 @@
-//! The index of what waits is written down now and then, so that a start need not look for it.
+//! Saves the timer index regularly, so that a start need not rebuild it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,9 +37,9 @@ pub async fn run(broker: Arc<Broker>) {
         match saved.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                warn!(%error, "cannot write down which messages wait; a start finds them in the log")
+                warn!(%error, "cannot save the timer index; the next start rebuilds it from the log")
             }
-            Err(defect) => error!(%defect, "writing down which messages wait met a defect"),
+            Err(defect) => error!(%defect, "saving the timer index panicked"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A store goes from a stock broker to ours and back, with the messages that wait.
+//! Imports pending delayed messages from a stock broker, and exports them for one.
 //!
 //! Both look for them in the same queue of the log. How far a stock broker is done with it stands in `config/timercheck`; its
 //! wheel is made from that queue, so that it need not be written.
@@ -15,7 +15,7 @@ use store::{Access, Batch, Limits};
 use timer::{Change, Entry, Progress};
 use tracing::info;
 
-use super::deliver::{GROUP_MESSAGES, Onward, write_again};
+use super::deliver::{GROUP_MESSAGES, Outcome, write_again};
 use super::entry;
 use crate::broker::Broker;
 use crate::error::unreadable;
@@ -158,7 +158,7 @@ pub fn hand_back(broker: &Broker) -> Result<(), Refusal> {
     let now_ms = clock::now_ms();
     let delivered_ms = pending.index.next_ms().unwrap_or(now_ms).min(now_ms);
     let offset = broker.store.max_offset(broker.timers.queue);
-    while pending.deliver(broker, i64::MAX, Onward::WriteAgain)? {}
+    while pending.deliver(broker, i64::MAX, Outcome::WriteAgain)? {}
     let delivered_ms = delivered_ms / PRECISION_MS * PRECISION_MS;
     Check { delivered_ms, offset }.write(&root).map_err(unreadable)?;
     // What another stock broker left there is older.

@@ -1,4 +1,4 @@
-//! Lite topics go when nothing came for as long as their parent says, and clients that are silent are forgotten.
+//! Deletes expired lite topics, and the subscriptions of inactive clients.
 
 use std::sync::Arc;
 
@@ -30,15 +30,15 @@ pub async fn run(broker: Arc<Broker>) {
         let timeout_ms = broker.config.load().lite_subscription_timeout_ms;
         let forgotten = broker.lite.change(|table| table.expire(clock::now_ms(), timeout_ms));
         if forgotten > 0 {
-            info!(clients = forgotten, "silent clients do not subscribe to lite topics any more");
+            info!(clients = forgotten, "removed the lite topic subscriptions of inactive clients");
         }
         let for_step = broker.clone();
         let step = tokio::task::spawn_blocking(move || expire(&for_step, clock::now_ms()));
         match step.await {
             Ok(Ok(0)) => {}
             Ok(Ok(count)) => info!(count, "lite topics have expired"),
-            Ok(Err(error)) => warn!(%error, "cannot delete what has expired of lite topics"),
-            Err(defect) => error!(%defect, "looking for expired lite topics met a defect"),
+            Ok(Err(error)) => warn!(%error, "cannot delete expired lite topics"),
+            Err(defect) => error!(%defect, "the expiry of lite topics panicked"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! In which of its lite topics a client finds something.
+//! The lite topics that have messages for one client.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct List {
     ready: VecDeque<QueueName>,
     /// The same, to find them.
     known: HashSet<QueueName>,
-    /// When something that was taken comes again, if nobody settles it.
+    /// When something that was taken comes again, if nobody acknowledges it.
     due: BTreeSet<(i64, QueueName)>,
     due_of: HashMap<QueueName, i64>,
     /// What the last attempt has taken from, in case its answer was lost.
@@ -92,7 +92,7 @@ impl List {
     }
 
     /// When to look at a queue that has nothing at the moment, if ever.
-    pub fn look_again(&mut self, queue: &QueueName, due_ms: Option<i64>) {
+    pub fn recheck_at(&mut self, queue: &QueueName, due_ms: Option<i64>) {
         if let Some(before) = self.due_of.remove(queue) {
             self.due.remove(&(before, queue.clone()));
         }
@@ -117,7 +117,7 @@ impl List {
             self.ready.retain(|ready| ready != queue);
         }
         self.taken.retain(|taken| taken != queue);
-        self.look_again(queue, None);
+        self.recheck_at(queue, None);
     }
 }
 
@@ -144,15 +144,15 @@ mod tests {
         let first = list.take_first().unwrap();
         list.put_back(first);
         assert_eq!(names(&mut list), "b a");
-        list.look_again(&c, Some(5));
-        list.look_again(&a, Some(9));
-        list.look_again(&a, Some(4));
+        list.recheck_at(&c, Some(5));
+        list.recheck_at(&a, Some(9));
+        list.recheck_at(&a, Some(4));
         assert_eq!(list.due_ms(), Some(4));
         assert_eq!(list.begin(0, 3), 0);
         assert_eq!(list.begin(0, 5), 2);
         assert_eq!((names(&mut list), list.due_ms()), ("a c".to_owned(), None));
         list.offer(&a);
-        list.look_again(&a, Some(9));
+        list.recheck_at(&a, Some(9));
         list.forget(&a);
         assert_eq!((list.begin(0, 10), list.due_ms()), (0, None));
     }

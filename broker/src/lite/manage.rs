@@ -1,4 +1,4 @@
-//! What operators ask about lite topics.
+//! Admin requests about lite topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 

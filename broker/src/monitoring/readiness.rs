@@ -1,4 +1,4 @@
-//! Whether clients should come to a broker, and whether it has what its group would need of it if others went.
+//! The answer to `/readyz`: registered, and in sync with its group.
 
 use replication::Replica;
 

@@ -1,4 +1,4 @@
-//! Settling: acknowledgements, hiding anew, and what was delivered too often.
+//! Acknowledgements, changes of the invisible time, and dead letters of pops.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ fn find(
     Some((subscription, pop_queue))
 }
 
-/// Settles messages; returns how many could not be, since they were delivered again or never. When everything
+/// Acknowledges messages; returns how many could not be, since they were delivered again or never. When everything
 /// is acknowledged that came with a request, [`keep`] has to be called before it is answered.
 pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     let Ack { group, topic, kind, queue_id, popped_ms, revive_queue, messages } = ack;
@@ -80,11 +80,11 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
         return Ok(all());
     }
     for run in messages {
-        let settled = ledger.settle(*run, *popped_ms);
-        stale += settled.stale;
-        runs.extend(settled.runs);
+        let acked = ledger.check_ack(*run, *popped_ms);
+        stale += acked.stale;
+        runs.extend(acked.runs);
     }
-    let settled = runs.clone();
+    let acked = runs.clone();
     if !runs.is_empty() {
         let (before, was_full) = (ledger.committed(), ledger.in_flight() >= IN_FLIGHT_MAX);
         let order = *revive_queue == ORDER_REVIVE_QUEUE;
@@ -110,12 +110,12 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
         broker,
         group,
         pop_queue.queue,
-        settled.iter().flat_map(|run| run.offsets()),
+        acked.iter().flat_map(|run| run.offsets()),
     );
     Ok(stale)
 }
 
-/// What was settled outlives this process.
+/// What was acknowledged outlives this process.
 pub fn keep(broker: &Broker) -> Result<(), Refusal> {
     broker.state.pops.journal.keep(broker.store.appended_position())
 }
@@ -166,7 +166,7 @@ pub fn hide(
     Ok(reply)
 }
 
-/// Hides everything that came with a delivery in order and is not settled, from now on for `hidden_ms`. Its holder has
+/// Hides everything that came with a delivery in order and is not acknowledged, from now on for `hidden_ms`. Its holder has
 /// not tried any of it: this delivery does not count.
 pub fn suspend(
     broker: &Broker,
@@ -216,7 +216,7 @@ pub(super) fn bury(broker: &Broker, subscription: &PopSubscription, dead: &Dead)
     }
     let one = Run { first: *offset, bits: 1 };
     let event = match &buried {
-        Ok(()) => Some(Event::Acked(ledger.settle(one, *popped_ms).runs)),
+        Ok(()) => Some(Event::Acked(ledger.check_ack(one, *popped_ms).runs)),
         Err(_) => ledger.hide(*offset, *popped_ms, now_ms, BURY_AGAIN_MS, false).ok(),
     };
     let recorded = event

@@ -16,7 +16,7 @@ use tracing::warn;
 use super::batch::{Cold, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
 use super::take::{ANSWER_EARLIER_MS, HIDDEN_MS, LATE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
-use super::wait::{COLD_MAX, LOOK_AGAIN, until_due, warm};
+use super::wait::{COLD_MAX, RETRY_PAUSE, until_due, warm};
 use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::filter::{Tags, Wanted};
@@ -49,7 +49,7 @@ pub struct LitePopReply {
     pub slices: Vec<Bytes>,
 }
 
-enum Look {
+enum Attempt {
     Found(LitePopReply),
     Nothing { due_in_ms: Option<i64> },
     Cold(Cold),
@@ -132,8 +132,8 @@ impl LitePop {
         })
     }
 
-    /// Takes what there is now. All of it has one pop time, by which it is settled.
-    fn look(&self, inbox: &Inbox, access: Access) -> Result<Look, Refusal> {
+    /// Takes what there is now. All of it has one pop time, by which it is acknowledged.
+    fn try_take(&self, inbox: &Inbox, access: Access) -> Result<Attempt, Refusal> {
         let mut batch = PopBatch::new(&self.broker, access);
         let mut left = inbox.list.lock().begin(self.attempt, batch.now_ms);
         let mut failed = None;
@@ -157,20 +157,20 @@ impl LitePop {
                 break;
             }
             // What is due and could not be had is looked at again a little later.
-            let soon_ms = batch.now_ms + LOOK_AGAIN.as_millis() as i64;
+            let soon_ms = batch.now_ms + RETRY_PAUSE.as_millis() as i64;
             let took = batch.messages.len() > before;
             let due_ms = batch.due_ms.map(|due_ms| if took { due_ms } else { due_ms.max(soon_ms) });
-            list.look_again(&queue, due_ms);
+            list.recheck_at(&queue, due_ms);
         }
         if batch.messages.is_empty() {
             if let Some(refusal) = failed {
                 return Err(refusal);
             }
             if !batch.cold.is_empty() {
-                return Ok(Look::Cold(batch.cold));
+                return Ok(Attempt::Cold(batch.cold));
             }
             let due_ms = inbox.list.lock().due_ms();
-            return Ok(Look::Nothing { due_in_ms: due_ms.map(|due_ms| due_ms - batch.now_ms) });
+            return Ok(Attempt::Nothing { due_in_ms: due_ms.map(|due_ms| due_ms - batch.now_ms) });
         }
         if let Some(refusal) = failed {
             warn!(client = self.client, %refusal, "a lite topic cannot be read now");
@@ -186,7 +186,7 @@ impl LitePop {
         let mut reply = self.reply(ReplyCode::Success, batch.now_ms);
         reply.header.order_count_info = Some(times.join(";"));
         reply.slices = batch.slices;
-        Ok(Look::Found(reply))
+        Ok(Attempt::Found(reply))
     }
 
     fn reply(&self, code: ReplyCode, now_ms: i64) -> LitePopReply {
@@ -208,36 +208,37 @@ impl LitePop {
         let mut time_up = std::pin::pin!(tokio::time::sleep(most));
         quotas::turn_of_group(&this.broker, &this.group, most).await?;
         let shutdown = this.broker.shutdown.clone();
-        let mut place: Option<WaitPermit> = None;
+        let mut permit: Option<WaitPermit> = None;
         let mut colds = 0;
         loop {
             let inbox = this.inbox()?;
             let mut arrived = std::pin::pin!(inbox.arrived.notified());
             // From here on no arrival is missed.
             arrived.as_mut().enable();
-            let look = if colds < COLD_MAX {
-                this.look(&inbox, Access::Cached)
+            let attempt = if colds < COLD_MAX {
+                this.try_take(&inbox, Access::Cached)
             } else {
                 let (that, there) = (this.clone(), inbox.clone());
-                let look = tokio::task::spawn_blocking(move || that.look(&there, Access::Blocking));
-                look.await.unwrap_or_else(|_| Err(crate::error::defect()))
+                let attempt =
+                    tokio::task::spawn_blocking(move || that.try_take(&there, Access::Blocking));
+                attempt.await.unwrap_or_else(|_| Err(crate::error::defect()))
             };
-            let due_in_ms = match look? {
-                Look::Found(reply) => return Ok(reply),
-                Look::Cold(cold) => {
+            let due_in_ms = match attempt? {
+                Attempt::Found(reply) => return Ok(reply),
+                Attempt::Cold(cold) => {
                     colds += 1;
                     warm(&this.broker, cold).await?;
                     continue;
                 }
-                Look::Nothing { due_in_ms } => due_in_ms,
+                Attempt::Nothing { due_in_ms } => due_in_ms,
             };
             let ends = |code| Ok(this.reply(code, clock::now_ms()));
             if !this.waits() || shutdown.is_cancelled() {
                 return ends(ReplyCode::PollingTimeout);
             }
-            if place.as_ref().is_none_or(|place| !Arc::ptr_eq(&place.inbox, &inbox)) {
-                place = WaitPermit::take(&this.broker, &inbox);
-                if place.is_none() {
+            if permit.as_ref().is_none_or(|permit| !Arc::ptr_eq(&permit.inbox, &inbox)) {
+                permit = WaitPermit::take(&this.broker, &inbox);
+                if permit.is_none() {
                     return ends(ReplyCode::PollingFull);
                 }
             }
@@ -265,9 +266,9 @@ impl WaitPermit {
         let all = broker.state.pops.waiting.clone();
         let before = all.fetch_add(1, Ordering::SeqCst);
         let before_here = inbox.waiting.fetch_add(1, Ordering::SeqCst);
-        let place = Self { all, inbox: inbox.clone() };
+        let permit = Self { all, inbox: inbox.clone() };
         let here_max = broker.config.load().pop_polling_size;
-        (before < WAITING_MAX && before_here < here_max).then_some(place)
+        (before < WAITING_MAX && before_here < here_max).then_some(permit)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What clients ask about popping, and how it is answered.
+//! Handlers of pop, peek, notification, acknowledgement and invisible time.
 
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
 use protocol::fields::Header;
@@ -15,7 +15,7 @@ use store::{Access, QueueRef};
 
 use super::ack::{self, Ack};
 use super::handle::{self, Handle};
-use super::take::{Look, Pop, PopReply};
+use super::take::{Attempt, Pop, PopReply};
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
@@ -33,12 +33,12 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
     if !pop.comes_too_soon() {
-        match pop.look(Access::Cached) {
-            Ok(Look::Found(reply)) => {
-                pop.pass_on(&reply);
+        match pop.try_take(Access::Cached) {
+            Ok(Attempt::Found(reply)) => {
+                pop.wake_next(&reply);
                 return give(&mut out.now, to, &reply);
             }
-            Ok(Look::Nothing { reply, .. }) if !pop.waits() => {
+            Ok(Attempt::Nothing { reply, .. }) if !pop.waits() => {
                 return give(&mut out.now, to, &reply);
             }
             Ok(_) => {}
@@ -141,7 +141,7 @@ pub fn ack(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&Empty {}))
 }
 
-/// Code 200151. Refused only if nothing of it could be settled: there is one answer for all.
+/// Code 200151. Refused only if nothing of it could be acknowledged: there is one answer for all.
 pub fn batch_ack(context: &Context<'_>) -> Outcome {
     let body: BatchAckMessageRequestBody = context.body()?;
     if body.acks.is_empty() {

@@ -1,4 +1,4 @@
-//! How far a group has come with its retries, which are popped topic by topic.
+//! Commits the offsets of a group's retry topic, which is popped topic by topic.
 
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -13,7 +13,7 @@ use crate::error::unreadable;
 use crate::state::pops::Kind;
 use crate::state::topics::Topic;
 
-/// Commits what groups have popped of their retries, up to the first that is not settled: tools see it, and
+/// Commits what groups have popped of their retries, up to the first that is not acknowledged: tools see it, and
 /// members that pull go on from there. Reads the disk.
 pub fn commit(broker: &Broker) {
     let groups = std::mem::take(&mut *broker.state.pops.acked_retries.lock());
@@ -24,7 +24,7 @@ pub fn commit(broker: &Broker) {
             match commit_queue(broker, &group, &topic, queue_id) {
                 Ok(of_queue) => more |= of_queue,
                 Err(error) => {
-                    warn!(%group, queue_id, %error, "cannot see which retries were popped");
+                    warn!(%group, queue_id, %error, "cannot commit the offset of a retry queue");
                 }
             }
         }
@@ -53,7 +53,7 @@ fn commit_queue(
     }
     let open = read
         .records()
-        .find(|(offset, record)| !is_settled(broker, group, queue_id, *offset, record))
+        .find(|(offset, record)| !is_acked(broker, group, queue_id, *offset, record))
         .map(|(offset, _)| offset);
     let to = open.unwrap_or(read.next_offset);
     // Whoever has committed meanwhile knows better.
@@ -63,7 +63,7 @@ fn commit_queue(
     Ok(open.is_none() && to < read.max_offset)
 }
 
-fn is_settled(broker: &Broker, group: &str, queue_id: i32, offset: i64, record: &[u8]) -> bool {
+fn is_acked(broker: &Broker, group: &str, queue_id: i32, offset: i64, record: &[u8]) -> bool {
     let Ok((record, _)) = Record::decode(record) else { return false };
     let Some(topic) = properties::get_str(record.properties, property::RETRY_TOPIC) else {
         return false;
@@ -75,7 +75,7 @@ fn is_settled(broker: &Broker, group: &str, queue_id: i32, offset: i64, record: 
     let subscription = broker.state.pops.find(group, topic);
     let pop_queue =
         subscription.and_then(|subscription| subscription.pop_queue((Kind::Retry, queue_id)));
-    pop_queue.is_some_and(|pop_queue| pop_queue.ledger.lock().is_settled(offset))
+    pop_queue.is_some_and(|pop_queue| pop_queue.ledger.lock().is_acked(offset))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Taking: which messages a consumer gets, and from which queues.
+//! Selects the messages of a pop, and the queues they come from.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -83,9 +83,9 @@ pub async fn pop(broker: &Arc<Broker>, request: &PopMessage) -> Result<PopReply,
     Pop::check(broker, request)?.serve().await
 }
 
-/// What one look at the queues gave.
+/// The result of one attempt to take messages.
 #[derive(Debug)]
-pub enum Look {
+pub enum Attempt {
     Found(PopReply),
     /// Nothing, and in how long a hidden message may come back.
     Nothing {
@@ -183,12 +183,12 @@ impl Pop {
     }
 
     /// Takes what there is now, on a thread that may wait for the disk or on one that may not.
-    pub fn look(&self, access: Access) -> Result<Look, Refusal> {
+    pub fn try_take(&self, access: Access) -> Result<Attempt, Refusal> {
         let mut batch = PopBatch::new(&self.broker, access);
         let turn = self.subscription.turn.fetch_add(1, Ordering::Relaxed);
         // Retries get the first look in one of five, so that neither side waits for the other to run dry.
         let retries_first = turn.is_multiple_of(5);
-        let looked = if turn % 100 < self.priority_percent {
+        let outcome = if turn % 100 < self.priority_percent {
             self.by_priority(&mut batch, turn)
         } else if retries_first {
             self.retries(&mut batch, turn).and_then(|()| self.queues(&mut batch, turn))
@@ -196,24 +196,24 @@ impl Pop {
             self.queues(&mut batch, turn).and_then(|()| self.retries(&mut batch, turn))
         };
         // What was handed out is handed out: it comes with the answer even if another queue had a problem.
-        let is_partial = looked.is_err() || !batch.cold.is_empty();
+        let is_partial = outcome.is_err() || !batch.cold.is_empty();
         if batch.messages.is_empty() {
-            looked?;
+            outcome?;
         } else if is_partial {
             // Nobody knows what is left there, and whoever is served wakes no others.
             self.wait_queue().wake();
         }
         self.bury(std::mem::take(&mut batch.dead));
         if batch.messages.is_empty() && !batch.cold.is_empty() {
-            return Ok(Look::Cold(batch.cold));
+            return Ok(Attempt::Cold(batch.cold));
         }
         let due_in_ms = batch.due_ms.map(|due_ms| due_ms - batch.now_ms);
         let more = batch.more;
         let reply = self.reply(batch);
         Ok(if reply.messages.is_empty() {
-            Look::Nothing { due_in_ms, more, reply }
+            Attempt::Nothing { due_in_ms, more, reply }
         } else {
-            Look::Found(reply)
+            Attempt::Found(reply)
         })
     }
 
@@ -698,8 +698,8 @@ impl Pop {
     }
 
     /// Lets others who wait know of what is left.
-    pub(super) fn pass_on(&self, reply: &PopReply) {
-        // Those in other rooms heard of it themselves when it came.
+    pub(super) fn wake_next(&self, reply: &PopReply) {
+        // Those in other wait queues heard of it themselves when it came.
         if reply.header.rest_num > 0 && self.subscription.wait_queues.waiting() > 0 {
             self.wait_queue().wake();
         }

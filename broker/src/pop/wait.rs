@@ -1,4 +1,4 @@
-//! Waiting for messages: until somebody sends some, hidden ones come back, or the time is up.
+//! Long polling of pops: until messages arrive, invisible ones are due, or the time is up.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use remoting::process::Shutdown;
 use store::{Access, Limits};
 
 use super::batch::Cold;
-use super::take::{Look, Pop, PopReply, SCAN_MAX};
+use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
 use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
@@ -22,8 +22,8 @@ use crate::state::pops::wait_queues::Ticket;
 /// How often what is to be taken is brought into memory before the queues are looked at beside the disk.
 pub(super) const COLD_MAX: u32 = 3;
 /// When to look again for what is due and cannot be had, and at the latest.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_secs(1);
-const LOOK_AGAIN_MAX: Duration = Duration::from_secs(3600);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 impl Pop {
     /// Whether there is something to take, without taking it, and if not, in how long there may be.
@@ -133,20 +133,23 @@ impl Pop {
             let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
             // From here on no arrival is missed.
             arrived.as_mut().enable();
-            let look =
-                if colds < COLD_MAX { self.look(Access::Cached) } else { self.look_long().await };
-            let (due_in_ms, more, mut reply) = match look? {
-                Look::Found(reply) => {
-                    self.pass_on(&reply);
+            let attempt = if colds < COLD_MAX {
+                self.try_take(Access::Cached)
+            } else {
+                self.try_take_blocking().await
+            };
+            let (due_in_ms, more, mut reply) = match attempt? {
+                Attempt::Found(reply) => {
+                    self.wake_next(&reply);
                     ticket.into_iter().for_each(Ticket::served);
                     return Ok(reply);
                 }
-                Look::Cold(cold) => {
+                Attempt::Cold(cold) => {
                     colds += 1;
                     warm(&self.broker, cold).await?;
                     continue;
                 }
-                Look::Nothing { due_in_ms, more, reply } => (due_in_ms, more, reply),
+                Attempt::Nothing { due_in_ms, more, reply } => (due_in_ms, more, reply),
             };
             if full {
                 reply.code = ReplyCode::PollingFull;
@@ -167,7 +170,7 @@ impl Pop {
                 continue;
             }
             // Nobody says what others take meanwhile. Hidden for as long as this one asks, it is not due before.
-            let unseen = until_due(Some(self.hidden_ms)).max(LOOK_AGAIN);
+            let unseen = until_due(Some(self.hidden_ms)).max(RETRY_PAUSE);
             let go_on = tokio::select! {
                 () = arrived => true,
                 () = tokio::task::yield_now(), if more => true,
@@ -183,10 +186,10 @@ impl Pop {
     }
 
     /// Looks on a thread that may wait for the disk: what was brought in does not stay in memory.
-    async fn look_long(self: &Arc<Self>) -> Result<Look, Refusal> {
+    async fn try_take_blocking(self: &Arc<Self>) -> Result<Attempt, Refusal> {
         let pop = self.clone();
-        let look = tokio::task::spawn_blocking(move || pop.look(Access::Blocking));
-        look.await.unwrap_or_else(|_| Err(crate::error::defect()))
+        let attempt = tokio::task::spawn_blocking(move || pop.try_take(Access::Blocking));
+        attempt.await.unwrap_or_else(|_| Err(crate::error::defect()))
     }
 }
 
@@ -208,9 +211,9 @@ pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal
 /// How long to wait for what was due in so long when the queues were looked at.
 pub(super) fn until_due(due_in_ms: Option<i64>) -> Duration {
     match due_in_ms {
-        None => LOOK_AGAIN_MAX,
+        None => SLEEP_MAX,
         // What was due and not to be had, because the order or a limit forbids it, is looked at again.
-        Some(..=0) => LOOK_AGAIN,
-        Some(due_in_ms) => Duration::from_millis(due_in_ms.unsigned_abs()).min(LOOK_AGAIN_MAX),
+        Some(..=0) => RETRY_PAUSE,
+        Some(due_in_ms) => Duration::from_millis(due_in_ms.unsigned_abs()).min(SLEEP_MAX),
     }
 }

@@ -1,4 +1,4 @@
-//! The start of a broker: its tables, the transactions that have not ended, and what groups have popped.
+//! Loads the state at the start: tables, open transactions, timers and pop ledgers.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -51,7 +51,7 @@ pub fn load(
     if replaced.any
         && let Err(error) = broker.state.adopt_files(&root)
     {
-        warn!(%error, "the files of another broker would win once more if the next start came before they are written");
+        warn!(%error, "cannot mark config/*.json as imported; a restart before they are rewritten imports them again");
     }
     Ok(Arc::new(broker))
 }

@@ -1,4 +1,4 @@
-//! Tells every nameserver what this broker is and which topics it has: regularly, and at once on change.
+//! Registers this broker and its topics with every nameserver: regularly, and at once on change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -107,7 +107,7 @@ pub async fn run(broker: Arc<Broker>) {
 }
 
 /// Where a controller has made another broker master, clients keep the old master's route until there is a new one: the
-/// old one passes on what it gets.
+/// old one forwards what it gets.
 async fn until_master_serves(broker: &Broker) {
     if !broker.follows || !broker.config.load().replicas.by_controller {
         return;
@@ -405,8 +405,8 @@ fn put_in_order<'t>(broker: &Broker, topics: impl Iterator<Item = &'t String>) {
         return;
     }
     match broker.record(&events) {
-        Ok(_) => info!(topics = events.len(), "topics have an order now, as a nameserver says"),
-        Err(error) => warn!(%error, "cannot keep which topics have an order"),
+        Ok(_) => info!(topics = events.len(), "topics marked as ordered by a nameserver"),
+        Err(error) => warn!(%error, "cannot record which topics are ordered"),
     }
 }
 

@@ -524,11 +524,11 @@ impl SendBatch {
         let mut waiting = Vec::new();
         let mut entries = self.batch.entries();
         for pending in &self.pending {
-            let mut places = entries.by_ref().take(pending.messages);
-            let Some(first) = places.next() else { break };
-            let more: Vec<u64> = places.map(|entry| entry.position).collect();
+            let mut stored_entries = entries.by_ref().take(pending.messages);
+            let Some(first) = stored_entries.next() else { break };
+            let more: Vec<u64> = stored_entries.map(|entry| entry.position).collect();
             if pending.to.oneway {
-                out.now.settled(pending.to, ReplyCode::Success);
+                out.now.unanswered(pending.to, ReplyCode::Success);
                 continue;
             }
             let answer = Answer { pending: *pending, first, more };

@@ -33,7 +33,7 @@ pub(super) struct MasterFinder {
     pub(super) master: String,
     pub(super) epoch: Option<i32>,
     pub(super) tls: Option<Connector>,
-    /// Not the broker's: a new master holds a pull that was passed on, and all behind it, until it has followers.
+    /// Not the broker's: a new master holds a pull that was forwarded, and all behind it, until it has followers.
     pub(super) pool: Pool,
 }
 
@@ -91,14 +91,14 @@ impl MasterFinder {
                 // The role ends, and this with it.
                 Ended::Told => return std::future::pending().await,
                 Ended::Cut(position) => {
-                    warn!(
-                        position,
-                        "the master's log goes on otherwise from here; cutting this one"
-                    );
+                    warn!(position, "the log diverges from the master's; truncating it");
                     return Some(position);
                 }
                 Ended::Anew => {
-                    warn!(master = address, "the log is not the master's; copying it anew");
+                    warn!(
+                        master = address,
+                        "the log does not match the master's; copying it from the start"
+                    );
                     return None;
                 }
                 Ended::Refused(reason) => {
@@ -157,7 +157,7 @@ impl MasterFinder {
                 Some(master)
             }
             Err(error) => {
-                warn!(master, %error, "the master does not say where it replicates");
+                warn!(master, %error, "cannot get the master's replication address");
                 None
             }
         }
@@ -169,7 +169,7 @@ impl MasterFinder {
         match stock_master::log_begin(&self.broker, clients).await {
             Ok(begin) => Some(begin),
             Err(error) => {
-                warn!(master = clients, %error, "the master does not say where its log begins");
+                warn!(master = clients, %error, "cannot get the start of the master's log");
                 None
             }
         }

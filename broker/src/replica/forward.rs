@@ -18,7 +18,7 @@ use carry_over::CarryOver;
 
 /// How long a master may take: longer than any client waits, also for messages that are yet to come.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// For how long after it has begun a slave passes on: by then whoever looks for routes has found the master.
+/// For how long after it has begun a slave forwards: by then whoever looks for routes has found the master.
 const FOR_MS: i64 = 60_000;
 /// How long a slave that has just started may take to learn who its master is.
 const FOUND_WITHIN: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ const AGAIN: Duration = Duration::from_millis(10);
 const LAST_ANSWER_MAX: Duration = Duration::from_millis(200);
 /// Why one slave refuses another.
 const BOTH_SLAVES: &str = "so is the one that passed this on";
-/// The remark of a request that was passed on. Signatures do not cover it, and stock clients set none.
+/// The remark of a request that was forwarded. Signatures do not cover it, and stock clients set none.
 const MARK: &str = "passed on by a slave";
 
 /// Whether this slave has just begun, so that clients may take it for the master still.
@@ -37,12 +37,12 @@ pub fn is_due(broker: &Broker) -> bool {
     clock::now_ms() - broker.started_ms <= FOR_MS
 }
 
-/// Whether a slave has passed this on. Whoever asks all members of a group may have asked the master before.
+/// Whether a slave has forwarded this. Whoever asks all members of a group may have asked the master before.
 pub fn is_forwarded(request: &Command<'_>) -> bool {
     request.remark.as_deref() == Some(MARK)
 }
 
-/// Has the master answer. A request is passed on once: two brokers that take each other for the master refuse it.
+/// Has the master answer. A request is forwarded once: two brokers that take each other for the master refuse it.
 pub fn to_master(
     broker: &Arc<Broker>,
     request: &Command<'_>,

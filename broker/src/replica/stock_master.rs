@@ -1,4 +1,4 @@
-//! What a stock master remembers beside its log, copied from it as stock slaves do.
+//! Copies topics, groups and offsets from a stock master, as stock slaves do.
 
 use std::time::Duration;
 

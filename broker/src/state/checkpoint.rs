@@ -1,4 +1,4 @@
-//! When a journal writes down all it stands for once more, so that a start need not read what came before.
+//! When a journal writes a snapshot, so that a start need not read older events.
 
 use std::path::PathBuf;
 

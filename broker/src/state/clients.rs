@@ -80,19 +80,19 @@ pub struct Heard {
     /// A beat without subscriptions came from a client whose subscriptions are not known.
     pub full_beat_wanted: bool,
     /// What is probably a mistake: messages go to whoever does not want them, or to nobody.
-    pub doubts: Vec<Doubt>,
+    pub doubts: Vec<Mismatch>,
 }
 
 /// Members of a group that do not go together.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Doubt {
+pub enum Mismatch {
     /// Two connections say the same client id, so that queues are shared out as if they were one.
     SameId { group: String, client: String, at: [SocketAddr; 2] },
     /// One member subscribes to something else than the others; the last one to speak decides for all.
     OtherSubscription { group: String, client: String, at: SocketAddr, topic: String },
 }
 
-impl std::fmt::Display for Doubt {
+impl std::fmt::Display for Mismatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::SameId { group, client, at: [one, other] } => write!(
@@ -141,12 +141,12 @@ impl ConsumerGroup {
     }
 
     /// What does not go together with a member that has just joined.
-    fn doubts(&self, data: &ConsumerData, new: &Member) -> Vec<Doubt> {
+    fn doubts(&self, data: &ConsumerData, new: &Member) -> Vec<Mismatch> {
         let group = || data.group_name.clone();
         let client = || new.client_id.clone();
         let mut others = self.members.values().filter(|other| other.peer.id != new.peer.id);
         let twin = others.find(|other| other.client_id == new.client_id && !other.peer.is_closed());
-        let twin = twin.map(|other| Doubt::SameId {
+        let twin = twin.map(|other| Mismatch::SameId {
             group: group(),
             client: client(),
             at: [other.peer.remote, new.peer.remote],
@@ -157,7 +157,7 @@ impl ConsumerGroup {
             self.members.len() > 1 && known.is_some_and(|old| old.sub_string != new.sub_string)
         };
         let other = data.subscription_data_set.iter().find(differs);
-        let other = other.map(|subscription| Doubt::OtherSubscription {
+        let other = other.map(|subscription| Mismatch::OtherSubscription {
             group: group(),
             client: client(),
             at: new.peer.remote,

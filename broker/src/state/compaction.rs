@@ -24,7 +24,7 @@ use crate::error::unreadable;
 /// Where messages are kept whose log file was deleted.
 pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
 /// How often a producer's condition is looked at again while the queue has messages that replicas lack.
-const UNCONFIRMED_LOOKS_MAX: u32 = 50;
+const UNCONFIRMED_RETRIES_MAX: u32 = 50;
 const A_MOMENT: Duration = Duration::from_millis(1);
 /// Messages and bytes that are read, or kept, together.
 pub(crate) const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 1024 };
@@ -66,7 +66,7 @@ impl Compaction {
     }
 
     /// A message that was kept, unless it is of an earlier life of its topic.
-    fn found(&self, store: &Store, kept: &Record<'_>, place: Location) -> io::Result<()> {
+    fn found(&self, store: &Store, kept: &Record<'_>, location: Location) -> io::Result<()> {
         let Ok((record, _)) = Record::decode(kept.body) else { return Ok(()) };
         let Some(queue) = store.find_queue(record.topic, record.queue_id) else { return Ok(()) };
         let offset = record.queue_offset;
@@ -78,7 +78,7 @@ impl Compaction {
             }
         }
         let tombstone = record.body.is_empty();
-        self.keys(queue).lock().keep(offset, key_of(&record), tombstone, place);
+        self.keys(queue).lock().keep(offset, key_of(&record), tombstone, location);
         Ok(())
     }
 
@@ -152,7 +152,7 @@ impl Compaction {
         let Condition { queue, key, expected } = condition;
         let keys = self.keys(*queue);
         let mut keys = keys.lock();
-        let mut looks = 0;
+        let mut retries = 0;
         loop {
             if !follow(store, *queue, &mut keys, Access::Cached).map_err(unreadable)? {
                 let remark = "the keys of the topic are still being read; try again";
@@ -172,8 +172,8 @@ impl Compaction {
             match store.append_at(batch, *queue, next, now_ms) {
                 Ok(None) if store.max_offset(*queue) > next => {}
                 // Nobody may read it before the replicas have it, which mostly takes no time.
-                Ok(None) if looks < UNCONFIRMED_LOOKS_MAX => {
-                    looks += 1;
+                Ok(None) if retries < UNCONFIRMED_RETRIES_MAX => {
+                    retries += 1;
                     std::thread::sleep(A_MOMENT);
                 }
                 Ok(None) => {
@@ -256,14 +256,14 @@ fn read_kept(
     cold: Read,
 ) -> io::Result<Read> {
     let mut read = Read { status: Status::NoMatch, next_offset: min, ..cold.clone() };
-    for (offset, place) in keys.kept(from).take_while(|(offset, _)| *offset < min) {
+    for (offset, location) in keys.kept(from).take_while(|(offset, _)| *offset < min) {
         if read.entries.len() >= limits.messages
-            || !read.entries.is_empty() && read.bytes + place.size as usize > limits.bytes
+            || !read.entries.is_empty() && read.bytes + location.size as usize > limits.bytes
         {
             read.next_offset = offset;
             break;
         }
-        let bytes = match store.message_at(place.position, access) {
+        let bytes = match store.message_at(location.position, access) {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
             Err(store::ReadError::Cold) => return Ok(cold),
@@ -275,7 +275,7 @@ fn read_kept(
         let wanted =
             filter.by_tags(tags) && (!filter.wants_records() || filter.by_record(outer.body));
         if wanted {
-            let (position, size) = (place.position, outer.body.len() as u32);
+            let (position, size) = (location.position, outer.body.len() as u32);
             read.bytes += outer.body.len();
             read.slices.push(bytes.slice_ref(outer.body));
             read.entries.push(Entry { queue_offset: offset, position, size, tags_code: tags });
@@ -317,7 +317,7 @@ mod tests {
     use crate::broker::tests::{blank, delete_expired, make_static};
     use crate::compaction::step;
     use crate::consume::readable::Readable;
-    use crate::pop::take::{Look, Pop};
+    use crate::pop::take::{Attempt, Pop};
     use crate::state::events::Event;
     use crate::state::topics::plain;
 
@@ -394,8 +394,8 @@ mod tests {
         // As the proxy pops for a new group.
         let request = PopMessage { init_mode: 1, ..PopMessage::plain("g", "t") };
         let pop = Pop::check(&broker, &request).unwrap();
-        let popped = std::iter::from_fn(|| match pop.look(Access::Blocking).unwrap() {
-            Look::Found(reply) => Some(reply.messages[0].offset),
+        let popped = std::iter::from_fn(|| match pop.try_take(Access::Blocking).unwrap() {
+            Attempt::Found(reply) => Some(reply.messages[0].offset),
             _ => None,
         });
         assert_eq!(popped.collect::<Vec<_>>(), [2, 5]);

@@ -1,6 +1,6 @@
 //! What a broker must remember, as events: one line of text each, batched into records of the log.
 //!
-//! The tables of topics, groups and offsets are folds of these events; see [`journal`](crate::state::journal).
+//! The tables of topics, groups and offsets are built by replaying these events; see [`journal`](crate::state::journal).
 
 use auth::Acl;
 use protocol::body::{

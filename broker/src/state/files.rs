@@ -201,7 +201,7 @@ fn read_file<T: DeserializeOwned + Default>(
                     return Read { value, replaced: unknown && !is_backup };
                 }
                 Err(error) => {
-                    warn!(path = %path.display(), %error, "passing over a damaged file");
+                    warn!(path = %path.display(), %error, "skipping a damaged file");
                     keep_damaged(&path);
                 }
             },
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_somebody_else_wrote_is_foreign() {
+    fn a_file_that_somebody_else_wrote_counts_as_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path();
         let mut sums = Sums::default();
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_that_nobody_knows_is_not_foreign() {
+    fn a_backup_that_nobody_knows_does_not_count_as_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path();
         Sums::default().write_json(folder, DELAYS, &delays(1)).unwrap();
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_taken_over_is_not_foreign_a_second_time() {
+    fn what_was_taken_over_does_not_count_as_replaced_a_second_time() {
         let dir = tempfile::tempdir().unwrap();
         let folder = &dir.path().join("config");
         std::fs::create_dir(folder).unwrap();

@@ -1,5 +1,5 @@
 //! The broker's state in the log: events are appended as records of one system topic, in batches, and
-//! folded again at the start. What `config/*.json` says is the ground they are folded onto.
+//! replayed at the start, on top of what `config/*.json` says.
 //!
 //! A record's tag says what its lines are: changes, or a part of a snapshot of the whole state. Snapshots
 //! are written now and then, so that the log may be cut behind them and a start need not read far back.
@@ -310,7 +310,7 @@ impl Journal {
         mut apply: impl FnMut(Told, i64),
     ) -> Result<(), JournalError> {
         let from = self.checkpoint.start(store, |from| self.whole_snapshot_at(store, from))?;
-        let (since, written_ms, _) = self.fold(store, from, &mut None, &mut apply)?;
+        let (since, written_ms, _) = self.replay(store, from, &mut None, &mut apply)?;
         self.checkpoint.set(Age { since: since as u64, written_ms, ..Age::default() });
         Ok(())
     }
@@ -333,7 +333,7 @@ impl Journal {
             Told::Anew => age.since = 0,
             Told::Unreadable => {}
         };
-        let (since, written_ms, end) = self.fold(store, min.max(*next), open, &mut changed)?;
+        let (since, written_ms, end) = self.replay(store, min.max(*next), open, &mut changed)?;
         age.since += since as u64;
         age.written_ms = age.written_ms.or(written_ms);
         *next = end;
@@ -365,7 +365,7 @@ impl Journal {
     }
 
     /// Returns the bytes of events behind the last snapshot, when the first record was written, and where to go on.
-    fn fold(
+    fn replay(
         &self,
         store: &Store,
         from: i64,
@@ -464,7 +464,7 @@ pub(crate) fn each_record(
                 Ok(record) => see(Some(&record)),
                 Err(error) => {
                     let (topic, offset) = (store.queue_name(queue).0, queue_offset);
-                    error!(topic, offset, %error, "passing over a damaged record of the broker's own");
+                    error!(topic, offset, %error, "skipping a damaged record of the broker's state");
                     see(None);
                 }
             }
@@ -521,12 +521,12 @@ mod tests {
 
     fn loaded(store: &Store, journal: &Journal) -> Vec<Event> {
         let mut all = Vec::new();
-        let fold = |told: Told, _| match told {
+        let replay = |told: Told, _| match told {
             Told::Anew => all.clear(),
             Told::Changed(event) => all.push(event),
             Told::Unreadable => all.push(UNREADABLE),
         };
-        journal.load(store, fold).unwrap();
+        journal.load(store, replay).unwrap();
         all
     }
 

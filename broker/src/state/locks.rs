@@ -1,4 +1,4 @@
-//! Which client of a group has a queue for itself, for consumption in order.
+//! Queue locks of clients that consume in order.
 //!
 //! A lock is in the log as well while the broker has replicas, so that it outlasts the master. Renewals are not: whoever
 //! becomes master gives every lock its whole time anew.

@@ -1,4 +1,4 @@
-//! How far each group has consumed each queue: what is committed, and what it was told to go back to.
+//! Consumer offsets: committed ones, and pending resets.
 
 use std::collections::{BTreeMap, HashMap};
 

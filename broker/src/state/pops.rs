@@ -45,7 +45,7 @@ pub struct Pops {
     last_id: AtomicU32,
     ledgers: AtomicUsize,
     pub(crate) waiting: Arc<AtomicUsize>,
-    /// Groups that have settled retries since their offset was last seen to.
+    /// Groups that have acknowledged retries since their offset was last seen to.
     pub(crate) acked_retries: Mutex<BTreeSet<Box<str>>>,
     pub journal: Journal,
 }
@@ -61,7 +61,7 @@ pub struct PopSubscription {
     /// Part of every handle; another one for each life of the topic.
     pub nonce: i32,
     pop_queues: RwLock<BTreeMap<(Kind, i32), Arc<PopQueue>>>,
-    /// It is forgotten, and gets no more places. Changes under the lock of the places.
+    /// It is forgotten, and gets no more queues. Changes under the lock of the queues.
     gone: AtomicBool,
     /// Where the next look at all queues starts.
     pub turn: AtomicU32,
@@ -240,7 +240,7 @@ impl Pops {
     /// Appends what waits, and all ledgers once more when that is due.
     pub fn write(&self, store: &Store, now_ms: i64, all: bool) -> Result<(), JournalError> {
         if let Err(error) = self.journal.keep(store.appended_position()) {
-            warn!(%error, "what was popped last may come again early");
+            warn!(%error, "cannot save the newest pop state; messages may be redelivered early");
         }
         if all || self.journal.wants_flush(now_ms) {
             self.journal.flush(store, now_ms)?;
@@ -338,7 +338,7 @@ impl Pops {
             let pop_queues = subscription.pop_queues.write();
             subscription.gone.store(true, Ordering::Relaxed);
             for pop_queue in pop_queues.values() {
-                self.forget_place(pop_queue, now_ms);
+                self.forget_queue(pop_queue, now_ms);
             }
             drop(pop_queues);
             subscription.wait_queues.wake_all();
@@ -403,7 +403,7 @@ impl Pops {
             _ => None,
         };
         if let Err(error) = self.moved(group, topic, queue_id, event, now_ms) {
-            warn!(group, topic, queue_id, to, %error, "what was pulled may be popped, too");
+            warn!(group, topic, queue_id, to, %error, "cannot record a pull in the pop state; its messages may be popped, too");
         }
     }
 
@@ -423,7 +423,7 @@ impl Pops {
             let mut pop_queues = subscription.pop_queues.write();
             pop_queues.retain(|(kind, _), pop_queue| {
                 if *kind == Kind::Retry {
-                    self.forget_place(pop_queue, now_ms);
+                    self.forget_queue(pop_queue, now_ms);
                     any = true;
                 }
                 *kind != Kind::Retry
@@ -432,9 +432,9 @@ impl Pops {
         any
     }
 
-    fn forget_place(&self, pop_queue: &PopQueue, now_ms: i64) {
+    fn forget_queue(&self, pop_queue: &PopQueue, now_ms: i64) {
         let _ledger = pop_queue.ledger.lock();
-        // Who has the place at hand must not write it down behind this.
+        // Who has the queue at hand must not write it down behind this.
         pop_queue.gone.store(true, Ordering::Relaxed);
         self.ledgers.fetch_sub(1, Ordering::Relaxed);
         self.forget_ledger(pop_queue.id.into(), now_ms);
@@ -447,7 +447,7 @@ impl Pops {
             put(out, id);
         });
         if let Err(error) = forgotten {
-            warn!(%error, "cannot write that a queue is no longer popped");
+            warn!(%error, "cannot record the removal of a queue's pop state");
         }
     }
 
@@ -503,7 +503,7 @@ impl PopSubscription {
 #[cfg(test)]
 mod tests {
     use super::journal::Part;
-    use super::replay::Fold;
+    use super::replay::Replay;
     use super::*;
 
     fn open(root: &Path) -> (Arc<Store>, Pops) {
@@ -517,10 +517,10 @@ mod tests {
     /// Groups whose ledgers the journal knows.
     fn known(store: &Store, pops: &Pops) -> Vec<String> {
         pops.journal.flush(store, 0).unwrap();
-        let mut fold = Fold::default();
-        pops.journal.load(store, 0, |part| fold.part(part)).unwrap();
-        assert_eq!(fold.damaged, 0);
-        let mut groups: Vec<String> = fold.known.into_values().map(|known| known.group).collect();
+        let mut replay = Replay::default();
+        pops.journal.load(store, 0, |part| replay.part(part)).unwrap();
+        assert_eq!(replay.damaged, 0);
+        let mut groups: Vec<String> = replay.known.into_values().map(|known| known.group).collect();
         groups.sort();
         groups
     }
@@ -543,22 +543,22 @@ mod tests {
             pops.journal.flush(&store, 0).unwrap();
         }
         for (lost, expected) in [(0, 4), (1, 4), (3, 3)] {
-            let mut fold = Fold::default();
+            let mut replay = Replay::default();
             let mut number = 0;
             let mut before_last = None;
             let see = |part: Option<&Part>| {
-                fold.part(part.filter(|_| number != lost));
+                replay.part(part.filter(|_| number != lost));
                 if number == 2 {
-                    before_last = fold.known.values().next().map(|known| known.ledger.next());
+                    before_last = replay.known.values().next().map(|known| known.ledger.next());
                 }
                 number += 1;
             };
             pops.journal.load(&store, 0, see).unwrap();
-            let next = fold.known.values().next().map(|known| known.ledger.next());
+            let next = replay.known.values().next().map(|known| known.ledger.next());
             assert_eq!(next, Some(expected), "part {lost} is lost");
             let frozen = [None, Some(1), None, Some(3)][lost];
             assert_eq!(before_last, frozen, "part {lost} is lost");
-            assert_eq!(fold.damaged, 1);
+            assert_eq!(replay.damaged, 1);
         }
     }
 
@@ -573,11 +573,11 @@ mod tests {
             let pop_queue = pops.pop_queue(&subscription, key, queue, 0, 0, || false).unwrap();
             (subscription, pop_queue)
         };
-        let ((here, place_here), (gone, place_gone)) = (take("here"), take("gone"));
+        let ((here, queue_here), (gone, queue_gone)) = (take("here"), take("gone"));
         assert_eq!(known(&store, &pops), ["gone", "here"]);
         assert!(pops.forget(Some("gone"), None, 0));
-        // As a sweep that has seen the places before, and a request that found them.
-        for (subscription, pop_queue) in [(&here, &place_here), (&gone, &place_gone)] {
+        // As a sweep that has seen the queues before, and a request that found them.
+        for (subscription, pop_queue) in [(&here, &queue_here), (&gone, &queue_gone)] {
             pops.declare(subscription, pop_queue, &pop_queue.ledger.lock(), 0).unwrap();
             let event = Event::Advanced { to: 3 };
             pops.record(pop_queue, &mut pop_queue.ledger.lock(), &event, 0).unwrap();

@@ -130,21 +130,21 @@ impl Topic {
 
     /// The store's queue of this number, which must be one of the topic's.
     pub fn queue(&self, store: &Store, queue_id: i32) -> Result<QueueRef, Refusal> {
-        let place = usize::try_from(queue_id).ok().and_then(|at| self.queues.get(at));
-        let Some(place) = place else {
+        let slot = usize::try_from(queue_id).ok().and_then(|at| self.queues.get(at));
+        let Some(slot) = slot else {
             let (topic, count) = (&self.name, self.queue_count());
             let remark =
                 format!("queueId[{queue_id}] is illegal, topic:[{topic}] has {count} queues");
             return Err(Refusal::new(ReplyCode::InvalidParameter, remark));
         };
-        if let Some(queue) = place.get() {
+        if let Some(queue) = slot.get() {
             return Ok(*queue);
         }
         self.check_holds(queue_id)?;
         let queue = store.queue(&self.name, queue_id);
         let queue =
             queue.map_err(|error| Refusal::new(ReplyCode::SystemError, error.to_string()))?;
-        Ok(*place.get_or_init(|| queue))
+        Ok(*slot.get_or_init(|| queue))
     }
 }
 

@@ -154,7 +154,7 @@ impl Users {
             return;
         }
         if let Err(error) = write_secret(&self.path, &key.0) {
-            warn!(path = %self.path.display(), %error, "cannot keep the key of the master's users; the log says it again");
+            warn!(path = %self.path.display(), %error, "cannot save the key of the master's users; it is read from the log again");
         }
         *self.key.write() = key;
         let waiting = std::mem::take(&mut *self.sealed.lock());

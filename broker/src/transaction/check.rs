@@ -1,4 +1,4 @@
-//! Reads the queues of halves and ends, and asks producers about what has not ended.
+//! Transaction checks: reads the half and op queues, and asks producers about open transactions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::error::unreadable;
 use crate::state::clients::Member;
 
 /// How often the queue of halves is looked at when nothing is due before.
-const LOOK_MS: i64 = 1000;
+const SLEEP_MS_MAX: i64 = 1000;
 /// Half messages dealt with in one step, well below what may wait to be written to one producer.
 const STEP_MESSAGES: usize = 256;
 /// What is due and did not fit into a step waits this long, so that producers take the questions.
@@ -87,10 +87,10 @@ pub async fn run(broker: Arc<Broker>) {
         let step = tokio::task::spawn_blocking(move || step(&for_step)).await;
         let now_ms = clock::now_ms();
         let next_ms = step.unwrap_or_else(|defect| {
-            error!(%defect, "the check of transactions met a defect");
+            error!(%defect, "the transaction check panicked");
             now_ms + REST_MS
         });
-        let wait_ms = (next_ms - now_ms).clamp(0, LOOK_MS);
+        let wait_ms = (next_ms - now_ms).clamp(0, SLEEP_MS_MAX);
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs())) => {}
             () = broker.shutdown.cancelled() => return,
@@ -108,8 +108,8 @@ fn step(broker: &Broker) -> i64 {
     let now_ms = clock::now_ms();
     let due = broker.transactions.ledger.lock().due(now_ms, STEP_MESSAGES, &rules);
     for (half, what) in &due {
-        if let Err(refusal) = settle(broker, half, *what, &rules) {
-            warn!(offset = half.offset, error = %refusal, "a half message has to wait");
+        if let Err(refusal) = check_half(broker, half, *what, &rules) {
+            warn!(offset = half.offset, error = %refusal, "cannot check a half message; trying again later");
             broker.transactions.ledger.lock().put_off(half.first, now_ms + REST_MS);
         }
     }
@@ -159,7 +159,7 @@ fn half(record: &Record<'_>, timeout_ms: i64) -> Half {
 }
 
 /// Does what is due with one half message.
-fn settle(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<(), Refusal> {
+fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<(), Refusal> {
     let record = broker.store.known_message_at(half.position).map_err(unreadable)?;
     let message = record.as_deref().and_then(|record| Record::decode(record).ok());
     let Some((message, _)) = message.filter(|(it, _)| it.queue_offset == half.offset) else {
@@ -176,7 +176,7 @@ fn settle(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<(), 
         let last = NewMessage { properties: &[&properties], ..copy(broker, &message) };
         broker.store.push(&mut batch, queue, &last).map_err(not_pushed)?;
         let topic = properties::get_str(&properties, property::REAL_TOPIC).unwrap_or_default();
-        info!(topic, checks = half.checks, "a transaction is given up; nobody knows how it ended");
+        info!(topic, checks = half.checks, "a transaction is discarded with an unknown outcome");
         return give_up(broker, half, batch);
     }
     if matches!(what, Due::Ask(_)) && producers(broker, &properties).is_empty() {
@@ -239,7 +239,7 @@ fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
         ..message.clone()
     };
     if let Err(error) = asked.encode_into(&mut body) {
-        warn!(group, topic, %error, "cannot ask about a half message");
+        warn!(group, topic, %error, "cannot send a transaction check to the producer");
         return;
     }
     let unique_key = Some(text(property::UNIQ_KEY).to_owned());

@@ -1,4 +1,4 @@
-//! Messages taken one by one, as remoting clients do it: popped, settled, hidden anew, delivered again.
+//! Messages taken one by one, as remoting clients do it: popped, acknowledged, hidden anew, delivered again.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -31,7 +31,7 @@ async fn what_is_popped_is_hidden_and_what_is_acknowledged_never_comes_back() {
     assert_eq!(got.len(), 10);
     assert!(got.iter().all(|got| got.times == 0));
     assert!(stage.pop(&pop_request()).await.is_empty(), "all of it is hidden");
-    // Out of order: the offset follows only what is settled from the start.
+    // Out of order: the offset follows only what is acknowledged from the start.
     let of_queue = |queue_id| got.iter().filter(move |got: &&Got| got.queue_id == queue_id);
     for got in of_queue(0).skip(1) {
         assert_eq!(stage.ack(got).await, 0);
@@ -280,7 +280,7 @@ async fn retention_takes_no_more_of_what_is_held_than_it_deletes() {
 }
 
 #[tokio::test]
-async fn what_is_held_of_a_queue_that_can_no_longer_be_read_comes_again_and_is_settled() {
+async fn what_is_held_of_a_queue_that_can_no_longer_be_read_comes_again_and_is_acknowledged() {
     let stage = Stage::new().await;
     stage.topic(2).await;
     stage.send(1, "held", "t").await;
@@ -298,7 +298,7 @@ async fn what_is_held_of_a_queue_that_can_no_longer_be_read_comes_again_and_is_s
 }
 
 #[tokio::test]
-async fn in_order_a_queue_is_blocked_until_its_batch_is_settled() {
+async fn in_order_a_queue_is_blocked_until_its_batch_is_acknowledged() {
     let stage = Stage::new().await;
     stage.topic(1).await;
     stage.send_all(0, (0..6).map(|at| at.to_string())).await;
@@ -312,7 +312,7 @@ async fn in_order_a_queue_is_blocked_until_its_batch_is_settled() {
     let first = stage.pop(&of("one")).await;
     assert_eq!(bodies(&first), ["0", "1"]);
     assert!(first[0].handle.contains(" 999 0 b-a 0 0"), "{}", first[0].handle);
-    assert!(stage.pop(&of("two")).await.is_empty(), "the batch is not settled");
+    assert!(stage.pop(&of("two")).await.is_empty(), "the batch is not acknowledged");
     let same = stage.pop(&of("one")).await;
     assert_eq!(bodies(&same), ["0", "1"], "the answer may have been lost");
     assert!(same.iter().all(|got| got.times == 0));
@@ -330,7 +330,7 @@ async fn in_order_a_queue_is_blocked_until_its_batch_is_settled() {
         stage.ack(&next[1]).await;
         stage.ack(&next[0]).await
     });
-    assert_eq!(bodies(&got), ["2", "3"], "settled in whatever order, if all of it is");
+    assert_eq!(bodies(&got), ["2", "3"], "acknowledged in whatever order, if all of it is");
     stage.end().await;
 }
 
@@ -499,7 +499,7 @@ async fn what_was_given_back_while_pulling_is_popped() {
     for times in 1..3 {
         let got = stage.pop(&wait).await;
         assert_eq!((bodies(&got), got[0].times), (vec!["back"], times));
-        assert_eq!(committed(), None, "it is not settled");
+        assert_eq!(committed(), None, "it is not acknowledged");
         if times == 2 {
             assert_eq!(stage.ack(&got[0]).await, 0);
         }
@@ -585,9 +585,9 @@ async fn many_are_acknowledged_at_once_and_what_is_not_among_them_stays() {
         stage.send_all(queue_id, (0..12).map(|at| format!("{queue_id}-{at}"))).await;
     }
     let got = stage.pop(&pop_request()).await;
-    let (left, settled): (Vec<Got>, Vec<Got>) =
+    let (left, acked): (Vec<Got>, Vec<Got>) =
         got.into_iter().partition(|got| got.offset == 7 && got.queue_id == 1);
-    let body = batch(&settled);
+    let body = batch(&acked);
     for _ in 0..2 {
         assert_eq!(stage.call(request(200_151, Fields::default(), &body)).await.code, 0);
     }
@@ -692,7 +692,7 @@ async fn a_group_changes_between_pulling_and_popping_and_loses_nothing() {
     for part in ["\"consumerOffset\":2", "\"brokerOffset\":8"] {
         assert!(stats.contains(part), "{part} in {stats}");
     }
-    // It pulls on, which settles what it had, but nothing of the others.
+    // It pulls on, which acknowledges what it had, but nothing of the others.
     assert_eq!(stage.call(request(11, commit(7), b"")).await.code, 0);
     assert_ne!(stage.pop_raw(&pop_request()).await.code, 0, "the rest is with who pulls");
     assert_eq!(stage.ack(&got[2]).await, 0);

@@ -15,20 +15,20 @@ use tracing::{Instrument as _, debug, info_span, warn};
 
 use super::Outcome;
 use super::cache::CachePermit;
+use crate::consumer_calls;
 use crate::core::Core;
 use crate::delivery::Delivery;
 use crate::error::Error;
 use crate::name::Group;
 use crate::retry::Backoff;
-use crate::settle;
 
 /// Acknowledgements that one request carries at most.
 const ACKS_MAX: usize = 32;
 /// Requests with acknowledgements that are under way at once.
 const ACK_REQUESTS_MAX: usize = 8;
-/// How often a message is settled again that could not be.
-const SETTLE_ATTEMPTS: u32 = 16;
-const SETTLE_PAUSES: Backoff = Backoff::Exponential {
+/// How often an acknowledgement, or another call about a message, is tried.
+const ACK_ATTEMPTS: u32 = 16;
+const ACK_PAUSES: Backoff = Backoff::Exponential {
     initial: Duration::from_millis(100),
     max: Duration::from_secs(5),
     multiplier: 2.0,
@@ -46,13 +46,13 @@ pub(crate) type Held = (Arc<Delivery>, CachePermit);
 #[derive(Debug)]
 pub(crate) struct Done {
     delivery: Arc<Delivery>,
-    _place: CachePermit,
+    _permit: CachePermit,
     _pending: TaskTrackerToken,
 }
 
 /// What consuming a message takes.
 #[derive(Clone)]
-pub(crate) struct Consumption {
+pub(crate) struct ConsumeService {
     pub(crate) core: Arc<Core>,
     /// Cancelled when the consumer receives no more.
     pub(crate) receiving: CancellationToken,
@@ -60,18 +60,18 @@ pub(crate) struct Consumption {
     pub(crate) listener: Listener,
     /// Calls of the listener that run at once.
     pub(crate) permits: Arc<Semaphore>,
-    /// Messages that are being consumed or settled.
+    /// Messages that are being consumed or acknowledged.
     pub(crate) tasks: TaskTracker,
     pub(crate) acks: mpsc::Sender<Done>,
 }
 
-impl Consumption {
+impl ConsumeService {
     /// Consumes what a receive brought; returns at once.
     pub(crate) fn take(&self, messages: Vec<Held>, fifo: bool) {
         if !fifo {
-            for (delivery, place) in messages {
+            for (delivery, permit) in messages {
                 let this = self.clone();
-                self.tasks.spawn(async move { this.consume(delivery, place).await });
+                self.tasks.spawn(async move { this.consume(delivery, permit).await });
             }
             return;
         }
@@ -99,11 +99,11 @@ impl Consumption {
         })
     }
 
-    async fn consume(&self, delivery: Arc<Delivery>, place: CachePermit) {
+    async fn consume(&self, delivery: Arc<Delivery>, permit: CachePermit) {
         match self.listen(&delivery).await {
             Outcome::Success => {
                 // It fails only when the client ends.
-                let done = Done { delivery, _place: place, _pending: self.tasks.token() };
+                let done = Done { delivery, _permit: permit, _pending: self.tasks.token() };
                 let _ = self.acks.send(done).await;
             }
             Outcome::Failure => self.delay(&delivery).await,
@@ -116,20 +116,20 @@ impl Consumption {
         let pause = pause.max(AT_ONCE);
         debug!(message_id = delivery.message_id, ?pause, "the message comes again");
         let group = self.group.as_str();
-        self.settle(delivery, || async {
-            settle::hide(&self.core, group, delivery, pause).await.map(|_| ())
+        self.retry_call(delivery, || async {
+            consumer_calls::hide(&self.core, group, delivery, pause).await.map(|_| ())
         })
         .await;
     }
 
-    /// Messages of one group: each is settled before the next is looked at.
+    /// Messages of one group: each is finished before the next is looked at.
     async fn consume_in_order(&self, sequence: Vec<Held>) {
         let mut left = sequence.into_iter();
-        while let Some((delivery, place)) = left.next() {
-            if !self.consume_until_settled(delivery.clone()).await {
+        while let Some((delivery, permit)) = left.next() {
+            if !self.consume_until_done(delivery.clone()).await {
                 // What follows must not overtake it; all come again.
-                let these = std::iter::once((delivery, place)).chain(left);
-                return self.give_back(these.map(|(delivery, _place)| delivery)).await;
+                let these = std::iter::once((delivery, permit)).chain(left);
+                return self.give_back(these.map(|(delivery, _permit)| delivery)).await;
             }
         }
     }
@@ -138,21 +138,22 @@ impl Consumption {
     pub(crate) async fn give_back(&self, messages: impl IntoIterator<Item = Arc<Delivery>>) {
         let group = self.group.as_str();
         for delivery in messages {
-            if let Err(error) = settle::hide(&self.core, group, &delivery, AT_ONCE).await {
+            if let Err(error) = consumer_calls::hide(&self.core, group, &delivery, AT_ONCE).await {
                 debug!(message_id = delivery.message_id, %error, "not given back");
             }
         }
     }
 
-    async fn consume_until_settled(&self, mut delivery: Arc<Delivery>) -> bool {
+    async fn consume_until_done(&self, mut delivery: Arc<Delivery>) -> bool {
         let group = self.group.as_str();
         loop {
             if self.listen(&delivery).await == Outcome::Success {
                 let acknowledge = || async {
-                    let outcomes = settle::acknowledge(&self.core, group, &[&delivery]).await?;
+                    let outcomes =
+                        consumer_calls::acknowledge(&self.core, group, &[&delivery]).await?;
                     outcomes.into_iter().collect()
                 };
-                return self.settle(&delivery, acknowledge).await;
+                return self.retry_call(&delivery, acknowledge).await;
             }
             let policy = self.core.agreed().retry;
             if delivery.attempt >= policy.attempts_max {
@@ -170,29 +171,29 @@ impl Consumption {
     pub(crate) async fn give_up(&self, delivery: &Delivery, attempts_max: u32) -> bool {
         let (group, attempt) = (self.group.as_str(), delivery.attempt);
         warn!(message_id = delivery.message_id, attempt, "the message goes to the dead letters");
-        self.settle(delivery, || {
-            settle::give_up(&self.core, group, delivery, attempt, attempts_max)
+        self.retry_call(delivery, || {
+            consumer_calls::give_up(&self.core, group, delivery, attempt, attempts_max)
         })
         .await
     }
 
     /// Tries until the server has taken it; `false` if the message comes again, or may do so: an invalid receipt may
     /// have been used up by an attempt whose answer was lost, or have run out.
-    async fn settle<F>(&self, delivery: &Delivery, attempt: impl Fn() -> F) -> bool
+    async fn retry_call<F>(&self, delivery: &Delivery, attempt: impl Fn() -> F) -> bool
     where
         F: Future<Output = Result<(), Error>>,
     {
-        for number in 1..=SETTLE_ATTEMPTS {
+        for number in 1..=ACK_ATTEMPTS {
             match attempt().await {
                 Ok(()) => return true,
-                Err(error) if error.is_retryable() && number < SETTLE_ATTEMPTS => {
-                    debug!(message_id = delivery.message_id, %error, number, "settling again");
+                Err(error) if error.is_retryable() && number < ACK_ATTEMPTS => {
+                    debug!(message_id = delivery.message_id, %error, number, "trying again");
                     if !self.pause(number).await {
                         return false;
                     }
                 }
                 Err(error) => {
-                    warn!(message_id = delivery.message_id, %error, "not settled; it comes again");
+                    warn!(message_id = delivery.message_id, %error, "not acknowledged; the message will be redelivered");
                     return false;
                 }
             }
@@ -202,7 +203,7 @@ impl Consumption {
 
     async fn pause(&self, number: u32) -> bool {
         tokio::select! {
-            () = tokio::time::sleep(SETTLE_PAUSES.after(number)) => true,
+            () = tokio::time::sleep(ACK_PAUSES.after(number)) => true,
             () = self.core.stop.cancelled() => false,
         }
     }
@@ -233,10 +234,10 @@ impl Consumption {
     }
 
     async fn acknowledge(&self, mut messages: Vec<Done>) {
-        for number in 1..=SETTLE_ATTEMPTS {
+        for number in 1..=ACK_ATTEMPTS {
             let deliveries: Vec<&Delivery> = messages.iter().map(|done| &*done.delivery).collect();
             let group = self.group.as_str();
-            let outcomes = match settle::acknowledge(&self.core, group, &deliveries).await {
+            let outcomes = match consumer_calls::acknowledge(&self.core, group, &deliveries).await {
                 Ok(outcomes) => outcomes,
                 Err(error) => vec![Err(error); messages.len()],
             };
@@ -260,10 +261,10 @@ impl Consumption {
 
 /// Messages by their groups, in the order in which they came; those without a group are one.
 fn sequences(messages: Vec<Held>) -> Vec<Vec<Held>> {
-    let mut places: HashMap<Option<String>, usize> = HashMap::new();
+    let mut indexes: HashMap<Option<String>, usize> = HashMap::new();
     let mut sequences: Vec<Vec<Held>> = Vec::new();
     for held in messages {
-        let at = *places.entry(held.0.message_group.clone()).or_insert(sequences.len());
+        let at = *indexes.entry(held.0.message_group.clone()).or_insert(sequences.len());
         if at == sequences.len() {
             sequences.push(Vec::new());
         }

@@ -9,11 +9,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::cache::{Amount, Cache};
-use super::consume::Consumption;
+use super::consume::ConsumeService;
+use crate::consumer_calls::{self, Begun, Received, Wanted};
 use crate::error::Error;
 use crate::retry::Backoff;
 use crate::settings::Filter;
-use crate::settle::{self, Begun, Received, Wanted};
 
 const THROTTLED: Duration = Duration::from_millis(20);
 const FAILED: Backoff = Backoff::Exponential {
@@ -27,7 +27,7 @@ const UNDER_WAY: Duration = Duration::from_millis(200);
 
 /// A queue that is read.
 pub(crate) struct Reader {
-    pub(crate) consumption: Consumption,
+    pub(crate) service: ConsumeService,
     pub(crate) queue: grpc::MessageQueue,
     pub(crate) filter: Filter,
     pub(crate) limits: Amount,
@@ -53,13 +53,13 @@ impl Reader {
                 },
             };
             let received = match begun {
-                Ok(begun) => begun.finish(&self.consumption.core).await,
+                Ok(begun) => begun.finish(&self.service.core).await,
                 Err(error) => Err(error),
             };
             let pause = match received {
                 Ok(received) if self.stop.is_cancelled() => return self.give_back(received),
                 // Part of an ordered queue: under the same attempt all comes once more, from its beginning.
-                Ok(received) if received.broken && self.consumption.core.agreed().fifo => {
+                Ok(received) if received.broken && self.service.core.agreed().fifo => {
                     FAILED.after(1)
                 }
                 Ok(received) => {
@@ -106,9 +106,9 @@ impl Reader {
     }
 
     async fn receive(&self, room: usize, attempt_id: String) -> Result<Begun, Error> {
-        let agreed = self.consumption.core.agreed();
+        let agreed = self.service.core.agreed();
         let wanted = Wanted {
-            group: self.consumption.group.as_str(),
+            group: self.service.group.as_str(),
             queue: self.queue.clone(),
             filter: &self.filter,
             batch: agreed.receive_batch.min(room),
@@ -116,39 +116,39 @@ impl Reader {
             polling: agreed.long_polling,
             attempt_id: Some(attempt_id),
         };
-        settle::begin(&self.consumption.core, wanted).await
+        consumer_calls::begin(&self.service.core, wanted).await
     }
 
     /// Has others see what was received.
     fn give_back(&self, received: Received) {
         let damaged = received.damaged.into_iter().map(|(delivery, _)| delivery);
         let messages: Vec<_> = received.messages.into_iter().chain(damaged).map(Arc::new).collect();
-        let consumption = self.consumption.clone();
-        let tasks = &self.consumption.tasks;
-        tasks.spawn(async move { consumption.give_back(messages).await });
+        let service = self.service.clone();
+        let tasks = &self.service.tasks;
+        tasks.spawn(async move { service.give_back(messages).await });
     }
 
     fn take(&self, received: Received) {
-        let agreed = self.consumption.core.agreed();
+        let agreed = self.service.core.agreed();
         for (delivery, damage) in received.damaged {
             warn!(message_id = delivery.message_id, damage, "a damaged message");
-            let consumption = self.consumption.clone();
+            let service = self.service.clone();
             let attempts_max = agreed.retry.attempts_max;
             let fifo = agreed.fifo;
-            self.consumption.tasks.spawn(async move {
+            self.service.tasks.spawn(async move {
                 match fifo {
-                    true => _ = consumption.give_up(&delivery, attempts_max).await,
-                    false => consumption.delay(&delivery).await,
+                    true => _ = service.give_up(&delivery, attempts_max).await,
+                    false => service.delay(&delivery).await,
                 }
             });
         }
         let hold = |delivery| {
             let delivery: Arc<crate::Delivery> = Arc::new(delivery);
-            let place = self.cache.take(delivery.body.len());
-            (delivery, place)
+            let permit = self.cache.take(delivery.body.len());
+            (delivery, permit)
         };
         let messages = received.messages.into_iter().map(hold).collect();
-        self.consumption.take(messages, agreed.fifo);
+        self.service.take(messages, agreed.fifo);
     }
 }
 

@@ -28,8 +28,8 @@ fn main() -> Result<ExitCode> {
         None => Some(Cluster::start()?),
         Some(_) => None,
     };
-    let place = match &own {
-        Some(cluster) => cluster.place(tls),
+    let deployment = match &own {
+        Some(cluster) => cluster.deployment(tls),
         None => Deployment {
             side: value("--side").unwrap_or("ours").parse()?,
             nameserver: value("--nameserver").context(USAGE)?.parse()?,
@@ -51,7 +51,7 @@ fn main() -> Result<ExitCode> {
             names.filter(|name| !(tls && name.starts_with("rust-"))).collect()
         }
     };
-    let results = suites::run_all(&clients, &place, &listed("--only").unwrap_or_default())?;
+    let results = suites::run_all(&clients, &deployment, &listed("--only").unwrap_or_default())?;
     for (client, outcomes) in &results {
         let right = outcomes.values().filter(|outcome| outcome.is_right()).count();
         println!("{client}: {right} of {} as they should be", outcomes.len());

@@ -115,8 +115,8 @@ async fn the_permissive_mode_serves_everybody_and_is_changed_by_operators_only()
     let roles = Roles::start(&More { all: &[("auth.mode", "permissive")], ..More::default() });
     let producer = Producer::builder(grpc(&roles)).topic("orders").start().await.unwrap();
     producer.send(&Message::builder("orders", "x").build().unwrap()).await.unwrap();
-    let look = || wire(roles.controller, None).ask_plain(Code::GetControllerConfig, vec![]);
-    look().unwrap();
+    let read_config = || wire(roles.controller, None).ask_plain(Code::GetControllerConfig, vec![]);
+    read_config().unwrap();
     roles.run("user create ops", "sesame");
     roles.run("user allow ops Cluster:* -a Update", "");
     let ops = Credentials::new("ops", "sesame");
@@ -130,7 +130,7 @@ async fn the_permissive_mode_serves_everybody_and_is_changed_by_operators_only()
         change(Some(&ops)).unwrap_err();
         change(Some(&members())).unwrap();
     }
-    look().unwrap_err();
+    read_config().unwrap_err();
 }
 
 fn grpc(roles: &Roles) -> Options {

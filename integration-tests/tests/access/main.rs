@@ -209,7 +209,7 @@ fn users_are_switched_on_one_process_after_the_other_while_clients_go_on() {
     let admin = admin();
     goes_on(Some(&admin), proxy, "who signs");
     for process in [&master, &name_server, &proxy_process] {
-        let named = |line: &str| line.contains("served a request of nobody").then_some(());
+        let named = |line: &str| line.contains("served an unauthenticated request").then_some(());
         process.line(named).unwrap();
     }
     // A signature counts already, and users are made by users alone.

@@ -26,8 +26,8 @@ impl Search {
         format!("{MARK}-{}", self.planted)
     }
 
-    fn saw(&mut self, place: &str, bytes: impl AsRef<[u8]>) {
-        self.seen.push((place.to_owned(), String::from_utf8_lossy(bytes.as_ref()).into_owned()));
+    fn saw(&mut self, source: &str, bytes: impl AsRef<[u8]>) {
+        self.seen.push((source.to_owned(), String::from_utf8_lossy(bytes.as_ref()).into_owned()));
     }
 
     fn plant_users(&mut self, roles: &Roles) {
@@ -149,8 +149,8 @@ fn no_marked_secret_is_in_any_answer_log_metric_or_file() {
     wanted.extend((0..3).map(|at| BASE64_STANDARD.encode(&MARK[at..at + 9])));
     wanted.extend([admin(), members()].map(|user| user.secret.reveal().to_owned()));
     let lines =
-        search.seen.iter().flat_map(|(place, text)| text.lines().map(move |line| (place, line)));
+        search.seen.iter().flat_map(|(source, text)| text.lines().map(move |line| (source, line)));
     let leaks = lines.filter(|(_, line)| wanted.iter().any(|secret| line.contains(secret)));
-    let leaks: Vec<_> = leaks.map(|(place, line)| format!("{place}: {line:.300}")).collect();
+    let leaks: Vec<_> = leaks.map(|(source, line)| format!("{source}: {line:.300}")).collect();
     assert!(leaks.is_empty(), "{leaks:#?}");
 }

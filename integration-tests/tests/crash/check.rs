@@ -119,8 +119,11 @@ pub(crate) fn read_queue(
             let (record, size) = Record::decode(rest)?;
             rest = &rest[size..];
             record.check_body()?;
-            let place = (record.topic, record.queue_id, record.queue_offset);
-            ensure!(place == (&queue.0, queue.1, next), "{place:?} where {next} was asked for");
+            let location = (record.topic, record.queue_id, record.queue_offset);
+            ensure!(
+                location == (&queue.0, queue.1, next),
+                "{location:?} where {next} was asked for"
+            );
             see(&record)?;
             next += 1;
         }
@@ -278,8 +281,8 @@ fn found_by(wire: &mut Wire, queue: &Queue, offset: i64, key: &str, unique: bool
     let found = Record::decode(&reply.body);
     let (record, size) =
         found.with_context(|| format!("{queue:?} {offset} by {key}: {} {remark}", reply.code))?;
-    let place = (record.topic, record.queue_id, record.queue_offset);
-    ensure!(place == (&queue.0, queue.1, offset), "by {key}: {}", brief(&record));
+    let location = (record.topic, record.queue_id, record.queue_offset);
+    ensure!(location == (&queue.0, queue.1, offset), "by {key}: {}", brief(&record));
     ensure!(size == reply.body.len(), "more than one message has the key {key}");
     Ok(())
 }

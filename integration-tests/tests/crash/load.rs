@@ -157,8 +157,8 @@ impl Sent {
         {
             seen.stored.push(((self.topic.to_owned(), self.queue_id), offset, number));
         }
-        for (number, place) in (self.first..).zip(answer.msg_id.split(',')) {
-            seen.placed.push((number, id::decode_offset_id(place)?.1));
+        for (number, offset_id) in (self.first..).zip(answer.msg_id.split(',')) {
+            seen.placed.push((number, id::decode_offset_id(offset_id)?.1));
         }
         Ok(())
     }

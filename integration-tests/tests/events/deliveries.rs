@@ -53,7 +53,7 @@ fn fields_are_changed_before_parameters_are_made() {
 #[test]
 fn a_target_that_cannot_work_is_refused_with_the_place() {
     let (_server, proxy, target) = start(TAKES);
-    for (options, place) in [
+    for (options, field) in [
         (json!({"edits": [{"op": "delete", "path": "$.id"}]}), "edits"),
         (json!({"config": {"url": "127.0.0.1/hook"}}), "config.url"),
         (json!({"config": {"url": target.url(), "format": "xml"}}), "config.format"),
@@ -65,7 +65,7 @@ fn a_target_that_cannot_work_is_refused_with_the_place() {
         let (status, answer) =
             try_ask(proxy, "PUT", RULE, &json!({"targets": [target.with(options)]})).unwrap();
         assert!(
-            status == 400 && answer.to_string().contains(&format!("targets[0].{place}")),
+            status == 400 && answer.to_string().contains(&format!("targets[0].{field}")),
             "{answer}"
         );
     }

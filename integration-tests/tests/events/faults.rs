@@ -80,8 +80,8 @@ impl Stage {
     fn restart_broker(&mut self) {
         self.broker.0.kill();
         let (port, nameserver) = (self.broker.1.port().to_string(), self.nameserver.1.to_string());
-        let place = self.data.path().join("broker");
-        self.broker = cluster::broker(&place, &nameserver, &[("listenPort", &port)]).unwrap();
+        let store = self.data.path().join("broker");
+        self.broker = cluster::broker(&store, &nameserver, &[("listenPort", &port)]).unwrap();
     }
 
     /// Everything comes, and what comes twice has the same delivery id.

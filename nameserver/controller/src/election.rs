@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::groups::{BrokerId, Change, Elected, Group};
-use crate::liveness::Beat;
+use crate::liveness::Heartbeat;
 
 /// What an election is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wish {
+pub enum Goal {
     /// The master is gone, or somebody thinks so.
     Anybody,
     /// This replica asks, because it knows of no master.
@@ -30,12 +30,12 @@ pub enum Choice {
 /// The longest log of the newest epoch wins; the priority decides between equals.
 pub fn choose<'b>(
     group: &Group,
-    alive: impl Fn(BrokerId) -> Option<&'b Beat>,
-    wish: Wish,
+    alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
+    wish: Goal,
     unclean: bool,
 ) -> Choice {
     if group.epoch == 0
-        && let Wish::Asked(id) | Wish::Designated(id) = wish
+        && let Goal::Asked(id) | Goal::Designated(id) = wish
         && group.replicas.contains_key(&id)
     {
         return Choice::New(Elected { id, in_sync: [id].into(), unclean: false });
@@ -43,20 +43,20 @@ pub fn choose<'b>(
     let everybody: BTreeSet<BrokerId> = group.replicas.keys().copied().collect();
     let rounds = [(&group.in_sync, false), (&everybody, true)];
     for (candidates, unclean) in rounds.into_iter().take(if unclean { 2 } else { 1 }) {
-        let mut living: Vec<(BrokerId, &Beat)> =
+        let mut living: Vec<(BrokerId, &Heartbeat)> =
             candidates.iter().filter_map(|id| Some((*id, alive(*id)?))).collect();
         // Whoever is about to end is master only while nobody else can be.
         if living.iter().any(|(_, beat)| !beat.leaves) {
             living.retain(|(_, beat)| !beat.leaves);
         }
         let wanted = match wish {
-            Wish::Designated(id) => Some(id),
-            Wish::Anybody | Wish::Asked(_) => group.master,
+            Goal::Designated(id) => Some(id),
+            Goal::Anybody | Goal::Asked(_) => group.master,
         };
         let best = || living.iter().max_by_key(|(id, beat)| (rank(beat), -id));
         let chosen = match living.iter().find(|(id, _)| Some(*id) == wanted) {
             Some(wanted) => Some(wanted),
-            None if matches!(wish, Wish::Designated(_)) => None,
+            None if matches!(wish, Goal::Designated(_)) => None,
             None => best(),
         };
         let Some((id, beat)) = chosen else { continue };
@@ -65,7 +65,7 @@ pub fn choose<'b>(
         }
         // Whoever was in sync has all that was acknowledged, so it stays in the set. A stock master
         // begins with itself alone.
-        let stays = |(other, its): &&(BrokerId, &Beat)| {
+        let stays = |(other, its): &&(BrokerId, &Heartbeat)| {
             other == id || (beat.keeps_in_sync && its.keeps_in_sync && !unclean)
         };
         let in_sync = living.iter().filter(stays).map(|(id, _)| *id).collect();
@@ -73,7 +73,7 @@ pub fn choose<'b>(
     }
     match (wish, group.master) {
         // A wish that cannot be fulfilled takes nobody's place away.
-        (Wish::Designated(_), Some(master)) if alive(master).is_some() => Choice::Stays(master),
+        (Goal::Designated(_), Some(master)) if alive(master).is_some() => Choice::Stays(master),
         _ => Choice::Nobody,
     }
 }
@@ -83,7 +83,7 @@ pub fn choose<'b>(
 pub fn dismissal<'b>(
     name: &str,
     group: &Group,
-    alive: impl Fn(BrokerId) -> Option<&'b Beat>,
+    alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
 ) -> Option<Change> {
     let master = group.master?;
     let stays = |id: &&BrokerId| **id == master || !alive(**id).is_some_and(|beat| beat.leaves);
@@ -97,7 +97,7 @@ pub fn dismissal<'b>(
     })
 }
 
-fn rank(beat: &Beat) -> (i32, i64, i64) {
+fn rank(beat: &Heartbeat) -> (i32, i64, i64) {
     (beat.epoch, beat.end, -i64::from(beat.priority))
 }
 
@@ -124,8 +124,8 @@ mod tests {
     use super::*;
     use crate::groups::Replica;
 
-    fn beat(epoch: i32, end: i64, priority: i32) -> Beat {
-        Beat {
+    fn beat(epoch: i32, end: i64, priority: i32) -> Heartbeat {
+        Heartbeat {
             address: String::new(),
             connection: 0,
             timeout_ms: 1,
@@ -154,15 +154,15 @@ mod tests {
             Choice::New(Elected { id, in_sync: in_sync.iter().copied().collect(), unclean: false })
         };
         let all = [(1, beat(5, 9, 0)), (2, beat(5, 9, 1)), (3, beat(5, 9, 0)), (4, beat(9, 99, 0))];
-        let cases: [(&[usize], Wish, Choice); 8] = [
-            (&[0, 1, 2, 3], Wish::Anybody, Choice::Stays(1)),
-            (&[1, 2, 3], Wish::Anybody, new(3, &[2, 3])),
-            (&[1, 3], Wish::Asked(4), new(2, &[2])),
-            (&[3], Wish::Anybody, Choice::Nobody),
-            (&[3], Wish::Designated(4), Choice::Nobody),
-            (&[0, 1, 2], Wish::Designated(2), new(2, &[1, 2, 3])),
-            (&[0, 1, 2], Wish::Designated(1), Choice::Stays(1)),
-            (&[0, 2], Wish::Designated(2), Choice::Stays(1)),
+        let cases: [(&[usize], Goal, Choice); 8] = [
+            (&[0, 1, 2, 3], Goal::Anybody, Choice::Stays(1)),
+            (&[1, 2, 3], Goal::Anybody, new(3, &[2, 3])),
+            (&[1, 3], Goal::Asked(4), new(2, &[2])),
+            (&[3], Goal::Anybody, Choice::Nobody),
+            (&[3], Goal::Designated(4), Choice::Nobody),
+            (&[0, 1, 2], Goal::Designated(2), new(2, &[1, 2, 3])),
+            (&[0, 1, 2], Goal::Designated(1), Choice::Stays(1)),
+            (&[0, 2], Goal::Designated(2), Choice::Stays(1)),
         ];
         for (living, wish, expected) in cases {
             let living: BTreeMap<_, _> = living.iter().map(|at| all[*at].clone()).collect();
@@ -173,9 +173,9 @@ mod tests {
 
     #[test]
     fn whoever_is_about_to_end_is_replaced_and_waited_for_no_longer() {
-        let leaves = |id, end| (id, Beat { leaves: true, ..beat(5, end, 0) });
+        let leaves = |id, end| (id, Heartbeat { leaves: true, ..beat(5, end, 0) });
         let stays = |id, end| (id, beat(5, end, 0));
-        type Case = (Vec<(BrokerId, Beat)>, Choice, Option<&'static [BrokerId]>);
+        type Case = (Vec<(BrokerId, Heartbeat)>, Choice, Option<&'static [BrokerId]>);
         let new = |id, in_sync: &[BrokerId]| {
             Choice::New(Elected { id, in_sync: in_sync.iter().copied().collect(), unclean: false })
         };
@@ -188,7 +188,7 @@ mod tests {
         for (living, expected, stay) in cases {
             let living: BTreeMap<_, _> = living.into_iter().collect();
             let (group, alive) = (group(Some(1), &[1, 2, 3]), |id: BrokerId| living.get(&id));
-            assert_eq!(choose(&group, alive, Wish::Anybody, true), expected, "{living:?}");
+            assert_eq!(choose(&group, alive, Goal::Anybody, true), expected, "{living:?}");
             let left = match dismissal("g", &group, alive) {
                 Some(Change::AlterInSync { in_sync, .. }) => Some(in_sync),
                 _ => None,
@@ -201,20 +201,20 @@ mod tests {
     fn a_longer_log_of_an_older_epoch_loses() {
         let living = BTreeMap::from([(2, beat(4, 100, 0)), (3, beat(5, 50, 0))]);
         let chosen =
-            choose(&group(Some(1), &[1, 2, 3]), |id| living.get(&id), Wish::Anybody, false);
+            choose(&group(Some(1), &[1, 2, 3]), |id| living.get(&id), Goal::Anybody, false);
         assert!(matches!(chosen, Choice::New(Elected { id: 3, .. })));
     }
 
     #[test]
     fn a_stock_master_begins_alone_and_an_unclean_one_only_where_it_is_allowed() {
-        let stock = Beat { keeps_in_sync: false, ..beat(5, 9, 0) };
+        let stock = Heartbeat { keeps_in_sync: false, ..beat(5, 9, 0) };
         let living = BTreeMap::from([(2, stock.clone()), (3, stock)]);
         let group = group(Some(1), &[1, 2, 3]);
-        let chosen = choose(&group, |id| living.get(&id), Wish::Anybody, false);
+        let chosen = choose(&group, |id| living.get(&id), Goal::Anybody, false);
         assert_eq!(chosen, Choice::New(Elected { id: 2, in_sync: [2].into(), unclean: false }));
         let living = BTreeMap::from([(4, beat(5, 9, 0))]);
-        assert_eq!(choose(&group, |id| living.get(&id), Wish::Anybody, false), Choice::Nobody);
-        let chosen = choose(&group, |id| living.get(&id), Wish::Anybody, true);
+        assert_eq!(choose(&group, |id| living.get(&id), Goal::Anybody, false), Choice::Nobody);
+        let chosen = choose(&group, |id| living.get(&id), Goal::Anybody, true);
         assert_eq!(chosen, Choice::New(Elected { id: 4, in_sync: [4].into(), unclean: true }));
     }
 }

@@ -11,7 +11,7 @@ const BEATS_MAX: usize = 100_000;
 
 /// What a broker says with each heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Beat {
+pub struct Heartbeat {
     pub address: String,
     pub connection: u64,
     pub timeout_ms: i64,
@@ -29,7 +29,7 @@ pub struct Beat {
 
 #[derive(Debug)]
 struct Heard {
-    beat: Beat,
+    beat: Heartbeat,
     at: i64,
     lost: bool,
 }
@@ -42,7 +42,7 @@ pub struct Liveness {
 
 impl Liveness {
     /// Whether this is a broker that was not known to be alive.
-    pub fn beat(&mut self, group: &str, id: BrokerId, beat: Beat, now: i64) -> bool {
+    pub fn beat(&mut self, group: &str, id: BrokerId, beat: Heartbeat, now: i64) -> bool {
         let key = (group.to_owned(), id);
         if !self.heard.contains_key(&key) && self.heard.len() >= BEATS_MAX {
             return false;
@@ -52,7 +52,7 @@ impl Liveness {
     }
 
     /// The broker's last heartbeat, if it is alive.
-    pub fn alive(&self, group: &str, id: BrokerId, now: i64) -> Option<&Beat> {
+    pub fn alive(&self, group: &str, id: BrokerId, now: i64) -> Option<&Heartbeat> {
         let heard = self.heard.get(&(group.to_owned(), id))?;
         heard.is_alive(now).then_some(&heard.beat)
     }
@@ -107,8 +107,8 @@ impl Heard {
 mod tests {
     use super::*;
 
-    fn beat(connection: u64) -> Beat {
-        Beat {
+    fn beat(connection: u64) -> Heartbeat {
+        Heartbeat {
             address: "a".into(),
             connection,
             timeout_ms: 3000,

@@ -233,7 +233,7 @@ impl Agreement {
             for round in 0.. {
                 tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await;
                 if let Err(error) = &self.raft.metrics().borrow().running_state {
-                    error!(%error, "this controller takes part no more: see to its disk and start it again");
+                    error!(%error, "this controller has stopped: check its disk and restart it");
                     break;
                 }
                 self.confirm().await;
@@ -245,7 +245,7 @@ impl Agreement {
         };
         shutdown.run_until_cancelled(running).await;
         if let Err(error) = self.raft.shutdown().await {
-            warn!(%error, "the controller's log did not end well");
+            warn!(%error, "the controller's log was not closed cleanly");
         }
     }
 

@@ -31,9 +31,9 @@ use serde::Serialize;
 use tracing::info;
 
 use crate::config;
-use crate::election::Wish;
+use crate::election::Goal;
 use crate::groups::{BrokerId, Change, Group, Refused};
-use crate::liveness::{Beat, TIMEOUT_MS};
+use crate::liveness::{Heartbeat, TIMEOUT_MS};
 use crate::raft::{CODE, NotAgreed};
 use crate::server::{Controller, in_sync};
 
@@ -91,7 +91,7 @@ impl Session for Connection {
         for (group, id) in living.beats.closed(self.peer.id) {
             living.peers.remove(&(group.clone(), id));
             info!(group, id, "a broker is gone: its connection closed");
-            self.controller.look_at(group);
+            self.controller.check_master(group);
         }
     }
 
@@ -187,7 +187,7 @@ fn heartbeat(controller: &Controller, peer: &Arc<Peer>, request: &Command<'_>) -
     };
     let name = header.broker_name;
     let keeps_in_sync = request.fields.get(KEEPS_IN_SYNC) == Some("true");
-    let beat = Beat {
+    let beat = Heartbeat {
         address: header.broker_addr,
         connection: peer.id,
         timeout_ms: header.heartbeat_timeout_mills.unwrap_or(TIMEOUT_MS),
@@ -276,9 +276,9 @@ async fn elect_master(controller: &Controller, request: &Command<'_>) -> Answer 
     let header: ElectMaster = request.fields.read()?;
     let leaves = leaves(request);
     let wish = match header.broker_id {
-        id if leaves || id == -1 => Wish::Anybody,
-        id if header.designate_elect => Wish::Designated(id),
-        id => Wish::Asked(id),
+        id if leaves || id == -1 => Goal::Anybody,
+        id if header.designate_elect => Goal::Designated(id),
+        id => Goal::Asked(id),
     };
     let elected = if leaves {
         controller.dismiss(&header.broker_name, header.broker_id).await
@@ -293,9 +293,9 @@ async fn elect_master(controller: &Controller, request: &Command<'_>) -> Answer 
         error => not_agreed(error, unregistered),
     })?;
     let group = elected.group;
-    let wanted = if let Wish::Designated(id) = wish { Some(id) } else { group.master };
+    let wanted = if let Goal::Designated(id) = wish { Some(id) } else { group.master };
     if group.master.is_none() || group.master != wanted {
-        let (code, remark) = if wish == Wish::Anybody {
+        let (code, remark) = if wish == Goal::Anybody {
             let remark = "Old master has down and failed to elect a new broker master";
             (ReplyCode::ControllerMasterNotAvailable, remark)
         } else {
@@ -352,7 +352,7 @@ async fn register(controller: &Controller, request: &Command<'_>) -> Answer {
     // A master of ours that starts anew may have less than its replicas: the longest log leads.
     if request.fields.get(KEEPS_IN_SYNC) == Some("true") && group.master == Some(id) {
         controller.living.lock().beats.restarted(&name, id);
-        controller.elect(&name, Wish::Anybody).await.map_err(need)?;
+        controller.elect(&name, Goal::Anybody).await.map_err(need)?;
     }
     let group = known().unwrap_or(group);
     let master = group.master.filter(|master| controller.is_alive(&name, *master));

@@ -30,7 +30,7 @@ use tracing::{debug, info, warn};
 
 use crate::changes::TIMES_US;
 use crate::config::Config;
-use crate::election::{self, Choice, Wish};
+use crate::election::{self, Choice, Goal};
 use crate::groups::{BrokerId, Group, Refused};
 use crate::liveness::Liveness;
 use crate::metrics::{Elections, Metrics};
@@ -139,7 +139,7 @@ impl Running {
 
 impl Controller {
     /// The master of this group may be gone; a look follows at once.
-    pub(crate) fn look_at(&self, group: String) {
+    pub(crate) fn check_master(&self, group: String) {
         if self.elections.try_send(group).is_err() {
             debug!("too many elections at once; the next round finds the rest");
         }
@@ -206,15 +206,15 @@ impl Controller {
             })
         };
         if gone == Some(true)
-            && let Err(error) = self.elect(name, Wish::Anybody).await
+            && let Err(error) = self.elect(name, Goal::Anybody).await
         {
             warn!(group = name, %error, "a master is gone and cannot be replaced yet");
         }
     }
 
     /// Elects a master if there is none, or one that is wanted instead.
-    pub(crate) async fn elect(&self, name: &str, wish: Wish) -> Result<Elected, NotAgreed> {
-        if matches!(wish, Wish::Designated(_)) {
+    pub(crate) async fn elect(&self, name: &str, wish: Goal) -> Result<Elected, NotAgreed> {
+        if matches!(wish, Goal::Designated(_)) {
             self.announce_switch(name, wish).await;
         }
         let elected = self.try_to_elect(name, wish).await;
@@ -223,7 +223,7 @@ impl Controller {
     }
 
     /// Lets the master finish the sends it has taken: once its replicas follow another, it cannot acknowledge them.
-    async fn announce_switch(&self, name: &str, wish: Wish) {
+    async fn announce_switch(&self, name: &str, wish: Goal) {
         let Ok((Group { master: Some(master), .. }, Choice::New(_))) = self.decide(name, wish)
         else {
             return;
@@ -234,14 +234,14 @@ impl Controller {
             Command::request(RequestCode::NotifyBrokerRoleChanged.to_wire(), &Empty {});
         command.fields = command.fields.with(HANDS_OVER, "true");
         if let Err(error) = peer.call(command, HAND_OVER_MAX).await {
-            info!(group = name, %error, "the master does not hand over and is replaced all the same");
+            info!(group = name, %error, "the master does not hand over; replacing it anyway");
         }
     }
 
     /// A broker is about to end: another one becomes master, if it is that, and the others stop waiting for it.
     pub(crate) async fn dismiss(&self, name: &str, id: BrokerId) -> Result<Elected, NotAgreed> {
         self.living.lock().beats.leaves(name, id);
-        let mut elected = self.elect(name, Wish::Anybody).await?;
+        let mut elected = self.elect(name, Goal::Anybody).await?;
         for _ in 0..ATTEMPTS {
             let change = {
                 let (living, now) = (self.living.lock(), self.agreement.now());
@@ -265,7 +265,7 @@ impl Controller {
         Ok(elected)
     }
 
-    async fn try_to_elect(&self, name: &str, wish: Wish) -> Result<Elected, NotAgreed> {
+    async fn try_to_elect(&self, name: &str, wish: Goal) -> Result<Elected, NotAgreed> {
         for attempt in 1.. {
             let (group, choice) = self.decide(name, wish)?;
             let Some(change) = election::change(name, &group, &choice) else {
@@ -286,14 +286,14 @@ impl Controller {
                 info!(group = name, master = group.master, epoch = group.epoch, in_sync = ?group.in_sync, "a new master");
                 self.notify(name, &group);
             } else {
-                warn!(group = name, in_sync = ?group.in_sync, "nobody who is in sync is alive: the group has no master");
+                warn!(group = name, in_sync = ?group.in_sync, "no in-sync replica is alive: the group has no master");
             }
             return Ok(Elected { group, is_new });
         }
         unreachable!("the last attempt returns")
     }
 
-    fn decide(&self, name: &str, wish: Wish) -> Result<(Group, Choice), Refused> {
+    fn decide(&self, name: &str, wish: Goal) -> Result<(Group, Choice), Refused> {
         let group = self.agreement.read(|groups| groups.get(name).cloned());
         let group = group.ok_or_else(|| Refused::UnknownGroup(name.to_owned()))?;
         let (living, now) = (self.living.lock(), self.agreement.now());

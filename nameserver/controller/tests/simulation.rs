@@ -9,9 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller::election::{self, Choice, Wish};
+use controller::election::{self, Choice, Goal};
 use controller::groups::{BrokerId, Change, Group, Groups};
-use controller::liveness::{Beat, Liveness};
+use controller::liveness::{Heartbeat, Liveness};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -177,7 +177,7 @@ impl World {
         }
         self.replicas.get_mut(&id).unwrap().leaves = self.bug != Bug::KeepsWhoLeaves;
         self.beat(id);
-        self.agree(Wish::Anybody);
+        self.agree(Goal::Anybody);
         let alive = |id| self.liveness.alive("g", id, self.now);
         if let Some(change) = election::dismissal("g", self.group(), alive) {
             self.groups.apply(&change).unwrap();
@@ -262,10 +262,10 @@ impl World {
         // It leads no more after a crash: what it had in its last epoch may be gone.
         if group.master == Some(id) && group.epoch == replica.epoch && replica.leading.is_none() {
             self.liveness.restarted("g", id);
-            self.agree(Wish::Anybody);
+            self.agree(Goal::Anybody);
         }
         let replica = &self.replicas[&id];
-        let beat = Beat {
+        let beat = Heartbeat {
             address: String::new(),
             connection: 0,
             timeout_ms: 15_000,
@@ -277,7 +277,7 @@ impl World {
         };
         self.liveness.beat("g", id, beat, self.now);
         if self.group().epoch == 0 {
-            self.agree(Wish::Asked(id));
+            self.agree(Goal::Asked(id));
         }
         if self.passes(CONTROLLER, id) {
             self.learn(id);
@@ -348,19 +348,19 @@ impl World {
         if group.epoch > 0
             && group.master.is_none_or(|id| self.liveness.is_gone("g", id, 0, self.now))
         {
-            self.agree(Wish::Anybody);
+            self.agree(Goal::Anybody);
         } else if self.random.random_bool(0.05) {
             let id = self.any();
-            self.agree(Wish::Designated(id));
+            self.agree(Goal::Designated(id));
         }
     }
 
-    fn agree(&mut self, wish: Wish) {
+    fn agree(&mut self, wish: Goal) {
         let group = self.group().clone();
         let anybody = self.bug == Bug::ElectsAnybody;
         let alive = |id| self.liveness.alive("g", id, self.now);
         let choice = election::choose(&group, alive, wish, anybody);
-        if choice == Choice::Nobody && wish != Wish::Anybody {
+        if choice == Choice::Nobody && wish != Goal::Anybody {
             return;
         }
         if let Some(change) = election::change("g", &group, &choice) {

@@ -1,4 +1,4 @@
-//! Brokers that say goodbye, fall silent or lose their connection.
+//! Brokers that unregister, time out or lose their connection.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ impl Table {
             departures.push(Departure { broker, notice });
         }
         for name in touched {
-            self.settle(&name);
+            self.update_group(&name);
         }
         departures
     }
@@ -71,7 +71,7 @@ impl Table {
     }
 
     /// What becomes of a group's topics once members have left.
-    fn settle(&mut self, name: &str) {
+    fn update_group(&mut self, name: &str) {
         let group = &self.groups[name];
         if group.members.is_empty() {
             self.forget_group(name);

@@ -1,4 +1,4 @@
-//! A broker says who it is and what topics it has.
+//! The registration of a broker and its topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

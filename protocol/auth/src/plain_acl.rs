@@ -95,10 +95,12 @@ pub fn read(text: &str) -> Result<Imported, Unreadable> {
 
 /// Only the place is told: the parser's own words quote lines of the file, secrets among them.
 fn not_yaml(error: &serde_saphyr::Error) -> Unreadable {
-    let place =
+    let location =
         error.location().map(|at| format!(" at line {}, column {}", at.line(), at.column()));
-    let place = place.unwrap_or_default();
-    Unreadable::NotYaml(format!("wrong YAML, a repeated key or a value of the wrong type{place}"))
+    let location = location.unwrap_or_default();
+    Unreadable::NotYaml(format!(
+        "wrong YAML, a repeated key or a value of the wrong type{location}"
+    ))
 }
 
 impl Account {

@@ -1,4 +1,4 @@
-//! Somebody who has proven who they are.
+//! An authenticated user.
 
 use std::sync::Arc;
 

@@ -77,13 +77,13 @@ impl Quotas {
             for word in words {
                 let (what, number) = word.split_once('=').ok_or_else(wrong)?;
                 let number = number.parse().ok().filter(|number| *number > 0).ok_or_else(wrong)?;
-                let place = match what {
+                let slot = match what {
                     "messages" => &mut limits.messages,
                     "bytes" => &mut limits.bytes,
                     "connections" if of == Of::User => &mut limits.connections,
                     _ => return Err(wrong()),
                 };
-                *place = Some(number);
+                *slot = Some(number);
             }
             if name.is_empty() || limits == Limits::default() {
                 return Err(wrong());

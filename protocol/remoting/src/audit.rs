@@ -98,21 +98,21 @@ impl Entry {
         if !serve(out) {
             self.outcome.get_or_init(|| Outcome::Postponed);
         }
-        self.look_at(code, &out.now);
+        self.note_reply(code, &out.now);
         out.now.answered.append(earlier);
         let entry = Arc::new(self);
         for (bytes, answer) in out.later.split_off(waiting) {
             let entry = entry.clone();
             let watched = async move {
                 let chunk = answer.await;
-                entry.look_at(code, &chunk);
+                entry.note_reply(code, &chunk);
                 chunk
             };
             out.later.push((bytes, Box::pin(watched)));
         }
     }
 
-    fn look_at(&self, code: i32, chunk: &Chunk) {
+    fn note_reply(&self, code: i32, chunk: &Chunk) {
         if let Some(reply) = chunk.answered.reply_to(code) {
             self.answered(reply);
         }

@@ -1,9 +1,9 @@
-//! Whether to look for the next request for a moment before the thread sleeps.
+//! Whether to busy-poll for the next request before the thread sleeps.
 
 use std::time::{Duration, Instant};
 
 /// How long is looked. On some machines it takes as long to be woken by another core.
-const LOOK_MAX: Duration = Duration::from_micros(60);
+const POLL_MAX: Duration = Duration::from_micros(60);
 /// Requests in a row that must have come as fast before it is tried, at first and after many failures.
 const STREAK_MIN: u32 = 4;
 const STREAK_MAX: u32 = 1024;
@@ -16,12 +16,12 @@ pub(crate) struct BusyPoll {
     streak: u32,
     /// The streak that makes it worth trying; grows with every time nothing came.
     needed: u32,
-    looking: bool,
+    polling: bool,
 }
 
 impl BusyPoll {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { answered: now, streak: 0, needed: STREAK_MIN, looking: false }
+        Self { answered: now, streak: 0, needed: STREAK_MIN, polling: false }
     }
 
     /// How long ago the peer was answered.
@@ -31,30 +31,30 @@ impl BusyPoll {
 
     /// A request is there; `alone` if nobody else was served since the last.
     pub(crate) fn arrived(&mut self, alone: bool, now: Instant) {
-        let fast = alone && self.silence(now) < LOOK_MAX;
+        let fast = alone && self.silence(now) < POLL_MAX;
         self.streak = if fast { self.streak.saturating_add(1) } else { 0 };
-        if self.looking {
+        if self.polling {
             self.needed = (self.needed / 2).max(STREAK_MIN);
-            self.looking = false;
+            self.polling = false;
         }
     }
 
     /// All there is to answer is answered.
     pub(crate) fn answered(&mut self, now: Instant) {
         self.answered = now;
-        self.looking = self.streak >= self.needed;
+        self.polling = self.streak >= self.needed;
     }
 
     pub(crate) fn is_on(&self) -> bool {
-        self.looking
+        self.polling
     }
 
     /// Nothing is there yet: whether to go on.
     pub(crate) fn goes_on(&mut self, alone: bool, now: Instant) -> bool {
-        if alone && self.silence(now) < LOOK_MAX {
+        if alone && self.silence(now) < POLL_MAX {
             return true;
         }
-        (self.looking, self.streak) = (false, 0);
+        (self.polling, self.streak) = (false, 0);
         self.needed = (self.needed * 2).min(STREAK_MAX);
         false
     }
@@ -68,32 +68,32 @@ mod tests {
     #[test]
     fn a_peer_that_asks_again_at_once_is_looked_for_until_it_pauses() {
         let mut now = clock::instant();
-        let mut look = BusyPoll::new(now);
-        let mut ask = |look: &mut BusyPoll, micros| {
+        let mut poll = BusyPoll::new(now);
+        let mut ask = |poll: &mut BusyPoll, micros| {
             now += Duration::from_micros(micros);
-            look.arrived(true, now);
-            look.answered(now);
-            look.is_on()
+            poll.arrived(true, now);
+            poll.answered(now);
+            poll.is_on()
         };
-        assert!((1..STREAK_MIN).all(|_| !ask(&mut look, 20)));
-        assert!((0..100).all(|_| ask(&mut look, 20)));
-        assert!(!ask(&mut look, 100), "it was too slow");
-        now += LOOK_MAX;
-        look.looking = true;
-        assert!(!look.goes_on(true, now));
-        assert_eq!((look.is_on(), look.needed), (false, 2 * STREAK_MIN));
+        assert!((1..STREAK_MIN).all(|_| !ask(&mut poll, 20)));
+        assert!((0..100).all(|_| ask(&mut poll, 20)));
+        assert!(!ask(&mut poll, 100), "it was too slow");
+        now += POLL_MAX;
+        poll.polling = true;
+        assert!(!poll.goes_on(true, now));
+        assert_eq!((poll.is_on(), poll.needed), (false, 2 * STREAK_MIN));
     }
 
     #[test]
     fn nobody_is_looked_for_in_company() {
         let now = clock::instant();
-        let mut look = BusyPoll::new(now);
+        let mut poll = BusyPoll::new(now);
         for _ in 0..100 {
-            look.arrived(false, now);
-            look.answered(now);
-            assert!(!look.is_on());
+            poll.arrived(false, now);
+            poll.answered(now);
+            assert!(!poll.is_on());
         }
-        look.looking = true;
-        assert!(!look.goes_on(false, now));
+        poll.polling = true;
+        assert!(!poll.goes_on(false, now));
     }
 }

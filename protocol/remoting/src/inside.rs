@@ -61,7 +61,7 @@ impl Inside {
             };
             // A defect ends this connection as it would any other.
             if AssertUnwindSafe(serving.run(asked, shutdown)).catch_unwind().await.is_err() {
-                error!("a connection within the process met a defect");
+                error!("an in-process connection panicked");
             }
             peer.close();
             serving.session.closed();

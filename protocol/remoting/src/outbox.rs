@@ -113,7 +113,7 @@ impl Chunk {
     }
 
     /// Counts a request that nobody waits for as ended like this.
-    pub fn settled(&mut self, to: ReplyTo, code: ReplyCode) {
+    pub fn unanswered(&mut self, to: ReplyTo, code: ReplyCode) {
         self.count(to, code.to_wire());
     }
 

@@ -110,11 +110,11 @@ impl Pool {
         request: Command<'static>,
         timeout: Duration,
     ) -> Result<Command<'static>, CallError> {
-        self.pass_on(address, self.signed(request), timeout).await
+        self.forward(address, self.signed(request), timeout).await
     }
 
     /// The same for a request of somebody else, who has signed it if it has to be.
-    pub async fn pass_on(
+    pub async fn forward(
         &self,
         address: &str,
         request: Command<'static>,

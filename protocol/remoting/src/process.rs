@@ -28,7 +28,7 @@ pub fn shutdown_on_signal() -> std::io::Result<Shutdown> {
         told().await;
         cancel.cancel();
         told().await;
-        warn!("told to end once more, not waiting for what is in flight");
+        warn!("second shutdown signal; not waiting for requests in flight");
         std::process::exit(1);
     });
     Ok(token)

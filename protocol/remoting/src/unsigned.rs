@@ -56,7 +56,7 @@ impl Unsigned {
                 %source,
                 group,
                 ?request,
-                "served a request of nobody who is known; auth.mode=enforcing will refuse it, so let this client sign"
+                "served an unauthenticated request; auth.mode=enforcing will refuse it, so let this client sign"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Answers to the curious.
+//! Bodies of answers to admin requests.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Messages that wait for their time.
+//! Pending delayed messages.
 
 use serde::{Deserialize, Serialize};
 

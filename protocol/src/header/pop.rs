@@ -1,4 +1,4 @@
-//! Taking messages one by one, hiding and settling them.
+//! Pop, acknowledgement and invisible time.
 
 use crate::header;
 

@@ -365,9 +365,9 @@ impl Parser {
         Ok(Expr::In { property, texts, not })
     }
 
-    fn like(&mut self, left: Expr, place: Anchor, not: bool) -> Result<Expr, SqlError> {
+    fn like(&mut self, left: Expr, anchor: Anchor, not: bool) -> Result<Expr, SqlError> {
         let text = self.text()?;
-        Ok(Expr::Like { expr: left.into(), place, text, not })
+        Ok(Expr::Like { expr: left.into(), anchor, text, not })
     }
 
     fn text(&mut self) -> Result<String, SqlError> {

@@ -116,9 +116,9 @@ fn what_means_nothing_is_refused_with_its_place() {
         ("a NOT = 1", 2),
         ("a CONTAINS b", 11),
     ];
-    let places = refused
+    let positions = refused
         .map(|(expression, _)| (expression, Sql::parse(expression).expect_err(expression).at));
-    assert_eq!(places, refused);
+    assert_eq!(positions, refused);
 }
 
 #[test]

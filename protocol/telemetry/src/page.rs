@@ -11,7 +11,7 @@ use crate::{Kind, Metric};
 pub struct Page {
     families: Vec<Family>,
     /// Their places by the names of their metrics.
-    places: BTreeMap<&'static str, usize>,
+    indexes: BTreeMap<&'static str, usize>,
     /// Labels of every series of the source that writes now.
     common: Vec<(String, String)>,
     /// The same as text.
@@ -68,7 +68,7 @@ pub struct Series<'a> {
 #[derive(Debug)]
 pub struct Table<'a, const N: usize> {
     page: &'a mut Page,
-    places: [usize; N],
+    indexes: [usize; N],
     labels: String,
 }
 
@@ -77,7 +77,7 @@ impl Page {
     pub(crate) fn new(form: Form, series_max: usize, expected: Sizes) -> Self {
         Self {
             families: Vec::new(),
-            places: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             common: Vec::new(),
             common_text: String::new(),
             series_max,
@@ -100,8 +100,8 @@ impl Page {
         }
     }
 
-    fn place(&mut self, metric: &Metric) -> usize {
-        *self.places.entry(metric.name).or_insert_with(|| {
+    fn index(&mut self, metric: &Metric) -> usize {
+        *self.indexes.entry(metric.name).or_insert_with(|| {
             let expected = self.expected.get(metric.name).copied().unwrap_or_default();
             self.families.push(Family {
                 metric: *metric,
@@ -117,13 +117,13 @@ impl Page {
 
     /// Begins or continues the series of `metric`.
     pub fn metric(&mut self, metric: &Metric) -> Series<'_> {
-        let place = self.place(metric);
-        self.series(place)
+        let index = self.index(metric);
+        self.series(index)
     }
 
-    fn series(&mut self, place: usize) -> Series<'_> {
+    fn series(&mut self, index: usize) -> Series<'_> {
         Series {
-            family: &mut self.families[place],
+            family: &mut self.families[index],
             common: &self.common,
             common_text: &self.common_text,
             series_max: self.series_max,
@@ -133,8 +133,8 @@ impl Page {
 
     /// Begins or continues the series of several metrics that have the same labels.
     pub fn table<const N: usize>(&mut self, metrics: [&Metric; N]) -> Table<'_, N> {
-        let places = metrics.map(|metric| self.place(metric));
-        Table { page: self, places, labels: String::new() }
+        let indexes = metrics.map(|metric| self.index(metric));
+        Table { page: self, indexes, labels: String::new() }
     }
 
     /// Tells of metrics that may have no series yet.
@@ -153,7 +153,7 @@ impl Page {
     pub(crate) fn counted(&self) -> (usize, Vec<(&'static str, u64)>) {
         let left_out = |family: &Family| (family.metric.name, family.left_out);
         let all = self.families.iter().map(|family| family.series).sum();
-        let sorted = self.places.values().map(|place| &self.families[*place]);
+        let sorted = self.indexes.values().map(|index| &self.families[*index]);
         (all, sorted.map(left_out).filter(|(_, count)| *count > 0).collect())
     }
 
@@ -163,11 +163,11 @@ impl Page {
 
     /// The text that Prometheus reads.
     pub(crate) fn into_text(self) -> String {
-        let Self { mut families, places, .. } = self;
+        let Self { mut families, indexes, .. } = self;
         let len: usize = families.iter().map(|family| family.text.len() + 300).sum();
         let mut all = String::with_capacity(len);
-        for place in places.into_values() {
-            let Family { metric, shown, text, .. } = &mut families[place];
+        for index in indexes.into_values() {
+            let Family { metric, shown, text, .. } = &mut families[index];
             let kind = match metric.kind {
                 Kind::Counter => "counter",
                 Kind::Gauge => "gauge",
@@ -242,13 +242,13 @@ impl<const N: usize> Table<'_, N> {
             self.labels.clear();
             write_labels(&mut self.labels, labels, &self.page.common_text);
         }
-        for (place, value) in self.places.into_iter().zip(values) {
+        for (index, value) in self.indexes.into_iter().zip(values) {
             let Some(value) = value else { continue };
             if !is_text {
-                self.page.series(place).add(labels, value);
+                self.page.series(index).add(labels, value);
                 continue;
             }
-            let family = &mut self.page.families[place];
+            let family = &mut self.page.families[index];
             if family.has_room(self.page.series_max) {
                 family.write_text(&self.labels, Value::Integer(value));
             }

@@ -254,13 +254,13 @@ impl Rate {
     }
 }
 
-/// Events that are read and not settled, and their bytes.
+/// Events that are read and not finished, and their bytes.
 const OPEN_MAX: usize = 4096;
 const OPEN_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Events that are read beyond the oldest open one, and would be delivered again if the reader died.
 const SPAN_MAX: i64 = 1_000_000;
 
-/// What was read of a queue and is not settled. The position to go on from is that of the oldest such event.
+/// What was read of a queue and is not finished. The position to go on from is that of the oldest such event.
 #[derive(Debug)]
 pub struct Window {
     /// Deliveries that are left and the size of the event, by offset.
@@ -294,7 +294,7 @@ impl Window {
 
     /// One delivery of an event waits without it. It holds the position, and takes no room.
     pub fn defer(&mut self, offset: i64) {
-        self.settle(offset);
+        self.finish(offset);
         *self.deferred.entry(offset).or_default() += 1;
     }
 
@@ -313,14 +313,14 @@ impl Window {
         self.next = self.next.max(offset);
     }
 
-    /// Reading goes on at an earlier offset. Deliveries of the lost events still count, or they would settle the new
+    /// Reading goes on at an earlier offset. Deliveries of the lost events still count, or they would finish the new
     /// events at their offsets.
     pub fn rewind(&mut self, offset: i64) {
         self.next = offset;
     }
 
-    /// One delivery of an event is settled.
-    pub fn settle(&mut self, offset: i64) {
+    /// One delivery of an event is finished.
+    pub fn finish(&mut self, offset: i64) {
         let Some((left, bytes)) = self.open.get_mut(&offset) else { return };
         *left -= 1;
         if *left == 0 {
@@ -329,7 +329,7 @@ impl Window {
         }
     }
 
-    /// Everything before this is settled.
+    /// Everything before this is finished.
     pub fn position(&self) -> i64 {
         let firsts = [self.open.keys().next(), self.deferred.keys().next()];
         firsts.into_iter().flatten().copied().fold(self.next, i64::min)
@@ -347,7 +347,7 @@ impl Window {
             && self.next - self.position() < SPAN_MAX
     }
 
-    /// Events that are not settled.
+    /// Events that are not finished.
     pub fn open(&self) -> usize {
         self.open.len() + self.deferred.len()
     }
@@ -447,9 +447,9 @@ impl<T> Line<T> {
 }
 
 /// Which member works on the `place`th queue of a reader: every member has as many as the others, or one more.
-pub fn owner<'m>(members: &'m [String], reader: &str, place: usize) -> Option<&'m String> {
+pub fn owner<'m>(members: &'m [String], reader: &str, index: usize) -> Option<&'m String> {
     let first = hash(&[reader]) as usize;
-    members.get(first.wrapping_add(place).checked_rem(members.len())?)
+    members.get(first.wrapping_add(index).checked_rem(members.len())?)
 }
 
 /// The id of a delivery: the same for each attempt, whoever makes it.
@@ -566,19 +566,19 @@ mod tests {
     }
 
     #[test]
-    fn the_position_is_that_of_the_oldest_event_that_is_not_settled() {
+    fn the_position_is_that_of_the_oldest_event_that_is_not_finished() {
         let mut window = Window::new(5);
         window.read(5, 2, 9);
         window.read(6, 0, 9);
         window.read(7, 1, 9);
         window.pass(10);
         assert_eq!((window.position(), window.next(), window.open()), (5, 10, 2));
-        window.settle(7);
-        window.settle(5);
+        window.finish(7);
+        window.finish(5);
         assert_eq!((window.position(), window.open()), (5, 1));
-        window.settle(5);
+        window.finish(5);
         assert_eq!((window.position(), window.open()), (10, 0));
-        window.settle(5);
+        window.finish(5);
         assert_eq!(window.position(), 10);
     }
 
@@ -609,7 +609,7 @@ mod tests {
         let members: Vec<String> = ["p1", "p2", "p3"].map(str::to_owned).into();
         for reader in ["a", "b", "c", "default"] {
             let of = |member: &str| {
-                (0..8).filter(|place| owner(&members, reader, *place).unwrap() == member).count()
+                (0..8).filter(|index| owner(&members, reader, *index).unwrap() == member).count()
             };
             let mut counts = members.iter().map(|member| of(member)).collect::<Vec<_>>();
             counts.sort_unstable();
@@ -653,15 +653,15 @@ mod tests {
         window.read(0, 1, 9);
         for offset in 1..100_000 {
             window.read(offset, 1, 1 << 20);
-            window.settle(offset);
+            window.finish(offset);
         }
         assert!(window.has_room());
         window.read(100_000, 1, OPEN_BYTES_MAX);
         assert!(!window.has_room());
-        window.settle(100_000);
+        window.finish(100_000);
         window.pass(SPAN_MAX);
         assert!(!window.has_room());
-        window.settle(0);
+        window.finish(0);
         assert!(window.has_room());
     }
 
@@ -675,24 +675,24 @@ mod tests {
         for _ in 0..2 {
             assert_eq!((window.has_room(), window.position()), (true, 0));
             window.resume(0, OPEN_BYTES_MAX);
-            window.settle(0);
+            window.finish(0);
         }
         assert_eq!((window.has_room(), window.position(), window.open()), (true, 1, 0));
     }
 
     #[test]
-    fn a_queue_that_loses_its_end_settles_neither_earlier_nor_new_events() {
+    fn a_queue_that_loses_its_end_finishes_neither_earlier_nor_new_events() {
         let mut window = Window::new(0);
         window.read(0, 1, 9);
         window.read(7, 1, 9);
         window.rewind(5);
         assert_eq!((window.position(), window.next(), window.has_room()), (0, 5, true));
-        window.settle(0);
+        window.finish(0);
         assert_eq!(window.position(), 5);
         window.read(7, 1, 9);
-        window.settle(7);
+        window.finish(7);
         assert_eq!(window.position(), 7, "one of the two events at this offset is open");
-        window.settle(7);
+        window.finish(7);
         assert_eq!((window.position(), window.open()), (8, 0));
     }
 

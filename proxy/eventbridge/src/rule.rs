@@ -36,15 +36,15 @@ pub const RULE_BYTES_MAX: usize = 256 * 1024;
 
 /// What is wrong with something a user wrote.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{place}: {reason}")]
+#[error("{field}: {reason}")]
 pub struct Invalid {
     /// Where it is: `targets[0].config.url`.
-    pub place: String,
+    pub field: String,
     pub reason: String,
 }
 
-fn invalid<T>(place: impl Into<String>, reason: impl Into<String>) -> Result<T, Invalid> {
-    Err(Invalid { place: place.into(), reason: reason.into() })
+fn invalid<T>(field: impl Into<String>, reason: impl Into<String>) -> Result<T, Invalid> {
+    Err(Invalid { field: field.into(), reason: reason.into() })
 }
 
 /// A topic whose messages are events.
@@ -282,13 +282,13 @@ impl Rule {
             return invalid("targets", format!("a rule has at most {TARGETS_MAX} targets"));
         }
         for (at, target) in self.targets.iter().enumerate() {
-            let place = format!("targets[{at}]");
+            let field = format!("targets[{at}]");
             if self.targets[..at].iter().any(|other| other.name == target.name) {
                 let reason = format!("there is another target `{}`", target.name);
-                return invalid(format!("{place}.name"), reason);
+                return invalid(format!("{field}.name"), reason);
             }
-            target.check().map_err(|Invalid { place: inner, reason }| Invalid {
-                place: format!("{place}.{inner}"),
+            target.check().map_err(|Invalid { field: inner, reason }| Invalid {
+                field: format!("{field}.{inner}"),
                 reason,
             })?;
         }
@@ -296,13 +296,13 @@ impl Rule {
     }
 }
 
-pub(crate) fn check_bus_name(place: &str, name: &str) -> Result<(), Invalid> {
+pub(crate) fn check_bus_name(field: &str, name: &str) -> Result<(), Invalid> {
     if name.len() > BUS_BYTES_MAX {
-        return invalid(place, format!("longer than {BUS_BYTES_MAX} bytes"));
+        return invalid(field, format!("longer than {BUS_BYTES_MAX} bytes"));
     }
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     if name.is_empty() || !name.bytes().all(allowed) {
-        return invalid(place, "a bus is called by letters, digits, `_` and `-`, as its topic is");
+        return invalid(field, "a bus is called by letters, digits, `_` and `-`, as its topic is");
     }
     Ok(())
 }
@@ -324,13 +324,13 @@ fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Invalid> {
 }
 
 /// Whether a rule, a target or a connection may be called so.
-pub fn check_name(place: &str, name: &str) -> Result<(), Invalid> {
+pub fn check_name(field: &str, name: &str) -> Result<(), Invalid> {
     if name.len() > NAME_BYTES_MAX {
-        return invalid(place, format!("longer than {NAME_BYTES_MAX} bytes"));
+        return invalid(field, format!("longer than {NAME_BYTES_MAX} bytes"));
     }
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
     if name.is_empty() || !name.bytes().all(allowed) {
-        return invalid(place, "a name has letters, digits, `.`, `_` and `-`");
+        return invalid(field, "a name has letters, digits, `.`, `_` and `-`");
     }
     Ok(())
 }
@@ -364,7 +364,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_said_with_its_place() {
-        for (target, place) in [
+        for (target, field) in [
             (json!({"name": "a b", "type": "stdout"}), "targets[0].name"),
             (json!({"name": "t", "type": "http"}), "targets[0].config.url"),
             (
@@ -386,7 +386,7 @@ mod tests {
                 "targets[0].batch.count",
             ),
         ] {
-            assert_eq!(rule(target.clone()).check().unwrap_err().place, place, "{target}");
+            assert_eq!(rule(target.clone()).check().unwrap_err().field, field, "{target}");
         }
         let good = json!({"name": "t", "type": "http", "config": {"url": "x", "header.X-A": "1"}});
         assert_eq!(rule(good).check(), Ok(()));

@@ -162,8 +162,8 @@ pub fn list(faults: &[Fault]) -> String {
     faults.iter().map(Fault::to_string).collect::<Vec<_>>().join("; ")
 }
 
-fn invalid(place: &str, reason: impl Into<String>) -> Invalid {
-    Invalid { place: place.to_owned(), reason: reason.into() }
+fn invalid(field: &str, reason: impl Into<String>) -> Invalid {
+    Invalid { field: field.to_owned(), reason: reason.into() }
 }
 
 impl Saving {

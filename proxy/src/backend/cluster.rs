@@ -77,7 +77,7 @@ pub struct OtherCluster {
 
 impl std::fmt::Debug for OtherCluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Foreign").field("signer", &self.signer).finish_non_exhaustive()
+        f.debug_struct("OtherCluster").field("signer", &self.signer).finish_non_exhaustive()
     }
 }
 
@@ -342,11 +342,11 @@ impl Cluster {
         &self,
         command: Command<'static>,
     ) -> Result<Command<'static>, Failed> {
-        self.pass_on(self.pool.signed(command)).await
+        self.forward(self.pool.signed(command)).await
     }
 
     /// The same for a request of somebody else.
-    pub(super) async fn pass_on(
+    pub(super) async fn forward(
         &self,
         command: Command<'static>,
     ) -> Result<Command<'static>, Failed> {
@@ -359,7 +359,7 @@ impl Cluster {
             let address = &self.nameservers[at];
             // Who has an answer, if not a good one, waits for nobody for long.
             let left = if blank.is_none() { count - step - 1 } else { count };
-            let asking = self.pool.pass_on(address, command.clone(), ANSWER_TIMEOUT);
+            let asking = self.pool.forward(address, command.clone(), ANSWER_TIMEOUT);
             match in_turn(address, left, asking).await {
                 Ok(reply) if !is_blank(command.code, &reply) => {
                     self.answered.store(at, Ordering::Relaxed);
@@ -474,7 +474,7 @@ impl Cluster {
         master.is_some_and(|master| master == address)
     }
 
-    /// Settles messages. Whoever is master next does it as well as the one that is gone.
+    /// Acknowledges messages. Whoever is master next does it as well as the one that is gone.
     pub(super) async fn ack(
         self: &Arc<Self>,
         broker: &str,
@@ -506,7 +506,7 @@ impl Cluster {
             Err(error) => return vec![Err(error); handles.len()],
         };
         let single = |one| Command::request(AckMessage::CODE.to_wire(), &ack(group, topic, one));
-        let settle = async |command| {
+        let send_ack = async |command| {
             let called = self.link().pool.call(&address, command, ANSWER_TIMEOUT).await;
             successful(called.inspect_err(|_| self.moved())?)?;
             Ok(())
@@ -514,7 +514,7 @@ impl Cluster {
         if handles.len() > 1 && self.version(&address).await < version::V5_1_3 {
             let mut outcomes = Vec::with_capacity(handles.len());
             for one in handles {
-                outcomes.push(settle(single(one)).await);
+                outcomes.push(send_ack(single(one)).await);
             }
             return outcomes;
         }
@@ -522,8 +522,8 @@ impl Cluster {
             [one] => single(one),
             _ => batch_ack(broker, group, topic, handles),
         };
-        let outcome = settle(command).await;
-        // A broker gives one answer for all: it refuses only if nothing of it could be settled.
+        let outcome = send_ack(command).await;
+        // A broker gives one answer for all: it refuses only if nothing of it could be acknowledged.
         vec![outcome; handles.len()]
     }
 

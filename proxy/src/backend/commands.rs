@@ -103,16 +103,16 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<Store
         let text = format!("{} ids for {count} messages", ids.len());
         return Err(unreadable(text));
     }
-    let place = |(at, id): (usize, &&str)| Stored {
+    let stored_at = |(at, id): (usize, &&str)| Stored {
         code,
         queue_offset: header.queue_offset + at as i64,
         position: id::decode_offset_id(id).map_or(-1, |(_, position)| position),
         recall_handle: header.recall_handle.clone().filter(|_| count == 1),
     };
-    Ok(ids.iter().enumerate().map(place).collect())
+    Ok(ids.iter().enumerate().map(stored_at).collect())
 }
 
-/// Settles one message.
+/// Acknowledges one message.
 pub(super) fn ack(group: &str, topic: &str, handle: &Handle<'_>) -> AckMessage {
     AckMessage {
         consumer_group: group.to_owned(),
@@ -124,10 +124,10 @@ pub(super) fn ack(group: &str, topic: &str, handle: &Handle<'_>) -> AckMessage {
     }
 }
 
-/// Messages of one delivery further apart than this are settled by entries of their own.
+/// Messages of one delivery further apart than this are acknowledged by entries of their own.
 const SPAN_MAX: i64 = 4096;
 
-/// Settles many: messages that were taken together are one entry.
+/// Acknowledges many: messages that were taken together are one entry.
 pub(super) fn batch_ack(
     broker: &str,
     group: &str,
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_that_were_taken_together_are_settled_by_one_entry() {
+    fn messages_that_were_taken_together_are_acknowledged_by_one_entry() {
         let texts = [
             "10 5 60000 3 0 b 2 10",
             "10 5 60000 3 0 b 2 19",

@@ -161,11 +161,11 @@ impl Local {
             return vec![Err(unknown); handles.len()];
         }
         let mut outcomes = vec![Ok(()); handles.len()];
-        for (delivery, places) in deliveries(handles) {
-            let messages = runs(places.iter().map(|place| handles[*place].offset).collect());
+        for (delivery, indexes) in deliveries(handles) {
+            let messages = runs(indexes.iter().map(|index| handles[*index].offset).collect());
             let count: usize = messages.iter().map(|run| run.count()).sum();
             let ack = ack::Ack { messages, ..ack::Ack::of(&delivery, group, topic, 0) };
-            // As with any broker: refused only if nothing of it could be settled.
+            // As with any broker: refused only if nothing of it could be acknowledged.
             let outcome = match ack::ack(&self.broker, &ack) {
                 Ok(stale) if stale as usize == count => {
                     let remark = "the message was delivered again since, or never";
@@ -174,8 +174,8 @@ impl Local {
                 Ok(_) => Ok(()),
                 Err(refusal) => Err(failed(refusal)),
             };
-            for place in places {
-                outcomes[place] = outcome.clone();
+            for index in indexes {
+                outcomes[index] = outcome.clone();
             }
         }
         match ack::keep(&self.broker) {
@@ -237,11 +237,11 @@ impl Local {
         &self,
         command: Command<'static>,
     ) -> Result<Command<'static>, Failed> {
-        self.pass_on(self.broker.pool.signed(command)).await
+        self.forward(self.broker.pool.signed(command)).await
     }
 
     /// The same for a request of somebody else.
-    pub(super) async fn pass_on(
+    pub(super) async fn forward(
         &self,
         command: Command<'static>,
     ) -> Result<Command<'static>, Failed> {
@@ -251,7 +251,7 @@ impl Local {
             "the broker registers with no nameserver",
         );
         for address in addresses {
-            match self.broker.pool.pass_on(&address, command.clone(), ANSWER_TIMEOUT).await {
+            match self.broker.pool.forward(&address, command.clone(), ANSWER_TIMEOUT).await {
                 Ok(reply) => return successful(reply),
                 Err(error) => failure = error.into(),
             }
@@ -268,7 +268,7 @@ impl Local {
 /// places of their handles.
 fn deliveries(handles: &[Handle<'_>]) -> Vec<(pop::handle::Handle, Vec<usize>)> {
     let mut found: Vec<(pop::handle::Handle, Vec<usize>)> = Vec::new();
-    for (place, handle) in handles.iter().enumerate() {
+    for (index, handle) in handles.iter().enumerate() {
         let delivery = pop::handle::Handle {
             popped_ms: handle.pop_time_ms,
             revive_queue: handle.revive_queue_id,
@@ -277,8 +277,8 @@ fn deliveries(handles: &[Handle<'_>]) -> Vec<(pop::handle::Handle, Vec<usize>)> 
             offset: None,
         };
         match found.iter_mut().find(|(other, _)| *other == delivery) {
-            Some((_, places)) => places.push(place),
-            None => found.push((delivery, vec![place])),
+            Some((_, indexes)) => indexes.push(index),
+            None => found.push((delivery, vec![index])),
         }
     }
     found
@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_that_were_taken_together_are_settled_together() {
+    fn messages_that_were_taken_together_are_acknowledged_together() {
         let texts = [
             "10 5 60000 3 0 b 2 75",
             "10 5 60000 3 0 b 2 10",
@@ -323,9 +323,10 @@ mod tests {
             "10 5 60000 3 0 b 2 9223372036854775807",
         ];
         let handles: Vec<_> = texts.iter().map(|text| Handle::parse(text).unwrap()).collect();
-        let places: Vec<_> = deliveries(&handles).into_iter().map(|(_, places)| places).collect();
-        assert_eq!(places, [vec![0, 1, 3, 5], vec![2], vec![4]]);
-        let runs = runs(places[0].iter().map(|place| handles[*place].offset).collect());
+        let indexes: Vec<_> =
+            deliveries(&handles).into_iter().map(|(_, indexes)| indexes).collect();
+        assert_eq!(indexes, [vec![0, 1, 3, 5], vec![2], vec![4]]);
+        let runs = runs(indexes[0].iter().map(|index| handles[*index].offset).collect());
         let expected = [Run { first: 10, bits: 1 | 1 << 63 }, Run { first: 75, bits: 1 }];
         assert_eq!(runs.as_slice(), expected);
     }

@@ -1,7 +1,7 @@
 //! Requests that brokers let wait: on connections of their own, several for those who wait in great numbers.
 //!
 //! A broker reads no more from a connection on which too many wait. Acknowledgements, sends and renewals must
-//! not be behind them, or nobody who holds a message could settle it.
+//! not be behind them, or nobody who holds a message could acknowledge it.
 
 use std::time::Duration;
 

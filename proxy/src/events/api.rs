@@ -403,10 +403,10 @@ async fn counters(bridge: Arc<Bridge>, _: Request) -> Answer {
     let mut all: Vec<Value> = lanes
         .iter()
         .map(|lane| {
-            let (counts, way) = (&lane.counts, lane.way());
+            let (counts, state) = (&lane.counts, lane.target_state());
             let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-            json!({"bus": way.aim.bus, "rule": way.aim.rule, "target": way.aim.target.name,
-                "reachable": way.is_open(), "matched": read(&counts.matched),
+            json!({"bus": state.ready_target.bus, "rule": state.ready_target.rule, "target": state.ready_target.target.name,
+                "reachable": state.is_open(), "matched": read(&counts.matched),
                 "attempts": read(&counts.attempts), "delivered": read(&counts.delivered),
                 "failed": read(&counts.failed), "parked": read(&counts.parked),
                 "dead": read(&counts.dead)})

@@ -88,12 +88,12 @@ impl Bridge {
         }
         let lanes: Vec<_> = self.lanes.lock().values().cloned().collect();
         for lane in lanes {
-            let way = lane.way();
-            let aim = &way.aim;
+            let state = lane.target_state();
+            let ready_target = &state.ready_target;
             let of_target = [
-                ("bus", aim.bus.as_str()),
-                ("rule", aim.rule.as_str()),
-                ("target", aim.target.name.as_str()),
+                ("bus", ready_target.bus.as_str()),
+                ("rule", ready_target.rule.as_str()),
+                ("target", ready_target.target.name.as_str()),
             ];
             let Counts { matched, attempts, delivered, failed, parked, dead } = &lane.counts;
             for (metric, count) in [
@@ -107,7 +107,7 @@ impl Bridge {
                 let count = count.load(std::sync::atomic::Ordering::Relaxed);
                 page.metric(metric).add(&of_target, count.cast_signed());
             }
-            page.metric(&OPEN).add(&of_target, way.is_open().into());
+            page.metric(&OPEN).add(&of_target, state.is_open().into());
         }
     }
 }

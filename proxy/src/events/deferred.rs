@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 
 use super::guards::CHECKED;
 use super::job::{InFlight, Job};
-use super::ready::Aim;
+use super::ready::ReadyTarget;
 use super::stored::{bytes, fingerprint, read_event};
 use super::{Bridge, topics};
 use crate::backend::Pulled;
@@ -26,18 +26,18 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) enum Queued {
     InMemory(Box<Job>),
-    Deferred { place: Arc<InFlight>, offset: i64, first_ms: i64, hash: u64 },
+    Deferred { in_flight: Arc<InFlight>, offset: i64, first_ms: i64, hash: u64 },
 }
 
 impl Queued {
     /// Lets go of the event, if it can be read from its bus again.
     pub(super) fn defer(&mut self) {
         if let Self::InMemory(job) = self
-            && job.place.reader.bus().is_some()
+            && job.in_flight.reader.bus().is_some()
         {
-            job.place.change(|window| window.defer(job.offset));
+            job.in_flight.change(|window| window.defer(job.offset));
             *self = Self::Deferred {
-                place: job.place.clone(),
+                in_flight: job.in_flight.clone(),
                 offset: job.offset,
                 first_ms: job.first_ms,
                 hash: identity(&job.event),
@@ -46,28 +46,34 @@ impl Queued {
     }
 
     /// The delivery with its event; nothing if that is gone, or the reader has ended.
-    pub(super) async fn into_job(self, bridge: &Bridge, aim: &Aim) -> Option<Job> {
-        let (place, offset, first_ms, hash) = match self {
+    pub(super) async fn into_job(self, bridge: &Bridge, ready_target: &ReadyTarget) -> Option<Job> {
+        let (in_flight, offset, first_ms, hash) = match self {
             Self::InMemory(job) => return Some(*job),
-            Self::Deferred { place, offset, first_ms, hash } => (place, offset, first_ms, hash),
+            Self::Deferred { in_flight, offset, first_ms, hash } => {
+                (in_flight, offset, first_ms, hash)
+            }
         };
-        let found = place.stop.run_until_cancelled(Box::pin(read(bridge, &place, offset))).await?;
+        let found =
+            in_flight.stop.run_until_cancelled(Box::pin(read(bridge, &in_flight, offset))).await?;
         let Some((event, bytes, fingerprint)) = found.filter(|(event, ..)| identity(event) == hash)
         else {
             warn!(
-                rule = aim.rule,
-                queue = place.queue.text(),
+                rule = ready_target.rule,
+                queue = in_flight.queue.text(),
                 offset,
                 "an event was deleted while it waited for its key"
             );
-            place.change(|window| {
+            in_flight.change(|window| {
                 window.resume(offset, 0);
-                window.settle(offset);
+                window.finish(offset);
             });
             return None;
         };
-        place.change(|window| window.resume(offset, bytes));
-        Some(Job { first_ms, ..Job::new(aim, Arc::new(event), place, offset, fingerprint, true) })
+        in_flight.change(|window| window.resume(offset, bytes));
+        Some(Job {
+            first_ms,
+            ..Job::new(ready_target, Arc::new(event), in_flight, offset, fingerprint, true)
+        })
     }
 }
 
@@ -81,17 +87,17 @@ fn identity(event: &Event) -> u64 {
 /// The event at an offset with its size and fingerprint, however long its broker is away.
 async fn read(
     bridge: &Bridge,
-    place: &InFlight,
+    in_flight: &InFlight,
     offset: i64,
 ) -> Option<(Event, usize, Option<Fingerprint>)> {
-    let (group, queue) = (place.reader.group(), &place.queue);
+    let (group, queue) = (in_flight.reader.group(), &in_flight.queue);
     let records = loop {
         let request = PullMessage::everything(&group, &queue.topic, queue.id, offset, 1);
         match topics::pull(&bridge.proxy.backend, &queue.broker, request, Duration::ZERO).await {
             Ok(Pulled::Found { records, .. }) => break records,
             Ok(Pulled::Nothing { next_offset } | Pulled::Moved { next_offset }) => {
                 // A new master may not show it yet. If the queue is shorter for good, the reader goes back.
-                if next_offset > offset || offset >= place.window.lock().next() {
+                if next_offset > offset || offset >= in_flight.window.lock().next() {
                     return None;
                 }
             }
@@ -102,7 +108,7 @@ async fn read(
     let (record, _) = Record::decode(&records).ok().filter(|(it, _)| it.queue_offset == offset)?;
     let mut event = read_event(&queue.topic, &record, &records).ok()?;
     if properties::get(record.properties, CHECKED).is_none() {
-        let guards = bridge.plan.read().guards(place.reader.bus()?);
+        let guards = bridge.plan.read().guards(in_flight.reader.bus()?);
         // For the mark that a schema gives. One that is stricter by now takes no event back.
         let _ = guards.map(|guards| guards.pass(&mut event));
     }

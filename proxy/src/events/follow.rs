@@ -12,7 +12,7 @@ use crate::backend::Failed;
 /// How long changes are waited for at a time.
 const POLLING: Duration = Duration::from_secs(15);
 /// How often it is looked whether somebody has made the first rule.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// The pause after the records could not be read.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// How long events and requests wait for the newest records, before they go on with what is known.
@@ -48,7 +48,7 @@ impl Bridge {
         if exist {
             self.records.read(backend, POLLING).await?;
         } else {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_PERIOD).await;
         }
         Ok(())
     }
@@ -96,9 +96,9 @@ impl Bridge {
         for (key, value) in self.records.changes() {
             let before = plan.targets_of(&key);
             let after = plan.change(&key, value);
-            for aim in &after {
-                if let Some(lane) = lanes.get(&aim.path) {
-                    lane.change(aim);
+            for ready_target in &after {
+                if let Some(lane) = lanes.get(&ready_target.path) {
+                    lane.change(ready_target);
                 }
             }
             for gone in before.iter().filter(|old| after.iter().all(|new| new.path != old.path)) {

@@ -1,4 +1,4 @@
-//! What the data of events is held against: the schemas of a bus that are enforced.
+//! The enforced schemas of a bus, against which the data of events is validated.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -43,8 +43,8 @@ impl Guard {
 fn names(uri: &str, bus: &str, kind: &str, version: &Version) -> bool {
     let path = uri.split(['?', '#']).next().unwrap_or_default();
     let number = version.version.to_string();
-    let place = [number.as_str(), "versions", kind, "schemas", bus];
-    path.ends_with(&version.id) || path.rsplit('/').map(kind_of).take(place.len()).eq(place)
+    let suffix = [number.as_str(), "versions", kind, "schemas", bus];
+    path.ends_with(&version.id) || path.rsplit('/').map(kind_of).take(suffix.len()).eq(suffix)
 }
 
 impl Guards {

@@ -1,4 +1,4 @@
-//! One event for one target, and how its reader learns that it is settled.
+//! One event for one target, and how its reader learns that it is finished.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use remoting::process::Shutdown;
 use tokio::sync::Notify;
 
 use super::positions::Reader;
-use super::ready::Aim;
+use super::ready::ReadyTarget;
 use super::topics::Queue;
 
-/// What a reader has read and nobody has settled yet.
+/// What a reader has read and nobody has finished yet.
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) reader: Reader,
     pub(super) queue: Queue,
-    /// The reader has ended: nobody hears any more what is settled.
+    /// The reader has ended: nobody hears any more what is finished.
     pub(super) stop: Shutdown,
     pub(super) window: Mutex<Window>,
-    /// Set off when everything is settled, and when there is room again.
+    /// Set off when everything is finished, and when there is room again.
     pub(super) changed: Notify,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Job {
     pub(super) first_ms: i64,
     pub(super) replay: Option<String>,
     /// Whose window it is in, and where.
-    pub(super) place: Arc<InFlight>,
+    pub(super) in_flight: Arc<InFlight>,
     pub(super) offset: i64,
     /// Nobody else is held up if this waits: its reader works for this target alone.
     pub(super) alone: bool,
@@ -59,20 +59,21 @@ impl InFlight {
 impl Job {
     /// A delivery of an event of a bus that was not tried yet.
     pub(super) fn new(
-        aim: &Aim,
+        ready_target: &ReadyTarget,
         event: Arc<Event>,
-        place: Arc<InFlight>,
+        in_flight: Arc<InFlight>,
         offset: i64,
         fingerprint: Option<Fingerprint>,
         alone: bool,
     ) -> Self {
-        let queue = place.queue.text();
-        let (bus, rule, target) = (&aim.bus, &aim.rule, &aim.target.name);
+        let queue = in_flight.queue.text();
+        let (bus, rule, target) =
+            (&ready_target.bus, &ready_target.rule, &ready_target.target.name);
         let id = match fingerprint {
             Some(fingerprint) => fingerprint.delivery_id(bus, &queue, offset, rule, target),
             None => delivery_id(bus, &queue, offset, rule, target),
         };
-        let (id, replay) = match &place.reader {
+        let (id, replay) = match &in_flight.reader {
             // A replay is meant to be seen by those who pass over what they have had.
             Reader::Replay { replay, .. } => {
                 (delivery_id(&id, replay, offset, "", ""), Some(replay.clone()))
@@ -86,14 +87,14 @@ impl Job {
             failures: 0,
             first_ms: clock::now_ms(),
             replay,
-            place,
+            in_flight,
             offset,
             alone,
         }
     }
 
-    pub(super) fn settle(self) {
-        self.place.change(|window| window.settle(self.offset));
+    pub(super) fn finish(self) {
+        self.in_flight.change(|window| window.finish(self.offset));
     }
 
     pub(super) fn key(&self, order: Order) -> String {

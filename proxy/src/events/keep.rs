@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::job::Job;
 use super::parked::{self, Parked};
-use super::ready::Aim;
+use super::ready::ReadyTarget;
 use super::target::Ended;
 use super::{Bridge, DEAD_PREFIX, QUEUES, RETRY_TOPIC, past, topics};
 use crate::backend::{Entry, Failed};
@@ -24,19 +24,24 @@ const LEVELS_MS: i64 = 60_000;
 
 impl Bridge {
     /// A delivery that was written down is due.
-    pub(super) fn again(self: &Arc<Self>, aim: &Arc<Aim>, state: State, job: Job) {
-        let lane = self.lane(aim);
+    pub(super) fn again(self: &Arc<Self>, ready_target: &Arc<ReadyTarget>, state: State, job: Job) {
+        let lane = self.lane(ready_target);
         if state == State::Enabled {
             return lane.submit(self, job);
         }
-        let (bridge, aim) = (self.clone(), aim.clone());
+        let (bridge, ready_target) = (self.clone(), ready_target.clone());
         tokio::spawn(async move {
             let at_ms = clock::now_ms() + HELD_MS;
             if bridge
-                .write_down(&aim, &job, at_ms, Some("the rule does not work at the moment"))
+                .write_down(
+                    &ready_target,
+                    &job,
+                    at_ms,
+                    Some("the rule does not work at the moment"),
+                )
                 .await
             {
-                job.settle();
+                job.finish();
             }
         });
     }
@@ -44,12 +49,12 @@ impl Bridge {
     /// Keeps a delivery until it is due. False if the process ends before that is done.
     pub(super) async fn write_down(
         &self,
-        aim: &Aim,
+        ready_target: &ReadyTarget,
         job: &Job,
         at_ms: i64,
         error: Option<&str>,
     ) -> bool {
-        let parked = Parked::new(aim, job, error);
+        let parked = Parked::new(ready_target, job, error);
         self.keep(RETRY_TOPIC, &parked, job, |stored| {
             let levels = self.uses_levels();
             parked::delay(stored, at_ms - clock::now_ms(), levels);
@@ -62,15 +67,21 @@ impl Bridge {
     }
 
     /// Puts an event with the dead letters of its bus.
-    pub(super) async fn bury(&self, aim: &Aim, job: &Job, why: Exhausted, ended: &Ended) -> bool {
-        let parked = Parked::new(aim, job, Some(&ended.error));
+    pub(super) async fn bury(
+        &self,
+        ready_target: &ReadyTarget,
+        job: &Job,
+        why: Exhausted,
+        ended: &Ended,
+    ) -> bool {
+        let parked = Parked::new(ready_target, job, Some(&ended.error));
         let why = match why {
             Exhausted::Attempts => "ATTEMPTS",
             Exhausted::Age => "AGE",
             Exhausted::Refused => "REFUSED",
         };
         let status = ended.status.map(|status| status.to_string());
-        self.keep(&format!("{DEAD_PREFIX}{}", aim.bus), &parked, job, |stored| {
+        self.keep(&format!("{DEAD_PREFIX}{}", ready_target.bus), &parked, job, |stored| {
             properties::append(stored, past::WHY, why.as_bytes());
             if let Some(status) = &status {
                 properties::append(stored, past::STATUS, status.as_bytes());
@@ -107,12 +118,12 @@ impl Bridge {
                     continue;
                 }
                 Err(failed) => {
-                    warn!(topic, target = %job.id, %failed, "a delivery cannot be written down yet");
+                    warn!(topic, target = %job.id, %failed, "cannot store a delivery yet");
                 }
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => pause = (pause * 2).min(Duration::from_secs(5)),
-                () = job.place.stop.cancelled() => return false,
+                () = job.in_flight.stop.cancelled() => return false,
             }
         }
     }

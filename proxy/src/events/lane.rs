@@ -23,7 +23,7 @@ use super::Bridge;
 use super::deferred::Queued;
 use super::history::{Line as Note, Outcome};
 use super::job::Job;
-use super::ready::Aim;
+use super::ready::ReadyTarget;
 use super::target::{self, Ended};
 
 /// Deliveries that may wait for a place at the target.
@@ -49,7 +49,7 @@ pub(super) struct Counts {
 /// Leaves out events whose reader has ended, which somebody else reads again. False if that is all of a batch: the
 /// readers of others would wait for ever for what becomes of theirs.
 fn has_left(jobs: &mut Vec<Job>) -> bool {
-    jobs.retain(|job| !job.place.stop.is_cancelled());
+    jobs.retain(|job| !job.in_flight.stop.is_cancelled());
     !jobs.is_empty()
 }
 
@@ -60,7 +60,7 @@ fn count(counter: &AtomicU64, more: usize) {
 /// Everything on its way to one target, whatever that is changed to meanwhile.
 #[derive(Debug)]
 pub(super) struct Lane {
-    way: RwLock<Arc<Way>>,
+    target_state: RwLock<Arc<TargetState>>,
     pub(super) counts: Counts,
     waiting: AtomicUsize,
     line: Mutex<Line<Queued>>,
@@ -70,9 +70,9 @@ pub(super) struct Lane {
 
 /// A target as it is now, and how it has done.
 #[derive(Debug)]
-pub(super) struct Way {
-    pub(super) aim: Arc<Aim>,
-    places: Arc<Semaphore>,
+pub(super) struct TargetState {
+    pub(super) ready_target: Arc<ReadyTarget>,
+    permits: Arc<Semaphore>,
     breaker: Mutex<Breaker>,
     rate: Option<Mutex<Rate>>,
     batch: Option<Mutex<Collector<Job>>>,
@@ -90,18 +90,18 @@ enum Turn {
     Never,
 }
 
-impl Way {
-    fn new(aim: Arc<Aim>) -> Arc<Self> {
-        let target = &aim.target;
+impl TargetState {
+    fn new(ready_target: Arc<ReadyTarget>) -> Arc<Self> {
+        let target = &ready_target.target;
         let batch = target.batch.map(|batch| {
             let window_ms = i64::try_from(batch.window_ms).unwrap_or(i64::MAX);
             Mutex::new(Collector::new(batch.count, batch.bytes, window_ms))
         });
         Arc::new(Self {
-            places: Arc::new(Semaphore::new(target.concurrency as usize)),
+            permits: Arc::new(Semaphore::new(target.concurrency as usize)),
             rate: target.rate_per_second.map(|rate| Mutex::new(Rate::new(rate))),
             batch,
-            aim,
+            ready_target,
             breaker: Mutex::default(),
         })
     }
@@ -114,7 +114,7 @@ impl Way {
     pub(super) async fn caught_up(&self) {
         if self.batch.is_none() {
             // An error means that the target was changed.
-            let _ = self.places.acquire().await;
+            let _ = self.permits.acquire().await;
         }
     }
 
@@ -124,9 +124,9 @@ impl Way {
 }
 
 impl Lane {
-    pub(super) fn new(aim: Arc<Aim>) -> Arc<Self> {
+    pub(super) fn new(ready_target: Arc<ReadyTarget>) -> Arc<Self> {
         Arc::new(Self {
-            way: RwLock::new(Way::new(aim)),
+            target_state: RwLock::new(TargetState::new(ready_target)),
             counts: Counts::default(),
             waiting: AtomicUsize::new(0),
             line: Mutex::default(),
@@ -134,16 +134,16 @@ impl Lane {
         })
     }
 
-    pub(super) fn way(&self) -> Arc<Way> {
-        self.way.read().clone()
+    pub(super) fn target_state(&self) -> Arc<TargetState> {
+        self.target_state.read().clone()
     }
 
     /// The target was changed, perhaps to what works again.
-    pub(super) fn change(&self, aim: &Arc<Aim>) {
-        let mut way = self.way.write();
-        if !Arc::ptr_eq(&way.aim, aim) {
-            way.places.close();
-            *way = Way::new(aim.clone());
+    pub(super) fn change(&self, ready_target: &Arc<ReadyTarget>) {
+        let mut target_state = self.target_state.write();
+        if !Arc::ptr_eq(&target_state.ready_target, ready_target) {
+            target_state.permits.close();
+            *target_state = TargetState::new(ready_target.clone());
             self.changed.notify_waiters();
         }
     }
@@ -156,8 +156,8 @@ impl Lane {
 
     /// Takes an event on its way.
     pub(super) fn submit(self: &Arc<Self>, bridge: &Arc<Bridge>, job: Job) {
-        let way = self.way();
-        let order = way.aim.target.order;
+        let target_state = self.target_state();
+        let order = target_state.ready_target.target.order;
         if order != Order::None {
             let key = job.key(order);
             let (mut queued, mut line) = (Queued::InMemory(Box::new(job)), self.line.lock());
@@ -169,7 +169,7 @@ impl Lane {
             }
             return;
         }
-        let Some(batch) = &way.batch else {
+        let Some(batch) = &target_state.batch else {
             tokio::spawn(self.clone().deliver(bridge.clone(), vec![job], false));
             return;
         };
@@ -186,14 +186,19 @@ impl Lane {
             tokio::spawn(self.clone().deliver(bridge.clone(), jobs, false));
         }
         if let Some(due_ms) = begins {
-            tokio::spawn(self.clone().end_batch(bridge.clone(), way.clone(), due_ms));
+            tokio::spawn(self.clone().end_batch(bridge.clone(), target_state.clone(), due_ms));
         }
     }
 
     /// Sends a batch that nothing more came for in time.
-    async fn end_batch(self: Arc<Self>, bridge: Arc<Bridge>, way: Arc<Way>, due_ms: i64) {
+    async fn end_batch(
+        self: Arc<Self>,
+        bridge: Arc<Bridge>,
+        target_state: Arc<TargetState>,
+        due_ms: i64,
+    ) {
         sleep_until(due_ms).await;
-        let Some(batch) = &way.batch else { return };
+        let Some(batch) = &target_state.batch else { return };
         let jobs = {
             let mut batch = batch.lock();
             // Another one has begun since, if it is due later.
@@ -206,11 +211,16 @@ impl Lane {
 
     /// Leaves the events of one receiver in a batch; the others go separately. Before each attempt, since the target may
     /// have been changed.
-    fn split(self: &Arc<Self>, bridge: &Arc<Bridge>, aim: &Aim, jobs: &mut Vec<Job>) {
+    fn split(
+        self: &Arc<Self>,
+        bridge: &Arc<Bridge>,
+        ready_target: &ReadyTarget,
+        jobs: &mut Vec<Job>,
+    ) {
         if jobs.len() < 2 {
             return;
         }
-        let mut parts = target::by_receiver(aim, std::mem::take(jobs));
+        let mut parts = target::by_receiver(ready_target, std::mem::take(jobs));
         *jobs = parts.pop().expect("every event is in a part");
         for part in parts {
             tokio::spawn(self.clone().deliver(bridge.clone(), part, false));
@@ -221,7 +231,7 @@ impl Lane {
     async fn in_order(self: Arc<Self>, bridge: Arc<Bridge>, key: String, first: Queued) {
         let mut next = Some(first);
         while let Some(queued) = next {
-            if let Some(job) = queued.into_job(&bridge, &self.way().aim).await {
+            if let Some(job) = queued.into_job(&bridge, &self.target_state().ready_target).await {
                 self.clone().deliver(bridge.clone(), vec![job], true).await;
             }
             next = self.line.lock().leave(&key);
@@ -229,22 +239,22 @@ impl Lane {
     }
 
     /// Makes room for other keys while this one fails. A target that fails for all would gain nothing by it.
-    fn hold_up(&self, way: &Way, failed: &Job) {
-        if way.aim.target.order == Order::Key && way.is_open() {
+    fn hold_up(&self, target_state: &TargetState, failed: &Job) {
+        if target_state.ready_target.target.order == Order::Key && target_state.is_open() {
             self.line.lock().hold_up(&failed.key(Order::Key), Queued::defer);
         }
     }
 
-    /// Tries until the events are settled. Who is not `patient` writes down what has to wait for long.
+    /// Tries until the events are finished. Who is not `patient` writes down what has to wait for long.
     async fn deliver(self: Arc<Self>, bridge: Arc<Bridge>, mut jobs: Vec<Job>, patient: bool) {
         loop {
-            let way = self.way();
-            let aim = &way.aim;
-            self.split(&bridge, aim, &mut jobs);
-            let place = match self.turn(&way, &jobs[0], patient).await {
-                Turn::Go(place) => place,
+            let target_state = self.target_state();
+            let ready_target = &target_state.ready_target;
+            self.split(&bridge, ready_target, &mut jobs);
+            let permit = match self.turn(&target_state, &jobs[0], patient).await {
+                Turn::Go(permit) => permit,
                 Turn::Later { at_ms } => {
-                    return Box::pin(self.put_off(&bridge, aim, jobs, at_ms)).await;
+                    return Box::pin(self.put_off(&bridge, ready_target, jobs, at_ms)).await;
                 }
                 Turn::Anew => continue,
                 Turn::Never if has_left(&mut jobs) => continue,
@@ -253,22 +263,22 @@ impl Lane {
             let started_ms = clock::now_ms();
             count(&self.counts.attempts, 1);
             // Boxed like the other large steps, since thousands of these tasks only wait.
-            let attempt =
-                AssertUnwindSafe(Box::pin(target::attempt(&bridge, aim, &jobs))).catch_unwind();
+            let attempt = AssertUnwindSafe(Box::pin(target::attempt(&bridge, ready_target, &jobs)))
+                .catch_unwind();
             // What comes behind these in their order would wait for ever.
             let ended = attempt.await.unwrap_or_else(|_| {
-                error!(rule = %aim.rule, target = %aim.target.name, "a delivery met a defect");
+                error!(rule = %ready_target.rule, target = %ready_target.target.name, "a delivery panicked");
                 Ended::new(Verdict::Never, "the delivery met a defect; see the log of the proxy")
             });
-            drop(place);
+            drop(permit);
             let now_ms = clock::now_ms();
-            way.ended(ended.verdict, jobs[0].failures, now_ms);
+            target_state.ended(ended.verdict, jobs[0].failures, now_ms);
             if ended.verdict == Verdict::Delivered {
                 count(&self.counts.delivered, jobs.len());
                 for job in jobs {
-                    let line = note(aim, &job, Outcome::Delivered, started_ms, &ended);
+                    let line = note(ready_target, &job, Outcome::Delivered, started_ms, &ended);
                     bridge.history.add(line);
-                    job.settle();
+                    job.finish();
                 }
                 return;
             }
@@ -280,28 +290,28 @@ impl Lane {
                 }
                 return;
             }
-            let next = next(aim, &mut jobs, &ended, now_ms);
+            let next = next(ready_target, &mut jobs, &ended, now_ms);
             for job in &jobs {
                 let outcome = match next {
                     Next::Again { .. } => Outcome::Failed,
                     Next::Dead(_) => Outcome::Dead,
                 };
-                bridge.history.add(note(aim, job, outcome, started_ms, &ended));
+                bridge.history.add(note(ready_target, job, outcome, started_ms, &ended));
             }
             match next {
                 Next::Again { at_ms } if patient || at_ms - now_ms < PARKED_MS_MIN => {
-                    self.hold_up(&way, &jobs[0]);
-                    while !self.pause(at_ms, &jobs[0].place.stop).await {
+                    self.hold_up(&target_state, &jobs[0]);
+                    while !self.pause(at_ms, &jobs[0].in_flight.stop).await {
                         if !has_left(&mut jobs) {
                             return;
                         }
                     }
                 }
                 Next::Again { at_ms } => {
-                    return Box::pin(self.park(&bridge, aim, jobs, at_ms, &ended)).await;
+                    return Box::pin(self.park(&bridge, ready_target, jobs, at_ms, &ended)).await;
                 }
                 Next::Dead(why) => {
-                    return Box::pin(self.bury(&bridge, aim, jobs, why, &ended)).await;
+                    return Box::pin(self.bury(&bridge, ready_target, jobs, why, &ended)).await;
                 }
             }
         }
@@ -322,23 +332,23 @@ impl Lane {
     }
 
     /// Waits for a place at the target.
-    async fn turn(&self, way: &Way, job: &Job, patient: bool) -> Turn {
-        let stop = &job.place.stop;
-        let place = tokio::select! {
+    async fn turn(&self, target_state: &TargetState, job: &Job, patient: bool) -> Turn {
+        let stop = &job.in_flight.stop;
+        let permit = tokio::select! {
             biased;
-            place = self.enter(way, patient || job.alone) => place,
+            permit = self.enter(target_state, patient || job.alone) => permit,
             () = stop.cancelled() => return Turn::Never,
         };
         if stop.is_cancelled() {
             return Turn::Never;
         }
-        if way.places.is_closed() {
+        if target_state.permits.is_closed() {
             return Turn::Anew;
         }
         let now_ms = clock::now_ms();
-        let Some(place) = place else { return Turn::Later { at_ms: now_ms + PARKED_MS_MIN } };
+        let Some(permit) = permit else { return Turn::Later { at_ms: now_ms + PARKED_MS_MIN } };
         let patience_ms = if patient || job.alone { i64::MAX } else { PARKED_MS_MIN };
-        let rate = way.rate.as_ref();
+        let rate = target_state.rate.as_ref();
         match rate.map_or(Ok(0), |rate| rate.lock().take(now_ms, patience_ms)) {
             Ok(0) => {}
             Ok(wait_ms) => tokio::select! {
@@ -349,55 +359,73 @@ impl Lane {
             Err(wait_ms) => return Turn::Later { at_ms: now_ms + wait_ms },
         }
         let now_ms = clock::now_ms();
-        let pass = way.breaker.lock().pass(job.failures > 0, now_ms);
-        let Pass::Wait { until_ms } = pass else { return Turn::Go(place) };
-        let at_ms = until_ms.min(way.aim.target.retry.overdue_ms(job.first_ms));
+        let pass = target_state.breaker.lock().pass(job.failures > 0, now_ms);
+        let Pass::Wait { until_ms } = pass else { return Turn::Go(permit) };
+        let at_ms = until_ms.min(target_state.ready_target.target.retry.overdue_ms(job.first_ms));
         if at_ms <= now_ms {
-            return Turn::Go(place);
+            return Turn::Go(permit);
         }
         if !patient {
             return Turn::Later { at_ms };
         }
-        drop(place);
+        drop(permit);
         if self.pause(at_ms, stop).await { Turn::Anew } else { Turn::Never }
     }
 
-    async fn enter(&self, way: &Way, patient: bool) -> Option<OwnedSemaphorePermit> {
-        if let Ok(place) = way.places.clone().try_acquire_owned() {
-            return Some(place);
+    async fn enter(
+        &self,
+        target_state: &TargetState,
+        patient: bool,
+    ) -> Option<OwnedSemaphorePermit> {
+        if let Ok(permit) = target_state.permits.clone().try_acquire_owned() {
+            return Some(permit);
         }
         if patient {
-            return way.places.clone().acquire_owned().await.ok();
+            return target_state.permits.clone().acquire_owned().await.ok();
         }
         let _waiting = Waiting::one_more(&self.waiting)?;
-        let place = tokio::time::timeout(PATIENCE, way.places.clone().acquire_owned()).await;
-        place.ok()?.ok()
+        let permit =
+            tokio::time::timeout(PATIENCE, target_state.permits.clone().acquire_owned()).await;
+        permit.ok()?.ok()
     }
 
     /// Deliveries that were not tried, since the target has enough to do or fails all the time, come back later.
-    async fn put_off(&self, bridge: &Bridge, aim: &Aim, jobs: Vec<Job>, earliest_ms: i64) {
+    async fn put_off(
+        &self,
+        bridge: &Bridge,
+        ready_target: &ReadyTarget,
+        jobs: Vec<Job>,
+        earliest_ms: i64,
+    ) {
         let now_ms = clock::now_ms();
         let ended = Ended::new(Verdict::Again, "the target is busy or left alone for a while");
         for job in jobs {
-            let expires_ms = aim.target.retry.expires_ms(job.first_ms);
+            let expires_ms = ready_target.target.retry.expires_ms(job.first_ms);
             if now_ms >= expires_ms {
-                bridge.history.add(note(aim, &job, Outcome::Dead, now_ms, &ended));
-                self.bury(bridge, aim, vec![job], Exhausted::Age, &ended).await;
+                bridge.history.add(note(ready_target, &job, Outcome::Dead, now_ms, &ended));
+                self.bury(bridge, ready_target, vec![job], Exhausted::Age, &ended).await;
             } else {
-                bridge.history.add(note(aim, &job, Outcome::Waits, now_ms, &ended));
+                bridge.history.add(note(ready_target, &job, Outcome::Waits, now_ms, &ended));
                 let at_ms =
                     earliest_ms.max(now_ms + put_off_ms(now_ms - job.first_ms, rand::random()));
-                self.park(bridge, aim, vec![job], at_ms.min(expires_ms), &ended).await;
+                self.park(bridge, ready_target, vec![job], at_ms.min(expires_ms), &ended).await;
             }
         }
     }
 
-    /// Writes deliveries down until they are due; then they are settled where they came from.
-    async fn park(&self, bridge: &Bridge, aim: &Aim, jobs: Vec<Job>, at_ms: i64, ended: &Ended) {
+    /// Writes deliveries down until they are due; then they are finished where they came from.
+    async fn park(
+        &self,
+        bridge: &Bridge,
+        ready_target: &ReadyTarget,
+        jobs: Vec<Job>,
+        at_ms: i64,
+        ended: &Ended,
+    ) {
         count(&self.counts.parked, jobs.len());
         for job in jobs {
-            if bridge.write_down(aim, &job, at_ms, Some(&ended.error)).await {
-                job.settle();
+            if bridge.write_down(ready_target, &job, at_ms, Some(&ended.error)).await {
+                job.finish();
             }
         }
     }
@@ -406,22 +434,24 @@ impl Lane {
     async fn bury(
         &self,
         bridge: &Bridge,
-        aim: &Aim,
+        ready_target: &ReadyTarget,
         jobs: Vec<Job>,
         why: Exhausted,
         ended: &Ended,
     ) {
         count(&self.counts.dead, jobs.len());
         for job in jobs {
-            if !aim.target.dead_letters || bridge.bury(aim, &job, why, ended).await {
-                job.settle();
+            if !ready_target.target.dead_letters
+                || bridge.bury(ready_target, &job, why, ended).await
+            {
+                job.finish();
             }
         }
     }
 }
 
 /// What follows a failure.
-fn next(aim: &Aim, jobs: &mut [Job], ended: &Ended, now_ms: i64) -> Next {
+fn next(ready_target: &ReadyTarget, jobs: &mut [Job], ended: &Ended, now_ms: i64) -> Next {
     for job in &mut *jobs {
         job.failures += 1;
     }
@@ -429,16 +459,22 @@ fn next(aim: &Aim, jobs: &mut [Job], ended: &Ended, now_ms: i64) -> Next {
         return Next::Dead(Exhausted::Refused);
     }
     let job = &jobs[0];
-    let (retry, chance) = (&aim.target.retry, rand::random::<f64>());
+    let (retry, chance) = (&ready_target.target.retry, rand::random::<f64>());
     retry.next(job.failures, job.first_ms, now_ms, ended.wanted_ms, chance)
 }
 
-fn note(aim: &Aim, job: &Job, outcome: Outcome, started_ms: i64, ended: &Ended) -> Note {
+fn note(
+    ready_target: &ReadyTarget,
+    job: &Job,
+    outcome: Outcome,
+    started_ms: i64,
+    ended: &Ended,
+) -> Note {
     Note {
         event: job.event.id.clone(),
-        bus: aim.bus.clone(),
-        rule: aim.rule.clone(),
-        target: aim.target.name.clone(),
+        bus: ready_target.bus.clone(),
+        rule: ready_target.rule.clone(),
+        target: ready_target.target.name.clone(),
         delivery: job.id.clone(),
         // A failure is counted already.
         attempt: job.failures + u32::from(outcome == Outcome::Delivered),

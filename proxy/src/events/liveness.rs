@@ -29,12 +29,12 @@ const SILENCE_MS_MAX: i64 = 2900;
 const BATCH: i32 = 32;
 
 /// The messages of this proxy to one broker. They end when this is dropped.
-pub(super) struct Pulse {
+pub(super) struct Heartbeat {
     heard: Arc<Mutex<Heard>>,
     _running: DropGuard,
 }
 
-impl Pulse {
+impl Heartbeat {
     pub(super) fn start(bridge: &Arc<Bridge>, broker: &str) -> Self {
         let (heard, stop) = (Arc::<Mutex<Heard>>::default(), bridge.ending.child_token());
         let pulse = Self { heard: heard.clone(), _running: stop.clone().drop_guard() };

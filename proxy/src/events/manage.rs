@@ -212,7 +212,7 @@ impl Bridge {
                 (_, None) => Origin::Start(after.start),
             };
             for queue in &queues {
-                self.place(&reader, queue, &origin).await?;
+                self.set_start(&reader, queue, &origin).await?;
             }
         }
         Ok(())
@@ -223,7 +223,12 @@ impl Bridge {
         Ok(positions::committed(&self.proxy.backend, &reader.group(), queue).await?.is_some())
     }
 
-    async fn place(&self, reader: &Reader, queue: &Queue, origin: &Origin) -> Result<(), Failed> {
+    async fn set_start(
+        &self,
+        reader: &Reader,
+        queue: &Queue,
+        origin: &Origin,
+    ) -> Result<(), Failed> {
         let backend = &self.proxy.backend;
         let offset = match origin {
             Origin::Start(Start::Latest) => positions::end(backend, queue).await?,
@@ -275,7 +280,7 @@ impl Bridge {
             for reader in ready.readers().iter().filter(|reader| !matches!(reader, Reader::Bus(_)))
             {
                 for queue in &queues {
-                    self.place(reader, queue, &Origin::Start(Start::Latest)).await?;
+                    self.set_start(reader, queue, &Origin::Start(Start::Latest)).await?;
                 }
             }
         }
@@ -374,7 +379,8 @@ impl Bridge {
             return Err(taken());
         }
         for queue in self.queues(&bus).await? {
-            self.place(&reader, &queue, &Origin::Start(Start::Timestamp(replay.from_ms))).await?;
+            self.set_start(&reader, &queue, &Origin::Start(Start::Timestamp(replay.from_ms)))
+                .await?;
         }
         self.change(&record, |before: Option<Replay>| {
             if before.is_some() {

@@ -28,9 +28,9 @@ pub(crate) fn of(request: &Request) -> Option<Vec<Need>> {
         ["v1", "buses", _, "schemas", _, "check" | "infer"] => vec![(Kind::Bus, bus, &[Sub, Get])],
         // Serialisers look up what they read and write.
         ["v1", "registry", _, ref inside @ ..] => {
-            let looks = matches!(inside, ["subjects", _] if posts)
+            let only_reads = matches!(inside, ["subjects", _] if posts)
                 || inside.first() == Some(&"compatibility");
-            match changes && !looks {
+            match changes && !only_reads {
                 true => vec![(Kind::Bus, bus, &[Update])],
                 false => vec![(Kind::Bus, bus, &[Pub, Sub, Get])],
             }

@@ -5,7 +5,7 @@ use eventbridge::event::Event;
 use protocol::properties::{self, name};
 
 use super::job::Job;
-use super::ready::Aim;
+use super::ready::ReadyTarget;
 use super::stored::pack;
 
 /// The delay levels of brokers, in seconds.
@@ -42,11 +42,11 @@ const PROPERTIES_BYTES_MAX: usize = protocol::record::PROPERTIES_BYTES_MAX - 409
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Parked {
-    pub(super) fn new(aim: &Aim, job: &Job, error: Option<&str>) -> Self {
+    pub(super) fn new(ready_target: &ReadyTarget, job: &Job, error: Option<&str>) -> Self {
         Self {
-            bus: aim.bus.clone(),
-            rule: aim.rule.clone(),
-            target: aim.target.name.clone(),
+            bus: ready_target.bus.clone(),
+            rule: ready_target.rule.clone(),
+            target: ready_target.target.name.clone(),
             id: job.id.clone(),
             queue: job.queue.clone(),
             failures: job.failures,

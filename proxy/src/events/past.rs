@@ -1,4 +1,4 @@
-//! Looking back: what is on a bus, what became of an event, what a rule would have seen, and dead letters.
+//! Queries: the events of a bus, what became of one, what a rule would have matched, and dead letters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub(super) const WHY: &str = "EB_WHY";
 pub(super) const STATUS: &str = "EB_STATUS";
 
 /// Events looked at by one request, and how long it may take.
-const LOOKED_AT_MAX: u64 = 2_000_000;
-const LOOKING_MAX: Duration = Duration::from_secs(30);
+const SCANNED_MAX: u64 = 2_000_000;
+const SCAN_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) const BATCH: i32 = 32;
 /// Pairs of a source and a type in one list.
 const TYPES_MAX: usize = 10_000;
@@ -79,7 +79,7 @@ fn found(record: &Record<'_>, broker: &str, event: &Event) -> Found {
 
 impl Bridge {
     /// Reads what a topic holds of a stretch of time, queue by queue. False if it was too much for one request.
-    async fn look(
+    async fn scan(
         &self,
         queues: &[Queue],
         span: Span,
@@ -90,7 +90,7 @@ impl Bridge {
         for queue in queues {
             let mut next = self.at(queue, span.from_ms).await?;
             'queue: loop {
-                if seen >= LOOKED_AT_MAX || started.elapsed() >= LOOKING_MAX {
+                if seen >= SCANNED_MAX || started.elapsed() >= SCAN_TIME_MAX {
                     return Ok(false);
                 }
                 let request = PullMessage::everything(GROUP, &queue.topic, queue.id, next, BATCH);
@@ -138,7 +138,7 @@ impl Bridge {
         let queues = self.queues_of(&topic).await?;
         for queue in queues {
             let mut of_queue = Vec::new();
-            self.look(std::slice::from_ref(&queue), span, |queue, record, records| {
+            self.scan(std::slice::from_ref(&queue), span, |queue, record, records| {
                 if let Ok(event) = read_event(&topic, record, records)
                     && kind.is_none_or(|kind| event.kind == kind)
                     && source.is_none_or(|source| event.source == source)
@@ -164,7 +164,7 @@ impl Bridge {
         let topic = self.need_bus(bus)?.topic().to_owned();
         let mut all: BTreeMap<(String, String), Seen> = BTreeMap::new();
         let queues = self.queues_of(&topic).await?;
-        self.look(&queues, span, |_, record, records| {
+        self.scan(&queues, span, |_, record, records| {
             if let Ok(event) = read_event(&topic, record, records) {
                 let at_ms = record.store_timestamp;
                 let new = Seen { count: 0, first_ms: at_ms, last_ms: at_ms };
@@ -256,7 +256,7 @@ impl Bridge {
         let (mut events, mut matched, mut some) = (0u64, 0u64, Vec::new());
         let queues = self.queues_of(&topic).await?;
         let whole = self
-            .look(&queues, span, |queue, record, records| {
+            .scan(&queues, span, |queue, record, records| {
                 if let Ok(event) = read_event(&topic, record, records) {
                     events += 1;
                     if ready.matches(&event) {
@@ -285,7 +285,7 @@ impl Bridge {
         let queues = self.queues_of(&topic).await?;
         for (at, queue) in queues.iter().enumerate() {
             let mut wanted = left.div_ceil(queues.len() - at);
-            self.look(std::slice::from_ref(queue), span, |_, record, records| {
+            self.scan(std::slice::from_ref(queue), span, |_, record, records| {
                 if wanted == 0 {
                     return More::No;
                 }
@@ -323,7 +323,7 @@ impl Bridge {
         let queues = self.queues_of(&topic).await?;
         for queue in &queues {
             let enough = dead.len() + limit;
-            self.look(std::slice::from_ref(queue), span, |queue, record, records| {
+            self.scan(std::slice::from_ref(queue), span, |queue, record, records| {
                 if let (Some(parked), Ok(event)) =
                     (Parked::read(record.properties), read_event(&topic, record, records))
                 {

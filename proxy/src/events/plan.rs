@@ -15,7 +15,7 @@ use tracing::warn;
 use super::guards::Guards;
 use super::keys::{CLAIM, kind_of};
 use super::positions::Reader;
-use super::ready::{Aim, Ready};
+use super::ready::{Ready, ReadyTarget};
 use super::records;
 use super::vault::Vault;
 
@@ -91,7 +91,7 @@ impl Plan {
     }
 
     /// Takes in one change of the records, and gives the targets that are new or others than before.
-    pub(super) fn change(&mut self, key: &str, value: Option<Value>) -> Vec<Arc<Aim>> {
+    pub(super) fn change(&mut self, key: &str, value: Option<Value>) -> Vec<Arc<ReadyTarget>> {
         let parts: Vec<&str> = key.split('/').collect();
         // What a schedule has done changes nothing that is to be done.
         if parts[0] == CLAIM {
@@ -133,7 +133,7 @@ impl Plan {
                 let rules = rules.filter(|ready| ready.refers_to(name));
                 let targets = rules.flat_map(|ready| ready.targets.iter());
                 targets
-                    .filter(|aim| aim.target.destination.as_deref() == Some(name))
+                    .filter(|ready_target| ready_target.target.destination.as_deref() == Some(name))
                     .cloned()
                     .collect()
             }
@@ -142,7 +142,7 @@ impl Plan {
     }
 
     /// The targets of the rule that is kept under a key; none for other records.
-    pub(super) fn targets_of(&self, key: &str) -> Vec<Arc<Aim>> {
+    pub(super) fn targets_of(&self, key: &str) -> Vec<Arc<ReadyTarget>> {
         let names = key.strip_prefix("rule/").and_then(|names| names.split_once('/'));
         let ready = names.and_then(|(bus, name)| self.rule(bus, name));
         ready.map(|ready| ready.targets.clone()).unwrap_or_default()
@@ -272,14 +272,15 @@ impl Plan {
     }
 
     /// A target to which an event was to be delivered, if that is still so, and whether its rule works.
-    pub(super) fn aim(
+    pub(super) fn ready_target(
         &self,
         (bus, rule, target): (&str, &str, &str),
         event: &Event,
-    ) -> Option<(Arc<Aim>, State)> {
+    ) -> Option<(Arc<ReadyTarget>, State)> {
         let ready = self.buses.get(bus)?.rules.get(rule)?;
-        let aim = ready.targets.iter().find(|aim| aim.target.name == target)?;
-        ready.wants(event).then(|| (aim.clone(), ready.rule.state))
+        let ready_target =
+            ready.targets.iter().find(|ready_target| ready_target.target.name == target)?;
+        ready.wants(event).then(|| (ready_target.clone(), ready.rule.state))
     }
 
     /// Whether a bus is read for rules that share a position.
@@ -328,24 +329,27 @@ impl Plan {
     }
 
     /// Whom an event concerns that this reader has read.
-    pub(super) fn matching(&self, reader: &Reader, event: &Event) -> Vec<Arc<Aim>> {
+    pub(super) fn matching(&self, reader: &Reader, event: &Event) -> Vec<Arc<ReadyTarget>> {
         match reader {
             Reader::Bus(bus) => {
                 let Some(entry) = self.buses.get(bus) else { return Vec::new() };
                 let names = entry.matcher.matches(event);
                 let rules = names.iter().filter_map(|name| entry.rules.get(name));
                 let targets = rules.flat_map(|ready| &ready.targets);
-                targets.filter(|aim| !aim.target.waits()).cloned().collect()
+                targets.filter(|ready_target| !ready_target.target.waits()).cloned().collect()
             }
             Reader::Rule { bus, rule } => {
                 let ready = self.rule(bus, rule).filter(|ready| ready.matches(event));
                 let targets = ready.iter().flat_map(|ready| &ready.targets);
-                targets.filter(|aim| !aim.target.waits()).cloned().collect()
+                targets.filter(|ready_target| !ready_target.target.waits()).cloned().collect()
             }
             Reader::Target { bus, rule, target } => {
                 let ready = self.rule(bus, rule).filter(|ready| ready.matches(event));
                 let targets = ready.iter().flat_map(|ready| &ready.targets);
-                targets.filter(|aim| aim.target.name == *target).cloned().collect()
+                targets
+                    .filter(|ready_target| ready_target.target.name == *target)
+                    .cloned()
+                    .collect()
             }
             Reader::Replay { bus, replay } => {
                 let again = self.replays.get(&(bus.clone(), replay.clone()));
@@ -375,7 +379,7 @@ pub(super) fn filter_of(replay: &Replay) -> Result<Option<Filter>, Invalid> {
         Dialect::Aws => Language::Aws,
     };
     let filter = Filter::parse(&text, language);
-    let invalid = |reason: String| Invalid { place: "pattern".to_owned(), reason };
+    let invalid = |reason: String| Invalid { field: "pattern".to_owned(), reason };
     filter.map(Some).map_err(|error| invalid(error.to_string()))
 }
 
@@ -427,8 +431,11 @@ mod tests {
         assert!(groups.iter().all(|group| protocol::name::check_group(group).is_ok()));
         let event = Event::new("1", "/s", "a");
         let paths = |reader: &Reader| {
-            let mut paths: Vec<String> =
-                plan.matching(reader, &event).iter().map(|aim| aim.path.clone()).collect();
+            let mut paths: Vec<String> = plan
+                .matching(reader, &event)
+                .iter()
+                .map(|ready_target| ready_target.path.clone())
+                .collect();
             paths.sort();
             paths
         };
@@ -453,14 +460,15 @@ mod tests {
         );
         let matching = plan.matching(&readers[0], &Event::new("1", "/s", "a"));
         assert_eq!(
-            matching.iter().map(|aim| aim.path.clone()).collect::<Vec<_>>(),
+            matching.iter().map(|ready_target| ready_target.path.clone()).collect::<Vec<_>>(),
             ["default/both/t"]
         );
         let alone = plan.rule("default", "alone").unwrap();
         let fired = eventbridge::schedule::event(&alone.rule, 86_400_000);
         let names = |rule| ("default", rule, "t");
         assert!(
-            plan.aim(names("alone"), &fired).is_some() && plan.aim(names("both"), &fired).is_none()
+            plan.ready_target(names("alone"), &fired).is_some()
+                && plan.ready_target(names("both"), &fired).is_none()
         );
         assert!(
             alone.explain(&fired).matched && !alone.explain(&Event::new("1", "/s", "a")).matched
@@ -473,8 +481,10 @@ mod tests {
             json!([{"name": "t", "type": "http", "destination": "crm", "ratePerSecond": 7}]);
         let mut plan = plan(&[rule("one", json!({ "targets": target })), rule("two", json!({}))]);
         let event = Event::new("1", "/s", "a");
-        let url = |aims: &[Arc<Aim>]| {
-            let urls = aims.iter().map(|aim| aim.parameter("url", &event).unwrap());
+        let url = |ready_targets: &[Arc<ReadyTarget>]| {
+            let urls = ready_targets
+                .iter()
+                .map(|ready_target| ready_target.parameter("url", &event).unwrap());
             urls.map(|url| url.map(|url| url.text)).collect::<Vec<_>>()
         };
         let crm =

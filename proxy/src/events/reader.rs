@@ -1,4 +1,4 @@
-//! Reads one queue for everybody whom its events may concern, and remembers with the broker how far all is settled.
+//! Reads one queue for everybody whom its events may concern, and remembers with the broker how far all is finished.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,9 +73,9 @@ pub(super) async fn run(bridge: Arc<Bridge>, reader: Reader, queue: Queue, stop:
     };
     let watch = Watch::at(&bridge.proxy.backend, &queue, position).await;
     let window = Mutex::new(Window::new(position));
-    let place = Arc::new(InFlight { reader, queue, stop, window, changed: Notify::new() });
+    let in_flight = Arc::new(InFlight { reader, queue, stop, window, changed: Notify::new() });
     let reading =
-        Reading { bridge, group, place, until_ms, committed: position, watch, only_lane: None };
+        Reading { bridge, group, in_flight, until_ms, committed: position, watch, only_lane: None };
     reading.run().await;
 }
 
@@ -108,7 +108,7 @@ fn start_ms(start: Start, created_ms: i64) -> Option<i64> {
 struct Reading {
     bridge: Arc<Bridge>,
     group: String,
-    place: Arc<InFlight>,
+    in_flight: Arc<InFlight>,
     until_ms: Option<i64>,
     committed: i64,
     watch: Watch,
@@ -125,7 +125,7 @@ impl Reading {
         let mut pulling = Box::pin(pull(&bridge, self.request(), self.only_lane.take()));
         loop {
             let (room, position, open) = {
-                let window = self.place.window.lock();
+                let window = self.in_flight.window.lock();
                 (window.has_room(), window.position(), window.open())
             };
             if ended && open == 0 {
@@ -137,7 +137,7 @@ impl Reading {
             let moves = position != self.committed || open > 0;
             tokio::select! {
                 biased;
-                () = self.place.stop.cancelled() => break,
+                () = self.in_flight.stop.cancelled() => break,
                 () = tokio::time::sleep_until(commit_at.into()), if moves => {
                     self.commit().await;
                     commit_at = clock::instant() + COMMIT_EVERY;
@@ -148,14 +148,14 @@ impl Reading {
                         Ok((pulled, asked_ms)) => {
                             pause = Duration::from_millis(50);
                             if matches!(pulled, Pulled::Found { .. }) && !self.is_wanted().await {
-                                self.place.stop.cancel();
+                                self.in_flight.stop.cancel();
                                 break;
                             }
                             self.note_answer(&pulled, asked_ms).await;
                             ended = self.take(pulled);
                         }
                         Err(failed) => {
-                            debug!(group = self.group, queue = self.place.queue.text(), %failed, "cannot read");
+                            debug!(group = self.group, queue = self.in_flight.queue.text(), %failed, "cannot read");
                             self.watch.answered_ms = None;
                             tokio::time::sleep(pause).await;
                             pause = (pause * 2).min(PAUSE_MAX);
@@ -163,19 +163,19 @@ impl Reading {
                     }
                     pulling = Box::pin(pull(&bridge, self.request(), self.only_lane.take()));
                 }
-                () = self.place.changed.notified() => {}
+                () = self.in_flight.changed.notified() => {}
             }
         }
         drop(pulling);
         // What is on its way may still arrive; nothing else begins.
-        let settled = async {
-            while self.place.window.lock().open() > 0 {
-                self.place.changed.notified().await;
+        let finished = async {
+            while self.in_flight.window.lock().open() > 0 {
+                self.in_flight.changed.notified().await;
             }
         };
-        let _ = tokio::time::timeout(GRACE, settled).await;
+        let _ = tokio::time::timeout(GRACE, finished).await;
         self.commit().await;
-        if ended && let Reader::Replay { bus, replay } = &self.place.reader {
+        if ended && let Reader::Replay { bus, replay } = &self.in_flight.reader {
             bridge.replayed(bus, replay).await;
         }
     }
@@ -183,14 +183,14 @@ impl Reading {
     /// Whether somebody wants what was just read, by the newest rules.
     async fn is_wanted(&self) -> bool {
         self.bridge.catch_up().await;
-        self.bridge.plan.read().is_wanted(&self.place.reader)
+        self.bridge.plan.read().is_wanted(&self.in_flight.reader)
     }
 
     fn request(&self) -> Asked {
-        let next = self.place.window.lock().next();
-        let (topic, id) = (&self.place.queue.topic, self.place.queue.id);
+        let next = self.in_flight.window.lock().next();
+        let (topic, id) = (&self.in_flight.queue.topic, self.in_flight.queue.id);
         let request = PullMessage::everything(&self.group, topic, id, next, BATCH);
-        (self.place.clone(), request, self.polling(), self.watch)
+        (self.in_flight.clone(), request, self.polling(), self.watch)
     }
 
     fn polling(&self) -> Duration {
@@ -199,7 +199,7 @@ impl Reading {
 
     /// Notes when the broker answered. That need not be now: this process may have been frozen since.
     async fn note_answer(&mut self, pulled: &Pulled, asked_ms: i64) {
-        let next = self.place.window.lock().next();
+        let next = self.in_flight.window.lock().next();
         let at_ms = match pulled {
             Pulled::Found { records, .. } => {
                 Record::decode(records).ok().map(|(first, _)| first.store_timestamp.max(asked_ms))
@@ -208,7 +208,8 @@ impl Reading {
                 if *next_offset > next =>
             {
                 self.watch =
-                    Watch::at(&self.bridge.proxy.backend, &self.place.queue, *next_offset).await;
+                    Watch::at(&self.bridge.proxy.backend, &self.in_flight.queue, *next_offset)
+                        .await;
                 return;
             }
             Pulled::Nothing { .. } => Some(asked_ms + self.polling().as_millis() as i64),
@@ -218,11 +219,11 @@ impl Reading {
     }
 
     async fn commit(&mut self) {
-        let position = self.place.window.lock().position();
+        let position = self.in_flight.window.lock().position();
         if position == self.committed {
             return;
         }
-        let (backend, queue) = (&self.bridge.proxy.backend, &self.place.queue);
+        let (backend, queue) = (&self.bridge.proxy.backend, &self.in_flight.queue);
         let kept = match self.watch.check(backend, queue, position).await {
             Ok(replaced) => {
                 let position = replaced.unwrap_or(position);
@@ -241,19 +242,19 @@ impl Reading {
         let (records, next_offset) = match pulled {
             Pulled::Found { records, next_offset } => (records, next_offset),
             Pulled::Nothing { next_offset } => {
-                self.place.window.lock().pass(next_offset);
+                self.in_flight.window.lock().pass(next_offset);
                 // Whoever replays the past does not wait for the future.
                 return self.until_ms.is_some_and(|until_ms| until_ms <= clock::now_ms());
             }
             Pulled::Moved { next_offset } => {
-                let mut window = self.place.window.lock();
+                let mut window = self.in_flight.window.lock();
                 if next_offset < window.next() {
                     // The topic was made anew, or a new master has less of it.
                     window.rewind(next_offset);
                 } else {
                     warn!(
                         group = self.group,
-                        queue = self.place.queue.text(),
+                        queue = self.in_flight.queue.text(),
                         events = next_offset - window.next(),
                         "events were deleted before they were read"
                     );
@@ -272,56 +273,63 @@ impl Reading {
             rest = rest.slice(bytes..);
             events += 1;
         }
-        if let Reader::Bus(bus) = &self.place.reader {
+        if let Reader::Bus(bus) = &self.in_flight.reader {
             self.bridge.buses.compared(bus, events);
         }
-        self.place.window.lock().pass(next_offset);
+        self.in_flight.window.lock().pass(next_offset);
         false
     }
 
     fn record(&mut self, record: &Record<'_>, records: &Bytes) {
         let offset = record.queue_offset;
-        if self.place.reader == Reader::Retries {
+        if self.in_flight.reader == Reader::Retries {
             return self.parked(record, records);
         }
-        let mut event = match read_event(&self.place.queue.topic, record, records) {
+        let mut event = match read_event(&self.in_flight.queue.topic, record, records) {
             Ok(event) => event,
             Err(error) => {
-                let bus = self.place.reader.bus().unwrap_or_default();
+                let bus = self.in_flight.reader.bus().unwrap_or_default();
                 // A producer that writes nothing else does not fill the log.
                 if self.bridge.buses.unfit(bus).is_power_of_two() {
                     warn!(
                         bus,
-                        queue = self.place.queue.text(),
+                        queue = self.in_flight.queue.text(),
                         offset,
                         error,
                         "a message is no valid event"
                     );
                 }
-                self.place.window.lock().pass(offset + 1);
+                self.in_flight.window.lock().pass(offset + 1);
                 return;
             }
         };
         if !self.fits(record, &mut event) {
-            self.place.window.lock().pass(offset + 1);
+            self.in_flight.window.lock().pass(offset + 1);
             return;
         }
         // Held to the end, or a new lane could begin with a target that was changed meanwhile.
         let plan = self.bridge.plan.read();
-        let aims = plan.matching(&self.place.reader, &event);
-        self.place.window.lock().read(offset, aims.len(), bytes(record, &event));
-        if aims.is_empty() {
+        let ready_targets = plan.matching(&self.in_flight.reader, &event);
+        self.in_flight.window.lock().read(offset, ready_targets.len(), bytes(record, &event));
+        if ready_targets.is_empty() {
             return;
         }
         let (event, fingerprint) = (Arc::new(event), fingerprint(record));
-        let alone = match self.place.reader {
+        let alone = match self.in_flight.reader {
             Reader::Bus(_) => false,
-            Reader::Rule { .. } => aims.len() == 1,
+            Reader::Rule { .. } => ready_targets.len() == 1,
             _ => true,
         };
-        for aim in aims {
-            let job = Job::new(&aim, event.clone(), self.place.clone(), offset, fingerprint, alone);
-            let lane = self.bridge.lane(&aim);
+        for ready_target in ready_targets {
+            let job = Job::new(
+                &ready_target,
+                event.clone(),
+                self.in_flight.clone(),
+                offset,
+                fingerprint,
+                alone,
+            );
+            let lane = self.bridge.lane(&ready_target);
             self.only_lane = (alone && job.replay.is_none()).then(|| lane.clone());
             lane.matched(&self.bridge, job);
         }
@@ -330,10 +338,10 @@ impl Reading {
     /// Whether rules may see an event. What clients write to the topic themselves was held against no schema before.
     fn fits(&self, record: &Record<'_>, event: &mut Event) -> bool {
         let is_checked = properties::get(record.properties, CHECKED).is_some();
-        let Some(bus) = self.place.reader.bus().filter(|_| !is_checked) else { return true };
+        let Some(bus) = self.in_flight.reader.bus().filter(|_| !is_checked) else { return true };
         let guards = self.bridge.plan.read().guards(bus);
         let Some(Err(refused)) = guards.map(|guards| guards.pass(event)) else { return true };
-        debug!(queue = self.place.queue.text(), offset = record.queue_offset, %refused, "rules see no event");
+        debug!(queue = self.in_flight.queue.text(), offset = record.queue_offset, %refused, "rules see no event");
         self.bridge.buses.unfit(bus);
         false
     }
@@ -342,23 +350,20 @@ impl Reading {
     fn parked(&self, record: &Record<'_>, records: &Bytes) {
         let offset = record.queue_offset;
         let parked = Parked::read(record.properties);
-        let event = read_event(&self.place.queue.topic, record, records);
+        let event = read_event(&self.in_flight.queue.topic, record, records);
         let (Some(parked), Ok(event)) = (parked, event) else {
-            warn!(
-                queue = self.place.queue.text(),
-                offset, "a delivery that was written down is unreadable"
-            );
-            self.place.window.lock().pass(offset + 1);
+            warn!(queue = self.in_flight.queue.text(), offset, "a stored delivery is unreadable");
+            self.in_flight.window.lock().pass(offset + 1);
             return;
         };
         let names = (parked.bus.as_str(), parked.rule.as_str(), parked.target.as_str());
         let plan = self.bridge.plan.read();
-        let Some((aim, state)) = plan.aim(names, &event) else {
+        let Some((ready_target, state)) = plan.ready_target(names, &event) else {
             // Nobody wants it any more.
-            self.place.window.lock().pass(offset + 1);
+            self.in_flight.window.lock().pass(offset + 1);
             return;
         };
-        self.place.window.lock().read(offset, 1, bytes(record, &event));
+        self.in_flight.window.lock().read(offset, 1, bytes(record, &event));
         let job = Job {
             event: Arc::new(event),
             id: parked.id,
@@ -367,10 +372,10 @@ impl Reading {
             first_ms: parked.first_ms,
             replay: parked.replay,
             alone: false,
-            place: self.place.clone(),
+            in_flight: self.in_flight.clone(),
             offset,
         };
-        self.bridge.again(&aim, state, job);
+        self.bridge.again(&ready_target, state, job);
     }
 }
 
@@ -382,13 +387,13 @@ type Asked = (Arc<InFlight>, PullMessage, Duration, Watch);
 /// A backlog for one target waits on the bus: in memory it would only push out of the caches what is delivered now.
 async fn pull(
     bridge: &Bridge,
-    (place, request, polling, watch): Asked,
+    (in_flight, request, polling, watch): Asked,
     only_lane: Option<Arc<Lane>>,
 ) -> Result<(Pulled, i64), Failed> {
     if let Some(lane) = only_lane {
-        lane.way().caught_up().await;
+        lane.target_state().caught_up().await;
     }
-    let (backend, queue, asked_ms) = (&bridge.proxy.backend, &place.queue, clock::now_ms());
+    let (backend, queue, asked_ms) = (&bridge.proxy.backend, &in_flight.queue, clock::now_ms());
     let pulled = match watch.check(backend, queue, request.queue_offset).await? {
         Some(next_offset) => Pulled::Moved { next_offset },
         None => topics::pull(backend, &queue.broker, request, polling).await?,

@@ -21,12 +21,12 @@ pub(super) struct Ready {
     /// Matches nothing if the rule has a schedule alone.
     pub(super) filter: Filter,
     pub(super) schedule: Option<Schedule>,
-    pub(super) targets: Vec<Arc<Aim>>,
+    pub(super) targets: Vec<Arc<ReadyTarget>>,
 }
 
 /// A target with its parameters.
 #[derive(Debug)]
-pub(super) struct Aim {
+pub(super) struct ReadyTarget {
     pub(super) bus: String,
     pub(super) rule: String,
     pub(super) target: Target,
@@ -42,7 +42,7 @@ impl Ready {
     pub(super) fn new(rule: Rule) -> Result<Self, Invalid> {
         rule.check()?;
         let schedule = rule.schedule()?;
-        let invalid = |place: &str, reason: String| Invalid { place: place.to_owned(), reason };
+        let invalid = |field: &str, reason: String| Invalid { field: field.to_owned(), reason };
         let (field, text, language) = match &rule {
             Rule { cesql: Some(text), .. } => ("cesql", text.clone(), Language::Cesql),
             Rule { sql: Some(text), .. } => ("sql", text.clone(), Language::Sql),
@@ -62,23 +62,24 @@ impl Ready {
         let filter = filter.map_err(|error| invalid(field, error.to_string()))?;
         let mut targets = Vec::with_capacity(rule.targets.len());
         for (at, target) in rule.targets.iter().enumerate() {
-            let aim = Aim::new(&rule, target.clone()).map_err(|(name, error)| {
-                invalid(&format!("targets[{at}].{name}"), error.to_string())
-            })?;
-            targets.push(Arc::new(aim));
+            let ready_target =
+                ReadyTarget::new(&rule, target.clone()).map_err(|(name, error)| {
+                    invalid(&format!("targets[{at}].{name}"), error.to_string())
+                })?;
+            targets.push(Arc::new(ready_target));
         }
         Ok(Self { rule, filter, schedule, targets })
     }
 
     /// Gives targets what the destinations say to which they refer.
     pub(super) fn complete(&mut self, destinations: &BTreeMap<String, Destination>) {
-        for (aim, target) in self.targets.iter_mut().zip(&self.rule.targets) {
+        for (ready_target, target) in self.targets.iter_mut().zip(&self.rule.targets) {
             let Some(name) = &target.destination else { continue };
             let found = destinations.get(name);
             let whole = found.map_or_else(|| target.clone(), |found| found.complete(target));
             // What is added are constants, which can always be read.
-            if let Ok(new) = Aim::new(&self.rule, whole) {
-                *aim = Arc::new(new);
+            if let Ok(new) = ReadyTarget::new(&self.rule, whole) {
+                *ready_target = Arc::new(new);
             }
         }
     }
@@ -123,7 +124,7 @@ impl Ready {
 
     /// What it asks of the data of events.
     pub(super) fn asks(&self) -> Asks<'_> {
-        let made = self.targets.iter().flat_map(|aim| &aim.parameters);
+        let made = self.targets.iter().flat_map(|ready_target| &ready_target.parameters);
         let fields = made.flat_map(|(_, transform)| transform.fields()).collect();
         Asks { filter: &self.filter, fields }
     }
@@ -149,7 +150,7 @@ impl Ready {
     }
 }
 
-impl Aim {
+impl ReadyTarget {
     fn new(rule: &Rule, target: Target) -> Result<Self, (String, TransformError)> {
         let parameters = target.config.iter().map(|(name, parameter)| {
             let transform = parameter.transform(rule.dialect);

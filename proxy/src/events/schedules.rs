@@ -23,7 +23,7 @@ use super::{Bridge, QUEUES, RETRY_TOPIC, history, topics};
 use crate::backend::Entry;
 
 /// How long changes of rules and jumps of the clock may go unseen.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Rules that are looked after at a time.
 const TOGETHER_MAX: usize = 32;
 /// How long another proxy is left alone that looks after the same rule.
@@ -48,24 +48,24 @@ pub(super) async fn run(bridge: &Bridge, stop: &Shutdown) {
         }
         let now_ms = clock::now_ms();
         let due = rules.iter_mut().filter(|(_, at_ms)| *at_ms <= now_ms);
-        let looking =
+        let firing =
             stream::iter(due).for_each_concurrent(TOGETHER_MAX, |(ready, at_ms)| async move {
                 if !stop.is_cancelled() {
-                    *at_ms = look(bridge, ready).await;
+                    *at_ms = fire_due(bridge, ready).await;
                 }
             });
-        looking.await;
+        firing.await;
         let next_ms = rules.iter().map(|(_, at_ms)| *at_ms).min().unwrap_or(i64::MAX);
         let pause_ms = u64::try_from(next_ms.saturating_sub(clock::now_ms())).unwrap_or(0);
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(pause_ms).min(LOOK_EVERY)) => {}
+            () = tokio::time::sleep(Duration::from_millis(pause_ms).min(CHECK_PERIOD)) => {}
             () = stop.cancelled() => {}
         }
     }
 }
 
 /// Does what there is to do for a rule now, and says when to look again.
-async fn look(bridge: &Bridge, ready: &Ready) -> i64 {
+async fn fire_due(bridge: &Bridge, ready: &Ready) -> i64 {
     let done = turn(bridge, ready).await;
     done.unwrap_or_else(|Problem { message, .. }| {
         debug!(bus = ready.rule.bus, rule = ready.rule.name, message, "a schedule has to wait");
@@ -108,8 +108,9 @@ async fn write_down(bridge: &Bridge, ready: &Ready, at_ms: i64, new: bool) -> Re
         .await?;
     }
     let mut messages = Vec::new();
-    for aim in &ready.targets {
-        let (bus, rule, target) = (aim.bus.clone(), aim.rule.clone(), aim.target.name.clone());
+    for ready_target in &ready.targets {
+        let (bus, rule, target) =
+            (ready_target.bus.clone(), ready_target.rule.clone(), ready_target.target.name.clone());
         let id = delivery_id(&bus, QUEUE, at_ms, &rule, &target);
         if written.contains(&id) {
             continue;

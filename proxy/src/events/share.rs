@@ -12,13 +12,13 @@ use remoting::process::Shutdown;
 use tokio::task::JoinSet;
 use tracing::debug;
 
+use super::liveness::Heartbeat;
 use super::positions::Reader;
-use super::pulse::Pulse;
 use super::topics::{self, Queue};
 use super::{Bridge, QUEUES, RETRY_TOPIC, members, reader, schedules};
 
 /// How often it is looked who is here.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const REBALANCE_PERIOD: Duration = Duration::from_secs(1);
 /// How often brokers are told that we are.
 const BEAT_EVERY: Duration = Duration::from_secs(10);
 /// How long whoever had a queue may take to let go of it, when somebody new has come.
@@ -38,7 +38,7 @@ struct Share<'a> {
     calm: HashMap<String, Instant>,
     joined: BTreeMap<String, Instant>,
     /// For each broker that is shared with others.
-    pulses: HashMap<String, Pulse>,
+    pulses: HashMap<String, Heartbeat>,
 }
 
 pub(super) async fn run(bridge: &Arc<Bridge>) {
@@ -58,10 +58,10 @@ pub(super) async fn run(bridge: &Arc<Bridge>) {
             share.readers.1.is_empty() && share.running.is_empty() && share.joined.is_empty();
         tokio::select! {
             () = bridge.changed.notified() => {}
-            () = tokio::time::sleep(LOOK_EVERY), if !idle => {}
+            () = tokio::time::sleep(REBALANCE_PERIOD), if !idle => {}
             () = bridge.ending.cancelled() => break,
         }
-        share.look().await;
+        share.rebalance().await;
         if renewed.elapsed() >= RENEW_EVERY {
             renewed = clock::instant();
             if let Err(failed) = bridge.records.renew(&bridge.proxy.backend, clock::now_ms()).await
@@ -74,10 +74,10 @@ pub(super) async fn run(bridge: &Arc<Bridge>) {
 }
 
 impl Share<'_> {
-    async fn look(&mut self) {
+    async fn rebalance(&mut self) {
         while let Some(ended) = self.tasks.try_join_next() {
-            if let Ok(place) = ended {
-                self.running.remove(&place);
+            if let Ok(key) = ended {
+                self.running.remove(&key);
             }
         }
         {
@@ -119,14 +119,14 @@ impl Share<'_> {
                 continue;
             };
             let group = reader.group();
-            for (place, queue) in queues.into_iter().enumerate() {
+            for (index, queue) in queues.into_iter().enumerate() {
                 let broker = queue.broker.clone();
                 if !answered.contains_key(&broker) {
                     let answers = self.meet(&broker).await;
                     answered.insert(broker.clone(), answers);
                 }
                 let members = self.members.get(&broker).map_or(&[][..], Vec::as_slice);
-                let mine = owner(members, &group, place) == Some(&self.bridge.me);
+                let mine = owner(members, &group, index) == Some(&self.bridge.me);
                 let key = (reader.clone(), queue);
                 let goes_on = self.running.contains_key(&key);
                 let calm = self.calm.get(&broker).is_none_or(|calm| clock::instant() >= *calm);
@@ -153,7 +153,7 @@ impl Share<'_> {
                 }
             };
             if AssertUnwindSafe(reading).catch_unwind().await.is_err() {
-                tracing::error!("a reader of the event bridge met a defect");
+                tracing::error!("a reader of the event bridge panicked");
             }
             key
         });
@@ -193,7 +193,7 @@ impl Share<'_> {
         };
         if found.len() > 1 {
             let pulse = self.pulses.entry(broker.to_owned());
-            pulse.or_insert_with(|| Pulse::start(self.bridge, broker)).keep_living(&mut found);
+            pulse.or_insert_with(|| Heartbeat::start(self.bridge, broker)).keep_living(&mut found);
         } else {
             self.pulses.remove(broker);
         }

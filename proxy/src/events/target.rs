@@ -15,7 +15,7 @@ use protocol::properties::{self, name as property};
 use tokio::io::AsyncWriteExt as _;
 
 use super::job::Job;
-use super::ready::Aim;
+use super::ready::ReadyTarget;
 use super::{Bridge, topics};
 use crate::backend::{Backend, Entry, Failed};
 
@@ -63,15 +63,19 @@ fn again(error: impl ToString) -> Ended {
 }
 
 /// Delivers events together.
-pub(super) async fn attempt(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Ended {
-    let timeout = Duration::from_millis(aim.target.timeout_ms);
+pub(super) async fn attempt(
+    bridge: &Arc<Bridge>,
+    ready_target: &ReadyTarget,
+    jobs: &[Job],
+) -> Ended {
+    let timeout = Duration::from_millis(ready_target.target.timeout_ms);
     let attempt = async {
-        match aim.target.kind {
-            Kind::Http => http::deliver(bridge, aim, jobs).await,
-            Kind::Rocketmq => Box::pin(to_topic(bridge, aim, jobs)).await,
-            Kind::Bus => Box::pin(to_bus(bridge, aim, jobs)).await,
-            Kind::File => to_file(bridge, aim, jobs).await,
-            Kind::Stdout => to_stdout(aim, jobs),
+        match ready_target.target.kind {
+            Kind::Http => http::deliver(bridge, ready_target, jobs).await,
+            Kind::Rocketmq => Box::pin(to_topic(bridge, ready_target, jobs)).await,
+            Kind::Bus => Box::pin(to_bus(bridge, ready_target, jobs)).await,
+            Kind::File => to_file(bridge, ready_target, jobs).await,
+            Kind::Stdout => to_stdout(ready_target, jobs),
         }
     };
     let late = || again(format!("no answer within {} ms", timeout.as_millis()));
@@ -80,21 +84,21 @@ pub(super) async fn attempt(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> En
 }
 
 /// Splits a batch into the events that can share a request or a file: all parameters but the body are the same.
-pub(super) fn by_receiver(aim: &Aim, jobs: Vec<Job>) -> Vec<Vec<Job>> {
+pub(super) fn by_receiver(ready_target: &ReadyTarget, jobs: Vec<Job>) -> Vec<Vec<Job>> {
     let mut names = Vec::new();
-    for (name, parameter) in &aim.target.config {
+    for (name, parameter) in &ready_target.target.config {
         if name != "body" && matches!(parameter, Parameter::Made(_)) {
             names.push(name.as_str());
         }
     }
-    if names.is_empty() || !matches!(aim.target.kind, Kind::Http | Kind::File) {
+    if names.is_empty() || !matches!(ready_target.target.kind, Kind::Http | Kind::File) {
         return vec![jobs];
     }
     let mut parts: BTreeMap<_, Vec<Job>> = BTreeMap::new();
     for job in jobs {
         // What cannot be made fails at its attempt, with the reason.
-        let values: Option<Vec<String>> = leaving(aim, &job).ok().and_then(|event| {
-            names.iter().map(|name| text(aim, name, &event).ok().flatten()).collect()
+        let values: Option<Vec<String>> = leaving(ready_target, &job).ok().and_then(|event| {
+            names.iter().map(|name| text(ready_target, name, &event).ok().flatten()).collect()
         });
         parts.entry(values).or_default().push(job);
     }
@@ -102,26 +106,27 @@ pub(super) fn by_receiver(aim: &Aim, jobs: Vec<Job>) -> Vec<Vec<Job>> {
 }
 
 /// A parameter as text.
-fn text(aim: &Aim, name: &str, event: &Event) -> Attempt<Option<String>> {
-    let output = aim.parameter(name, event).map_err(|error| never(format!("{name}: {error}")))?;
+fn text(ready_target: &ReadyTarget, name: &str, event: &Event) -> Attempt<Option<String>> {
+    let output =
+        ready_target.parameter(name, event).map_err(|error| never(format!("{name}: {error}")))?;
     Ok(output.map(|output| output.text))
 }
 
-fn required(aim: &Aim, name: &str, event: &Event) -> Attempt<String> {
-    let found = text(aim, name, event)?.filter(|text| !text.is_empty());
+fn required(ready_target: &ReadyTarget, name: &str, event: &Event) -> Attempt<String> {
+    let found = text(ready_target, name, event)?.filter(|text| !text.is_empty());
     found.ok_or_else(|| never(format!("`{name}` is empty for this event")))
 }
 
 /// The credentials that a target refers to.
-fn connection(bridge: &Bridge, aim: &Aim) -> Attempt<Option<Arc<Connection>>> {
-    let name = aim.target.connection.as_deref();
+fn connection(bridge: &Bridge, ready_target: &ReadyTarget) -> Attempt<Option<Arc<Connection>>> {
+    let name = ready_target.target.connection.as_deref();
     // It may be made, or sealed anew, while the event waits.
     name.map(|name| bridge.plan.read().connection(name).map_err(again)).transpose()
 }
 
 /// The event as it leaves: with the changes that the target wants, and the mark of a replay.
-fn leaving<'j>(aim: &Aim, job: &'j Job) -> Attempt<Cow<'j, Event>> {
-    let mut event = aim.edits.apply(&job.event).map_err(never)?;
+fn leaving<'j>(ready_target: &ReadyTarget, job: &'j Job) -> Attempt<Cow<'j, Event>> {
+    let mut event = ready_target.edits.apply(&job.event).map_err(never)?;
     if let Some(replay) = &job.replay {
         event.to_mut().set(REPLAY, replay).map_err(never)?;
     }
@@ -129,18 +134,22 @@ fn leaving<'j>(aim: &Aim, job: &'j Job) -> Attempt<Cow<'j, Event>> {
 }
 
 /// The same for a bus, or a topic, which may be one: it counts the hop.
-fn forwarded(aim: &Aim, job: &Job) -> Attempt<Event> {
+fn forwarded(ready_target: &ReadyTarget, job: &Job) -> Attempt<Event> {
     let hops = job.event.attribute(HOPS).and_then(|hops| hops.parse::<u32>().ok()).unwrap_or(0);
     if hops >= HOPS_MAX {
         return Err(never(format!("the event has passed {hops} buses: do rules form a circle?")));
     }
-    let mut event = leaving(aim, job)?.into_owned();
+    let mut event = leaving(ready_target, job)?.into_owned();
     event.set(HOPS, &(hops + 1).to_string()).map_err(never)?;
     Ok(event)
 }
 
-async fn to_topic(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
-    let signer = match connection(bridge, aim)?.map(|known| known.auth.clone()) {
+async fn to_topic(
+    bridge: &Arc<Bridge>,
+    ready_target: &ReadyTarget,
+    jobs: &[Job],
+) -> Attempt<Ended> {
+    let signer = match connection(bridge, ready_target)?.map(|known| known.auth.clone()) {
         Some(Auth::Rocketmq { access_key, secret_key }) => {
             Some(Credentials::new(access_key, secret_key))
         }
@@ -148,11 +157,11 @@ async fn to_topic(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ende
         None => None,
     };
     for job in jobs {
-        let event = forwarded(aim, job)?;
-        let topic = required(aim, "topic", &event)?;
+        let event = forwarded(ready_target, job)?;
+        let topic = required(ready_target, "topic", &event)?;
         check_target_topic(&topic).map_err(never)?;
         let (mut stored, mut body) = event.to_message();
-        if let Some(made) = text(aim, "body", &event)? {
+        if let Some(made) = text(ready_target, "body", &event)? {
             body = made.into();
         }
         let mut set = |name: &str, value: &str| {
@@ -162,15 +171,15 @@ async fn to_topic(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ende
             }
         };
         for (parameter, name) in [("tags", property::TAGS), ("keys", property::KEYS)] {
-            if let Some(value) = text(aim, parameter, &event)? {
+            if let Some(value) = text(ready_target, parameter, &event)? {
                 set(name, &clean(&value));
             }
         }
-        let given = aim.parameters("property.", &event).map_err(never)?;
+        let given = ready_target.parameters("property.", &event).map_err(never)?;
         for (name, value) in given.into_iter().filter(|(name, _)| !properties::is_reserved(name)) {
             set(&clean(name), &clean(&value));
         }
-        let group = match text(aim, "group", &event)? {
+        let group = match text(ready_target, "group", &event)? {
             Some(group) => Some(group),
             None => event.attribute("partitionkey").map(str::to_owned),
         };
@@ -180,7 +189,7 @@ async fn to_topic(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ende
         set("EB_DELIVERY_ID", &job.id);
         set(property::UNIQ_KEY, &bridge.message_id());
         let entry = Entry { body, properties: stored, reconsume_times: 0 };
-        let elsewhere = text(aim, "nameserver", &event)?;
+        let elsewhere = text(ready_target, "nameserver", &event)?;
         let elsewhere = elsewhere.map(|there| bridge.elsewhere(&there, signer.clone()));
         let backend = elsewhere.as_deref().unwrap_or(&bridge.proxy.backend);
         let sent = send(backend, &topic, group, entry).await;
@@ -205,14 +214,14 @@ fn clean(text: &str) -> String {
     text.chars().filter(|one| !matches!(one, '\u{1}' | '\u{2}')).collect()
 }
 
-async fn to_bus(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
+async fn to_bus(bridge: &Arc<Bridge>, ready_target: &ReadyTarget, jobs: &[Job]) -> Attempt<Ended> {
     for job in jobs {
-        let mut event = forwarded(aim, job)?;
-        if let Some(made) = aim.parameter("body", &event).map_err(never)? {
+        let mut event = forwarded(ready_target, job)?;
+        if let Some(made) = ready_target.parameter("body", &event).map_err(never)? {
             event.datacontenttype = Some(made.content_type().to_owned());
             event.data = Some(made.text.into());
         }
-        let bus = required(aim, "bus", &event)?;
+        let bus = required(ready_target, "bus", &event)?;
         let outcomes =
             bridge.put(&bus, vec![event]).await.map_err(|problem| again(problem.message))?;
         if let Some(Err(not_put)) = outcomes.into_iter().next() {
@@ -223,25 +232,25 @@ async fn to_bus(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended>
 }
 
 /// A line for each event.
-fn lines(aim: &Aim, jobs: &[Job]) -> Attempt<Vec<u8>> {
+fn lines(ready_target: &ReadyTarget, jobs: &[Job]) -> Attempt<Vec<u8>> {
     let mut lines = Vec::new();
     for job in jobs {
-        let event = leaving(aim, job)?;
-        let line = text(aim, "body", &event)?.unwrap_or_else(|| event.to_json());
+        let event = leaving(ready_target, job)?;
+        let line = text(ready_target, "body", &event)?.unwrap_or_else(|| event.to_json());
         lines.extend_from_slice(line.replace(['\r', '\n'], " ").as_bytes());
         lines.push(b'\n');
     }
     Ok(lines)
 }
 
-async fn to_file(bridge: &Bridge, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
+async fn to_file(bridge: &Bridge, ready_target: &ReadyTarget, jobs: &[Job]) -> Attempt<Ended> {
     let Some(folder) = &bridge.proxy.config.event_files else {
         return Err(never("no files are written here: set `eventFileDirectory` for the proxy"));
     };
     // A name within one folder, which no user's text leads out of.
-    let name = required(aim, "path", &*leaving(aim, &jobs[0])?)?;
+    let name = required(ready_target, "path", &*leaving(ready_target, &jobs[0])?)?;
     check_file_name(&name).map_err(never)?;
-    let lines = lines(aim, jobs)?;
+    let lines = lines(ready_target, jobs)?;
     let written = async {
         tokio::fs::create_dir_all(folder).await?;
         let path = folder.join(&name);
@@ -256,8 +265,8 @@ async fn to_file(bridge: &Bridge, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
     Ok(Ended::well())
 }
 
-fn to_stdout(aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
-    let lines = lines(aim, jobs)?;
+fn to_stdout(ready_target: &ReadyTarget, jobs: &[Job]) -> Attempt<Ended> {
+    let lines = lines(ready_target, jobs)?;
     std::io::stdout().lock().write_all(&lines).map_err(again)?;
     Ok(Ended::well())
 }

@@ -157,7 +157,7 @@ struct Part {
     /// Its place in the route; none if any will do.
     queue: Option<usize>,
     /// Where the messages were in what was given.
-    places: Vec<usize>,
+    indexes: Vec<usize>,
     entries: Vec<Entry>,
     bytes: usize,
 }
@@ -188,16 +188,16 @@ pub(super) async fn store(
         let last = parts.iter_mut().rev().find(|part| part.queue == queue);
         match last.filter(|part| part.bytes + bytes <= TOGETHER_BYTES_MAX) {
             Some(part) => {
-                part.places.push(at);
+                part.indexes.push(at);
                 part.entries.push(entry);
                 part.bytes += bytes;
             }
-            None => parts.push(Part { queue, places: vec![at], entries: vec![entry], bytes }),
+            None => parts.push(Part { queue, indexes: vec![at], entries: vec![entry], bytes }),
         }
     }
     // A broker that is down is waited for once, not for each of its queues.
     let mut down: BTreeMap<usize, Failed> = BTreeMap::new();
-    for Part { queue, places, entries, .. } in parts {
+    for Part { queue, indexes, entries, .. } in parts {
         let holder = queue.map(|queue| route.writable[queue].0);
         let known = holder.and_then(|holder| down.get(&holder)).cloned();
         let mut outcome = match known {
@@ -213,8 +213,8 @@ pub(super) async fn store(
                 "the broker `{broker}`, which keeps this key in order, does not answer; try again: {failed}"
             ));
         }
-        for (nth, place) in places.into_iter().enumerate() {
-            outcomes[place] = match &outcome {
+        for (nth, index) in indexes.into_iter().enumerate() {
+            outcomes[index] = match &outcome {
                 Ok((broker, queue_id, stored)) => Ok(Placed {
                     broker: broker.clone(),
                     queue_id: *queue_id,

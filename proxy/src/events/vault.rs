@@ -59,7 +59,8 @@ impl Vault {
         let Some(seal) = self.0.first() else { return Ok(value) };
         let fields = value.as_object_mut().context("a connection is an object")?;
         let auth = fields.remove("auth").unwrap_or_default();
-        let sealed = seal.close(&place(&connection.name), &Secret::new(auth.to_string()))?;
+        let sealed =
+            seal.close(&associated_data(&connection.name), &Secret::new(auth.to_string()))?;
         fields.insert(SEALED.to_owned(), sealed.into());
         Ok(value)
     }
@@ -69,7 +70,8 @@ impl Vault {
         let fields = value.as_object_mut().context("a connection is an object")?;
         if let Some(sealed) = fields.remove(SEALED) {
             let sealed = sealed.as_str().unwrap_or_default();
-            let opened = self.0.iter().find_map(|seal| seal.open(&place(name), sealed).ok());
+            let opened =
+                self.0.iter().find_map(|seal| seal.open(&associated_data(name), sealed).ok());
             let opened = opened.context(
                 "its credentials are sealed with a key that this proxy does not have: give every proxy the same \
                  `eventKeyFile`, or save the connection again",
@@ -92,7 +94,7 @@ fn remove(object: &mut Value, name: &str) -> Option<Value> {
 }
 
 /// What is sealed for one connection opens for no other.
-fn place(name: &str) -> String {
+fn associated_data(name: &str) -> String {
     format!("connection/{name}")
 }
 

@@ -1,4 +1,4 @@
-//! Who calls, and whether they may.
+//! Authentication and authorization of gRPC calls.
 
 use std::net::IpAddr;
 

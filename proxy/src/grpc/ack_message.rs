@@ -1,4 +1,4 @@
-//! The messages were consumed.
+//! `AckMessage`: acknowledges messages.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub(super) async fn ack_message(
         return Err(Failure::new(Code::BadRequest, message));
     }
     let handles: Vec<&str> = request.entries.iter().map(|it| it.receipt_handle.as_str()).collect();
-    let newest = proxy.settle(&context.client_id, group, &handles).await;
+    let newest = proxy.release_receipts(&context.client_id, group, &handles).await;
     let now_ms = clock::now_ms();
     let read: Vec<Result<Handle<'_>, Failure>> = newest
         .iter()

@@ -1,4 +1,4 @@
-//! Hides a message for longer, or gives it back sooner.
+//! `ChangeInvisibleDuration`: hides a message for longer, or gives it back sooner.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) async fn change(
     let invisible_ms = request.invisible_duration.as_ref().map_or(0, time::duration_ms);
     check::invisible_on_change(&proxy.config, invisible_ms)?;
     readable(&request.receipt_handle)?;
-    let newest = proxy.settle_one(&context.client_id, group, &request.receipt_handle).await?;
+    let newest = proxy.release_receipt(&context.client_id, group, &request.receipt_handle).await?;
     let handle = readable(&newest)?.of_lite_topic(request.lite_topic.as_deref());
     let suspend = request.suspend();
     let receipt_handle = proxy.hide(group, topic, &handle, invisible_ms, suspend).await?;

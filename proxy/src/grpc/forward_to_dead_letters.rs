@@ -1,4 +1,4 @@
-//! The message is given up: it goes to the group's dead letters, and is settled when it is there.
+//! The message is given up: it goes to the group's dead letters, and is acknowledged when it is there.
 
 use std::sync::Arc;
 
@@ -23,13 +23,13 @@ pub(super) async fn forward(
     let topic = check::topic(request.topic.as_ref())?;
     let group = check::group(request.group.as_ref())?;
     readable(&request.receipt_handle)?;
-    let newest = proxy.settle_one(&context.client_id, group, &request.receipt_handle).await?;
+    let newest = proxy.release_receipt(&context.client_id, group, &request.receipt_handle).await?;
     let handle = readable(&newest)?.of_lite_topic(request.lite_topic.as_deref());
     to_dead_letters(proxy, group, topic, &handle, &request.message_id).await?;
     Ok(ForwardMessageToDeadLetterQueueResponse { status: Some(ok()) })
 }
 
-/// Copies a message to the dead letters of its group and settles it.
+/// Copies a message to the dead letters of its group and acknowledges it.
 pub(super) async fn to_dead_letters(
     proxy: &Proxy,
     group: &str,

@@ -1,4 +1,4 @@
-//! The client is still there.
+//! `Heartbeat`: the client is alive.
 
 use protocol::grpc::{HeartbeatRequest, HeartbeatResponse};
 use remoting::clock;

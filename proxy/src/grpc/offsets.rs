@@ -22,7 +22,7 @@ pub(super) struct NamedQueue<'a> {
 }
 
 /// The queue a request names; it has to be there.
-pub(super) async fn place<'a>(
+pub(super) async fn named_queue<'a>(
     proxy: &Proxy,
     queue: Option<&'a MessageQueue>,
 ) -> Result<NamedQueue<'a>, Failure> {
@@ -51,7 +51,7 @@ pub(super) async fn update(
         return Err(Failure::new(Code::IllegalOffset, "the offset is below 0"));
     }
     let NamedQueue { topic, broker, queue_id } =
-        place(proxy, request.message_queue.as_ref()).await?;
+        named_queue(proxy, request.message_queue.as_ref()).await?;
     let header = UpdateConsumerOffset {
         consumer_group: group.to_owned(),
         topic: topic.to_owned(),
@@ -68,7 +68,7 @@ pub(super) async fn get(
 ) -> Result<GetOffsetResponse, Failure> {
     let group = check::group(request.group.as_ref())?;
     let NamedQueue { topic, broker, queue_id } =
-        place(proxy, request.message_queue.as_ref()).await?;
+        named_queue(proxy, request.message_queue.as_ref()).await?;
     let header = QueryConsumerOffset {
         consumer_group: group.to_owned(),
         topic: topic.to_owned(),
@@ -90,7 +90,7 @@ pub(super) async fn query(
     request: QueryOffsetRequest,
 ) -> Result<QueryOffsetResponse, Failure> {
     let NamedQueue { topic, broker, queue_id } =
-        place(proxy, request.message_queue.as_ref()).await?;
+        named_queue(proxy, request.message_queue.as_ref()).await?;
     let topic = topic.to_owned();
     let offset = match request.query_offset_policy() {
         QueryOffsetPolicy::Beginning => {

@@ -9,7 +9,7 @@ use protocol::record::Record;
 use remoting::clock;
 
 use super::context::Context;
-use super::offsets::{NamedQueue, place};
+use super::offsets::{NamedQueue, named_queue};
 use super::status::{Failure, ok, status};
 use super::{check, time};
 use crate::backend::Pulled;
@@ -41,7 +41,7 @@ pub(super) async fn pull_message(
         return Err(Failure::new(Code::IllegalOffset, "the offset is below 0"));
     }
     let queue = request.message_queue.as_ref();
-    let NamedQueue { topic, broker, queue_id } = place(proxy, queue).await?;
+    let NamedQueue { topic, broker, queue_id } = named_queue(proxy, queue).await?;
     let asked = request.long_polling_timeout.as_ref().map_or(0, time::duration_ms).max(0);
     let mut polling = Duration::from_millis(asked.cast_unsigned()).min(proxy.config.polling_max);
     if let Some(timeout) = context.timeout {

@@ -1,4 +1,4 @@
-//! Takes messages for a while; waits when there are none, but never longer than the client does.
+//! `ReceiveMessage`: pops messages; waits when there are none, but never longer than the client does.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -274,7 +274,7 @@ async fn take(
         keeps.push(taken.clone());
         false
     });
-    settle_unwanted(&proxy, &wanted, wrong_tag, dead);
+    dispose_of_unwanted(&proxy, &wanted, wrong_tag, dead);
     if taken.is_empty() {
         return Err(nothing());
     }
@@ -330,7 +330,12 @@ fn wants((kind, expression): &(&str, String), message: &Message) -> bool {
 
 /// Acknowledges what nobody asked for, and puts away what was delivered too often; without letting the
 /// client wait for it.
-fn settle_unwanted(proxy: &Arc<Proxy>, wanted: &Arc<Wanted>, other: Vec<Taken>, dead: Vec<Taken>) {
+fn dispose_of_unwanted(
+    proxy: &Arc<Proxy>,
+    wanted: &Arc<Wanted>,
+    other: Vec<Taken>,
+    dead: Vec<Taken>,
+) {
     if other.is_empty() && dead.is_empty() {
         return;
     }
@@ -349,7 +354,7 @@ fn settle_unwanted(proxy: &Arc<Proxy>, wanted: &Arc<Wanted>, other: Vec<Taken>, 
             let forwarded =
                 super::forward_to_dead_letters::to_dead_letters(&proxy, group, topic, &handle, &id);
             if let Err(failure) = forwarded.await {
-                tracing::warn!(group, topic, id, %failure, "cannot put a dead letter away yet");
+                tracing::warn!(group, topic, id, %failure, "cannot move a message to the dead letters yet");
             }
         }
     });
@@ -377,7 +382,7 @@ pub(super) fn failed(failure: Failure) -> Answers {
 }
 
 /// Renews the receipts from now on. Not for a client that has left while the pop went on: nobody would ever
-/// settle them.
+/// acknowledge them.
 fn registered(proxy: &Proxy, given: &Given) -> bool {
     let Given { taken, wanted } = given;
     let Wanted { client, group, .. } = &**wanted;

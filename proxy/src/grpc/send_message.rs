@@ -25,7 +25,7 @@ const MESSAGES_MAX: usize = 1024;
 /// Messages that go to the broker together.
 struct Part {
     /// Their places in the request.
-    places: Vec<usize>,
+    indexes: Vec<usize>,
     entries: Vec<Entry>,
     /// What decides on the queue, if anything does: their message group or lite topic.
     key: Option<String>,
@@ -69,9 +69,9 @@ pub(crate) async fn send_message(
     let delays = Delays { levels_ms, now_ms };
     for part in parts(request.messages, &topic, &remote, &delays) {
         let outcome = send_part(proxy, &topic, &route, born_ms, &part, until).await;
-        for (at, place) in part.places.iter().enumerate() {
-            let (id, kind) = &ids[*place];
-            entries[*place] = match &outcome {
+        for (at, index) in part.indexes.iter().enumerate() {
+            let (id, kind) = &ids[*index];
+            entries[*index] = match &outcome {
                 Ok((broker, stored)) => entry(id, *kind, broker, &stored[at]),
                 Err(failure) => SendResultEntry {
                     status: Some(failure.clone().status()),
@@ -119,7 +119,7 @@ async fn check_kinds(proxy: &Proxy, topic: &str, messages: &[Message]) -> Result
 /// one at a time goes alone.
 fn parts(messages: Vec<Message>, topic: &str, remote: &str, delays: &Delays<'_>) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
-    for (place, message) in messages.into_iter().enumerate() {
+    for (index, message) in messages.into_iter().enumerate() {
         let flags = message::sys_flags(&message);
         let kind = check::kind(&message);
         let system = message.system_properties.as_ref();
@@ -134,12 +134,12 @@ fn parts(messages: Vec<Message>, topic: &str, remote: &str, delays: &Delays<'_>)
             .find(|part| !alone && !part.alone && part.flags == flags && part.key == key);
         match fitting {
             Some(part) => {
-                part.places.push(place);
+                part.indexes.push(index);
                 part.entries.push(entry);
             }
             None => {
-                let (places, entries) = (vec![place], vec![entry]);
-                parts.push(Part { places, entries, key, priority, flags, alone });
+                let (indexes, entries) = (vec![index], vec![entry]);
+                parts.push(Part { indexes, entries, key, priority, flags, alone });
             }
         }
     }

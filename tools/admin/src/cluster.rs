@@ -273,7 +273,7 @@ pub struct BrokerQueue {
 
 /// The queues of a topic that can be read, or written.
 pub fn queues(topic: &str, route: &TopicRouteData, perm: i32) -> Vec<BrokerQueue> {
-    let mut places = Vec::new();
+    let mut broker_queues = Vec::new();
     for data in route.queue_datas.iter().filter(|data| data.perm & perm != 0) {
         let broker = route.broker_datas.iter().find(|it| it.broker_name == data.broker_name);
         // Only a master takes messages; a replica may still give them.
@@ -283,11 +283,11 @@ pub fn queues(topic: &str, route: &TopicRouteData, perm: i32) -> Vec<BrokerQueue
         };
         let Some(address) = address else { continue };
         let count = if perm == perm::WRITE { data.write_queue_nums } else { data.read_queue_nums };
-        places.extend((0..count).map(|id| BrokerQueue {
+        broker_queues.extend((0..count).map(|id| BrokerQueue {
             queue: MessageQueue::new(topic, data.broker_name.clone(), id),
             address: address.to_owned(),
         }));
     }
-    places.sort();
-    places
+    broker_queues.sort();
+    broker_queues
 }

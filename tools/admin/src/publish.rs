@@ -199,7 +199,7 @@ pub struct Producer<'c> {
     topic: String,
     /// All messages go to one queue.
     is_ordered: bool,
-    places: Vec<BrokerQueue>,
+    broker_queues: Vec<BrokerQueue>,
     next: usize,
     ids: UniqueIds,
     /// What all messages have in common, as it is stored.
@@ -217,16 +217,16 @@ impl<'c> Producer<'c> {
     async fn new(cluster: &'c Cluster, args: &Args) -> Result<Self> {
         protocol::name::check_topic(&args.topic)?;
         let properties = properties_of(args)?;
-        let places = places(cluster, &args.topic, args.order_by.as_deref()).await?;
+        let broker_queues = broker_queues(cluster, &args.topic, args.order_by.as_deref()).await?;
         let now = clock::now_ms();
         // Whoever sends one message after the other with this command reaches all queues, too.
-        let next = usize::try_from(now).unwrap_or_default() % places.len();
+        let next = usize::try_from(now).unwrap_or_default() % broker_queues.len();
         let topic = args.topic.clone();
         Ok(Self {
             cluster,
             topic,
             is_ordered: args.order_by.is_some(),
-            places,
+            broker_queues,
             next,
             ids: ids(now),
             properties,
@@ -257,16 +257,18 @@ impl<'c> Producer<'c> {
         let own = if batch { String::new() } else { String::from_utf8(own)? };
         let begun = clock::instant();
         loop {
-            let place = &self.places[self.next % self.places.len()];
+            let broker_queue = &self.broker_queues[self.next % self.broker_queues.len()];
             self.next += 1;
-            let request = request(&self.topic, place.queue.queue_id, &own, batch, now);
-            match dispatch(self.cluster, &place.address, request.with_body(payload.clone())).await {
+            let request = request(&self.topic, broker_queue.queue.queue_id, &own, batch, now);
+            match dispatch(self.cluster, &broker_queue.address, request.with_body(payload.clone()))
+                .await
+            {
                 Ok(sent) => return Ok(sent.reply),
                 Err(error) if begun.elapsed() < patience(&error) => {
                     tokio::time::sleep(AGAIN).await;
                     // The group may have another master by now.
-                    if let Ok(found) = places(self.cluster, &self.topic, None).await {
-                        self.places = moved(&self.places, found, self.is_ordered);
+                    if let Ok(found) = broker_queues(self.cluster, &self.topic, None).await {
+                        self.broker_queues = moved(&self.broker_queues, found, self.is_ordered);
                     }
                 }
                 Err(error) => {
@@ -285,7 +287,7 @@ fn moved(
 ) -> Vec<BrokerQueue> {
     if is_ordered {
         // In another queue messages would lose their order: this one is waited for while it has no master.
-        found.retain(|place| before.iter().any(|known| known.queue == place.queue));
+        found.retain(|broker_queue| before.iter().any(|known| known.queue == broker_queue.queue));
     }
     if found.is_empty() { before.to_vec() } else { found }
 }
@@ -302,22 +304,22 @@ fn patience(error: &Failure) -> Duration {
 }
 
 /// The queues that messages may go to.
-async fn places(
+async fn broker_queues(
     cluster: &Cluster,
     topic: &str,
     order_by: Option<&str>,
 ) -> Result<Vec<BrokerQueue>> {
     let (route, new) = cluster.route_for_sending(topic).await?;
-    let mut places = queues(topic, &route, perm::WRITE);
+    let mut broker_queues = queues(topic, &route, perm::WRITE);
     if new {
-        places.retain(|place| place.queue.queue_id < NEW_TOPIC_QUEUES);
+        broker_queues.retain(|broker_queue| broker_queue.queue.queue_id < NEW_TOPIC_QUEUES);
     }
-    ensure!(!places.is_empty(), "no broker takes messages for `{topic}` now");
+    ensure!(!broker_queues.is_empty(), "no broker takes messages for `{topic}` now");
     if let Some(value) = order_by {
         let hash = JavaHash::default().with(value.as_bytes()).for_index() as usize;
-        places = vec![places.swap_remove(hash % places.len())];
+        broker_queues = vec![broker_queues.swap_remove(hash % broker_queues.len())];
     }
-    Ok(places)
+    Ok(broker_queues)
 }
 
 fn properties_of(args: &Args) -> Result<Vec<u8>> {
@@ -391,14 +393,15 @@ async fn dispatch(
 /// Sends one message to one queue, with its properties as they are stored.
 pub async fn send(
     cluster: &Cluster,
-    place: &BrokerQueue,
+    broker_queue: &BrokerQueue,
     properties: &[u8],
     body: &[u8],
     now_ms: i64,
 ) -> Result<Sent, Failure> {
     let properties = String::from_utf8_lossy(properties);
-    let request = request(&place.queue.topic, place.queue.queue_id, &properties, false, now_ms);
-    dispatch(cluster, &place.address, request.with_body(body)).await
+    let request =
+        request(&broker_queue.queue.topic, broker_queue.queue.queue_id, &properties, false, now_ms);
+    dispatch(cluster, &broker_queue.address, request.with_body(body)).await
 }
 
 /// A send of one message, or of a batch.
@@ -441,15 +444,15 @@ mod tests {
 
     #[test]
     fn messages_in_order_wait_for_their_queue() {
-        let place = |broker: &str, address: &str| BrokerQueue {
+        let broker_queue = |broker: &str, address: &str| BrokerQueue {
             queue: MessageQueue::new("t", broker, 0),
             address: address.to_owned(),
         };
-        let before = [place("a", "first:1")];
-        let others = vec![place("b", "b:1")];
+        let before = [broker_queue("a", "first:1")];
+        let others = vec![broker_queue("b", "b:1")];
         assert_eq!(moved(&before, others.clone(), true), before);
         assert_eq!(moved(&before, others.clone(), false), others);
-        let again = vec![place("a", "second:1"), place("b", "b:1")];
-        assert_eq!(moved(&before, again, true), [place("a", "second:1")]);
+        let again = vec![broker_queue("a", "second:1"), broker_queue("b", "b:1")];
+        assert_eq!(moved(&before, again, true), [broker_queue("a", "second:1")]);
     }
 }

@@ -62,11 +62,11 @@ impl Cluster {
     /// Takes what comes next in a queue.
     pub async fn pull(
         &self,
-        place: &BrokerQueue,
+        broker_queue: &BrokerQueue,
         from: i64,
         how: Pull<'_>,
     ) -> Result<Pulled, Failure> {
-        let queue = &place.queue;
+        let queue = &broker_queue.queue;
         let mut header =
             PullMessage::everything(how.group, &queue.topic, queue.queue_id, from, how.messages);
         header.subscription = Some(how.tags.to_owned());
@@ -75,7 +75,8 @@ impl Cluster {
             header.suspend_timeout_millis = i64::try_from(how.wait.as_millis()).unwrap_or(i64::MAX);
         }
         let request = Command::request(RequestCode::PullMessage.to_wire(), &header);
-        let reply = self.call_within(&place.address, request, self.timeout + how.wait).await?;
+        let reply =
+            self.call_within(&broker_queue.address, request, self.timeout + how.wait).await?;
         let status = match ReplyCode::from_wire(reply.code) {
             Some(ReplyCode::Success) => Status::Found,
             Some(ReplyCode::PullNotFound) => Status::NoneNew,
@@ -83,18 +84,17 @@ impl Cluster {
             Some(ReplyCode::PullOffsetMoved) => Status::NoSuchOffset,
             _ => {
                 let (address, remark) =
-                    (place.address.clone(), reply.remark.unwrap_or_default().into_owned());
+                    (broker_queue.address.clone(), reply.remark.unwrap_or_default().into_owned());
                 let request = RequestCode::PullMessage.to_wire();
                 return Err(Failure::Refused { address, request, code: reply.code, remark });
             }
         };
         let positions = PullMessageReply::read(&reply.fields).map_err(|error| {
-            Failure::Unreadable { address: place.address.clone(), reason: error.to_string() }
+            Failure::Unreadable { address: broker_queue.address.clone(), reason: error.to_string() }
         })?;
         let messages = match status {
-            Status::Found => {
-                decode_all(&reply.body).map_err(|error| unreadable(&place.address, &error))?
-            }
+            Status::Found => decode_all(&reply.body)
+                .map_err(|error| unreadable(&broker_queue.address, &error))?,
             _ => Vec::new(),
         };
         let PullMessageReply { next_begin_offset: next, min_offset: min, max_offset: max, .. } =

@@ -16,7 +16,6 @@ mod cold;
 mod controllers;
 mod exception;
 mod exports;
-mod fixed;
 pub(crate) mod groups;
 mod java;
 mod lite;
@@ -27,6 +26,7 @@ mod options;
 mod reading;
 mod replicas;
 mod sending;
+mod static_topics;
 mod table;
 pub(crate) mod topics;
 

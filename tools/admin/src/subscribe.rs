@@ -97,7 +97,7 @@ impl From {
 /// One queue that is read.
 #[derive(Debug, Clone)]
 struct Reading {
-    place: BrokerQueue,
+    broker_queue: BrokerQueue,
     next: i64,
     /// Where reading ends, unless it goes on.
     end: i64,
@@ -107,14 +107,15 @@ struct Reading {
 pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
     let mut printer = Printer { out, shape: args.output, left: args.count.unwrap_or(u64::MAX) };
-    let (places, waited) = places(&cluster, &args).await?;
+    let (broker_queues, waited) = broker_queues(&cluster, &args).await?;
     if args.output == Shape::Csv {
         writeln!(printer.out, "{CSV_HEADER}")?;
     }
     let mut readings = Vec::new();
-    for place in places {
+    for broker_queue in broker_queues {
         readings.push(
-            start_of(&cluster, place, if waited { Some(From::Start) } else { args.from }).await?,
+            start_of(&cluster, broker_queue, if waited { Some(From::Start) } else { args.from })
+                .await?,
         );
     }
     if args.from.is_none() && !waited {
@@ -131,7 +132,7 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
 }
 
 /// The queues of the topic, and whether it had to be waited for.
-async fn places(cluster: &Cluster, args: &Args) -> Result<(Vec<BrokerQueue>, bool)> {
+async fn broker_queues(cluster: &Cluster, args: &Args) -> Result<(Vec<BrokerQueue>, bool)> {
     let mut waited = false;
     loop {
         if let Some(route) = cluster.route_if_any(&args.topic).await? {
@@ -151,23 +152,27 @@ async fn places(cluster: &Cluster, args: &Args) -> Result<(Vec<BrokerQueue>, boo
     }
 }
 
-async fn start_of(cluster: &Cluster, place: BrokerQueue, from: Option<From>) -> Result<Reading> {
-    let (topic, queue_id) = (place.queue.topic.clone(), place.queue.queue_id);
+async fn start_of(
+    cluster: &Cluster,
+    broker_queue: BrokerQueue,
+    from: Option<From>,
+) -> Result<Reading> {
+    let (topic, queue_id) = (broker_queue.queue.topic.clone(), broker_queue.queue.queue_id);
     let max = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
-    let end = cluster.ask(&place.address, &max).await?.0.offset;
+    let end = cluster.ask(&broker_queue.address, &max).await?.0.offset;
     let next = match from {
         None | Some(From::End) => end,
         Some(From::Start) => {
-            cluster.ask(&place.address, &GetMinOffset { topic, queue_id }).await?.0.offset
+            cluster.ask(&broker_queue.address, &GetMinOffset { topic, queue_id }).await?.0.offset
         }
         Some(From::At(moment)) => {
             let timestamp = moment.at(remoting::clock::now_ms());
             let search =
                 SearchOffset { topic, lite_topic: None, queue_id, timestamp, boundary_type: None };
-            cluster.ask(&place.address, &search).await?.0.offset
+            cluster.ask(&broker_queue.address, &search).await?.0.offset
         }
     };
-    Ok(Reading { place, next, end })
+    Ok(Reading { broker_queue, next, end })
 }
 
 /// The last messages of all queues together, in the order they were stored.
@@ -183,7 +188,7 @@ async fn last_messages(
             Reading { next: reading.end.saturating_sub(count).max(0), ..reading.clone() };
         while back.next < back.end {
             let Taken { messages, next, .. } =
-                cluster.pull(&back.place, back.next, wanted(args)).await?;
+                cluster.pull(&back.broker_queue, back.next, wanted(args)).await?;
             found.extend(messages.into_iter().filter(|it| it.queue_offset < reading.end));
             if next <= back.next {
                 break;
@@ -204,7 +209,7 @@ async fn read_to_end(
     for mut reading in readings {
         while reading.next < reading.end && printer.left > 0 {
             let Taken { messages, next, .. } =
-                cluster.pull(&reading.place, reading.next, wanted(args)).await?;
+                cluster.pull(&reading.broker_queue, reading.next, wanted(args)).await?;
             for message in messages.iter().filter(|it| it.queue_offset < reading.end) {
                 printer.print(message)?;
             }
@@ -227,18 +232,18 @@ async fn follow(
     args: &Args,
     printer: &mut Printer<'_>,
 ) -> Result<()> {
-    let mut known: HashSet<_> = readings.iter().map(|it| it.place.queue.clone()).collect();
+    let mut known: HashSet<_> = readings.iter().map(|it| it.broker_queue.queue.clone()).collect();
     let start = |reading: Reading, after: Duration| -> Pulling<'_> {
         Box::pin(async move {
             tokio::time::sleep(after).await;
             let how = Pull { wait: SUSPEND, ..wanted(args) };
-            let pulled = cluster.pull(&reading.place, reading.next, how).await;
+            let pulled = cluster.pull(&reading.broker_queue, reading.next, how).await;
             (reading, pulled)
         })
     };
     let mut pulls: FuturesUnordered<Pulling<'_>> =
         readings.into_iter().map(|reading| start(reading, Duration::ZERO)).collect();
-    let mut look = tokio::time::interval(ROUTE_PERIOD);
+    let mut route_refresh = tokio::time::interval(ROUTE_PERIOD);
     while printer.left > 0 {
         tokio::select! {
             Some((mut reading, pulled)) = pulls.next() => match pulled {
@@ -250,15 +255,15 @@ async fn follow(
                     pulls.push(start(reading, Duration::ZERO));
                 }
                 Err(error) => {
-                    notice(&format!("{}: {error}; trying again", reading.place.address));
+                    notice(&format!("{}: {error}; trying again", reading.broker_queue.address));
                     pulls.push(start(reading, RETRY));
                 }
             },
-            _ = look.tick() => {
+            _ = route_refresh.tick() => {
                 let route = cluster.route_if_any(&args.topic).await.ok().flatten().unwrap_or_default();
-                for place in queues(&args.topic, &route, perm::READ) {
-                    if known.insert(place.queue.clone()) {
-                        let reading = start_of(cluster, place, Some(From::Start)).await?;
+                for broker_queue in queues(&args.topic, &route, perm::READ) {
+                    if known.insert(broker_queue.queue.clone()) {
+                        let reading = start_of(cluster, broker_queue, Some(From::Start)).await?;
                         pulls.push(start(reading, Duration::ZERO));
                     }
                 }

@@ -69,7 +69,7 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
                     .keys()
                     .chain(said.keys().copied().filter(|key| !defaults.contains_key(*key)))
                 {
-                    let from = given.places.get(key).map_or("default", String::as_str);
+                    let from = given.origins.get(key).map_or("default", String::as_str);
                     let Some(value) =
                         said.get(key).copied().or_else(|| defaults.get(key).filter(|_| all))
                     else {

@@ -16,7 +16,7 @@ fn a_section_is_what_its_role_reads() {
     let pairs: Vec<_> =
         given.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
     assert_eq!(pairs, [("brokerName", "b"), ("fileReservedTime", "48"), ("tls.enable", "true")]);
-    assert_eq!(given.places["fileReservedTime"], "f.toml:6:1");
+    assert_eq!(given.origins["fileReservedTime"], "f.toml:6:1");
     assert_eq!(Given::read("f.toml", FILE, "proxy").unwrap(), Given::default());
 }
 
@@ -148,7 +148,7 @@ fn the_environment_goes_over_the_file() {
     given.environment(set("FERROMQ_BROKER__FILE_RESERVED_TIME", "12"), "broker").unwrap();
     given.environment(set("FERROMQ_PROXY__GRPC_SERVER_PORT", "1"), "broker").unwrap();
     assert!(given.pairs.contains(&("fileReservedTime".to_owned(), "12".to_owned())));
-    assert_eq!(given.places["fileReservedTime"], "$FERROMQ_BROKER__FILE_RESERVED_TIME");
+    assert_eq!(given.origins["fileReservedTime"], "$FERROMQ_BROKER__FILE_RESERVED_TIME");
     let error =
         given.environment(set("FERROMQ_BROKER__FILE_RESERVED_TIM", "1"), "broker").unwrap_err();
     assert!(error.to_string().contains("did you mean `fileReservedTime`?"), "{error}");

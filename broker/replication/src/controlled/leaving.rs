@@ -1,4 +1,4 @@
-//! How a broker that is told to end leaves its group: first another one leads, and nobody waits for it any more.
+//! Graceful shutdown in controller mode: another broker becomes master first, and nobody waits for this one any more.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::replica::Role;
 /// How long a broker waits for its group. Controllers that do not answer and members that cannot lead do not keep it.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(8);
 /// How often it looks whether another one leads.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_PERIOD: Duration = Duration::from_millis(20);
 
 impl Task {
     /// Returns when the group can do without this broker: when another master serves, and no master waits for it; at once
@@ -28,7 +28,7 @@ impl Task {
         let led = self.replica.leader().is_some();
         if let Some(leader) = self.replica.leader() {
             if !leader.has_successor() {
-                info!("nobody else can lead the group while this broker is away");
+                info!("no other broker can become master during this shutdown");
                 return false;
             }
             leader.hand_over(LEAVE_MAX).await;
@@ -36,13 +36,13 @@ impl Task {
         self.links.leaves = true;
         let begun = clock::instant();
         if let Err(error) = self.links.elect(self.id, AGREEMENT).await {
-            info!(%error, "the group is not told that this broker ends");
+            info!(%error, "cannot tell the controllers of this shutdown");
             return false;
         }
         self.learn().await;
         let mut beaten = clock::instant();
         while self.ordered.as_ref().is_some_and(|ordered| !ordered.leads) {
-            self.settle().await;
+            self.check_order().await;
             let role = self.replica.roles().borrow().clone();
             if let Role::Follower { master, .. } = role
                 && serves(&self.links.pool, &master).await
@@ -50,7 +50,7 @@ impl Task {
                 info!(master, waited = ?begun.elapsed(), "the group goes on without this broker");
                 return led;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_PERIOD).await;
             if beaten.elapsed() >= BEAT {
                 beaten = clock::instant();
                 self.beat(beaten).await;

@@ -105,7 +105,7 @@ impl Links {
         }
         if self.leader.is_none() && !self.told {
             let controllers = self.settings.controllers.join(";");
-            warn!(controllers, "no controller leads or can be reached; trying on");
+            warn!(controllers, "no controller leads or can be reached; retrying");
             self.told = true;
         }
         self.leader.clone()

@@ -1,4 +1,4 @@
-//! Where each group stands, in messages and in time, from one look at each queue.
+//! The lag of each group, in messages and in time.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ impl Oldest {
     }
 }
 
-/// How far a group is with one queue: the messages behind what is settled, and behind what was given.
+/// How far a group is with one queue: the messages behind what is acknowledged, and behind what was given.
 #[derive(Debug, Clone, Copy)]
 struct Reached {
     committed: Rest,

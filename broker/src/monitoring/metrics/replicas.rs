@@ -1,4 +1,4 @@
-//! What a broker is to its group, and how far the others are.
+//! Metrics of replication: the role of this broker, and the lag of its replicas.
 
 use replication::{Replica, Role};
 use telemetry::Page;

@@ -10,7 +10,7 @@ use protocol::request::RequestCode;
 pub struct CarryOver {
     /// The client's last one. Without it a new master would not know its consumers until their next, 30 s later.
     heartbeat: Option<Command<'static>>,
-    /// Passed on, and served by nobody.
+    /// Forwarded, and served by nobody.
     pub(super) unserved: Arc<Mutex<Vec<Command<'static>>>>,
 }
 

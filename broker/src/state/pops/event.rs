@@ -1,4 +1,4 @@
-//! What happens to a ledger, and how it is written down: a few bytes each.
+//! The events of a pop ledger, and their encoding: a few bytes each.
 
 use super::ledger::{Hold, Ledger, Run, Runs};
 

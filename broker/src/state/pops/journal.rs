@@ -1,4 +1,4 @@
-//! Ledgers in the log: events of many requests share a record of one system topic, and a start folds them.
+//! Ledgers in the log: events of many requests share a record of one system topic, and a start replays them.
 //!
 //! What was answered but is not in the log yet is in a tail file, written without waiting for the disk: it
 //! outlives this process, not a loss of power. Its frames are numbered on from the log, and each names the end
@@ -302,13 +302,13 @@ impl Journal {
         &self,
         store: &Store,
         now_ms: i64,
-        mut fold: impl FnMut(Option<&Part>),
+        mut replay: impl FnMut(Option<&Part>),
     ) -> Result<(), JournalError> {
         let from = self.checkpoint.start(store, |from| self.is_whole_at(store, from))?;
         let (mut end, mut since, mut first_ms) = (0, 0, None);
         let (mut before_sweep, mut sweep_bytes) = (0, 0);
         self.each_part(store, from, |part, time| {
-            let Some(part) = part else { return fold(None) };
+            let Some(part) = part else { return replay(None) };
             end = part.end();
             since += part.events.len() as u64;
             first_ms.get_or_insert(time);
@@ -318,14 +318,14 @@ impl Journal {
             if part.marks & END != 0 {
                 (sweep_bytes, since) = (since.saturating_sub(before_sweep), 0);
             }
-            fold(Some(&part));
+            replay(Some(&part));
         })?;
         let kept = self.kept(store, end)?;
         let mut tails = [(0, 0); 2];
         {
             let mut writer = self.writer.lock();
             for Kept { part, tail, tail_end } in kept {
-                fold(Some(&part));
+                replay(Some(&part));
                 end = part.end();
                 tails[tail] = (tail_end, end);
                 writer.closed_bytes += part.events.len();
@@ -337,7 +337,7 @@ impl Journal {
         self.checkpoint.set(age);
         match self.begin_life(store, now_ms, end) {
             Err(error) if error.is_passing() => {
-                warn!(%error, "what was popped last stays beside the log");
+                warn!(%error, "cannot append the newest pop state to the log; it stays in the tail file");
                 self.go_on(tails)
             }
             begun => begun,

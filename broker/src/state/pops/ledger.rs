@@ -1,9 +1,9 @@
 //! Which messages of one queue are hidden from a group, from when, until when, and how often they were delivered.
 //!
-//! A ledger does no I/O and reads no clock. Whoever drives it asks what may be delivered or settled, gets an
+//! A ledger does no I/O and reads no clock. Whoever drives it asks what may be delivered or acknowledged, gets an
 //! [`Event`], journals that and applies it; a replay of the journal gives the same ledger.
 //!
-//! Offsets before `next` that are in no hold are settled: what is acknowledged out of order costs nothing. Only
+//! Offsets before `next` that are in no hold are acknowledged: what is acknowledged out of order costs nothing. Only
 //! taking in order remembers it, since there all that follows a message comes again with it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::event::{Event, Popped};
 
-/// Messages of one queue that one group may have taken and not settled.
+/// Messages of one queue that one group may have taken and not acknowledged.
 pub const IN_FLIGHT_MAX: usize = 65_536;
 
 /// Up to 64 messages: bit `n` is the one at `first + n`. The lowest bit is always set.
@@ -25,7 +25,7 @@ pub struct Run {
 /// Few enough not to need the heap, in most cases.
 pub type Runs = SmallVec<[Run; 2]>;
 
-/// Messages that were delivered together and are not settled.
+/// Messages that were delivered together and are not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hold {
     pub run: Run,
@@ -34,7 +34,7 @@ pub struct Hold {
     pub hidden_until_ms: i64,
     /// Deliveries so far.
     pub attempts: u16,
-    /// Taken in order and acknowledged before one that comes first: settled together with that one, unless
+    /// Taken in order and acknowledged before one that comes first: committed together with that one, unless
     /// that one is delivered again, for then these follow it once more.
     pub early: bool,
 }
@@ -73,8 +73,8 @@ pub struct Stale;
 
 /// What an acknowledgement does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Settled {
-    /// What is to be settled by it.
+pub struct Acked {
+    /// What is to be acknowledged by it.
     pub runs: Runs,
     /// Messages that were delivered again since, or never.
     pub stale: u32,
@@ -176,7 +176,7 @@ impl Ledger {
         Self { next, floor_ms, ..Self::default() }
     }
 
-    /// Everything before this is settled.
+    /// Everything before this is acknowledged.
     pub fn committed(&self) -> i64 {
         self.holds.first_key_value().map_or(self.next, |(first, _)| *first)
     }
@@ -203,7 +203,7 @@ impl Ledger {
     }
 
     /// Whether a message was handed out, or passed over, and nobody holds it.
-    pub fn is_settled(&self, offset: i64) -> bool {
+    pub fn is_acked(&self, offset: i64) -> bool {
         let before = self.holds.range(..=offset).next_back();
         let one = Run { first: offset, bits: 1 };
         let is_held =
@@ -226,7 +226,7 @@ impl Ledger {
         self.due(now_ms).map(|hold| hold.run.count()).sum()
     }
 
-    /// Whether everything that was handed out is settled or ready again, as taking in order demands.
+    /// Whether everything that was handed out is acknowledged or ready again, as taking in order demands.
     pub fn is_blocked(&self, now_ms: i64, attempt: u32) -> bool {
         let hidden = self.deadlines.last().is_some_and(|(until, _)| *until > now_ms);
         hidden && (attempt == 0 || attempt != self.attempt)
@@ -297,10 +297,10 @@ impl Ledger {
         offer
     }
 
-    /// What becomes of an acknowledgement of a delivery at `popped_ms`. What is settled already is no error:
+    /// What becomes of an acknowledgement of a delivery at `popped_ms`. What is acknowledged already is no error:
     /// an answer may have been lost.
-    pub fn settle(&self, run: Run, popped_ms: i64) -> Settled {
-        let mut settled = Settled::default();
+    pub fn check_ack(&self, run: Run, popped_ms: i64) -> Acked {
+        let mut acked = Acked::default();
         let mut left = Some(run);
         while let Some(run) = left {
             let before = self.holds.range(..=run.first).next_back();
@@ -308,7 +308,7 @@ impl Ledger {
             let Some(hold) = hold else {
                 // The lowest one is in no hold.
                 if run.first >= self.next {
-                    settled.stale += 1;
+                    acked.stale += 1;
                 }
                 left = run.without(1);
                 continue;
@@ -317,15 +317,15 @@ impl Ledger {
             let hit = Run::new(hold.run.first, hold.run.bits & asked);
             match hit {
                 Some(_) if hold.popped_ms == popped_ms && hold.early => {}
-                Some(hit) if hold.popped_ms == popped_ms => settled.runs.push(hit),
-                Some(hit) => settled.stale += hit.count() as u32,
+                Some(hit) if hold.popped_ms == popped_ms => acked.runs.push(hit),
+                Some(hit) => acked.stale += hit.count() as u32,
                 None => {}
             }
-            // What lies in the range of this hold is done with, settled before or now.
+            // What lies in the range of this hold is done with, acknowledged before or now.
             let reach = hold.run.last() - run.first;
             left = if reach >= 63 { None } else { run.without((1 << (reach + 1)) - 1) };
         }
-        settled
+        acked
     }
 
     /// Hides a message of a delivery at `popped_ms` anew; one that is `suspended` was not tried by its holder.
@@ -424,7 +424,7 @@ impl Ledger {
         }
     }
 
-    /// Everything before `to` is settled, by whatever way.
+    /// Everything before `to` is acknowledged, by whatever way.
     fn advance(&mut self, to: i64) {
         while let Some((first, hold)) = self.holds.first_key_value()
             && *first < to

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::event::{Event, Popped};
 use super::ledger::{Ledger, Run, Runs, runs};
 
-/// One message that is not settled, as everybody understands it.
+/// One message that is not acknowledged, as everybody understands it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Held {
     popped_ms: i64,
@@ -22,8 +22,8 @@ struct Model {
     next: i64,
     held: BTreeMap<i64, Held>,
     attempt: u32,
-    /// What was answered to be settled.
-    settled: Vec<bool>,
+    /// What was answered to be acknowledged.
+    acked: Vec<bool>,
 }
 
 /// A queue, its consumers, a clock and a journal, all driven by one seed.
@@ -194,7 +194,7 @@ impl World {
             }
         }
         for offset in found {
-            assert!(!self.is_settled(offset), "seed {}: {offset} comes back", self.seed);
+            assert!(!self.is_acked(offset), "seed {}: {offset} comes back", self.seed);
             self.hand_out(offset, until_ms, 1);
         }
         self.model.next = next;
@@ -202,8 +202,8 @@ impl World {
         self.done(false);
     }
 
-    fn is_settled(&self, offset: i64) -> bool {
-        self.model.settled.get(offset as usize).copied().unwrap_or(false)
+    fn is_acked(&self, offset: i64) -> bool {
+        self.model.acked.get(offset as usize).copied().unwrap_or(false)
     }
 
     fn some_handle(&mut self) -> Option<(i64, i64)> {
@@ -224,7 +224,7 @@ impl World {
             _ => self.roll(u64::MAX) | 1,
         };
         let run = Run { first, bits };
-        let settled = self.ledger.settle(run, popped_ms);
+        let acked = self.ledger.check_ack(run, popped_ms);
         let mut stale = 0;
         let mut hit = Vec::new();
         for offset in run.offsets() {
@@ -236,38 +236,38 @@ impl World {
                 None => {}
             }
         }
-        assert_eq!(settled.stale, stale, "seed {}", self.seed);
-        let found: Vec<i64> = settled.runs.iter().flat_map(|run| run.offsets()).collect();
+        assert_eq!(acked.stale, stale, "seed {}", self.seed);
+        let found: Vec<i64> = acked.runs.iter().flat_map(|run| run.offsets()).collect();
         assert_eq!(found, hit, "seed {}", self.seed);
         if self.roll(2) == 0 {
-            self.apply(&Event::AckedInOrder(settled.runs));
+            self.apply(&Event::AckedInOrder(acked.runs));
             for offset in hit {
                 self.model.held.get_mut(&offset).unwrap().early = true;
             }
         } else {
-            self.apply(&Event::Acked(settled.runs));
+            self.apply(&Event::Acked(acked.runs));
             for offset in hit {
-                self.settled(offset);
+                self.acked(offset);
             }
         }
-        self.settle_early();
+        self.ack_early();
         self.done(true);
     }
 
-    fn settled(&mut self, offset: i64) {
+    fn acked(&mut self, offset: i64) {
         self.model.held.remove(&offset);
         let at = offset as usize;
-        if self.model.settled.len() <= at {
-            self.model.settled.resize(at + 1, false);
+        if self.model.acked.len() <= at {
+            self.model.acked.resize(at + 1, false);
         }
-        self.model.settled[at] = true;
+        self.model.acked[at] = true;
     }
 
     /// What is early and has nothing before it any more.
-    fn settle_early(&mut self) {
+    fn ack_early(&mut self) {
         while let Some((first, _)) = self.model.held.first_key_value().filter(|(_, h)| h.early) {
             let first = *first;
-            self.settled(first);
+            self.acked(first);
         }
     }
 
@@ -299,13 +299,13 @@ impl World {
             self.model.held.clear();
             self.model.next = to;
             self.model.attempt = 0;
-            // What was settled may come again: it was asked for.
-            self.model.settled.clear();
+            // What was acknowledged may come again: it was asked for.
+            self.model.acked.clear();
         } else {
             self.apply(&Event::Advanced { to });
             self.model.held.retain(|offset, _| *offset >= to);
             self.model.next = self.model.next.max(to);
-            self.settle_early();
+            self.ack_early();
         }
         self.done(true);
     }
@@ -345,7 +345,7 @@ impl World {
         ledger
     }
 
-    /// Each message is exactly one of ready, hidden and settled, and the ledger says which.
+    /// Each message is exactly one of ready, hidden and acknowledged, and the ledger says which.
     fn check(&self) {
         let seed = self.seed;
         let committed = self.model.held.keys().next().copied().unwrap_or(self.model.next);
@@ -378,7 +378,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn every_message_is_ready_hidden_or_settled_and_the_journal_says_which() {
+fn every_message_is_ready_hidden_or_acknowledged_and_the_journal_says_which() {
     const STEPS_OF_SEED: u64 = 500;
     let seeds = match number("SEED") {
         Some(seed) => seed..seed + 1,

@@ -89,7 +89,9 @@ impl Pops {
         });
         match self.record(pop_queue, ledger, &event, now_ms) {
             Ok(()) => pop_queue.pulled.lock().extend(fresh.into_iter().map(|run| (run, at_ms))),
-            Err(error) => warn!(%error, "what was pulled may be popped, too"),
+            Err(error) => {
+                warn!(%error, "cannot record a pull in the pop state; its messages may be popped, too")
+            }
         }
     }
 
@@ -106,9 +108,9 @@ impl Pops {
         pulled.retain(|(run, at_ms)| {
             let (before, rest) = run.split_at(to);
             if let Some(before) = before {
-                let settled = ledger.settle(before, *at_ms).runs;
-                count += settled.iter().map(|run| run.count()).sum::<usize>();
-                done.extend(settled);
+                let acked = ledger.check_ack(before, *at_ms).runs;
+                count += acked.iter().map(|run| run.count()).sum::<usize>();
+                done.extend(acked);
             }
             rest.inspect(|rest| *run = *rest).is_some()
         });

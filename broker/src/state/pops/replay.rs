@@ -1,4 +1,4 @@
-//! What groups had taken, read back from the journal at a start.
+//! Replays the pop journal into ledgers at a start.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ pub(super) struct Known {
     frozen: bool,
 }
 
-/// Ledgers by number, folded from the journal.
+/// Ledgers by number, replayed from the journal.
 #[derive(Debug, Default)]
-pub(super) struct Fold {
+pub(super) struct Replay {
     pub(super) known: HashMap<u64, Known>,
     last_id: u64,
     pub(super) damaged: usize,
 }
 
-impl Fold {
+impl Replay {
     pub(super) fn part(&mut self, part: Option<&Part>) {
         let mut rest = part.map_or(&[][..], |part| &part.events);
         let mut readable = part.is_some();
@@ -98,18 +98,18 @@ pub fn load(
     replaced_offsets: bool,
     now_ms: i64,
 ) -> Result<(), JournalError> {
-    let mut fold = Fold::default();
-    state.pops.journal.load(store, now_ms, |part| fold.part(part))?;
-    if fold.damaged > 0 {
+    let mut replay = Replay::default();
+    state.pops.journal.load(store, now_ms, |part| replay.part(part))?;
+    if replay.damaged > 0 {
         error!(
-            records = fold.damaged,
-            "some of what was popped cannot be read; what was taken since is delivered again"
+            records = replay.damaged,
+            "part of the pop state is damaged; messages popped since are redelivered"
         );
     }
     let pops = &state.pops;
-    pops.last_id.store(u32::try_from(fold.last_id).unwrap_or(u32::MAX), Ordering::Relaxed);
+    pops.last_id.store(u32::try_from(replay.last_id).unwrap_or(u32::MAX), Ordering::Relaxed);
     let mut count = 0;
-    for (id, known) in fold.known {
+    for (id, known) in replay.known {
         let Known { group, topic, kind, queue_id, nonce, mut ledger, frozen } = known;
         let retries = name::retry_topic(&group);
         let of = if kind == Kind::Retry { &retries } else { &topic };

@@ -158,7 +158,7 @@ fn history(seed: u64) {
     while world.truth.values().any(Option::is_none) {
         now_ms += 1000;
         read(&world, &mut ledger, usize::MAX);
-        settle(&mut world, &mut ledger, now_ms);
+        check_due(&mut world, &mut ledger, now_ms);
     }
     assert!(ledger.is_empty());
 }
@@ -181,7 +181,7 @@ fn step(random: &mut StdRng, world: &mut World, ledger: &mut Ledger, now_ms: i64
             }
         }
         13..=15 => read(world, ledger, random.random_range(1..10)),
-        16..=17 => settle(world, ledger, now_ms),
+        16..=17 => check_due(world, ledger, now_ms),
         18 => {
             ledger.mark(world.end_of_halves(), world.ends.len() as i64);
             let (halves, ends) = ledger.done();
@@ -197,7 +197,7 @@ fn read(world: &World, ledger: &mut Ledger, max: usize) {
     world.halves[from..].iter().take(max).for_each(|half| ledger.read(*half, &RULES));
 }
 
-fn settle(world: &mut World, ledger: &mut Ledger, now_ms: i64) {
+fn check_due(world: &mut World, ledger: &mut Ledger, now_ms: i64) {
     for (half, due) in ledger.due(now_ms, 10, &RULES) {
         world.ends.push(half.offset);
         let checks = match due {

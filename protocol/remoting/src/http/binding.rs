@@ -58,7 +58,7 @@ mod tests {
     fn only_a_port_that_was_asked_for_has_to_be_free() {
         let read = |port: Option<&'static str>, address: Option<&'static str>| {
             Binding::read(|key| if key == PORT_KEY { port } else { address }, 5557)
-                .map(|place| (place.address.map(|it| it.to_string()), place.optional))
+                .map(|binding| (binding.address.map(|it| it.to_string()), binding.optional))
                 .map_err(|error| error.to_string())
         };
         let at = |text: &str| Some(text.to_owned());

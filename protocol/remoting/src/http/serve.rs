@@ -219,7 +219,7 @@ impl Router {
         let runtime = route.runtime.clone().unwrap_or_else(Handle::current);
         // A task, so that a defect ends this request alone; it ends if the client leaves.
         AbortOnDropHandle::new(runtime.spawn(answering)).await.map_err(|defect| {
-            error!(route = ?route, %defect, "an HTTP request met a defect");
+            error!(route = ?route, %defect, "an HTTP request panicked");
             Refused::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "this request met a defect; see the log",

@@ -28,7 +28,7 @@ fn wrong<T>(at: usize, message: impl Into<String>) -> Parsed<T> {
 
 pub(super) fn parse(text: &str) -> Result<Expr, CesqlError> {
     read(text).map_err(|Wrong(at, message)| CesqlError {
-        at: text.char_indices().take_while(|(place, _)| *place < at).count() + 1,
+        at: text.char_indices().take_while(|(position, _)| *position < at).count() + 1,
         message,
     })
 }
@@ -41,7 +41,7 @@ fn read(text: &str) -> Parsed<Expr> {
     let expr = parser.logic(0)?;
     match parser.peek() {
         None => Ok(expr),
-        Some(token) => wrong(parser.place(), format!("{token} is not expected here")),
+        Some(token) => wrong(parser.position(), format!("{token} is not expected here")),
     }
 }
 
@@ -126,7 +126,7 @@ impl Parser {
         self.tokens.get(self.at).map(|(_, token)| token)
     }
 
-    fn place(&self) -> usize {
+    fn position(&self) -> usize {
         self.tokens.get(self.at).map_or(self.end, |(at, _)| *at)
     }
 
@@ -151,7 +151,7 @@ impl Parser {
     fn expect(&mut self, sign: &str) -> Parsed<()> {
         match self.sign(&[sign]) {
             Some(_) => Ok(()),
-            None => wrong(self.place(), format!("`{sign}` is expected here")),
+            None => wrong(self.position(), format!("`{sign}` is expected here")),
         }
     }
 
@@ -159,7 +159,7 @@ impl Parser {
     fn logic(&mut self, depth: usize) -> Parsed<Expr> {
         if depth > DEPTH_MAX {
             return wrong(
-                self.place(),
+                self.position(),
                 format!("more than {DEPTH_MAX} expressions are inside one another"),
             );
         }
@@ -194,7 +194,7 @@ impl Parser {
             count += 1;
             if count > DEPTH_MAX {
                 return wrong(
-                    self.place(),
+                    self.position(),
                     format!("more than {DEPTH_MAX} operators follow one another"),
                 );
             }
@@ -223,17 +223,17 @@ impl Parser {
             let start = self.at;
             let not = self.keyword("NOT");
             if self.keyword("LIKE") {
-                let place = self.place();
+                let position = self.position();
                 let Some(Token::Text(pattern)) = self.peek().cloned() else {
-                    return wrong(place, "`LIKE` wants a text in quotes");
+                    return wrong(position, "`LIKE` wants a text in quotes");
                 };
                 self.at += 1;
-                expr = Expr::Like(Box::new(expr), Box::new(like(place, &pattern)?), not);
+                expr = Expr::Like(Box::new(expr), Box::new(like(position, &pattern)?), not);
             } else if self.keyword("IN") {
                 self.expect("(")?;
                 let items = self.list(depth)?;
                 if items.is_empty() {
-                    return wrong(self.place(), "`IN` wants one value at least");
+                    return wrong(self.position(), "`IN` wants one value at least");
                 }
                 expr = Expr::In(Box::new(expr), items.into(), not);
             } else {
@@ -261,7 +261,7 @@ impl Parser {
     fn unary(&mut self, depth: usize) -> Parsed<Expr> {
         if depth > DEPTH_MAX {
             return wrong(
-                self.place(),
+                self.position(),
                 format!("more than {DEPTH_MAX} expressions are inside one another"),
             );
         }
@@ -277,7 +277,7 @@ impl Parser {
                 return self.number(&number);
             }
             if sign == "+" {
-                return wrong(self.place(), "a number is expected here");
+                return wrong(self.position(), "a number is expected here");
             }
             return Ok(Expr::Negate(Box::new(self.unary(depth + 1)?)));
         }
@@ -290,12 +290,12 @@ impl Parser {
                 self.at += 1;
                 Ok(Expr::Literal(Value::Integer(number)))
             }
-            Err(_) => wrong(self.place(), "a number is between -2147483648 and 2147483647"),
+            Err(_) => wrong(self.position(), "a number is between -2147483648 and 2147483647"),
         }
     }
 
     fn atom(&mut self, depth: usize) -> Parsed<Expr> {
-        let place = self.place();
+        let position = self.position();
         if self.sign(&["("]).is_some() {
             let inner = self.logic(depth + 1)?;
             self.expect(")")?;
@@ -308,36 +308,36 @@ impl Parser {
             }
             Some(Token::Word(word)) => word,
             Some(token) => {
-                return wrong(place, format!("{token} stands where a value is expected"));
+                return wrong(position, format!("{token} stands where a value is expected"));
             }
-            None => return wrong(place, "a value is expected here"),
+            None => return wrong(position, "a value is expected here"),
         };
         if word.bytes().all(|byte| byte.is_ascii_digit()) {
             return self.number(&word);
         }
         self.at += 1;
         if self.sign(&["("]).is_some() {
-            return self.call(place, &word, depth);
+            return self.call(position, &word, depth);
         }
         match &*word.to_ascii_uppercase() {
             "TRUE" => Ok(Expr::Literal(Value::Boolean(true))),
             "FALSE" => Ok(Expr::Literal(Value::Boolean(false))),
             "EXISTS" => match self.peek().cloned() {
                 Some(Token::Word(name)) => {
-                    let place = self.place();
+                    let position = self.position();
                     self.at += 1;
-                    attribute(place, &name).map(Expr::Exists)
+                    attribute(position, &name).map(Expr::Exists)
                 }
-                _ => wrong(self.place(), "`EXISTS` wants the name of an attribute"),
+                _ => wrong(self.position(), "`EXISTS` wants the name of an attribute"),
             },
             "AND" | "OR" | "XOR" | "LIKE" | "IN" => {
-                wrong(place, format!("`{word}` stands where a value is expected"))
+                wrong(position, format!("`{word}` stands where a value is expected"))
             }
-            _ => attribute(place, &word).map(Expr::Attribute),
+            _ => attribute(position, &word).map(Expr::Attribute),
         }
     }
 
-    fn call(&mut self, place: usize, name: &str, depth: usize) -> Parsed<Expr> {
+    fn call(&mut self, position: usize, name: &str, depth: usize) -> Parsed<Expr> {
         let function = match &*name.to_ascii_uppercase() {
             "INT" => Function::Int,
             "BOOL" => Function::Bool,
@@ -354,21 +354,24 @@ impl Parser {
             "LEFT" => Function::Left,
             "RIGHT" => Function::Right,
             "SUBSTRING" => Function::Substring,
-            _ => return wrong(place, format!("there is no function `{name}`")),
+            _ => return wrong(position, format!("there is no function `{name}`")),
         };
         let arguments = self.list(depth)?;
         if !function.arity().contains(&arguments.len()) {
             let count = arguments.len();
-            return wrong(place, format!("there is no function `{name}` with {count} arguments"));
+            return wrong(
+                position,
+                format!("there is no function `{name}` with {count} arguments"),
+            );
         }
         Ok(Expr::Call(function, arguments.into()))
     }
 }
 
-fn attribute(place: usize, name: &str) -> Parsed<Box<str>> {
+fn attribute(position: usize, name: &str) -> Parsed<Box<str>> {
     if name.contains('_') {
         return wrong(
-            place,
+            position,
             format!("`{name}` is no name of an attribute: those have letters and digits"),
         );
     }
@@ -376,7 +379,7 @@ fn attribute(place: usize, name: &str) -> Parsed<Box<str>> {
 }
 
 /// `%` is any text, `_` any character, and a backslash makes them ordinary.
-fn like(place: usize, pattern: &str) -> Parsed<regex::Regex> {
+fn like(position: usize, pattern: &str) -> Parsed<regex::Regex> {
     let (mut text, mut chars) = (String::from(r"(?s)\A"), pattern.chars().peekable());
     while let Some(c) = chars.next() {
         match c {
@@ -388,5 +391,5 @@ fn like(place: usize, pattern: &str) -> Parsed<regex::Regex> {
     }
     text.push_str(r"\z");
     let built = regex::RegexBuilder::new(&text).size_limit(LIKE_BYTES_MAX).build();
-    built.map_err(|_| Wrong(place, "the text of `LIKE` is too long".into()))
+    built.map_err(|_| Wrong(position, "the text of `LIKE` is too long".into()))
 }

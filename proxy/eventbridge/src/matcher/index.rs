@@ -83,7 +83,7 @@ enum End {
 pub(super) struct Way {
     node: u32,
     /// A place for each alternative.
-    places: Vec<Access>,
+    accesses: Vec<Access>,
     /// Another key that the value has if the term holds.
     also: Option<Key>,
 }
@@ -196,7 +196,7 @@ impl Index {
     /// The term by which a combination is found best.
     pub(super) fn best(&self, ways: &[Way]) -> Option<u16> {
         let numbers = 0..u16::try_from(ways.len()).unwrap_or(u16::MAX);
-        numbers.min_by_key(|number| self.cost(&ways[usize::from(*number)].places))
+        numbers.min_by_key(|number| self.cost(&ways[usize::from(*number)].accesses))
     }
 
     /// How many events a term would let through, in a measure that only orders terms.
@@ -225,14 +225,14 @@ impl Index {
             self.node(node).watch(key.kind);
         }
         let entry = Entry { second: second.map_or(NONE, |(_, key)| short(key.hash)), id };
-        let Way { node, places, .. } = &ways[usize::from(by)];
-        for access in places {
+        let Way { node, accesses, .. } = &ways[usize::from(by)];
+        for access in accesses {
             match access {
                 Access::Key(key) => {
                     self.node(*node).watch(key.kind);
                     match self.shards[shard(key.hash)].entry(key.hash) {
                         Slot::Occupied(mut entries) => entries.get_mut().insert(entry),
-                        Slot::Vacant(place) => drop(place.insert(Entries::One(entry))),
+                        Slot::Vacant(slot) => drop(slot.insert(Entries::One(entry))),
                     }
                 }
                 Access::Range(range) => self.node(*node).ranges.insert(*range, id),
@@ -250,8 +250,8 @@ impl Index {
             self.node(node).unwatch(key.kind);
         }
         let entry = Entry { second: second.map_or(NONE, |(_, key)| short(key.hash)), id };
-        let Way { node, places, .. } = &ways[usize::from(by)];
-        for access in places {
+        let Way { node, accesses, .. } = &ways[usize::from(by)];
+        for access in accesses {
             match access {
                 Access::Key(key) => {
                     self.node(*node).unwatch(key.kind);
@@ -286,7 +286,7 @@ impl Index {
     pub(super) fn find(&self, leaves: &[Leaf<'_>], found: &mut impl Extend<u32>) {
         let mut keys: SmallVec<[u64; 32]> = SmallVec::new();
         for leaf in leaves {
-            self.look(leaf, &mut keys, found);
+            self.collect_keys(leaf, &mut keys, found);
         }
         let mut seconds: SmallVec<[u32; 32]> = SmallVec::new();
         seconds.push(NONE);
@@ -303,7 +303,12 @@ impl Index {
     }
 
     /// The keys of a value, and what is found without one.
-    fn look(&self, leaf: &Leaf<'_>, keys: &mut impl Extend<u64>, found: &mut impl Extend<u32>) {
+    fn collect_keys(
+        &self,
+        leaf: &Leaf<'_>,
+        keys: &mut impl Extend<u64>,
+        found: &mut impl Extend<u32>,
+    ) {
         let Some(node) = self.nodes.get(leaf.node as usize) else { return };
         found.extend(node.all.iter().copied());
         let exact = node.kinds.iter().any(|(kind, _)| *kind == Kind::Exact);
@@ -360,7 +365,7 @@ impl Node {
 fn second(ways: &[Way], by: u16) -> Option<(u32, Key)> {
     let by = usize::from(by);
     let others = ways.iter().enumerate().filter(|(number, _)| *number != by);
-    let mut keys = others.filter_map(|(_, way)| match way.places[..] {
+    let mut keys = others.filter_map(|(_, way)| match way.accesses[..] {
         [Access::Key(key)] if !key.is_part() => Some((way.node, key)),
         _ => None,
     });
@@ -373,18 +378,18 @@ fn short(hash: u64) -> u32 {
 }
 
 /// Looks a text up in one way.
-fn texts(kind: Kind, text: &str, fold: &mut Option<String>, look: &mut impl FnMut(Kind, &[u8])) {
+fn texts(kind: Kind, text: &str, fold: &mut Option<String>, each: &mut impl FnMut(Kind, &[u8])) {
     let bytes = text.as_bytes();
     match kind {
-        Kind::Exact => look(kind, bytes),
+        Kind::Exact => each(kind, bytes),
         Kind::Prefix(size) => {
             if let Some(start) = bytes.get(..usize::from(size)) {
-                look(kind, start);
+                each(kind, start);
             }
         }
         Kind::Suffix(size) => {
             if let Some(at) = bytes.len().checked_sub(usize::from(size)) {
-                look(kind, &bytes[at..]);
+                each(kind, &bytes[at..]);
             }
         }
         Kind::Part(_) => {}
@@ -393,22 +398,22 @@ fn texts(kind: Kind, text: &str, fold: &mut Option<String>, look: &mut impl FnMu
             match kind {
                 Kind::FoldedPrefix(size) => {
                     if let Some(start) = bytes.get(..usize::from(size)) {
-                        look(kind, start);
+                        each(kind, start);
                     }
                 }
                 Kind::FoldedSuffix(size) => {
                     if let Some(at) = bytes.len().checked_sub(usize::from(size)) {
-                        look(kind, &bytes[at..]);
+                        each(kind, &bytes[at..]);
                     }
                 }
-                _ => look(kind, bytes),
+                _ => each(kind, bytes),
             }
         }
         Kind::Network4(bits) | Kind::Network6(bits) => {
             if let Some(address) = address(text)
                 && address.is_ipv4() == matches!(kind, Kind::Network4(_))
             {
-                look(kind, &Network::new(address, bits).key());
+                each(kind, &Network::new(address, bits).key());
             }
         }
     }
@@ -438,7 +443,7 @@ fn key(node: u32, kind: Kind, bytes: &[u8]) -> Key {
 /// How one text is found.
 pub(super) fn text(node: u32, text: &str) -> Way {
     let key = key(node, Kind::Exact, text.as_bytes());
-    Way { node, places: vec![Access::Key(key)], also: None }
+    Way { node, accesses: vec![Access::Key(key)], also: None }
 }
 
 /// The hash that a text has there.
@@ -448,13 +453,13 @@ pub(super) fn hash(node: u32, text: &str) -> u64 {
 
 /// How a field is found.
 pub(super) fn way(node: u32, any: &[Predicate]) -> Way {
-    let places = any.iter().map(|predicate| access(node, predicate)).collect();
+    let accesses = any.iter().map(|predicate| access(node, predicate)).collect();
     let keys = match any {
         [Predicate::Wildcard(wildcard)] => wildcard_keys(node, wildcard),
         [Predicate::All(all)] => all_keys(node, all),
         _ => Vec::new(),
     };
-    Way { node, places, also: keys.into_iter().skip(1).find(|key| !key.is_part()) }
+    Way { node, accesses, also: keys.into_iter().skip(1).find(|key| !key.is_part()) }
 }
 
 fn access(node: u32, predicate: &Predicate) -> Access {
@@ -467,10 +472,10 @@ fn access(node: u32, predicate: &Predicate) -> Access {
         Predicate::Prefix(text) => edge(node, Kind::Prefix, text, true),
         Predicate::Suffix(text) => edge(node, Kind::Suffix, text, false),
         Predicate::Contains(text) => part(node, text),
-        Predicate::IgnoreCase(place, text) => folded_access(node, *place, text),
+        Predicate::IgnoreCase(anchor, text) => folded_access(node, *anchor, text),
         // For these letters Amazon's rule asks for no less than ours.
-        Predicate::IgnoreCaseAws(place, text) if text.is_ascii() => {
-            folded_access(node, *place, &text.to_ascii_lowercase())
+        Predicate::IgnoreCaseAws(anchor, text) if text.is_ascii() => {
+            folded_access(node, *anchor, &text.to_ascii_lowercase())
         }
         Predicate::Wildcard(wildcard) => first(&wildcard_keys(node, wildcard)),
         Predicate::Numeric(bounds) => range(bounds).map_or(Access::Path, Access::Range),
@@ -508,8 +513,8 @@ fn part(node: u32, text: &str) -> Access {
     }
 }
 
-fn folded_access(node: u32, place: Anchor, text: &str) -> Access {
-    match place {
+fn folded_access(node: u32, anchor: Anchor, text: &str) -> Access {
+    match anchor {
         Anchor::Whole => Access::Key(key(node, Kind::Folded, text.as_bytes())),
         Anchor::Start => edge(node, Kind::FoldedPrefix, text, true),
         Anchor::End => edge(node, Kind::FoldedSuffix, text, false),

@@ -16,7 +16,7 @@ use crate::view;
 pub(super) struct Leaf<'e> {
     pub(super) node: u32,
     value: Held<'e>,
-    pub(super) place: ArrayElement,
+    pub(super) within: ArrayElement,
 }
 
 /// The element of the outermost array in which a value stands beside others that may be asked for.
@@ -96,9 +96,9 @@ struct Scanner<'e, 'p> {
 
 /// The text is known to be JSON; what would not be is passed over.
 impl<'e> Scanner<'e, '_> {
-    fn keep(&mut self, node: u32, value: Held<'e>, place: ArrayElement) {
+    fn keep(&mut self, node: u32, value: Held<'e>, within: ArrayElement) {
         if self.paths.node(node).is_wanted() {
-            self.leaves.push(Leaf { node, value, place });
+            self.leaves.push(Leaf { node, value, within });
         }
     }
 
@@ -114,13 +114,13 @@ impl<'e> Scanner<'e, '_> {
         self.peek()
     }
 
-    fn value(&mut self, node: u32, place: ArrayElement) {
+    fn value(&mut self, node: u32, within: ArrayElement) {
         let after = self.left.saturating_sub(self.paths.node(node).ends());
         match self.next() {
             b'{' => {
                 // Nothing stands here itself.
                 self.left -= u32::from(self.paths.node(node).is_wanted());
-                self.object(node, place);
+                self.object(node, within);
                 if self.left == 0 {
                     return;
                 }
@@ -129,25 +129,25 @@ impl<'e> Scanner<'e, '_> {
                 self.left = u32::MAX;
                 self.at += 1;
                 while !matches!(self.next(), b']' | 0) {
-                    let place = self.element(node, place);
-                    self.value(node, place);
+                    let within = self.element(node, within);
+                    self.value(node, within);
                     self.at += usize::from(self.next() == b',');
                 }
                 self.at += 1;
             }
             b'"' => {
                 let text = self.string();
-                self.keep(node, Held::Text(text), place);
+                self.keep(node, Held::Text(text), within);
             }
-            b't' => self.word(node, 4, Held::Bool(true), place),
-            b'f' => self.word(node, 5, Held::Bool(false), place),
-            b'n' => self.word(node, 4, Held::Null, place),
+            b't' => self.word(node, 4, Held::Bool(true), within),
+            b'f' => self.word(node, 5, Held::Bool(false), within),
+            b'n' => self.word(node, 4, Held::Null, within),
             _ => {
                 let start = self.at;
                 self.skip_plain();
                 let number = self.text.get(start..self.at).map(text_of).and_then(Decimal::parse);
                 if let Some(number) = number {
-                    self.keep(node, Held::Number(number), place);
+                    self.keep(node, Held::Number(number), within);
                 }
             }
         }
@@ -155,23 +155,23 @@ impl<'e> Scanner<'e, '_> {
     }
 
     /// The place of the next element of an array.
-    fn element(&mut self, array: u32, place: ArrayElement) -> ArrayElement {
+    fn element(&mut self, array: u32, within: ArrayElement) -> ArrayElement {
         if !self.paths.node(array).has_children() {
-            return place;
+            return within;
         }
-        if place.element > 0 {
-            return ArrayElement { nested: true, ..place };
+        if within.element > 0 {
+            return ArrayElement { nested: true, ..within };
         }
         self.elements += 1;
         ArrayElement { array, element: self.elements, nested: false }
     }
 
-    fn word(&mut self, node: u32, length: usize, value: Held<'e>, place: ArrayElement) {
+    fn word(&mut self, node: u32, length: usize, value: Held<'e>, within: ArrayElement) {
         self.at += length;
-        self.keep(node, value, place);
+        self.keep(node, value, within);
     }
 
-    fn object(&mut self, node: u32, place: ArrayElement) {
+    fn object(&mut self, node: u32, within: ArrayElement) {
         self.at += 1;
         while self.next() == b'"' {
             let child = self.key(node);
@@ -179,7 +179,7 @@ impl<'e> Scanner<'e, '_> {
             self.at += 1;
             match child {
                 Some(child) => {
-                    self.value(child, place);
+                    self.value(child, within);
                     if self.left == 0 {
                         return;
                     }
@@ -263,14 +263,14 @@ impl<'e> Scanner<'e, '_> {
     }
 
     /// A value that was read already.
-    fn tree(&mut self, value: &Value<'e>, node: u32, place: ArrayElement) {
+    fn tree(&mut self, value: &Value<'e>, node: u32, within: ArrayElement) {
         match value {
-            Value::Null => self.keep(node, Held::Null, place),
-            Value::Bool(truth) => self.keep(node, Held::Bool(*truth), place),
-            Value::Text(text) => self.keep(node, Held::Text(text.clone()), place),
+            Value::Null => self.keep(node, Held::Null, within),
+            Value::Bool(truth) => self.keep(node, Held::Bool(*truth), within),
+            Value::Text(text) => self.keep(node, Held::Text(text.clone()), within),
             Value::Number(number) => {
                 if let Some(number) = Decimal::parse(number) {
-                    self.keep(node, Held::Number(number), place);
+                    self.keep(node, Held::Number(number), within);
                 }
             }
             Value::Array(items) => {
@@ -281,7 +281,7 @@ impl<'e> Scanner<'e, '_> {
             Value::Object(members) => {
                 for member in members {
                     if let Some(child) = self.paths.child(node, member.key.as_bytes()) {
-                        self.tree(&member.value.value, child, place);
+                        self.tree(&member.value.value, child, within);
                     }
                 }
             }

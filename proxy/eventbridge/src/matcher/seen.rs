@@ -30,10 +30,10 @@ pub(super) enum Found {
     Nowhere,
     /// One is not in an array, or in one that holds nothing else.
     Outside,
-    Within(Places),
+    Within(Elements),
 }
 
-pub(super) type Places = SmallVec<[ArrayElement; 4]>;
+pub(super) type Elements = SmallVec<[ArrayElement; 4]>;
 
 impl<'e> Seen<'e> {
     pub(super) fn new(event: &'e Event, leaves: Leaves<'e>) -> Self {
@@ -78,20 +78,20 @@ impl<'e> Seen<'e> {
 }
 
 fn found<'l, 'e: 'l>(leaves: impl Iterator<Item = &'l Leaf<'e>>) -> Found {
-    let mut places = Places::new();
+    let mut elements = Elements::new();
     for leaf in leaves {
-        if leaf.place.element == 0 {
+        if leaf.within.element == 0 {
             return Found::Outside;
         }
-        places.push(leaf.place);
+        elements.push(leaf.within);
     }
-    if places.is_empty() { Found::Nowhere } else { Found::Within(places) }
+    if elements.is_empty() { Found::Nowhere } else { Found::Within(elements) }
 }
 
 /// The elements in which all terms so far have their values, array by array.
 #[derive(Default)]
 pub(super) struct Together {
-    arrays: SmallVec<[Places; 2]>,
+    arrays: SmallVec<[Elements; 2]>,
     /// Whether elements of the outermost arrays do not tell all.
     pub(super) unsure: bool,
 }
@@ -99,20 +99,21 @@ pub(super) struct Together {
 impl Together {
     /// Adds where a term has its values and says whether all terms can still hold together.
     pub(super) fn add(&mut self, found: Found) -> bool {
-        let places = match found {
+        let elements = match found {
             Found::Nowhere => return false,
             Found::Outside => return true,
-            Found::Within(places) => places,
+            Found::Within(elements) => elements,
         };
-        let same = self.arrays.iter_mut().find(|other| other[0].array == places[0].array);
+        let same = self.arrays.iter_mut().find(|other| other[0].array == elements[0].array);
         let Some(other) = same else {
-            self.arrays.push(places);
+            self.arrays.push(elements);
             return true;
         };
         // Both are in the order of the event.
-        let element = |element: u32| places.binary_search_by_key(&element, |place| place.element);
-        self.unsure |= places.iter().chain(other.iter()).any(|place| place.nested);
-        other.retain(|place| element(place.element).is_ok());
+        let element =
+            |element: u32| elements.binary_search_by_key(&element, |within| within.element);
+        self.unsure |= elements.iter().chain(other.iter()).any(|within| within.nested);
+        other.retain(|within| element(within.element).is_ok());
         !other.is_empty()
     }
 }

@@ -324,15 +324,15 @@ impl Parser {
 
     /// Operators that ask something of a text.
     fn text_operator(&mut self, name: &str, value: &Json<'_>) -> Parsed<Predicate> {
-        let place = match name {
+        let anchor = match name {
             "prefix" => Anchor::Start,
             "suffix" => Anchor::End,
             _ => Anchor::Whole,
         };
-        if let (Anchor::Start | Anchor::End, Value::Object(operators)) = (place, &value.value) {
+        if let (Anchor::Start | Anchor::End, Value::Object(operators)) = (anchor, &value.value) {
             return match &operators[..] {
                 [inner] if inner.key == "equals-ignore-case" => {
-                    Ok(self.ignore_case(place, text(&inner.key, &inner.value)?))
+                    Ok(self.ignore_case(anchor, text(&inner.key, &inner.value)?))
                 }
                 _ => wrong(
                     value.at,
@@ -350,14 +350,14 @@ impl Parser {
                 Err(what) => wrong(value.at, format!("the wildcard {what}")),
             },
             "regex" => self.regex(value.at, wanted),
-            _ => Ok(self.ignore_case(place, wanted)),
+            _ => Ok(self.ignore_case(anchor, wanted)),
         }
     }
 
-    fn ignore_case(&self, place: Anchor, text: &str) -> Predicate {
+    fn ignore_case(&self, anchor: Anchor, text: &str) -> Predicate {
         match self.dialect {
-            Dialect::Ferro => Predicate::IgnoreCase(place, folded(text).into()),
-            Dialect::Aws => Predicate::IgnoreCaseAws(place, text.into()),
+            Dialect::Ferro => Predicate::IgnoreCase(anchor, folded(text).into()),
+            Dialect::Aws => Predicate::IgnoreCaseAws(anchor, text.into()),
         }
     }
 

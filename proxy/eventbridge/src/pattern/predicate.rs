@@ -93,9 +93,9 @@ impl Predicate {
             Self::Prefix(start) => text.starts_with(&**start),
             Self::Suffix(end) => text.ends_with(&**end),
             Self::Contains(part) => text.contains(&**part),
-            Self::IgnoreCase(place, wanted) => {
+            Self::IgnoreCase(anchor, wanted) => {
                 let (mut seen, mut wanted) = (text.chars().map(fold), wanted.chars());
-                match place {
+                match anchor {
                     Anchor::Whole => seen.eq(wanted),
                     Anchor::Start => wanted.all(|c| seen.next() == Some(c)),
                     Anchor::End => wanted.rev().all(|c| seen.next_back() == Some(c)),

@@ -197,7 +197,7 @@ mod tests {
         let mut shown = before.shown();
         let text = serde_json::to_string(&shown).unwrap();
         assert!(!text.contains("s1") && !text.contains("s2") && text.contains("me"), "{text}");
-        assert_eq!(shown.check().unwrap_err().place, "auth", "stars are nobody's secret");
+        assert_eq!(shown.check().unwrap_err().field, "auth", "stars are nobody's secret");
         shown.keep_secrets(&mut before);
         assert_eq!((&shown, shown.check()), (&before, Ok(())));
         assert!(!format!("{shown:?}").contains("s1"));

@@ -194,7 +194,7 @@ impl<'a> Said<'a> {
         self.all.iter().filter_map(of).collect()
     }
 
-    fn places(&self) -> usize {
+    fn positions(&self) -> usize {
         let lists = self.get("prefixItems").chain(self.get("items")).filter_map(Value::as_array);
         lists.map(Vec::len).max().unwrap_or(0)
     }
@@ -311,7 +311,7 @@ impl<'r, 'w> Comparison<'r, 'w> {
             self.fields(reader, writer, path, depth);
         }
         if given.contains(&"array") && writer.values().is_none() {
-            for at in 0..reader.places().max(writer.places()) {
+            for at in 0..reader.positions().max(writer.positions()) {
                 let (reader, writer) = (reader.element(Some(at)), writer.element(Some(at)));
                 self.values(&reader, &writer, &format!("{path}[{at}]"), depth);
             }

@@ -27,10 +27,15 @@ pub(super) fn check(schema: &Value) -> Result<(), Invalid> {
         return Err(invalid("schema", reason));
     }
     let mut patterns = 0;
-    look(schema, &mut String::new(), 0, &mut patterns)
+    check_part(schema, &mut String::new(), 0, &mut patterns)
 }
 
-fn look(part: &Value, at: &mut String, depth: usize, patterns: &mut usize) -> Result<(), Invalid> {
+fn check_part(
+    part: &Value,
+    at: &mut String,
+    depth: usize,
+    patterns: &mut usize,
+) -> Result<(), Invalid> {
     let refuse = |at: &str, reason: String| Err(invalid(&format!("schema{at}"), reason));
     if depth > DEPTH_MAX {
         let reason = format!("more than {DEPTH_MAX} arrays and objects are inside one another");
@@ -52,7 +57,7 @@ fn look(part: &Value, at: &mut String, depth: usize, patterns: &mut usize) -> Re
         if *patterns > PATTERNS_MAX {
             return refuse(at, format!("a schema has at most {PATTERNS_MAX} patterns"));
         }
-        look(value, at, depth + 1, patterns)?;
+        check_part(value, at, depth + 1, patterns)?;
         at.truncate(length);
         Ok(())
     };
@@ -101,18 +106,18 @@ impl<'a> Document<'a> {
         let own = self.root.get("$id").or_else(|| self.root.get("id")).and_then(Value::as_str);
         let own = own.map(|own| own.trim_end_matches('#'));
         let inside = own.and_then(|own| reference.strip_prefix(own)).unwrap_or(reference);
-        let place =
+        let target =
             percent_decoded(inside.strip_prefix('#').or_else(|| inside.is_empty().then_some(""))?)?;
-        if place.is_empty() || place.starts_with('/') {
-            return self.root.pointer(&place);
+        if target.is_empty() || target.starts_with('/') {
+            return self.root.pointer(&target);
         }
-        anchored(self.root, &place)
+        anchored(self.root, &target)
     }
 
     /// Whether a reference leads to the description of JSON Schema itself, which is known without looking it up.
     pub(super) fn is_known_elsewhere(reference: &str) -> bool {
-        let place = reference.split_once("://").map_or(reference, |(_, place)| place);
-        place.starts_with("json-schema.org/draft")
+        let target = reference.split_once("://").map_or(reference, |(_, target)| target);
+        target.starts_with("json-schema.org/draft")
     }
 
     /// Whether only the reference of a schema counts.

@@ -74,7 +74,7 @@ fn a_schema_that_cannot_be_used_is_refused_with_its_place() {
     let long = "x".repeat(PATTERN_BYTES_MAX + 1);
     let many: serde_json::Map<String, Value> =
         (0..=PATTERNS_MAX).map(|at| (format!("^{at}$"), json!(true))).collect();
-    for (schema, place, reason) in [
+    for (schema, field, reason) in [
         (json!(5), "schema", "is an object"),
         (json!({"type": "strin"}), "schema/type", "strin"),
         (json!({"properties": {"a": {"minimum": "x"}}}), "schema/properties/a/minimum", "number"),
@@ -92,7 +92,7 @@ fn a_schema_that_cannot_be_used_is_refused_with_its_place() {
     ] {
         let refused = Checker::new(&schema).map(|_| ()).unwrap_err();
         let text = schema.to_string().chars().take(100).collect::<String>();
-        assert!(refused.place.starts_with(place), "{text}: {refused}");
+        assert!(refused.field.starts_with(field), "{text}: {refused}");
         assert!(refused.reason.contains(reason), "{text}: {refused}");
     }
     // What only looks like a keyword is a value or a name.

@@ -32,7 +32,7 @@ pub(super) fn reference(members: &Map<String, Value>) -> Option<&str> {
 /// Refuses references that lead nowhere or back to the same value, and long chains of them.
 pub(super) fn check(schema: &Value) -> Result<(), Invalid> {
     let mut chains = Chains { document: Document::new(schema), lengths: HashMap::new() };
-    chains.look(schema)
+    chains.visit(schema)
 }
 
 struct Chains<'a> {
@@ -42,14 +42,14 @@ struct Chains<'a> {
 }
 
 impl<'a> Chains<'a> {
-    fn look(&mut self, part: &'a Value) -> Result<(), Invalid> {
+    fn visit(&mut self, part: &'a Value) -> Result<(), Invalid> {
         match part {
             Value::Object(members) => {
                 self.length(part, 0)?;
                 let mut parts = members.iter().filter(|(key, _)| !VALUES.contains(&key.as_str()));
-                parts.try_for_each(|(_, part)| self.look(part))
+                parts.try_for_each(|(_, part)| self.visit(part))
             }
-            Value::Array(items) => items.iter().try_for_each(|part| self.look(part)),
+            Value::Array(items) => items.iter().try_for_each(|part| self.visit(part)),
             _ => Ok(()),
         }
     }
@@ -104,7 +104,7 @@ impl<'a> Chains<'a> {
 /// results are remembered then.
 pub(super) fn can_tell(schema: &Value, data: &Value) -> bool {
     let mut telling = Telling { document: Document::new(schema), steps: 0 };
-    telling.look(schema, data, 0)
+    telling.visit(schema, data, 0)
 }
 
 struct Telling<'a> {
@@ -113,7 +113,7 @@ struct Telling<'a> {
 }
 
 impl Telling<'_> {
-    fn look(&mut self, schema: &Value, data: &Value, level: usize) -> bool {
+    fn visit(&mut self, schema: &Value, data: &Value, level: usize) -> bool {
         self.steps += 1;
         if self.steps > STEPS_MAX || level > LEVELS_MAX {
             return false;
@@ -121,11 +121,11 @@ impl Telling<'_> {
         let Some(members) = schema.as_object() else { return true };
         let level = level + 1;
         if let Some(found) = reference(members).and_then(|reference| self.document.find(reference))
-            && !self.look(found, data, level)
+            && !self.visit(found, data, level)
         {
             return false;
         }
-        branches(members).chain(members.get("not")).all(|branch| self.look(branch, data, level))
+        branches(members).chain(members.get("not")).all(|branch| self.visit(branch, data, level))
             && match data {
                 Value::Object(fields) => fields.iter().all(|(name, value)| {
                     let named = members.get("properties").and_then(|named| named.get(name));
@@ -134,11 +134,11 @@ impl Telling<'_> {
                     let others = others.iter().filter_map(|name| members.get(*name));
                     let mut all =
                         named.into_iter().chain(patterns.into_iter().flat_map(Map::values));
-                    all.all(|schema| self.look(schema, value, level))
-                        && others.into_iter().all(|schema| self.look(schema, value, level))
+                    all.all(|schema| self.visit(schema, value, level))
+                        && others.into_iter().all(|schema| self.visit(schema, value, level))
                 }),
                 Value::Array(items) => items.iter().enumerate().all(|(at, item)| {
-                    elements(members, Some(at)).all(|schema| self.look(schema, item, level))
+                    elements(members, Some(at)).all(|schema| self.visit(schema, item, level))
                 }),
                 _ => true,
             }

@@ -148,7 +148,7 @@ impl Selector {
             }
             (Self::All, Value::Array(items)) => found.extend(items.iter().take(room)),
             (Self::Index(index), Value::Array(items)) => {
-                let item = place(*index, items.len()).and_then(|at| items.get(at));
+                let item = position(*index, items.len()).and_then(|at| items.get(at));
                 found.extend(item.into_iter().take(room));
             }
             (Self::Slice { start, end, step }, Value::Array(items)) => {
@@ -161,7 +161,7 @@ impl Selector {
     }
 }
 
-fn place(index: i64, length: usize) -> Option<usize> {
+fn position(index: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).ok()?;
     usize::try_from(if index < 0 { index.checked_add(length)? } else { index }).ok()
 }

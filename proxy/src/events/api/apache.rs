@@ -109,14 +109,14 @@ async fn put(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
         let events = received(&request)?;
         let (mut failed, mut entries) = (0, vec![Value::Null; events.len()]);
         let mut by_bus: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for (place, event) in events.into_iter().enumerate() {
+        for (index, event) in events.into_iter().enumerate() {
             let bus = event.as_ref().ok().and_then(|event| bus_of(&bridge, event));
-            by_bus.entry(bus.unwrap_or(DEFAULT_BUS).to_owned()).or_default().push((place, event));
+            by_bus.entry(bus.unwrap_or(DEFAULT_BUS).to_owned()).or_default().push((index, event));
         }
         for (bus, events) in by_bus {
-            let (places, events): (Vec<usize>, Vec<_>) = events.into_iter().unzip();
+            let (indexes, events): (Vec<usize>, Vec<_>) = events.into_iter().unzip();
             let all = put_all(&bridge, &bus, events).await?;
-            for (place, put) in places.into_iter().zip(all) {
+            for (index, put) in indexes.into_iter().zip(all) {
                 let error = put.outcome.err();
                 failed += usize::from(error.is_some());
                 let code = error.as_ref().map(|error| match error.may_pass() {
@@ -124,7 +124,7 @@ async fn put(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
                     false => "InvalidArgument",
                 });
                 let error = error.map(|error| error.to_string());
-                entries[place] =
+                entries[index] =
                     json!({"eventId": put.id, "errorCode": code, "errorMessage": error});
             }
         }

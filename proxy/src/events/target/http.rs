@@ -18,7 +18,7 @@ use super::{Attempt, Ended, again, leaving, never, required, text, together};
 use crate::events::Bridge;
 use crate::events::client::Unanswered;
 use crate::events::job::Job;
-use crate::events::ready::Aim;
+use crate::events::ready::ReadyTarget;
 
 mod invocation;
 
@@ -27,9 +27,13 @@ const DELIVERY: &str = "ebdeliveryid";
 /// Bytes of an answer that are kept with a failure.
 const SHOWN_BYTES_MAX: usize = 500;
 
-pub(super) async fn deliver(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> Attempt<Ended> {
-    let connection = super::connection(bridge, aim)?;
-    let mut request = request(aim, jobs)?;
+pub(super) async fn deliver(
+    bridge: &Arc<Bridge>,
+    ready_target: &ReadyTarget,
+    jobs: &[Job],
+) -> Attempt<Ended> {
+    let connection = super::connection(bridge, ready_target)?;
+    let mut request = request(ready_target, jobs)?;
     if let Some(connection) = &connection {
         // First, so that a signature covers the whole body and no parameter replaces the credentials.
         invocation::add(&connection.invocation, &mut request).map_err(never)?;
@@ -69,22 +73,22 @@ pub(super) async fn deliver(bridge: &Arc<Bridge>, aim: &Aim, jobs: &[Job]) -> At
     Ok(Ended { verdict, status: Some(status), error, wanted_ms })
 }
 
-fn request(aim: &Aim, jobs: &[Job]) -> Attempt<Request<Bytes>> {
+fn request(ready_target: &ReadyTarget, jobs: &[Job]) -> Attempt<Request<Bytes>> {
     let job = &jobs[0];
-    let event = leaving(aim, job)?;
-    let url = address(aim, &event)?;
-    let method = text(aim, "method", &event)?.unwrap_or_else(|| "POST".to_owned());
+    let event = leaving(ready_target, job)?;
+    let url = address(ready_target, &event)?;
+    let method = text(ready_target, "method", &event)?.unwrap_or_else(|| "POST".to_owned());
     let method = Method::from_bytes(method.to_ascii_uppercase().as_bytes()).map_err(never)?;
     let mut headers = HeaderMap::with_capacity(16);
     headers.insert(
         USER_AGENT,
         HeaderValue::from_static(concat!("ferromq/", env!("CARGO_PKG_VERSION"))),
     );
-    let body = match aim.target.batch {
-        Some(_) => batch(aim, jobs, &mut headers)?,
-        None => single(aim, &event, &mut headers)?,
+    let body = match ready_target.target.batch {
+        Some(_) => batch(ready_target, jobs, &mut headers)?,
+        None => single(ready_target, &event, &mut headers)?,
     };
-    if let Some(kind) = text(aim, "contentType", &event)? {
+    if let Some(kind) = text(ready_target, "contentType", &event)? {
         put(&mut headers, "content-type", &kind)?;
     }
     put(&mut headers, "eb-delivery-id", &job.id)?;
@@ -92,7 +96,7 @@ fn request(aim: &Aim, jobs: &[Job]) -> Attempt<Request<Bytes>> {
     if let Some(replay) = &job.replay {
         put(&mut headers, "eb-replay", replay)?;
     }
-    for (name, value) in aim.parameters("header.", &event).map_err(never)? {
+    for (name, value) in ready_target.parameters("header.", &event).map_err(never)? {
         put(&mut headers, name, &value)?;
     }
     let mut request = Request::builder().method(method).uri(url).body(body).map_err(never)?;
@@ -101,19 +105,19 @@ fn request(aim: &Aim, jobs: &[Job]) -> Attempt<Request<Bytes>> {
 }
 
 /// The URL with the parameters that belong behind its `?`.
-fn address(aim: &Aim, event: &Event) -> Attempt<String> {
-    if let Some(name) = &aim.target.destination
-        && !aim.target.config.contains_key("url")
+fn address(ready_target: &ReadyTarget, event: &Event) -> Attempt<String> {
+    if let Some(name) = &ready_target.target.destination
+        && !ready_target.target.config.contains_key("url")
     {
         return Err(again(format!("there is no API destination `{name}`")));
     }
-    let mut url = required(aim, "url", event)?;
-    let mut parts = aim.parameters("path.", event).map_err(never)?;
+    let mut url = required(ready_target, "url", event)?;
+    let mut parts = ready_target.parameters("path.", event).map_err(never)?;
     parts.sort_by_key(|(number, _)| number.parse::<u32>().unwrap_or(u32::MAX));
     for (_, value) in parts {
         url = url.replacen('*', &encoded(&value), 1);
     }
-    for (name, value) in aim.parameters("query.", event).map_err(never)? {
+    for (name, value) in ready_target.parameters("query.", event).map_err(never)? {
         url.push(if url.contains('?') { '&' } else { '?' });
         url.extend([encoded(name), "=".to_owned(), encoded(&value)]);
     }
@@ -138,12 +142,12 @@ fn put(headers: &mut HeaderMap, name: &str, value: &str) -> Attempt<()> {
     Ok(())
 }
 
-fn single(aim: &Aim, event: &Event, headers: &mut HeaderMap) -> Attempt<Bytes> {
-    if let Some(made) = aim.parameter("body", event).map_err(never)? {
+fn single(ready_target: &ReadyTarget, event: &Event, headers: &mut HeaderMap) -> Attempt<Bytes> {
+    if let Some(made) = ready_target.parameter("body", event).map_err(never)? {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(made.content_type()));
         return Ok(made.text.into());
     }
-    match text(aim, "format", event)?.as_deref() {
+    match text(ready_target, "format", event)?.as_deref() {
         None | Some("binary") => {
             for (name, value) in event.to_headers() {
                 put(headers, &name, &value)?;
@@ -163,13 +167,13 @@ fn single(aim: &Aim, event: &Event, headers: &mut HeaderMap) -> Attempt<Bytes> {
     }
 }
 
-fn batch(aim: &Aim, jobs: &[Job], headers: &mut HeaderMap) -> Attempt<Bytes> {
+fn batch(ready_target: &ReadyTarget, jobs: &[Job], headers: &mut HeaderMap) -> Attempt<Bytes> {
     let mut events = Vec::with_capacity(jobs.len());
     let mut made = Vec::new();
     for job in jobs {
-        let mut event = leaving(aim, job)?.into_owned();
+        let mut event = leaving(ready_target, job)?.into_owned();
         event.set(DELIVERY, &job.id).map_err(never)?;
-        made.extend(aim.parameter("body", &event).map_err(never)?);
+        made.extend(ready_target.parameter("body", &event).map_err(never)?);
         events.push(event);
     }
     if made.is_empty() {

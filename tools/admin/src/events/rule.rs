@@ -338,7 +338,7 @@ pub(super) fn run_target(args: TargetArgs) -> Result<()> {
                 for (field, value) in more {
                     match (&mut target[&field], value) {
                         (Value::Object(known), Value::Object(more)) => known.extend(more),
-                        (place, value) => *place = value,
+                        (slot, value) => *slot = value,
                     }
                 }
             }

@@ -229,10 +229,10 @@ async fn lags(cluster: &Cluster, group: &str, topic: Option<&str>) -> Result<Don
 /// When a message was stored, if whoever asks may read it.
 async fn stored_at(cluster: &Cluster, queue: &MessageQueue, offset: i64) -> Option<i64> {
     let route = cluster.route(&queue.topic).await.ok()?;
-    let place =
+    let broker_queue =
         queues(&queue.topic, &route, perm::READ).into_iter().find(|it| it.queue == *queue)?;
     let pulled =
-        cluster.pull(&place, offset, Pull { messages: 1, ..Pull::default() }).await.ok()?;
+        cluster.pull(&broker_queue, offset, Pull { messages: 1, ..Pull::default() }).await.ok()?;
     pulled.messages.first().map(|message| message.store_timestamp)
 }
 
@@ -318,12 +318,12 @@ async fn reset(
         From::End => -1,
         From::At(moment) => moment.at(clock::now_ms()),
     };
-    let place = match to {
+    let position = match to {
         From::Start => "the start".to_owned(),
         From::End => "the end".to_owned(),
         From::At(_) => time::text(time),
     };
-    let what = format!("let {group} go on at {place} of {topic}");
+    let what = format!("let {group} go on at {position} of {topic}");
     if !common.confirm(&what)? {
         return Ok(would(&what));
     }

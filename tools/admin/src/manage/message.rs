@@ -127,9 +127,14 @@ async fn at(
 ) -> Result<Vec<Message>, Failure> {
     let route = cluster.route(topic).await?;
     let mut found = Vec::new();
-    for place in queues(topic, &route, perm::READ).iter().filter(|it| it.queue.queue_id == queue) {
+    for broker_queue in
+        queues(topic, &route, perm::READ).iter().filter(|it| it.queue.queue_id == queue)
+    {
         found.extend(
-            cluster.pull(place, offset, Pull { messages: max, ..Pull::default() }).await?.messages,
+            cluster
+                .pull(broker_queue, offset, Pull { messages: max, ..Pull::default() })
+                .await?
+                .messages,
         );
     }
     if found.is_empty() {

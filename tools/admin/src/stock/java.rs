@@ -47,14 +47,14 @@ fn by_hash<T>(items: &mut [T], mut buckets: usize, hash: impl Fn(&T) -> i32) {
 }
 
 /// Queues as a client goes through them.
-pub(super) fn queue_set(mut places: Vec<BrokerQueue>) -> Vec<BrokerQueue> {
+pub(super) fn queue_set(mut broker_queues: Vec<BrokerQueue>) -> Vec<BrokerQueue> {
     let text = |text: &str| JavaHash::default().with(text.as_bytes()).0;
-    by_hash(&mut places, BUCKETS, |place| {
-        let MessageQueue { topic, broker_name, queue_id } = &place.queue;
+    by_hash(&mut broker_queues, BUCKETS, |broker_queue| {
+        let MessageQueue { topic, broker_name, queue_id } = &broker_queue.queue;
         let parts = [text(broker_name), *queue_id, text(topic)];
         parts.iter().fold(1_i32, |hash, part| hash.wrapping_mul(31).wrapping_add(*part))
     });
-    places
+    broker_queues
 }
 
 /// The map of a type that is kept sorted here.

@@ -283,12 +283,14 @@ pub(super) async fn by_offset(call: &mut Call<'_>) -> Result<(), Failure> {
     let queue_id: i32 = call.number("i")?.unwrap_or_default();
     let offset: i64 = call.number("o")?.unwrap_or_default();
     let route = call.cluster.route(&call.get("r").unwrap_or_else(|| topic.clone())).await?;
-    let places = queues(&topic, &route, perm::READ);
-    let place = places
+    let broker_queues = queues(&topic, &route, perm::READ);
+    let broker_queue = broker_queues
         .into_iter()
         .find(|it| it.queue.broker_name == broker && it.queue.queue_id == queue_id);
-    let place = place.ok_or_else(|| plain(format!("The broker[{broker}] not exist")))?;
-    let pulled = call.cluster.pull(&place, offset, Pull { messages: 1, ..Pull::default() }).await?;
+    let broker_queue =
+        broker_queue.ok_or_else(|| plain(format!("The broker[{broker}] not exist")))?;
+    let pulled =
+        call.cluster.pull(&broker_queue, offset, Pull { messages: 1, ..Pull::default() }).await?;
     match pulled.messages.into_iter().next().filter(|_| pulled.status == Status::Found) {
         Some(mut message) => {
             with_positions(&mut message, pulled.min, pulled.max);

@@ -17,26 +17,26 @@ use crate::pull::{MESSAGES, Pull, Pulled, Status};
 /// Where a queue begins and ends, or the parts between two times.
 async fn reach(
     cluster: &Cluster,
-    place: &BrokerQueue,
+    broker_queue: &BrokerQueue,
     begin: Option<i64>,
     end: Option<i64>,
 ) -> Result<(i64, i64), Failure> {
-    let (topic, queue_id) = (place.queue.topic.clone(), place.queue.queue_id);
+    let (topic, queue_id) = (broker_queue.queue.topic.clone(), broker_queue.queue.queue_id);
     let min = match begin {
-        Some(time) => cluster.offset_at(&place.address, &place.queue, time).await?,
+        Some(time) => cluster.offset_at(&broker_queue.address, &broker_queue.queue, time).await?,
         None => {
             cluster
-                .ask(&place.address, &GetMinOffset { topic: topic.clone(), queue_id })
+                .ask(&broker_queue.address, &GetMinOffset { topic: topic.clone(), queue_id })
                 .await?
                 .0
                 .offset
         }
     };
     let max = match end {
-        Some(time) => cluster.offset_at(&place.address, &place.queue, time).await?,
+        Some(time) => cluster.offset_at(&broker_queue.address, &broker_queue.queue, time).await?,
         None => {
             cluster
-                .ask(&place.address, &GetMaxOffset { topic, queue_id, committed: true })
+                .ask(&broker_queue.address, &GetMaxOffset { topic, queue_id, committed: true })
                 .await?
                 .0
                 .offset
@@ -89,15 +89,15 @@ pub(super) async fn print(call: &mut Call<'_>) -> Result<(), Failure> {
     // A light topic lives where its parent does.
     let route = call.cluster.route(&call.get("l").unwrap_or_else(|| topic.clone())).await?;
     let (begin, end) = (time(call, "b")?, time(call, "e")?);
-    for place in java::queue_set(queues(&topic, &route, perm::READ)) {
-        let (min, max) = reach(&call.cluster, &place, begin, end).await?;
-        let name = java::queue(&place.queue);
+    for broker_queue in java::queue_set(queues(&topic, &route, perm::READ)) {
+        let (min, max) = reach(&call.cluster, &broker_queue, begin, end).await?;
+        let name = java::queue(&broker_queue.queue);
         writeln!(call.out, "minOffset={min}, maxOffset={max}, {name}")?;
         let mut offset = min;
         while offset < max {
             let pulled = match call
                 .cluster
-                .pull(&place, offset, Pull { tags: &tags, ..Pull::default() })
+                .pull(&broker_queue, offset, Pull { tags: &tags, ..Pull::default() })
                 .await
             {
                 Ok(pulled) => pulled,
@@ -112,7 +112,7 @@ pub(super) async fn print(call: &mut Call<'_>) -> Result<(), Failure> {
             match pulled.status {
                 Status::Found => {
                     for message in seen(pulled) {
-                        print_message(call, &message, &place.queue.broker_name, body)?;
+                        print_message(call, &message, &broker_queue.queue.broker_name, body)?;
                     }
                 }
                 Status::NoneMatched => {
@@ -136,7 +136,7 @@ pub(super) async fn print(call: &mut Call<'_>) -> Result<(), Failure> {
 }
 
 /// One queue of a topic by the name of its broker.
-async fn place(
+async fn broker_queue(
     cluster: &Cluster,
     topic: &str,
     broker: &str,
@@ -153,7 +153,7 @@ async fn place(
 }
 
 pub(super) async fn print_queue(call: &mut Call<'_>) -> Result<(), Failure> {
-    let place = place(
+    let broker_queue = broker_queue(
         &call.cluster,
         &call.need("t"),
         &call.need("a"),
@@ -161,13 +161,15 @@ pub(super) async fn print_queue(call: &mut Call<'_>) -> Result<(), Failure> {
     )
     .await?;
     let (begin, end) = (time(call, "b")?, time(call, "e")?);
-    let (mut offset, max) = reach(&call.cluster, &place, begin, end).await?;
+    let (mut offset, max) = reach(&call.cluster, &broker_queue, begin, end).await?;
     let tags = call.get("s").unwrap_or_else(|| "*".to_owned());
     let [print, body, count] = ["p", "d", "f"].map(|name| call.truth(name).unwrap_or(false));
     let mut counts = BTreeMap::<String, u64>::new();
     while offset < max {
-        let pulled =
-            call.cluster.pull(&place, offset, Pull { tags: &tags, ..Pull::default() }).await?;
+        let pulled = call
+            .cluster
+            .pull(&broker_queue, offset, Pull { tags: &tags, ..Pull::default() })
+            .await?;
         if pulled.status != Status::Found || pulled.next <= offset {
             break;
         }
@@ -177,7 +179,7 @@ pub(super) async fn print_queue(call: &mut Call<'_>) -> Result<(), Failure> {
                 *counts.entry(tag.to_owned()).or_default() += 1;
             }
             if print {
-                print_message(call, &message, &place.queue.broker_name, body)?;
+                print_message(call, &message, &broker_queue.queue.broker_name, body)?;
             }
         }
     }
@@ -200,11 +202,15 @@ pub(super) async fn consume(call: &mut Call<'_>) -> Result<(), Failure> {
     let (begin, end) =
         (time(call, "s")?.filter(|it| *it > 0), time(call, "e")?.filter(|it| *it > 0));
     if let (Some(broker), Some(queue_id)) = (call.get("b"), call.number("i")?) {
-        let place = place(&call.cluster, &topic, &broker, queue_id).await?;
+        let broker_queue = broker_queue(&call.cluster, &topic, &broker, queue_id).await?;
         let from: i64 = call.number("o")?.unwrap_or(0);
-        let (min, mut max) = reach(&call.cluster, &place, begin, end).await?;
+        let (min, mut max) = reach(&call.cluster, &broker_queue, begin, end).await?;
         if from > max {
-            writeln!(call.out, "{} no matched msg, offset={from}", java::queue(&place.queue))?;
+            writeln!(
+                call.out,
+                "{} no matched msg, offset={from}",
+                java::queue(&broker_queue.queue)
+            )?;
             return Ok(());
         }
         let min = min.max(from);
@@ -212,26 +218,26 @@ pub(super) async fn consume(call: &mut Call<'_>) -> Result<(), Failure> {
             writeln!(call.out, "The oldler {left} message will be provided")?;
             max = min + left - 1;
         }
-        return consume_queue(call, &place, &group, min, max).await;
+        return consume_queue(call, &broker_queue, &group, min, max).await;
     }
     let route = call.cluster.route(&topic).await?;
-    for place in java::queue_set(queues(&topic, &route, perm::READ)) {
+    for broker_queue in java::queue_set(queues(&topic, &route, perm::READ)) {
         if left == 0 {
             return Ok(());
         }
-        let (min, mut max) = reach(&call.cluster, &place, begin, end).await?;
+        let (min, mut max) = reach(&call.cluster, &broker_queue, begin, end).await?;
         if max - min > left {
             writeln!(
                 call.out,
                 "The older {left} message of the {} queue will be provided",
-                place.queue.queue_id
+                broker_queue.queue.queue_id
             )?;
             max = min + left - 1;
             left = 0;
         } else {
             left = left - (max - min) - 1;
         }
-        consume_queue(call, &place, &group, min, max).await?;
+        consume_queue(call, &broker_queue, &group, min, max).await?;
     }
     Ok(())
 }
@@ -256,18 +262,18 @@ fn misuse(call: &Call<'_>, count: i64) -> Result<Option<&'static str>, Failure> 
 
 async fn consume_queue(
     call: &mut Call<'_>,
-    place: &BrokerQueue,
+    broker_queue: &BrokerQueue,
     group: &str,
     min: i64,
     max: i64,
 ) -> Result<(), Failure> {
-    let name = java::queue(&place.queue);
+    let name = java::queue(&broker_queue.queue);
     let mut offset = min;
     while offset <= max {
         let messages = i32::try_from(max - offset + 1).unwrap_or(MESSAGES);
         let pulled = match call
             .cluster
-            .pull(place, offset, Pull { group, messages, ..Pull::default() })
+            .pull(broker_queue, offset, Pull { group, messages, ..Pull::default() })
             .await
         {
             Ok(pulled) => pulled,
@@ -279,7 +285,7 @@ async fn consume_queue(
             Status::Found => {
                 writeln!(call.out, "Consume ok")?;
                 for message in seen(pulled) {
-                    print_message(call, &message, &place.queue.broker_name, true)?;
+                    print_message(call, &message, &broker_queue.queue.broker_name, true)?;
                 }
             }
             Status::NoneMatched => {

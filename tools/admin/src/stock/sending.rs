@@ -16,7 +16,7 @@ use crate::publish::{self, Sent};
 /// Sends one message after the other, to the queues of a topic in turns.
 struct Sender<'c> {
     cluster: &'c Cluster,
-    places: Vec<BrokerQueue>,
+    broker_queues: Vec<BrokerQueue>,
     next: usize,
     ids: protocol::id::UniqueIds,
 }
@@ -24,11 +24,11 @@ struct Sender<'c> {
 impl<'c> Sender<'c> {
     async fn new(cluster: &'c Cluster, topic: &str) -> Result<Self, Failure> {
         let route = cluster.route_for_sending(topic).await?;
-        let places = queues(topic, &route.0, perm::WRITE);
-        if places.is_empty() {
+        let broker_queues = queues(topic, &route.0, perm::WRITE);
+        if broker_queues.is_empty() {
             return Err(super::call::plain(format!("No route info of this topic: {topic}")));
         }
-        Ok(Self { cluster, places, next: 0, ids: publish::ids(clock::now_ms()) })
+        Ok(Self { cluster, broker_queues, next: 0, ids: publish::ids(clock::now_ms()) })
     }
 
     async fn send(
@@ -36,7 +36,7 @@ impl<'c> Sender<'c> {
         own: &[(&str, &str)],
         body: &[u8],
     ) -> Result<(BrokerQueue, String, Sent), Failure> {
-        let place = self.places[self.next % self.places.len()].clone();
+        let broker_queue = self.broker_queues[self.next % self.broker_queues.len()].clone();
         self.next += 1;
         let now = clock::now_ms();
         let id = self.ids.next(now).encode();
@@ -44,17 +44,17 @@ impl<'c> Sender<'c> {
             properties::encode(own.iter().copied().filter(|(_, value)| !value.is_empty()));
         properties::append(&mut stored, name::UNIQ_KEY, id.as_bytes());
         properties::append(&mut stored, name::WAIT_STORE_MSG_OK, b"true");
-        let sent = publish::send(self.cluster, &place, &stored, body, now).await?;
-        Ok((place, id, sent))
+        let sent = publish::send(self.cluster, &broker_queue, &stored, body, now).await?;
+        Ok((broker_queue, id, sent))
     }
 }
 
-fn text(place: &BrokerQueue, id: &str, sent: &Sent) -> String {
+fn text(broker_queue: &BrokerQueue, id: &str, sent: &Sent) -> String {
     format!(
         "SendResult [sendStatus={}, msgId={id}, offsetMsgId={}, messageQueue={}, queueOffset={}, recallHandle={}]",
         sent.status,
         sent.reply.msg_id,
-        java::queue(&place.queue),
+        java::queue(&broker_queue.queue),
         sent.reply.queue_offset,
         java::or_null(sent.reply.recall_handle.as_ref()),
     )
@@ -68,19 +68,21 @@ pub(super) async fn one(call: &mut Call<'_>) -> Result<(), Failure> {
     }
     let mut sender = Sender::new(&call.cluster, &topic).await?;
     if let (Some(broker), Some(queue_id)) = (call.get("b"), call.number::<i32>("i")?) {
-        sender.places.retain(|it| it.queue.broker_name == broker && it.queue.queue_id == queue_id);
-        if sender.places.is_empty() {
+        sender
+            .broker_queues
+            .retain(|it| it.queue.broker_name == broker && it.queue.queue_id == queue_id);
+        if sender.broker_queues.is_empty() {
             return Err(super::call::plain(format!("The broker[{broker}] not exist")));
         }
     }
     let (key, tag) = (call.get("k").unwrap_or_default(), call.get("c").unwrap_or_default());
-    let (place, id, sent) =
+    let (broker_queue, id, sent) =
         sender.send(&[(name::KEYS, &key), (name::TAGS, &tag)], body.as_bytes()).await?;
     writeln!(call.out, "{:<32}  {:<4}  {:<20}    #MsgId", "#Broker Name", "#QID", "#Send Result")?;
     writeln!(
         call.out,
         "{:<32}  {:<4}  {:<20}    {id}",
-        place.queue.broker_name, sent.reply.queue_id, sent.status
+        broker_queue.queue.broker_name, sent.reply.queue_id, sent.status
     )?;
     Ok(())
 }
@@ -91,9 +93,9 @@ pub(super) async fn again(cluster: &Cluster, message: &Message) -> Result<String
         !properties::is_reserved(key) || matches!(key.as_str(), name::KEYS | name::TAGS)
     });
     let own: Vec<_> = own.map(|(key, value)| (key.as_str(), value.as_str())).collect();
-    let (place, id, sent) =
+    let (broker_queue, id, sent) =
         Sender::new(cluster, &message.topic).await?.send(&own, &message.body).await?;
-    Ok(text(&place, &id, &sent))
+    Ok(text(&broker_queue, &id, &sent))
 }
 
 pub(super) async fn status(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -106,12 +108,12 @@ pub(super) async fn status(call: &mut Call<'_>) -> Result<(), Failure> {
     sender.send(&[], b"hello jodiehello jodie").await?;
     for _ in 0..count {
         let started = clock::instant();
-        let (place, id, sent) = sender.send(&[], body.as_bytes()).await?;
+        let (broker_queue, id, sent) = sender.send(&[], body.as_bytes()).await?;
         writeln!(
             call.out,
             "rt={}ms, SendResult={}",
             started.elapsed().as_millis(),
-            text(&place, &id, &sent)
+            text(&broker_queue, &id, &sent)
         )?;
     }
     Ok(())
@@ -133,7 +135,7 @@ pub(super) async fn check(call: &mut Call<'_>) -> Result<(), Failure> {
     writeln!(call.out, "{:<32}  {:<4}  {:<20}    #RT", "#Broker Name", "#QID", "#Send Result")?;
     let mut times = Vec::new();
     for _ in 0..amount {
-        let queue = sender.places[sender.next % sender.places.len()].queue.clone();
+        let queue = sender.broker_queues[sender.next % sender.broker_queues.len()].queue.clone();
         let started = clock::instant();
         let sent = sender.send(&[], &body).await.is_ok();
         times.push(started.elapsed());

@@ -5,8 +5,8 @@
 
 use super::call::{Call, Command};
 use super::{
-    access, brokers, clients, clusters, cold, controllers, exports, fixed, groups, lite, messages,
-    nameservers, offsets, reading, replicas, sending, topics,
+    access, brokers, clients, clusters, cold, controllers, exports, groups, lite, messages,
+    nameservers, offsets, reading, replicas, sending, static_topics, topics,
 };
 use crate::failure::Failure;
 
@@ -143,9 +143,9 @@ commands! {
     consumeMessage ConsumeMessageCommand "t!topic b:brokerName i:queueId o:offset g:consumerGroup s:beginTimestamp e:endTimestamp c:MessageNumber"
         "Read messages from a topic or queue" => reading::consume;
     updateStaticTopic UpdateStaticTopicSubCommand "c:clusters b:brokers t!topic qn!totalQueueNum mf:mapFile fr:forceReplace"
-        "Make a static topic, or give it more queues" => fixed::update;
+        "Make a static topic, or give it more queues" => static_topics::update;
     remappingStaticTopic RemappingStaticTopicSubCommand "c:clusters b:brokers t!topic mf:mapFile fr:forceReplace"
-        "Move the queues of a static topic to other brokers" => fixed::remap;
+        "Move the queues of a static topic to other brokers" => static_topics::remap;
     exportMetadata ExportMetadataCommand "c:clusterName b:brokerAddr f:filePath t-topic g-subscriptionGroup s-specialTopic"
         "Write topics and groups into a file" => exports::metadata;
     exportConfigs ExportConfigsCommand "c!clusterName f:filePath"

@@ -373,7 +373,7 @@ pub(super) async fn allocate(call: &mut Call<'_>) -> Result<(), Failure> {
     let route = call.cluster.route(&topic).await?;
     let queues: Vec<_> = java::queue_set(queues(&topic, &route, perm::READ))
         .into_iter()
-        .map(|place| place.queue)
+        .map(|broker_queue| broker_queue.queue)
         .collect();
     let ips = call.need("i");
     let ips: Vec<&str> = ips.split(',').collect();
