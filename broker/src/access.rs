@@ -10,7 +10,7 @@ pub mod resources;
 use std::net::IpAddr;
 
 use auth::signature;
-use auth::{Action, Mode, Named, Principal, Wrong};
+use auth::{Action, Mode, Named, Principal, Whitelist, Wrong};
 use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::unsigned;
@@ -25,21 +25,17 @@ pub struct Guard {
     pub authenticates: bool,
     pub authorizes: bool,
     /// Codes that anybody may send, and that every user may.
-    unsigned: Vec<i32>,
-    allowed: Vec<i32>,
+    unsigned: Whitelist,
+    allowed: Whitelist,
 }
 
 impl Guard {
     pub fn new(config: &Config) -> Self {
-        let codes = |key: &str| {
-            let codes = config.values[key].split(',');
-            codes.filter_map(|code| code.trim().parse().ok()).collect()
-        };
         Self {
             authenticates: config.authenticates,
             authorizes: config.authorizes,
-            unsigned: codes("authenticationWhitelist"),
-            allowed: codes("authorizationWhitelist"),
+            unsigned: config.authentication_whitelist.clone(),
+            allowed: config.authorization_whitelist.clone(),
         }
     }
 
@@ -54,7 +50,7 @@ impl Guard {
     ) -> bool {
         config.mode == Mode::Permissive
             && !row.always_signed
-            && !self.unsigned.contains(&request.code)
+            && !self.unsigned.has(request.code)
             && unsigned::is_of_nobody(&users.access(), request)
     }
 
@@ -67,13 +63,13 @@ impl Guard {
         request: &Command<'_>,
         row: &Request,
     ) -> Result<Option<Principal>, Refusal> {
-        if !self.authenticates || self.unsigned.contains(&request.code) {
+        if !self.authenticates || self.unsigned.has(request.code) {
             return Ok(None);
         }
         let claim = signature::of_request(request).map_err(unproven)?;
         let access = users.access();
         let principal = access.authenticate(&claim).map_err(unproven)?;
-        if self.authorizes && !principal.is_super() && !self.allowed.contains(&request.code) {
+        if self.authorizes && !principal.is_super() && !self.allowed.has(request.code) {
             let check = |named: Named<'_>, any: &[Action]| {
                 let allowed = access.authorize(&principal, named, any, source);
                 allowed.map_err(|denied| Refusal::new(ReplyCode::NoPermission, denied.to_string()))

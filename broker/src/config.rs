@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::quota::Quotas;
-use auth::{Credentials, MODE, Mode, ONE_SWITCH};
+use auth::{Credentials, MODE, Mode, ONE_SWITCH, Whitelist};
 use machine::atomic_file;
 use remoting::settings;
 use remoting::tls;
@@ -131,6 +131,9 @@ pub struct Config {
     /// Requests have to be signed by a user; and the user has to be allowed to send them.
     pub authenticates: bool,
     pub authorizes: bool,
+    /// Codes that anybody may send; and codes that every user may.
+    pub authentication_whitelist: Whitelist,
+    pub authorization_whitelist: Whitelist,
     /// Where requests have to be signed, what becomes of those that are not.
     pub mode: Mode,
     /// Somebody has said whether requests have to be signed.
@@ -526,6 +529,8 @@ impl Config {
             tls: tls::Settings { client_enabled: read.flag("useTLS")?, ..Default::default() },
             authenticates: read.flag("authenticationEnabled")?,
             authorizes: read.authorizes()?,
+            authentication_whitelist: Whitelist::read(&values[Whitelist::AUTHENTICATION]),
+            authorization_whitelist: Whitelist::read(&values[Whitelist::AUTHORIZATION]),
             mode: Mode::named(&values[MODE])
                 .ok_or_else(|| read.bad(MODE, "enforcing or permissive"))?,
             access_is_decided: false,

@@ -42,7 +42,7 @@ impl Guard {
         source: IpAddr,
     ) -> Option<Result<(), Refusal>> {
         let is_for_route = request.code == RequestCode::GetRouteInfo.to_wire();
-        if is_for_route && server.config.load().has_open_routes() {
+        if is_for_route && server.config.load().has_open_routes {
             return Some(Ok(()));
         }
         let is_signed = signature::signer(request).is_some();

@@ -6,18 +6,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use auth::Whitelist;
 use protocol::java_properties;
+use protocol::request::RequestCode;
 use remoting::settings::Kind::{Flag, Int, Long, Text};
 use remoting::settings::{self, Accepted, Problem, Problems, Setting};
 use remoting::tls;
 
-/// Request codes that need no signature, as at a broker. Here only that for routes counts.
-pub const WHITELIST: &str = "authenticationWhitelist";
-
 /// Every key of a stock nameserver's configuration file.
 #[rustfmt::skip]
 pub static KEYS: &[Setting] = &[
-    Setting::new(WHITELIST, Text, "").unset(),
+    Setting::new(Whitelist::AUTHENTICATION, Text, "").unset(),
     Setting::new("bindAddress", Text, "127.0.0.1"),
     Setting::new("configBlackList", Text, "configBlackList;configStorePath;kvConfigPath"),
     Setting::new("configStorePath", Text, "").unset(),
@@ -86,8 +85,13 @@ pub static KEYS: &[Setting] = &[
 const PROTECTED: &[&str] = &["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
 
 /// Keys that are looked at once, when the process starts.
-const START_ONLY: &[&str] =
-    &[WHITELIST, "bindAddress", "enableControllerInNamesrv", "listenPort", "useTLS"];
+const START_ONLY: &[&str] = &[
+    Whitelist::AUTHENTICATION,
+    "bindAddress",
+    "enableControllerInNamesrv",
+    "listenPort",
+    "useTLS",
+];
 
 /// How a nameserver is to behave.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,6 +117,9 @@ pub struct Config {
     pub tls: tls::Settings,
     /// Whether callers are asked who they are, by the users of which brokers.
     pub access: auth::Settings,
+    /// Anybody may ask for routes: the admin tool and the pull consumer of the Go client do not sign that. It is the
+    /// only code of `authenticationWhitelist` that counts here.
+    pub has_open_routes: bool,
     /// The controller in this process, if there is one.
     pub controller: Option<controller::config::Config>,
 }
@@ -290,13 +297,6 @@ impl Config {
         self
     }
 
-    /// Whether anybody may ask for routes: the admin tool and the pull consumer of the Go client do not sign that.
-    pub(crate) fn has_open_routes(&self) -> bool {
-        let routes = protocol::request::RequestCode::GetRouteInfo.to_wire();
-        let mut codes = self.values.get(WHITELIST).into_iter().flat_map(|it| it.split(','));
-        codes.any(|code| code.trim().parse() == Ok(routes))
-    }
-
     /// All keys and values, sorted.
     pub fn text(&self) -> String {
         java_properties::write(self.values.iter().map(|(key, value)| (*key, value.as_str())))
@@ -332,6 +332,9 @@ impl Config {
                 ..Default::default()
             },
             access: auth::Settings::default(),
+            has_open_routes: values.get(Whitelist::AUTHENTICATION).is_some_and(|codes| {
+                Whitelist::read(codes).has(RequestCode::GetRouteInfo.to_wire())
+            }),
             controller: None,
             values,
             changed: BTreeMap::new(),

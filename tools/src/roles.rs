@@ -134,7 +134,7 @@ fn beside_broker(
         of_proxy.fall_back("bindAddress", bind.to_string());
         of_proxy.fall_back("eventFileDirectory", args.data.join("events").display().to_string());
     }
-    of_nameserver.inherit(nameserver::config::WHITELIST, given);
+    of_nameserver.inherit(auth::Whitelist::AUTHENTICATION, given);
     of_nameserver.inherit("listener.", given);
     of_proxy.inherit("listener.", given);
     // gRPC clients encrypt by default, also where the broker does not.

@@ -13,6 +13,7 @@ mod secret;
 mod settings;
 pub mod signature;
 mod user;
+mod whitelist;
 
 pub use access::{Access, Denied};
 pub use credentials::{Credentials, is_sealed};
@@ -24,3 +25,4 @@ pub use secret::{Seal, SealError, Secret};
 pub use settings::{Asks, MODE, Mode, ONE_SWITCH, Refused, Settings};
 pub use signature::{Claim, Wrong};
 pub use user::{NAME_BYTES_MAX, User, UserInfo, UserStatus, UserType};
+pub use whitelist::Whitelist;
