@@ -187,7 +187,7 @@ async fn what_an_operator_changed_is_there_after_a_restart() {
     );
     let refused = stage.call(change("autoCreateTopicEnabled=true")).await;
     assert_eq!(refused.code, ReplyCode::InvalidParameter.to_wire());
-    assert_eq!(stage.running.broker.store.retention().reserved_ms, 48 * 3_600_000);
+    assert_eq!(stage.broker.store.retention().reserved_ms, 48 * 3_600_000);
     let topic = |topic: &str| Fields::default().with("topic", topic);
     let made = topic("made")
         .with("defaultTopic", "TBW102")
@@ -201,15 +201,15 @@ async fn what_an_operator_changed_is_there_after_a_restart() {
     assert_eq!(stage.call(request(215, topic("still_serves"), b"")).await.code, 0);
 
     let stage = Stage::on(stage.end().await).await;
-    let config = stage.running.broker.config.load_full();
+    let config = stage.broker.config.load_full();
     assert!(!config.auto_create_topic);
-    assert_eq!(stage.running.broker.store.retention().reserved_ms, 48 * 3_600_000);
+    assert_eq!(stage.broker.store.retention().reserved_ms, 48 * 3_600_000);
     let made = stage.call(request(351, topic("made"), b"")).await;
     assert!(String::from_utf8_lossy(&made.body).contains("\"message.type\":\"FIFO\""));
     let gone = stage.call(request(351, topic("still_serves"), b"")).await;
     assert_eq!(gone.code, ReplyCode::TopicNotExist.to_wire());
-    let queue = stage.running.broker.store.find_queue("still_serves", 0);
-    assert_eq!(queue.map_or(0, |queue| stage.running.broker.store.max_offset(queue)), 0);
+    let queue = stage.broker.store.find_queue("still_serves", 0);
+    assert_eq!(queue.map_or(0, |queue| stage.broker.store.max_offset(queue)), 0);
     stage.end().await;
 }
 
@@ -235,7 +235,7 @@ async fn what_a_stock_broker_wrote_to_the_files_in_between_wins_over_the_log() {
         let told = stage.call(request(14, key().with("queueId", "0"), b"")).await;
         assert_eq!(told.fields.get("offset"), Some("2"));
         // Files that nobody else wrote do not win.
-        assert!(stage.running.broker.state.topics.get("still_serves").is_some());
+        assert!(stage.broker.state.topics.get("still_serves").is_some());
         folder = stage.end().await;
     }
 }
@@ -254,7 +254,7 @@ async fn who_waits_for_messages_is_sent_back_by_a_reset_meanwhile() {
     pull.suspend_timeout_millis = 20_000;
     pull.sys_flag |= 2; // It may wait.
     let (pulled, ()) = tokio::join!(stage.call(Command::request(11, &pull)), async {
-        while stage.running.broker.waiting_pulls.count() == 0 {
+        while stage.broker.waiting_pulls.count() == 0 {
             tokio::task::yield_now().await;
         }
         let reset = Fields::default()
@@ -278,7 +278,7 @@ async fn a_group_that_broadcasts_is_found_by_the_route_of_its_retries() {
         "messageModel":"BROADCASTING","consumeFromWhere":"CONSUME_FROM_LAST_OFFSET","subscriptionDataSet":[]}],
         "producerDataSet":[]}"#;
     assert_eq!(stage.call(request(34, Fields::default(), beat)).await.code, 0);
-    assert!(stage.running.broker.state.topics.get("%RETRY%loud").is_some());
+    assert!(stage.broker.state.topics.get("%RETRY%loud").is_some());
     stage.end().await;
 }
 
@@ -289,7 +289,7 @@ async fn a_retry_makes_the_group_it_is_for() {
     let send = Command::request(10, &Send::plain("p", "%RETRY%late", 0)).with_body("again");
     let sent = stage.call(send).await;
     assert_eq!(sent.code, 0, "{:?}", sent.remark);
-    assert!(stage.running.broker.state.groups.get("late").is_some());
+    assert!(stage.broker.state.groups.get("late").is_some());
     stage.end().await;
 }
 

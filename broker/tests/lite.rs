@@ -179,7 +179,7 @@ async fn a_light_queue_is_read_without_a_topic_by_a_group_that_nobody_made() {
     let waits = PullMessage { suspend_timeout_millis: 20_000, ..pull(2) };
     let waits = PullMessage { sys_flag: waits.sys_flag | 2, ..waits };
     let (pulled, ()) = tokio::join!(stage.call(Command::request(11, &waits)), async {
-        while stage.running.broker.waiting_pulls.count() == 0 {
+        while stage.broker.waiting_pulls.count() == 0 {
             tokio::task::yield_now().await;
         }
         stage.send("devices", "three", "INNER_MULTI_DISPATCH", "%LMQ%a").await;
@@ -190,7 +190,7 @@ async fn a_light_queue_is_read_without_a_topic_by_a_group_that_nobody_made() {
     let stage = stage.again().await;
     let committed = stage.call(request(14, group(), b"")).await;
     assert_eq!(committed.fields.get("offset"), Some("3"));
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     assert!(broker.state.topics.made("%LMQ%a").is_none());
     assert!(broker.state.groups.get("%LMQ%device").is_none());
     stage.end().await;
@@ -261,7 +261,7 @@ async fn a_client_gets_what_comes_to_its_lite_topics_in_order_and_once() {
         stage.call(request(215, Fields::default().with("topic", PARENT), b"")).await.code,
         0
     );
-    let store = &stage.running.broker.store;
+    let store = &stage.broker.store;
     let queue = store.find_queue(&light::lite_queue(PARENT, "s1"), 0).unwrap();
     assert_eq!(store.max_offset(queue), 0);
     stage.end().await;

@@ -104,7 +104,7 @@ async fn a_batch_is_taken_apart_where_topic_or_client_do_not_know_better() {
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
         assert_eq!(field(&sent, "msgId").split(',').count(), 3);
         assert_eq!(field(&sent, "batchUniqId"), "");
-        let broker = &stage.running.broker;
+        let broker = &stage.broker;
         let queue = broker.store.find_queue(topic, 0).unwrap();
         let (_, units) = broker.store.units(queue, 0, 3).unwrap();
         let stored: u64 = units.iter().map(|unit| u64::from(unit.size)).sum();

@@ -387,3 +387,11 @@ pub fn workspace() -> &'static Path {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().expect("integration-tests lies in the workspace")
 }
+
+/// The folders of the crates of the workspace, relative to [`workspace`].
+pub fn crate_folders() -> Result<Vec<String>> {
+    let manifest = fs::read_to_string(workspace().join("Cargo.toml"))?;
+    let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
+    let (members, _) = members.context("Cargo.toml lists no members")?;
+    Ok(members.split('"').skip(1).step_by(2).map(str::to_owned).collect())
+}

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use broker::config::OUR_DEFAULTS;
-use integration_tests::cluster::workspace;
+use integration_tests::cluster::{crate_folders, workspace};
 
 /// What follows it in `docs/configuration.md` is written by this test.
 const GENERATED: &str =
@@ -60,9 +60,8 @@ fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {
 
 #[test]
 fn every_relative_link_leads_to_a_file() {
-    let manifest = std::fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
-    let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
-    let folders = members.split('"').skip(1).step_by(2).chain([".", "docs", "deploy"]);
+    let folders =
+        crate_folders().unwrap().into_iter().chain([".", "docs", "deploy"].map(str::to_owned));
     let pages = folders.flat_map(|folder| markdown(&workspace().join(folder)));
     let mut missing = Vec::new();
     for page in pages {

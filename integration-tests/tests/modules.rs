@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use integration_tests::cluster::workspace;
+use integration_tests::cluster::{crate_folders, workspace};
 
 /// Files of a crate that may import each other.
 const CIRCLE_MAX: usize = 3;
@@ -14,10 +14,8 @@ type Modules = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn few_files_import_each_other() {
-    let manifest = std::fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
-    let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
-    for folder in members.split('"').skip(1).step_by(2) {
-        let modules = modules(&workspace().join(folder).join("src"));
+    for folder in crate_folders().unwrap() {
+        let modules = modules(&workspace().join(&folder).join("src"));
         assert!(!modules.is_empty(), "no file of {folder} was found");
         for name in modules.keys() {
             let circle = circle(&modules, name);

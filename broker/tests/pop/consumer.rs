@@ -1,5 +1,7 @@
 //! What a remoting client does to send, pop and acknowledge.
 
+#![allow(dead_code, reason = "each test file uses a part")]
+
 use std::collections::BTreeMap;
 
 use protocol::fields::Fields;
@@ -57,6 +59,11 @@ impl Stage {
     }
 
     pub(crate) async fn send(&self, queue_id: i32, body: &str, tag: &str) {
+        let sent = self.send_raw(queue_id, body, tag).await;
+        assert_eq!(sent.code, 0, "{:?}", sent.remark);
+    }
+
+    pub(crate) async fn send_raw(&self, queue_id: i32, body: &str, tag: &str) -> Command<'static> {
         let fields = Fields::default()
             .with("producerGroup", "p")
             .with("topic", TOPIC)
@@ -67,8 +74,7 @@ impl Stage {
             .with("bornTimestamp", "1")
             .with("flag", "0")
             .with("properties", format!("TAGS\u{1}{tag}"));
-        let sent = self.call(request(10, fields, body.as_bytes())).await;
-        assert_eq!(sent.code, 0, "{:?}", sent.remark);
+        self.call(request(10, fields, body.as_bytes())).await
     }
 
     pub(crate) async fn send_all(&self, queue_id: i32, bodies: impl IntoIterator<Item = String>) {
@@ -79,7 +85,7 @@ impl Stage {
 
     /// Messages that nobody wants.
     pub(crate) fn fill(&self, queue: store::QueueRef, count: usize, body: &[u8]) {
-        let broker = &self.running.broker;
+        let broker = &self.broker;
         let host = broker.store_host;
         let message = store::NewMessage::plain(host, 0, body);
         let together = (4 << 20) / body.len().max(4096);

@@ -51,15 +51,12 @@ async fn a_group_that_pops_has_an_offset_from_the_first_pop_on() {
     stage.topic(2).await;
     stage.send_all(0, (0..3).map(|at| at.to_string())).await;
     assert_eq!(stage.pop(&pop_request()).await.len(), 3);
-    let of = || stage.running.broker.state.offsets.of_topic(GROUP, TOPIC);
+    let of = || stage.broker.state.offsets.of_topic(GROUP, TOPIC);
     assert_eq!(of(), BTreeMap::from([(0, 0), (1, 0)]), "what is held is not consumed");
     let delete = Fields::default().with("groupName", GROUP).with("cleanOffset", "true");
     assert_eq!(stage.call(request(207, delete, b"")).await.code, 0);
     assert!(of().is_empty());
-    assert!(
-        stage.running.broker.state.pops.find(GROUP, TOPIC).is_none(),
-        "and the ledgers go, too"
-    );
+    assert!(stage.broker.state.pops.find(GROUP, TOPIC).is_none(), "and the ledgers go, too");
     stage.end().await;
 }
 
@@ -178,7 +175,7 @@ async fn waiting(stage: &Stage) -> u32 {
 async fn as_many_wait_for_each_queue_as_the_configuration_says() {
     let stage = Stage::new().await;
     stage.topic(2).await;
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     let few = [("popPollingSize".to_owned(), "1".to_owned())];
     broker.config.store(broker.config.load().updated(few).unwrap().into());
     let poll = |queue_id| PopMessage { queue_id, poll_time: 20_000, ..pop_request() };
@@ -242,7 +239,7 @@ async fn who_waits_gets_the_one_message_it_wants_of_a_backlog() {
     let stage = Stage::new().await;
     stage.topic(1).await;
     stage.send(0, "first", "b").await;
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     let queue = broker.store.find_queue(TOPIC, 0).unwrap();
     // More than some looks go through, in batches to make it quick.
     stage.fill(queue, 20_000, b"filler");
@@ -256,7 +253,7 @@ async fn who_waits_gets_the_one_message_it_wants_of_a_backlog() {
 async fn retention_takes_no_more_of_what_is_held_than_it_deletes() {
     let stage = Stage::new().await;
     stage.topic(2).await;
-    let broker = stage.running.broker.clone();
+    let broker = stage.broker.clone();
     let topic = broker.state.topics.get(TOPIC).unwrap();
     stage.send(0, "old", "t").await;
     // The log goes on in another file.
@@ -376,7 +373,7 @@ async fn after_the_last_attempt_a_message_goes_to_the_dead_letters() {
     }
     let dead = PopMessage { topic: format!("%DLQ%{GROUP}"), ..pop_request() };
     let wait = PopMessage { poll_time: 500, ..wait };
-    while stage.running.broker.state.topics.get(&dead.topic).is_none() {
+    while stage.broker.state.topics.get(&dead.topic).is_none() {
         assert!(stage.pop(&wait).await.is_empty());
     }
     let dead = PopMessage { consumer_group: "undertaker".to_owned(), poll_time: 20_000, ..dead };
@@ -483,8 +480,8 @@ async fn what_was_given_back_while_pulling_is_popped() {
     stage.topic(1).await;
     stage.send_all(0, ["back".to_owned()]).await;
     let got = stage.pop(&pop_request()).await;
-    let record = stage.running.broker.store.find_queue(TOPIC, 0).unwrap();
-    let (_, units) = stage.running.broker.store.units(record, 0, 1).unwrap();
+    let record = stage.broker.store.find_queue(TOPIC, 0).unwrap();
+    let (_, units) = stage.broker.store.units(record, 0, 1).unwrap();
     assert_eq!(stage.ack(&got[0]).await, 0);
     let back = Fields::default()
         .with("group", GROUP)
@@ -494,7 +491,7 @@ async fn what_was_given_back_while_pulling_is_popped() {
     let reply = stage.call(request(36, back, b"")).await;
     assert_eq!(reply.code, 0, "{:?}", reply.remark);
     let wait = PopMessage { poll_time: 30_000, invisible_time: 300, ..pop_request() };
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     let committed = || broker.state.offsets.committed(GROUP, &format!("%RETRY%{GROUP}"), 0);
     for times in 1..3 {
         let got = stage.pop(&wait).await;
@@ -528,7 +525,7 @@ async fn what_was_given_back_is_not_popped_while_a_member_pulls_it() {
          \"producerDataSet\":[]}}"
     );
     assert_eq!(stage.call(request(34, Fields::default(), beat.as_bytes())).await.code, 0);
-    let store = &stage.running.broker.store;
+    let store = &stage.broker.store;
     let (_, units) = store.units(store.find_queue(TOPIC, 0).unwrap(), 0, 1).unwrap();
     let back = Fields::default()
         .with("group", GROUP)
@@ -749,7 +746,7 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
         let stage = Stage::new().await;
         stage.topic(1).await;
         stage.send_all(0, (0..COUNT).map(|at| at.to_string())).await;
-        let store = &stage.running.broker.store;
+        let store = &stage.broker.store;
         let before = store.appended_position();
         let pop = PopMessage { max_msg_nums: batch_size, ..pop_request() };
         for _ in 0..COUNT / batch_size as usize {
@@ -758,7 +755,7 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
             assert_eq!(stage.call(request(200_151, Fields::default(), &body)).await.code, 0);
         }
         assert_eq!(stage.committed(0).await, COUNT as i64);
-        let broker = stage.running.broker.clone();
+        let broker = stage.broker.clone();
         broker.state.pops.write(&broker.store, remoting::clock::now_ms(), true).unwrap();
         let bytes = (store.appended_position() - before) as f64 / COUNT as f64;
         println!("in batches of {batch_size}: {bytes:.2} bytes of log a message");

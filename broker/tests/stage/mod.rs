@@ -1,23 +1,35 @@
 //! A running broker on a folder of its own, and a way to ask it. Each test file adds what it asks.
 
+#![allow(dead_code, reason = "each test file uses a part")]
+
+use std::sync::Arc;
 use std::time::Duration;
 
+use broker::broker::Broker;
 use broker::config::Config;
 use broker::process::{self, Running};
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
+use remoting::inside::Inside;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
+use store::{Disk, Store};
 use tempfile::TempDir;
 
 const WAIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Stage {
-    pub(crate) running: Running,
+    pub(crate) broker: Arc<Broker>,
     pub(crate) folder: TempDir,
-    pool: Pool,
+    link: Link,
     shutdown: Shutdown,
+}
+
+#[expect(clippy::large_enum_variant, reason = "a test has one")]
+enum Link {
+    Socket(Running, Pool),
+    Inside(Inside),
 }
 
 impl Stage {
@@ -30,23 +42,33 @@ impl Stage {
     }
 
     pub(crate) async fn with(folder: TempDir, more: &[(&str, &str)]) -> Self {
-        let root = folder.path().to_str().unwrap().to_owned();
-        let settings = [
-            ("storePathRootDir", root.as_str()),
-            ("listenPort", "0"),
-            ("brokerName", "b-a"),
-            ("mappedFileSizeCommitLog", "16777216"),
-        ];
-        let given = settings.iter().chain(more);
-        let given = given.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let shutdown = Shutdown::new();
-        let running = process::start(Config::new(given).unwrap(), shutdown.clone()).await.unwrap();
-        Self { running, pool: Pool::new(shutdown.clone()), shutdown, folder }
+        let running = process::start(config(&folder, more), shutdown.clone()).await.unwrap();
+        let broker = running.broker.clone();
+        let link = Link::Socket(running, Pool::new(shutdown.clone()));
+        Self { broker, folder, link, shutdown }
+    }
+
+    /// A broker without a port and background tasks, on a disk of the test's making. It ends as if it were killed.
+    pub(crate) fn without_tasks(folder: TempDir, disk: Disk) -> Self {
+        let config = config(&folder, &[("mappedFileSizeCommitLog", "1048576")]);
+        let settings = store::Config { disk, maintenance: false, ..config.store_settings() };
+        let (store, shutdown) = (Store::open(settings).unwrap(), Shutdown::new());
+        let (pool, host) = (Pool::new(shutdown.clone()), ([127, 0, 0, 1], 10911).into());
+        let broker =
+            process::load::load(config, store, pool, host, shutdown.clone(), None).unwrap();
+        let link = Link::Inside(Inside::open(&broker, shutdown.clone()).0);
+        Self { broker, folder, link, shutdown }
     }
 
     pub(crate) async fn call(&self, request: Command<'static>) -> Command<'static> {
-        let (address, code) = (self.running.address.to_string(), request.code);
-        let answer = self.pool.call(&address, request, WAIT).await;
+        let code = request.code;
+        let answer = match &self.link {
+            Link::Socket(running, pool) => {
+                pool.call(&running.address.to_string(), request, WAIT).await
+            }
+            Link::Inside(inside) => inside.call(request, WAIT).await,
+        };
         let answer = answer.unwrap_or_else(|error| panic!("no answer to {code}: {error}"));
         let remark = answer.remark.as_deref().unwrap_or_default();
         assert!(!remark.contains("met a defect"), "request {code} met a defect");
@@ -54,10 +76,33 @@ impl Stage {
     }
 
     pub(crate) async fn end(self) -> TempDir {
-        self.shutdown.cancel();
-        self.running.finished().await.unwrap();
-        self.folder
+        let Self { broker, folder, link, shutdown } = self;
+        shutdown.cancel();
+        match link {
+            Link::Socket(running, _) => {
+                drop(broker);
+                running.finished().await.unwrap();
+            }
+            Link::Inside(inside) => {
+                drop(inside);
+                while Arc::strong_count(&broker) > 1 {
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        folder
     }
+}
+
+fn config(folder: &TempDir, more: &[(&str, &str)]) -> Config {
+    let settings = [
+        ("storePathRootDir", folder.path().to_str().unwrap()),
+        ("listenPort", "0"),
+        ("brokerName", "b-a"),
+        ("mappedFileSizeCommitLog", "16777216"),
+    ];
+    let given = settings.iter().chain(more);
+    Config::new(given.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))).unwrap()
 }
 
 pub(crate) fn request(code: i32, fields: Fields<'static>, body: &[u8]) -> Command<'static> {
