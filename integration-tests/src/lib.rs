@@ -9,3 +9,13 @@ pub mod scrape;
 pub mod stock;
 pub mod suites;
 pub mod wire;
+
+/// The Rust examples of the manual are compiled as doctests. The test `documents` checks that no page is missing.
+#[cfg(doctest)]
+mod manual {
+    #[doc = include_str!("../../docs/compacted-topics.md")]
+    struct CompactedTopics;
+
+    #[doc = include_str!("../../docs/timers.md")]
+    struct Timers;
+}

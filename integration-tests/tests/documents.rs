@@ -79,6 +79,19 @@ fn every_relative_link_leads_to_a_file() {
     assert!(missing.is_empty(), "links that lead nowhere: {missing:#?}");
 }
 
+#[test]
+fn every_page_with_rust_examples_is_a_doctest() {
+    let doctests = include_str!("../src/lib.rs");
+    for page in [".", "docs"].into_iter().flat_map(|it| markdown(&workspace().join(it))) {
+        let name = page.file_name().unwrap().to_str().unwrap();
+        let has_rust = std::fs::read_to_string(&page).unwrap().contains("```rust");
+        assert!(
+            !has_rust || doctests.contains(&format!("../../docs/{name}")),
+            "src/lib.rs lacks {name}"
+        );
+    }
+}
+
 fn markdown(folder: &Path) -> Vec<PathBuf> {
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()

@@ -127,6 +127,7 @@ mod tests {
     /// The arguments of each call of this program in the shell examples of a page.
     fn examples(page: &str) -> Vec<Vec<String>> {
         let page = page.replace("\\\n", " ").replace("; ferromq", "\nferromq").replace("PID", "1");
+        let page = page.replace("cargo run --release -- ", "ferromq ");
         let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
         let lines = blocks.flat_map(str::lines).filter(|line| line.contains("ferromq "));
         let mut calls = Vec::new();
