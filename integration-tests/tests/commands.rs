@@ -14,6 +14,10 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use integration_tests::cluster::{self, Process, Standalone, ferromq, until, workspace};
 use integration_tests::scrape;
+use integration_tests::wire::Wire;
+use protocol::body::{ConsumerData, HeartbeatData};
+use protocol::json::{self, Dialect};
+use protocol::request::RequestCode;
 use tempfile::TempDir;
 
 /// Lines that contain one of these are not run. A test of `tools/src/main.rs` checks their flags.
@@ -69,6 +73,10 @@ fn the_commands_of_the_manual_work() {
         for line in given.flat_map(|(_, script)| script.lines()) {
             terminal.run(line, None);
         }
+        let _member = steps
+            .iter()
+            .any(|step| step.line.contains("group members"))
+            .then(|| member(terminal.brokers[0], "billing"));
         steps.iter().for_each(|step| terminal.enter(step));
         terminal.close();
         run += steps.len();
@@ -98,6 +106,14 @@ fn steps(page: &str) -> Vec<Step> {
     steps
 }
 
+fn starts_server(arguments: &[&str]) -> bool {
+    match arguments {
+        // `ferromq broker list` is no server.
+        ["standalone" | "nameserver" | "broker" | "proxy", flag, ..] => flag.starts_with('-'),
+        others => others.is_empty(),
+    }
+}
+
 fn blocks<'p>(page: &'p str, language: &str) -> impl Iterator<Item = &'p str> {
     let fenced = page.split("```").skip(1).step_by(2);
     fenced.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
@@ -110,6 +126,8 @@ struct Terminal {
     /// The lines so far that set variables.
     exports: String,
     servers: Vec<Process>,
+    /// Those of a broker group, the master first.
+    brokers: Vec<SocketAddr>,
     /// Each `sub` that goes on reading, with the file that it prints into.
     readers: Vec<(Process, String)>,
     folder: TempDir,
@@ -125,6 +143,7 @@ impl Terminal {
             addresses,
             exports: String::new(),
             servers: Vec::new(),
+            brokers: Vec::new(),
             readers: Vec::new(),
             folder,
         };
@@ -178,9 +197,10 @@ impl Terminal {
         own.extend(with_users.then_some(("initAuthenticationUser", &*admin)));
         for name in ["first", "second"] {
             let settings = [&all[..], &own].concat();
-            let (process, _) =
+            let (process, address) =
                 cluster::broker(&data.join(name), &nameserver.to_string(), &settings).unwrap();
             self.servers.push(process);
+            self.brokers.push(address);
         }
         let (process, proxy) = cluster::proxy(nameserver, &all).unwrap();
         self.servers.push(process);
@@ -216,16 +236,21 @@ impl Terminal {
     }
 
     fn enter(&mut self, Step { line, error }: &Step) {
-        println!("  {line}");
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "#").collect();
         match words[..] {
             ["export" | "unset", ..] => self.exports += &format!("{line}\n"),
-            ["ferromq", "standalone" | "nameserver" | "broker" | "proxy", flag, ..]
-                if flag.starts_with('-') =>
-            {
+            ["ferromq", ref rest @ ..] if starts_server(rest) => {
                 let server = Process::start(self.shell(&format!("exec {line}"))).unwrap();
                 let ready = [" is ready", "broker ready", "proxy ready"];
                 server.line(|said| ready.iter().find(|it| said.contains(*it))).unwrap();
+                let said = server.said();
+                let has_fixed_port = |port| {
+                    said.contains(&format!(":{port} ")) || said.contains(&format!(":{port}\n"))
+                };
+                assert!(
+                    ![9876, 10911, 8080, 8081].into_iter().any(has_fixed_port),
+                    "{line}: {said}"
+                );
                 self.servers.push(server);
             }
             ["ferromq", "sub", ..] if !words.contains(&"--no-follow") => {
@@ -310,6 +335,19 @@ fn write_files(folder: &Path, page: &str) {
     for (name, text) in files {
         fs::write(folder.join(name), text).unwrap();
     }
+}
+
+/// A consumer that is connected for as long as this connection lasts.
+fn member(broker: SocketAddr, group: &str) -> Wire {
+    let consumer = ConsumerData { group_name: group.to_owned(), ..Default::default() };
+    let heartbeat = HeartbeatData {
+        client_id: "reader".to_owned(),
+        consumer_data_set: vec![consumer],
+        ..Default::default()
+    };
+    let mut wire = Wire::connect(broker).unwrap();
+    wire.ask_plain(RequestCode::Heartbeat, json::write(&heartbeat, Dialect::Standard)).unwrap();
+    wire
 }
 
 /// The reader's own HTTP server, which takes every event.
