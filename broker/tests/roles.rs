@@ -151,9 +151,9 @@ async fn every_new_master_has_what_the_ones_before_acknowledged() {
             sent.push(body);
         }
         // Whoever still takes another one for the master is served as well.
-        let passed_on = format!("{epoch}-x");
-        assert_eq!(send(&pool, &members[(master + 1) % 3].address, passed_on.clone()).await, 0);
-        sent.push(passed_on);
+        let forwarded = format!("{epoch}-x");
+        assert_eq!(send(&pool, &members[(master + 1) % 3].address, forwarded.clone()).await, 0);
+        sent.push(forwarded);
         let ends: BTreeSet<u64> =
             members.iter().map(|member| member.replica.status().confirmed).collect();
         assert!(ends.iter().all(|confirmed| *confirmed > 0), "{ends:?}");

@@ -90,8 +90,8 @@ fn a_slave_has_all_that_was_acknowledged_and_goes_on_as_the_master() {
     let mut at_copy = Wire::connect(copy).unwrap();
     until("reading from the slave", || (bodies(&mut at_copy, "t") == sent).then_some(()));
     // Whoever still takes the slave for the master is served as well.
-    let passed_on = at_copy.call(ask::plain_send("t", 0, b"x")).unwrap();
-    assert_eq!(passed_on.code, ReplyCode::Success.to_wire(), "{:?}", passed_on.remark);
+    let forwarded = at_copy.call(ask::plain_send("t", 0, b"x")).unwrap();
+    assert_eq!(forwarded.code, ReplyCode::Success.to_wire(), "{:?}", forwarded.remark);
     sent.insert("x".to_owned());
     let offset = until("the offset at the slave", || {
         at_copy.ask(&ask::query_offset(&consumed)).ok().filter(|(reply, _)| reply.offset == 123)

@@ -188,7 +188,7 @@ pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic
     });
     let queues = send.default_topic_queue_nums;
     let made = template
-        .and_then(|template| topics::inherited(&template.config, send.topic, queues, sys_flag));
+        .and_then(|template| topics::from_template(&template.config, send.topic, queues, sys_flag));
     match made {
         Some(config) => broker.create_topic(config),
         None if retry => broker.topic_or_create(send.topic, 1, sys_flag),

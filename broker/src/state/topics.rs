@@ -320,7 +320,7 @@ impl Topics {
 }
 
 /// What a topic is made from that a client sends to and nobody has created.
-pub fn inherited(
+pub fn from_template(
     template: &TopicConfig,
     topic: &str,
     queues_wanted: i32,
