@@ -20,12 +20,13 @@ use tokio::sync::Semaphore;
 use tracing::error;
 
 use crate::access::connections::ConnectionPermit;
-use crate::access::{self, Guard, pace};
+use crate::access::{Guard, quotas};
 use crate::answer::{Context, THREADS_PER_CONNECTION_MAX};
 use crate::broker::Broker;
 use crate::commit;
-use crate::pass_on::{self, carried::Carried};
 use crate::produce::send::{BEHIND_MAX, SendBatch};
+use crate::replica::forward;
+use crate::replica::forward::carry_over::CarryOver;
 use crate::requests::{Request, Run};
 
 /// A connection that a client or tool made.
@@ -45,9 +46,9 @@ pub struct Session {
     /// Since when sends wait that came too soon.
     slowed: Option<Instant>,
     /// Among the connections of whoever asked last.
-    place: Option<ConnectionPermit>,
+    permit: Option<ConnectionPermit>,
     /// What this broker serves first in its next role.
-    carried: Carried,
+    carry_over: CarryOver,
 }
 
 impl Service for Broker {
@@ -64,8 +65,8 @@ impl Service for Broker {
             held: None,
             behind_since: None,
             slowed: None,
-            place: None,
-            carried: Carried::default(),
+            permit: None,
+            carry_over: CarryOver::default(),
         }
     }
 }
@@ -76,7 +77,7 @@ impl connection::Session for Session {
         // A defect ends the request that met it, nothing else.
         let outcome = catch_unwind(AssertUnwindSafe(|| self.serve(&request, to, out)));
         if outcome.is_err() {
-            error!(code = request.code, peer = %self.peer.remote, "a request met a defect");
+            error!(code = request.code, peer = %self.peer.remote, "a request panicked");
             let refusal = crate::error::defect();
             out.now.refuse(to, &refusal);
             self.sends.abandon(&refusal, out);
@@ -113,8 +114,8 @@ impl connection::Session for Session {
         if self.fast || !self.broker.changes_role() {
             return None;
         }
-        self.sends.abandon(&pass_on::for_master("it has just become one"), out);
-        Some(self.carried.take().chain(self.held.take()).collect())
+        self.sends.abandon(&forward::for_master("it has just become one"), out);
+        Some(self.carry_over.take().chain(self.held.take()).collect())
     }
 }
 
@@ -122,7 +123,7 @@ impl Session {
     fn admit(&self, request: &Command<'_>, row: &Request) -> Result<Option<Principal>, Refusal> {
         let (broker, peer) = (&self.broker, &self.peer);
         let (config, users, source) = (broker.config.load(), &broker.state.users, peer.remote.ip());
-        if self.guard.passes_over(&config, users, request, row) {
+        if self.guard.serves_unsigned(&config, users, request, row) {
             broker.unsigned.served_remoting(source, request);
             return Ok(None);
         }
@@ -139,10 +140,10 @@ impl Session {
     }
 
     /// One connection more for whoever asks.
-    fn take_place(&mut self, principal: &Principal) -> Result<(), Refusal> {
-        if self.place.as_ref().is_none_or(|place| !place.is_of(principal.name())) {
+    fn take_permit(&mut self, principal: &Principal) -> Result<(), Refusal> {
+        if self.permit.as_ref().is_none_or(|permit| !permit.is_of(principal.name())) {
             let max = self.broker.config.load().quotas.connections(principal.name());
-            self.place =
+            self.permit =
                 Some(ConnectionPermit::take(&self.broker.connections, principal.name(), max)?);
         }
         Ok(())
@@ -160,24 +161,24 @@ impl Session {
             return self.sends.add(&self.broker, &self.peer, request, out);
         }
         let send: Send<'_> = request.fields.read()?;
-        if let Err(spent) = pace::send_may_pass(&self.broker, principal, &send) {
+        if let Err(spent) = quotas::send_may_pass(&self.broker, principal, &send) {
             let since = *self.slowed.get_or_insert_with(clock::instant);
             // A proxy has many clients, who must not wait for one of them; an unsigned request may be one's.
             let is_user = principal.is_some_and(|principal| !principal.is_member());
-            if !is_user || since.elapsed() >= pace::WAIT_MAX {
+            if !is_user || since.elapsed() >= quotas::WAIT_MAX {
                 self.slowed = None;
-                return Err(pace::too_fast(&spent));
+                return Err(quotas::too_fast(&spent));
             }
             self.sends.commit(&self.broker, out);
             if !out.is_paused() {
-                out.pause(tokio::time::sleep(spent.wait.min(pace::WAIT_MAX)));
+                out.pause(tokio::time::sleep(spent.wait.min(quotas::WAIT_MAX)));
             }
             self.held = Some(request.clone().into_owned());
             return Ok(());
         }
         self.slowed = None;
         self.sends.add(&self.broker, &self.peer, request, out)?;
-        pace::sent(&self.broker, principal, &send, request);
+        quotas::sent(&self.broker, principal, &send, request);
         Ok(())
     }
 
@@ -194,7 +195,7 @@ impl Session {
         }
         let certified = self.certified(request);
         let request = certified.as_ref().unwrap_or(request);
-        if !row.is_some_and(access::is_change) {
+        if !row.is_some_and(Request::is_audited) {
             return self.serve_row(request, row, to, out);
         }
         audit::Entry::of(request, self.peer.remote.ip()).watch(request.code, out, |out| {
@@ -222,16 +223,16 @@ impl Session {
             && let Some(row) = row
         {
             let slaves_are_read = self.broker.config.load().replicas.may_be_read();
-            let passes_on = row.is_for_all_members() || pass_on::is_due(&self.broker);
-            if row.is_for_master(slaves_are_read) && passes_on {
-                return pass_on::pass_on(&self.broker, request, &self.carried, out);
+            let forwards = row.all_members || forward::is_due(&self.broker);
+            if row.is_for_master(slaves_are_read) && forwards {
+                return forward::to_master(&self.broker, request, &self.carry_over, out);
             }
             if row.is_for_master(true) {
-                let refusal = pass_on::for_master("only its master takes this");
+                let refusal = forward::for_master("only its master takes this");
                 return out.now.refuse(to, &refusal);
             }
         }
-        if row.is_some_and(Request::needs_copies)
+        if row.is_some_and(|row| row.needs_copies)
             && let Some(handed_over) = self.broker.leader.get().and_then(|it| it.handed_over())
         {
             self.sends.commit(&self.broker, out);
@@ -244,7 +245,7 @@ impl Session {
             return;
         }
         if let Some(principal) = &principal
-            && let Err(refusal) = self.take_place(principal)
+            && let Err(refusal) = self.take_permit(principal)
         {
             return out.now.refuse(to, &refusal);
         }
@@ -268,7 +269,7 @@ impl Session {
     ) {
         // What was sent before counts for what is asked after it.
         self.sends.commit(&self.broker, out);
-        if row.is_some_and(Request::needs_copies)
+        if row.is_some_and(|row| row.needs_copies)
             && let Err(refusal) = commit::may_begin(&self.broker)
         {
             return out.now.refuse(to, &refusal);
@@ -292,7 +293,7 @@ impl Session {
         }
         if let Some(leader) = self.broker.leader.get()
             && !leader.is_ready()
-            && row.is_some_and(|row| !row.is_for_replicas())
+            && row.is_some_and(|row| !row.for_replicas)
         {
             // Readers see nothing that could be taken back: the others get it first.
             let leader = leader.clone();
@@ -304,10 +305,10 @@ impl Session {
             return out.now.refuse(to, &Refusal::unsupported(request.code));
         };
         if self.broker.process.get().is_some() {
-            self.carried.note(row.code, request);
+            self.carry_over.note(row.code, request);
         }
         let Self { broker, peer, threads, .. } = self;
-        let (needs, needs_copies) = (row.needs, row.needs_copies());
+        let (needs, needs_copies) = (row.needs, row.needs_copies);
         let context =
             Context { broker, peer, request, to, needs, needs_copies, principal, threads };
         row.serve(&context, out);

@@ -256,7 +256,7 @@ impl Cluster {
     }
 
     /// Where clients find it.
-    pub fn place(&self, tls: bool) -> Deployment {
+    pub fn deployment(&self, tls: bool) -> Deployment {
         let endpoints = self.proxy.to_string();
         Deployment { side: Side::Ours, nameserver: self.nameserver, endpoints, tls }
     }
@@ -386,4 +386,12 @@ fn cargo(arguments: &[&str]) -> Result<PathBuf> {
 pub fn workspace() -> &'static Path {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.parent().expect("integration-tests lies in the workspace")
+}
+
+/// The folders of the crates of the workspace, relative to [`workspace`].
+pub fn crate_folders() -> Result<Vec<String>> {
+    let manifest = fs::read_to_string(workspace().join("Cargo.toml"))?;
+    let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
+    let (members, _) = members.context("Cargo.toml lists no members")?;
+    Ok(members.split('"').skip(1).step_by(2).map(str::to_owned).collect())
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use integration_tests::cluster::workspace;
+use integration_tests::cluster::{crate_folders, workspace};
 
 /// Files of a crate that may import each other.
 const CIRCLE_MAX: usize = 3;
@@ -14,15 +14,33 @@ type Modules = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn few_files_import_each_other() {
-    let manifest = std::fs::read_to_string(workspace().join("Cargo.toml")).unwrap();
-    let members = manifest.split_once("members = [").unwrap().1.split_once(']').unwrap().0;
-    for folder in members.split('"').skip(1).step_by(2) {
-        let modules = modules(&workspace().join(folder).join("src"));
+    for folder in crate_folders().unwrap() {
+        let modules = modules(&workspace().join(&folder).join("src"));
         assert!(!modules.is_empty(), "no file of {folder} was found");
         for name in modules.keys() {
             let circle = circle(&modules, name);
             assert!(circle.len() <= CIRCLE_MAX, "files of {folder} import each other: {circle:?}");
         }
+    }
+}
+
+#[test]
+fn the_state_of_a_broker_imports_nothing_that_serves() {
+    const ALLOWED: [&str; 7] = [
+        "state",
+        "config",
+        "error",
+        // Topics hold their counters, so that a send need not search for them.
+        "monitoring::stats",
+        "monitoring::metrics::names",
+        "monitoring::metrics::tiered",
+        "monitoring::metrics::traffic",
+    ];
+    let modules = modules(&workspace().join("broker/src"));
+    for name in modules.keys().filter(|name| name.starts_with("state")) {
+        let mut others = reached(&modules, name);
+        others.retain(|other| !ALLOWED.iter().any(|allowed| other.starts_with(allowed)));
+        assert!(others.is_empty(), "{name} imports {others:?}");
     }
 }
 

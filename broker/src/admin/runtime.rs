@@ -1,4 +1,4 @@
-//! Figures of the broker as a whole.
+//! Runtime information and statistics of the broker.
 //!
 //! They carry stock's names, all of them, for a tool may read a figure without asking whether it is there:
 //! rocketmq-exporter shows nothing of a broker if one is missing. What describes the inside of a JVM and has
@@ -21,7 +21,7 @@ use super::{body, failed};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::unreadable;
-use crate::stats::Sums;
+use crate::monitoring::stats::Sums;
 
 type Table = BTreeMap<String, String>;
 

@@ -26,14 +26,13 @@ use super::properties::{Seen, separator, without_broker_only};
 use crate::broker::Broker;
 use crate::commit;
 use crate::commit::flush_waiters::FlushWaiters;
-use crate::compaction::Condition;
 use crate::config::Config;
 use crate::error::{illegal, invalid, not_pushed, refused};
-use crate::light::quota;
-use crate::metrics::traffic::{MessageType, Uncounted};
-use crate::registration::caught_up;
+use crate::monitoring::metrics::traffic::{MessageType, Uncounted};
+use crate::monitoring::traces::{self, Steps};
+use crate::process::registration::caught_up;
+use crate::state::compaction::Condition;
 use crate::state::topics::Topic;
-use crate::traces::{self, Steps};
 
 /// Bytes of a group after which it is committed although more could be collected.
 const GROUP_BYTES_MAX: usize = 1 << 20;
@@ -345,7 +344,12 @@ impl SendBatch {
                 return Err(illegal("a batch may be neither delayed nor transactional".to_owned()));
             }
             if let Some(names) = seen.light_queues {
-                quota::check(broker, &broker.config.load(), send.topic, names)?;
+                broker.light_queues.check(
+                    &broker.store,
+                    &broker.config.load(),
+                    send.topic,
+                    names,
+                )?;
             }
             if messages.len() == BATCH_MESSAGES_MAX {
                 return Err(illegal(format!("a batch may have {BATCH_MESSAGES_MAX} messages")));
@@ -520,11 +524,11 @@ impl SendBatch {
         let mut waiting = Vec::new();
         let mut entries = self.batch.entries();
         for pending in &self.pending {
-            let mut places = entries.by_ref().take(pending.messages);
-            let Some(first) = places.next() else { break };
-            let more: Vec<u64> = places.map(|entry| entry.position).collect();
+            let mut stored_entries = entries.by_ref().take(pending.messages);
+            let Some(first) = stored_entries.next() else { break };
+            let more: Vec<u64> = stored_entries.map(|entry| entry.position).collect();
             if pending.to.oneway {
-                out.now.settled(pending.to, ReplyCode::Success);
+                out.now.unanswered(pending.to, ReplyCode::Success);
                 continue;
             }
             let answer = Answer { pending: *pending, first, more };

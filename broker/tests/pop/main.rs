@@ -1,4 +1,4 @@
-//! Messages taken one by one, as remoting clients do it: popped, settled, hidden anew, delivered again.
+//! Messages taken one by one, as remoting clients do it: popped, acknowledged, hidden anew, delivered again.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -31,7 +31,7 @@ async fn what_is_popped_is_hidden_and_what_is_acknowledged_never_comes_back() {
     assert_eq!(got.len(), 10);
     assert!(got.iter().all(|got| got.times == 0));
     assert!(stage.pop(&pop_request()).await.is_empty(), "all of it is hidden");
-    // Out of order: the offset follows only what is settled from the start.
+    // Out of order: the offset follows only what is acknowledged from the start.
     let of_queue = |queue_id| got.iter().filter(move |got: &&Got| got.queue_id == queue_id);
     for got in of_queue(0).skip(1) {
         assert_eq!(stage.ack(got).await, 0);
@@ -51,15 +51,12 @@ async fn a_group_that_pops_has_an_offset_from_the_first_pop_on() {
     stage.topic(2).await;
     stage.send_all(0, (0..3).map(|at| at.to_string())).await;
     assert_eq!(stage.pop(&pop_request()).await.len(), 3);
-    let of = || stage.running.broker.state.offsets.of_topic(GROUP, TOPIC);
+    let of = || stage.broker.state.offsets.of_topic(GROUP, TOPIC);
     assert_eq!(of(), BTreeMap::from([(0, 0), (1, 0)]), "what is held is not consumed");
     let delete = Fields::default().with("groupName", GROUP).with("cleanOffset", "true");
     assert_eq!(stage.call(request(207, delete, b"")).await.code, 0);
     assert!(of().is_empty());
-    assert!(
-        stage.running.broker.state.pops.find(GROUP, TOPIC).is_none(),
-        "and the ledgers go, too"
-    );
+    assert!(stage.broker.state.pops.find(GROUP, TOPIC).is_none(), "and the ledgers go, too");
     stage.end().await;
 }
 
@@ -178,7 +175,7 @@ async fn waiting(stage: &Stage) -> u32 {
 async fn as_many_wait_for_each_queue_as_the_configuration_says() {
     let stage = Stage::new().await;
     stage.topic(2).await;
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     let few = [("popPollingSize".to_owned(), "1".to_owned())];
     broker.config.store(broker.config.load().updated(few).unwrap().into());
     let poll = |queue_id| PopMessage { queue_id, poll_time: 20_000, ..pop_request() };
@@ -242,7 +239,7 @@ async fn who_waits_gets_the_one_message_it_wants_of_a_backlog() {
     let stage = Stage::new().await;
     stage.topic(1).await;
     stage.send(0, "first", "b").await;
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     let queue = broker.store.find_queue(TOPIC, 0).unwrap();
     // More than some looks go through, in batches to make it quick.
     stage.fill(queue, 20_000, b"filler");
@@ -256,7 +253,7 @@ async fn who_waits_gets_the_one_message_it_wants_of_a_backlog() {
 async fn retention_takes_no_more_of_what_is_held_than_it_deletes() {
     let stage = Stage::new().await;
     stage.topic(2).await;
-    let broker = stage.running.broker.clone();
+    let broker = stage.broker.clone();
     let topic = broker.state.topics.get(TOPIC).unwrap();
     stage.send(0, "old", "t").await;
     // The log goes on in another file.
@@ -280,7 +277,7 @@ async fn retention_takes_no_more_of_what_is_held_than_it_deletes() {
 }
 
 #[tokio::test]
-async fn what_is_held_of_a_queue_that_can_no_longer_be_read_comes_again_and_is_settled() {
+async fn what_is_held_of_a_queue_that_can_no_longer_be_read_comes_again_and_is_acknowledged() {
     let stage = Stage::new().await;
     stage.topic(2).await;
     stage.send(1, "held", "t").await;
@@ -298,7 +295,7 @@ async fn what_is_held_of_a_queue_that_can_no_longer_be_read_comes_again_and_is_s
 }
 
 #[tokio::test]
-async fn in_order_a_queue_is_blocked_until_its_batch_is_settled() {
+async fn in_order_a_queue_is_blocked_until_its_batch_is_acknowledged() {
     let stage = Stage::new().await;
     stage.topic(1).await;
     stage.send_all(0, (0..6).map(|at| at.to_string())).await;
@@ -312,7 +309,7 @@ async fn in_order_a_queue_is_blocked_until_its_batch_is_settled() {
     let first = stage.pop(&of("one")).await;
     assert_eq!(bodies(&first), ["0", "1"]);
     assert!(first[0].handle.contains(" 999 0 b-a 0 0"), "{}", first[0].handle);
-    assert!(stage.pop(&of("two")).await.is_empty(), "the batch is not settled");
+    assert!(stage.pop(&of("two")).await.is_empty(), "the batch is not acknowledged");
     let same = stage.pop(&of("one")).await;
     assert_eq!(bodies(&same), ["0", "1"], "the answer may have been lost");
     assert!(same.iter().all(|got| got.times == 0));
@@ -330,7 +327,7 @@ async fn in_order_a_queue_is_blocked_until_its_batch_is_settled() {
         stage.ack(&next[1]).await;
         stage.ack(&next[0]).await
     });
-    assert_eq!(bodies(&got), ["2", "3"], "settled in whatever order, if all of it is");
+    assert_eq!(bodies(&got), ["2", "3"], "acknowledged in whatever order, if all of it is");
     stage.end().await;
 }
 
@@ -376,7 +373,7 @@ async fn after_the_last_attempt_a_message_goes_to_the_dead_letters() {
     }
     let dead = PopMessage { topic: format!("%DLQ%{GROUP}"), ..pop_request() };
     let wait = PopMessage { poll_time: 500, ..wait };
-    while stage.running.broker.state.topics.get(&dead.topic).is_none() {
+    while stage.broker.state.topics.get(&dead.topic).is_none() {
         assert!(stage.pop(&wait).await.is_empty());
     }
     let dead = PopMessage { consumer_group: "undertaker".to_owned(), poll_time: 20_000, ..dead };
@@ -483,8 +480,8 @@ async fn what_was_given_back_while_pulling_is_popped() {
     stage.topic(1).await;
     stage.send_all(0, ["back".to_owned()]).await;
     let got = stage.pop(&pop_request()).await;
-    let record = stage.running.broker.store.find_queue(TOPIC, 0).unwrap();
-    let (_, units) = stage.running.broker.store.units(record, 0, 1).unwrap();
+    let record = stage.broker.store.find_queue(TOPIC, 0).unwrap();
+    let (_, units) = stage.broker.store.units(record, 0, 1).unwrap();
     assert_eq!(stage.ack(&got[0]).await, 0);
     let back = Fields::default()
         .with("group", GROUP)
@@ -494,12 +491,12 @@ async fn what_was_given_back_while_pulling_is_popped() {
     let reply = stage.call(request(36, back, b"")).await;
     assert_eq!(reply.code, 0, "{:?}", reply.remark);
     let wait = PopMessage { poll_time: 30_000, invisible_time: 300, ..pop_request() };
-    let broker = &stage.running.broker;
+    let broker = &stage.broker;
     let committed = || broker.state.offsets.committed(GROUP, &format!("%RETRY%{GROUP}"), 0);
     for times in 1..3 {
         let got = stage.pop(&wait).await;
         assert_eq!((bodies(&got), got[0].times), (vec!["back"], times));
-        assert_eq!(committed(), None, "it is not settled");
+        assert_eq!(committed(), None, "it is not acknowledged");
         if times == 2 {
             assert_eq!(stage.ack(&got[0]).await, 0);
         }
@@ -528,7 +525,7 @@ async fn what_was_given_back_is_not_popped_while_a_member_pulls_it() {
          \"producerDataSet\":[]}}"
     );
     assert_eq!(stage.call(request(34, Fields::default(), beat.as_bytes())).await.code, 0);
-    let store = &stage.running.broker.store;
+    let store = &stage.broker.store;
     let (_, units) = store.units(store.find_queue(TOPIC, 0).unwrap(), 0, 1).unwrap();
     let back = Fields::default()
         .with("group", GROUP)
@@ -585,9 +582,9 @@ async fn many_are_acknowledged_at_once_and_what_is_not_among_them_stays() {
         stage.send_all(queue_id, (0..12).map(|at| format!("{queue_id}-{at}"))).await;
     }
     let got = stage.pop(&pop_request()).await;
-    let (left, settled): (Vec<Got>, Vec<Got>) =
+    let (left, acked): (Vec<Got>, Vec<Got>) =
         got.into_iter().partition(|got| got.offset == 7 && got.queue_id == 1);
-    let body = batch(&settled);
+    let body = batch(&acked);
     for _ in 0..2 {
         assert_eq!(stage.call(request(200_151, Fields::default(), &body)).await.code, 0);
     }
@@ -692,7 +689,7 @@ async fn a_group_changes_between_pulling_and_popping_and_loses_nothing() {
     for part in ["\"consumerOffset\":2", "\"brokerOffset\":8"] {
         assert!(stats.contains(part), "{part} in {stats}");
     }
-    // It pulls on, which settles what it had, but nothing of the others.
+    // It pulls on, which acknowledges what it had, but nothing of the others.
     assert_eq!(stage.call(request(11, commit(7), b"")).await.code, 0);
     assert_ne!(stage.pop_raw(&pop_request()).await.code, 0, "the rest is with who pulls");
     assert_eq!(stage.ack(&got[2]).await, 0);
@@ -749,7 +746,7 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
         let stage = Stage::new().await;
         stage.topic(1).await;
         stage.send_all(0, (0..COUNT).map(|at| at.to_string())).await;
-        let store = &stage.running.broker.store;
+        let store = &stage.broker.store;
         let before = store.appended_position();
         let pop = PopMessage { max_msg_nums: batch_size, ..pop_request() };
         for _ in 0..COUNT / batch_size as usize {
@@ -758,7 +755,7 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
             assert_eq!(stage.call(request(200_151, Fields::default(), &body)).await.code, 0);
         }
         assert_eq!(stage.committed(0).await, COUNT as i64);
-        let broker = stage.running.broker.clone();
+        let broker = stage.broker.clone();
         broker.state.pops.write(&broker.store, remoting::clock::now_ms(), true).unwrap();
         let bytes = (store.appended_position() - before) as f64 / COUNT as f64;
         println!("in batches of {batch_size}: {bytes:.2} bytes of log a message");

@@ -1,0 +1,260 @@
+//! What a broker tells Prometheus and collectors, under the names of RocketMQ 5. It is read from the tables and
+//! counters that serving needs anyway, when somebody asks.
+
+mod groups;
+pub mod names;
+mod replicas;
+pub mod tiered;
+mod tiers;
+mod times;
+mod topics;
+pub mod traffic;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use protocol::language::version;
+use protocol::name;
+use remoting::clock;
+use replication::Replica;
+use store::Durations;
+use telemetry::{Metric, Page};
+
+use crate::broker::Broker;
+use crate::config::Config;
+use crate::config::tiering::Answers;
+use crate::monitoring::stats::{NotTaken, kind};
+use names::{DURATIONS_US, labels};
+use times::Times;
+
+/// The metrics of a broker over all its roles, with what is kept from one answer to the next.
+#[derive(Debug)]
+pub struct Metrics {
+    broker: Arc<Answers>,
+    replica: Option<Replica>,
+    times: Mutex<Times>,
+}
+
+/// Until when delayed messages are counted together, in seconds.
+const TIMER_BOUNDS_S: [i64; 8] = [5, 60, 300, 900, 3600, 14_400, 28_800, 86_400];
+
+impl Metrics {
+    /// `replica` tells the role where that may change.
+    pub fn new(broker: Arc<Answers>, replica: Option<Replica>) -> Self {
+        Self { broker, replica, times: Mutex::default() }
+    }
+
+    /// What every series of a broker has: RocketMQ's three labels, and those of the key `metricsLabel`.
+    pub fn labels(config: &Config) -> Vec<(String, String)> {
+        let own = config.values.get("metricsLabel").map(String::as_str).unwrap_or_default();
+        let mut all: BTreeMap<&str, &str> =
+            own.split(',').filter_map(|pair| pair.trim().split_once(':')).collect();
+        all.extend([
+            (labels::CLUSTER, config.cluster.as_str()),
+            (labels::NODE_TYPE, "broker"),
+            (labels::NODE_ID, config.name.as_str()),
+        ]);
+        all.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    }
+
+    /// How many series a metric may have, if the configuration says it.
+    pub fn series_max(config: &Config) -> Option<usize> {
+        config.values.get("metricsOtelCardinalityLimit")?.trim().parse().ok()
+    }
+
+    /// Writes all there is. Takes long where there is much: for a thread that may block.
+    pub fn write(&self, page: &mut Page) {
+        // Boards and alerts find also what has no series yet.
+        page.declare(names::METRICS);
+        let (broker, now_ms) = (self.broker.broker(), clock::now_ms());
+        replicas::write(self.replica.as_ref(), broker.as_deref(), page);
+        let Some(broker) = broker.as_deref() else { return };
+        page.one(&names::PERMISSION, broker.config.load().permission.into());
+        page.one(&names::TOPICS, count(broker.state.topics.len()));
+        page.one(&names::GROUPS, count(broker.state.groups.len()));
+        topics::write(broker, page);
+        got(broker, page);
+        connections(broker, page);
+        if !broker.follows {
+            // The master tells of them: who adds up what all members say would count them more than once.
+            dead_letters(broker, page);
+            groups::write(broker, &mut self.times.lock(), page, now_ms);
+            page.one(&names::HALF, count(broker.transactions.waiting()));
+            timers(broker, page, now_ms);
+        }
+        log(broker, page, now_ms);
+        broker.stats.latencies.write(page);
+        broker.unsigned.write(page);
+        tiers::write(broker, &self.broker.counts, page, now_ms);
+    }
+}
+
+fn count(many: usize) -> i64 {
+    i64::try_from(many).unwrap_or(i64::MAX)
+}
+
+const fn flag(is: bool) -> &'static str {
+    if is { "true" } else { "false" }
+}
+
+/// What consumers were given.
+fn got(broker: &Broker, page: &mut Page) {
+    for (metric, kind) in [
+        (&names::MESSAGES_OUT, kind::GROUP_GET_NUMS),
+        (&names::THROUGHPUT_OUT, kind::GROUP_GET_SIZE),
+    ] {
+        let mut series = page.metric(metric);
+        for (key, sum) in broker.stats.sums(kind) {
+            let Some((topic, group)) = key.split_once('@') else { continue };
+            let is_retry = name::retry_group(topic).is_some();
+            let is_system = name::is_system_topic(topic) || name::is_system_group(group);
+            series.add(
+                &[
+                    (labels::TOPIC, topic),
+                    (labels::GROUP, group),
+                    (labels::IS_RETRY, flag(is_retry)),
+                    (labels::IS_SYSTEM, flag(is_system)),
+                ],
+                sum.cast_signed(),
+            );
+        }
+    }
+}
+
+/// What groups gave up. The end of its dead letters says how many a group has, whichever way they came.
+fn dead_letters(broker: &Broker, page: &mut Page) {
+    let mut groups = broker.state.groups.all();
+    groups.sort_unstable_by(|one, other| one.group_name.cmp(&other.group_name));
+    let mut series = page.metric(&names::DEAD_LETTERS);
+    for config in groups {
+        let (group, topic) = (&config.group_name, name::dead_letter_topic(&config.group_name));
+        let ends = broker.store.queues_of(&topic);
+        let sum: i64 = ends.iter().map(|(_, queue)| broker.store.max_offset(*queue)).sum();
+        if sum > 0 {
+            let is_system = flag(name::is_system_group(group));
+            series.add(
+                &[(labels::TOPIC, &*topic), (labels::GROUP, group), (labels::IS_SYSTEM, is_system)],
+                sum,
+            );
+        }
+    }
+}
+
+/// Who is connected, by language and version.
+fn connections(broker: &Broker, page: &mut Page) {
+    const REMOTING: (&str, &str) = (labels::PROTOCOL, "remoting");
+    let mut producers: BTreeMap<(String, String), i64> = BTreeMap::new();
+    for (_, members) in broker.clients.producer_groups() {
+        for member in members {
+            *producers.entry(client(member.language.name(), member.version)).or_default() += 1;
+        }
+    }
+    let mut series = page.metric(&names::PRODUCERS);
+    for ((language, version), count) in &producers {
+        series.add(&[(labels::LANGUAGE, language), (labels::VERSION, version), REMOTING], *count);
+    }
+    let mut consumers = broker.clients.consumer_groups();
+    consumers.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    let mut series = page.metric(&names::CONSUMERS);
+    for (name, group) in &consumers {
+        let mode = match group.consume_type {
+            protocol::body::ConsumeType::Actively => "pull",
+            protocol::body::ConsumeType::Passively => "push",
+            protocol::body::ConsumeType::Pop => "pop",
+        };
+        let mut members: BTreeMap<(String, String), i64> = BTreeMap::new();
+        for member in group.members.values() {
+            *members.entry(client(member.language.name(), member.version)).or_default() += 1;
+        }
+        for ((language, version), count) in &members {
+            let labels = [
+                (labels::GROUP, name.as_str()),
+                (labels::LANGUAGE, language),
+                (labels::VERSION, version),
+                (labels::CONSUME_MODE, mode),
+                REMOTING,
+                (labels::IS_SYSTEM, flag(name::is_system_group(name))),
+            ];
+            series.add(&labels, *count);
+        }
+    }
+}
+
+fn client(language: &str, version: i32) -> (String, String) {
+    (language.to_lowercase(), version::describe(version).to_lowercase())
+}
+
+/// The log and its disk.
+fn log(broker: &Broker, page: &mut Page, now_ms: i64) {
+    let figures = broker.store.figures();
+    let on_disk = [(labels::STORAGE_TYPE, "local"), (labels::STORAGE_MEDIUM, "disk")];
+    let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let unflushed = figures.appended_position.saturating_sub(figures.durable_position);
+    let kept = figures.appended_position.saturating_sub(figures.min_position);
+    page.metric(&names::STORAGE_SIZE).add(&on_disk, bytes(kept + figures.queue_file_bytes));
+    page.metric(&names::FLUSH_BEHIND).add(&on_disk, bytes(unflushed));
+    // An empty log, or one whose first record cannot be read now, keeps nothing for any time.
+    let oldest_ms = broker.store.store_time_of(figures.min_position).ok().flatten();
+    let reserved =
+        oldest_ms.filter(|_| kept > 0).map_or(0, |oldest_ms| (now_ms - oldest_ms).max(0));
+    page.metric(&names::RESERVE_TIME).add(&on_disk, reserved);
+    if let Some(room) = figures.room {
+        page.one(&names::DISK_SIZE, bytes(room.total_bytes));
+        page.one(&names::DISK_AVAILABLE, bytes(room.available_bytes));
+    }
+    page.one(&names::DISK_FULL, i64::from(figures.disk_full));
+    page.one(&names::QUEUES, figures.queues.into());
+    durations(page, &names::APPEND_TIME, &figures.appends);
+    durations(page, &names::FLUSH_TIME, &figures.flushes);
+    let sums = broker.stats.flow.sums(now_ms);
+    page.one(&names::APPENDED, sums.put.cast_signed());
+    let mut failures = page.metric(&names::APPEND_FAILED);
+    for why in NotTaken::ALL {
+        let count = broker.stats.flow.not_taken(why).cast_signed();
+        failures.add(&[("reason", why.name())], count);
+    }
+    let mut pulls = page.metric(&names::PULLS);
+    pulls.add(&[("found", "true")], sums.found.cast_signed());
+    pulls.add(&[("found", "false")], sums.missed.cast_signed());
+}
+
+/// The store counts by powers of two of nanoseconds; each of its classes goes where it ends.
+fn durations(page: &mut Page, metric: &Metric, durations: &Durations) {
+    let mut counts = [0; DURATIONS_US.len() + 1];
+    for (class, count) in durations.counts.iter().enumerate() {
+        let ends_us = (1u64 << class) / 1000;
+        let at = DURATIONS_US.iter().position(|bound| ends_us <= *bound);
+        counts[at.unwrap_or(DURATIONS_US.len())] += count;
+    }
+    page.metric(metric).add_counts(&[], &counts, durations.sum_ns / 1000);
+}
+
+/// Messages that wait for their time.
+fn timers(broker: &Broker, page: &mut Page, now_ms: i64) {
+    let timers = &broker.timers;
+    page.one(&names::TIMING, i64::try_from(timers.count(&broker.state.timers)).unwrap_or(i64::MAX));
+    let due_ms = timers.now_ms();
+    let late_ms = timers.next_ms().map_or(0, |next_ms| due_ms.saturating_sub(next_ms));
+    let on_disk = [(labels::STORAGE_TYPE, "local"), (labels::STORAGE_MEDIUM, "disk")];
+    page.metric(&names::TIMER_LATENCY).add(&on_disk, late_ms.max(0));
+    let followed = timers.followed();
+    let new = (broker.store.max_offset(timers.queue) - followed).max(0);
+    page.metric(&names::TIMER_NEW).add(&on_disk, new);
+    // Most of the time nothing waits to be looked at, and nothing is read.
+    let oldest = (new > 0).then(|| broker.store.store_time_near(timers.queue, followed));
+    let oldest_ms = oldest.and_then(|read| read.ok().flatten()).unwrap_or(now_ms);
+    page.metric(&names::TIMER_NEW_TIME).add(&on_disk, (now_ms - oldest_ms).max(0));
+    let bounds = TIMER_BOUNDS_S.map(|seconds| due_ms.saturating_add(seconds * 1000));
+    let times: Vec<i64> = [due_ms].into_iter().chain(bounds).collect();
+    // What cannot be read now is told the next time.
+    let Ok(counts) = timers.count_before(&times, &broker.state.timers) else { return };
+    let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+    page.metric(&names::TIMER_LAG).add(&on_disk, number(counts[0]));
+    let mut series = page.metric(&names::TIMER_SNAPSHOT);
+    for (seconds, pair) in TIMER_BOUNDS_S.iter().zip(counts.windows(2)) {
+        let [storage, medium] = on_disk;
+        let labels = [("timer_bound_s", &*seconds.to_string()), storage, medium];
+        series.add(&labels, number(pair[1].saturating_sub(pair[0])));
+    }
+}

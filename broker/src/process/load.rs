@@ -1,0 +1,107 @@
+//! Loads the state at the start: tables, open transactions, timers and pop ledgers.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use auth::{Access, Secret, User, UserStatus, UserType};
+use machine::atomic_file::write_secret;
+use remoting::clock;
+use remoting::pool::Pool;
+use remoting::process::Shutdown;
+use store::Store;
+use tracing::{info, warn};
+
+use crate::access::plain_acl;
+use crate::broker::Broker;
+use crate::config::Config;
+use crate::state::events::Event;
+use crate::state::follower_tables::FollowerTables;
+use crate::state::journal::JournalError;
+use crate::state::pops;
+use crate::transaction;
+
+/// Puts a broker together over an open store. It serves nobody yet.
+pub fn load(
+    config: Config,
+    store: Arc<Store>,
+    pool: Pool,
+    store_host: SocketAddr,
+    shutdown: Shutdown,
+    follower_tables: Option<FollowerTables>,
+) -> Result<Arc<Broker>, JournalError> {
+    let root = config.store_root.clone();
+    let (broker, replaced) =
+        Broker::new(config, store, pool, store_host, shutdown, follower_tables)?;
+    if broker.follows {
+        return Ok(Arc::new(broker));
+    }
+    transaction::check::load(&broker).map_err(std::io::Error::from)?;
+    crate::delay::stock::take_over(&broker).map_err(std::io::Error::other)?;
+    pops::replay::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;
+    let old_access = broker.config.load().old_access.clone();
+    old_access.map_or(Ok(()), |conf| plain_acl::take_over(&broker, &conf))?;
+    first_user(&broker, &root)?;
+    if broker.config.load().authenticates {
+        if let Some(key) = broker.state.users.key_to_share() {
+            broker.state.record(&[key])?;
+        }
+        broker.state.users.warn_of_sealed();
+    }
+    if replaced.any
+        && let Err(error) = broker.state.adopt_files(&root)
+    {
+        warn!(%error, "cannot mark config/*.json as imported; a restart before they are rewritten imports them again");
+    }
+    Ok(Arc::new(broker))
+}
+
+/// Whether somebody may make users, or has the name of whom we would make.
+fn is_managed(access: &Access) -> bool {
+    access.users().any(|user| user.kind == UserType::Super || user.name == FIRST)
+}
+
+const FIRST: &str = "admin";
+
+/// Makes the first user of a store whose requests have to be signed: the one that the configuration names, if there is
+/// none of that name, or one with a random secret, which is written to a file once.
+fn first_user(broker: &Broker, root: &Path) -> Result<(), JournalError> {
+    let (config, users) = (broker.config.load(), &broker.state.users);
+    if !config.authenticates {
+        return Ok(());
+    }
+    #[derive(serde::Deserialize)]
+    struct Named {
+        username: String,
+        password: String,
+    }
+    let given = Some(config.values["initAuthenticationUser"].as_str());
+    let (name, secret) = match given.filter(|text| !matches!(*text, "" | "null")) {
+        Some(text) => {
+            let named: Named = protocol::json::read(text.as_bytes()).map_err(|_| {
+                std::io::Error::other(
+                    "initAuthenticationUser is not {\"username\":\"…\",\"password\":\"…\"}",
+                )
+            })?;
+            if users.access().user(&named.username).is_some() {
+                return Ok(());
+            }
+            (named.username, Secret::new(named.password))
+        }
+        // Whoever is there can make others.
+        None if is_managed(&users.access()) => return Ok(()),
+        None => {
+            let secret =
+                Secret::random().ok_or_else(|| std::io::Error::other("there is no randomness"))?;
+            let path = root.join("config/first-user.txt");
+            let text = format!("accessKey: {FIRST}\nsecretKey: {}\n", secret.reveal());
+            write_secret(&path, text.as_bytes())?;
+            info!(path = %path.display(), "the first user is admin; the secret key is in this file");
+            (FIRST.to_owned(), secret)
+        }
+    };
+    let user = User { name, secret, kind: UserType::Super, status: UserStatus::Enable };
+    let stored = users.stored(&user).map_err(std::io::Error::other)?;
+    broker.state.record(&[Event::User(stored)])?;
+    Ok(())
+}

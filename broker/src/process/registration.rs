@@ -1,0 +1,511 @@
+//! Registers this broker and its topics with every nameserver: regularly, and at once on change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::body::{
+    DataVersion, KVTable, QueueData, RegisterBrokerBody, TopicConfig,
+    TopicConfigAndMappingSerializeWrapper, TopicRouteData, body_crc32,
+};
+use protocol::frame::FRAME_BYTES_MAX;
+use protocol::header::route::{QueryDataVersion, RegisterBroker, RegisterTopic, UnregisterBroker};
+use protocol::json::{self, Dialect};
+use protocol::perm;
+use remoting::peer::Peer;
+use remoting::pool::Failed;
+use tokio::task::JoinSet;
+use tracing::{debug, info, warn};
+
+use crate::broker::Broker;
+use crate::broker::Master;
+use crate::config::Config;
+use crate::state::events::Event;
+use crate::state::topics::{News, Topic};
+
+/// Changes within this time go out together.
+const GATHER: Duration = Duration::from_millis(2);
+/// How long whoever changes a topic waits for the nameservers.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+/// How long a nameserver has to take our leave when the process ends.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a replica waits for its new master before it tells nameservers of itself.
+const MASTER_SERVES_WITHIN: Duration = Duration::from_secs(3);
+/// How long the look-up of a name may take.
+const LOOK_UP_MAX: Duration = Duration::from_secs(2);
+/// How often names are looked up: a nameserver that takes another's place has no brokers until they know its address.
+const LOOK_UP_PERIOD: Duration = Duration::from_secs(3);
+/// How soon it is noticed that a nameserver has closed the connection.
+const NOTICE_PERIOD: Duration = Duration::from_millis(250);
+/// How soon a nameserver that did not answer is asked again, at first; then twice as late each time.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Bytes of the topics of one registration, which stays well below the size of a frame.
+const PART_BYTES_MAX: usize = FRAME_BYTES_MAX / 4 * 3;
+/// Bytes that a topic has in a registration besides its name and attributes, at most.
+const TOPIC_BYTES: usize = 256;
+/// Up to so many topics the whole table is told every time; of a larger one changes, and whether it is known.
+const SMALL_TABLE_TOPICS: usize = 2_000;
+/// How often a sign of life will do before a large table is told whole again, in case a topic was lost.
+const WHOLE_AFTER_SIGNS: u32 = 20;
+/// Changed topics that are told one by one; for more, everything is told.
+const SINGLE_TOPICS_MAX: usize = 64;
+/// Topics of a whole table that cost as much as one told alone.
+const TOPICS_PER_SINGLE: usize = 32;
+
+/// Whether clients can find the broker: a nameserver has it, or it has none to tell.
+pub fn is_known(broker: &Broker) -> bool {
+    let reached = broker.registered.borrow();
+    broker.config.load().nameservers.is_empty() || reached.values().any(Option::is_some)
+}
+
+/// Registers with every nameserver, each on its own, until the process ends; then unregisters.
+pub async fn run(broker: Arc<Broker>) {
+    let nameservers = broker.config.load().nameservers.clone();
+    if nameservers.is_empty() {
+        warn!(
+            "no nameserver is told of this broker, so that clients cannot find it; set namesrvAddr"
+        );
+    }
+    until_master_serves(&broker).await;
+    let mut loops = JoinSet::new();
+    let (mut known, mut behind) = (BTreeMap::new(), BTreeMap::new());
+    loop {
+        let found = all_of(&nameservers, broker.pool.is_encrypted(), &mut behind).await;
+        for address in &found {
+            if !known.contains_key(address) {
+                // It has nothing yet, which is worth waiting for; one that turns out to be away is not.
+                broker.registered.send_modify(|all| {
+                    all.insert(address.clone(), Some(0));
+                });
+                let keeping = loops.spawn(keep_registered(broker.clone(), address.clone()));
+                known.insert(address.clone(), keeping);
+            }
+        }
+        known.retain(|address, keeping| {
+            let stays = found.contains(address);
+            if !stays {
+                info!(
+                    nameserver = address,
+                    "the DNS name of the nameservers no longer resolves to this address"
+                );
+                keeping.abort();
+                broker.registered.send_modify(|all| {
+                    all.remove(address);
+                });
+            }
+            stays
+        });
+        let wait = tokio::time::sleep(broker.config.load().register_period.min(LOOK_UP_PERIOD));
+        tokio::select! {
+            () = wait => {}
+            () = broker.shutdown.cancelled() => break,
+        }
+    }
+    while loops.join_next().await.is_some() {}
+}
+
+/// Where a controller has made another broker master, clients keep the old master's route until there is a new one: the
+/// old one forwards what it gets.
+async fn until_master_serves(broker: &Broker) {
+    if !broker.follows || !broker.config.load().replicas.by_controller {
+        return;
+    }
+    let mut known = broker.master.subscribe();
+    let serves = known.wait_for(|it| it.as_ref().is_some_and(|master| !master.replicas.is_empty()));
+    tokio::select! {
+        _ = serves => {}
+        () = tokio::time::sleep(MASTER_SERVES_WITHIN) => {}
+        () = broker.shutdown.cancelled() => {}
+    }
+}
+
+/// Every nameserver there is: a name with several addresses, as a headless service of Kubernetes has, stands for
+/// as many of them. One that cannot be looked up for a moment leads where it did.
+async fn all_of(
+    nameservers: &[String],
+    encrypted: bool,
+    known: &mut BTreeMap<String, Vec<String>>,
+) -> BTreeSet<String> {
+    for name in nameservers {
+        let found = tokio::time::timeout(LOOK_UP_MAX, tokio::net::lookup_host(name)).await;
+        let found: Vec<SocketAddr> = found.into_iter().flatten().flatten().collect();
+        if !found.is_empty() || !known.contains_key(name) {
+            known.insert(name.clone(), behind(name, &found, encrypted));
+        }
+    }
+    known.values().flatten().cloned().collect()
+}
+
+/// Who is behind a name that has these addresses. The same machine often has one of each family.
+fn behind(name: &str, found: &[SocketAddr], encrypted: bool) -> Vec<String> {
+    let of_one_family = match found.iter().filter(|it| it.is_ipv4()).count() {
+        0 => found.iter().collect(),
+        _ => found.iter().filter(|it| it.is_ipv4()).collect::<BTreeSet<_>>(),
+    };
+    // A certificate is shown for the name.
+    if encrypted || of_one_family.len() < 2 {
+        return vec![name.to_owned()];
+    }
+    of_one_family.into_iter().map(SocketAddr::to_string).collect()
+}
+
+async fn keep_registered(broker: Arc<Broker>, address: String) {
+    let mut changes = broker.state.topic_changes.subscribe();
+    let mut ledger = Ledger::default();
+    let (mut known, mut again) = (false, AGAIN);
+    loop {
+        changes.mark_unchanged();
+        let mut connection = None;
+        let telling = async {
+            connection = broker.pool.peer(&address).await.ok();
+            tell(&broker, &address, &mut ledger).await
+        };
+        let outcome = tokio::select! {
+            outcome = telling => outcome,
+            () = broker.shutdown.cancelled() => break,
+        };
+        let reached = outcome.is_ok();
+        match outcome {
+            Ok(()) if !known => info!(nameserver = address, "registered"),
+            Ok(()) => {}
+            Err(error) => {
+                ledger = Ledger::default();
+                warn!(nameserver = address, %error, "cannot register");
+            }
+        }
+        broker.registered.send_modify(|all| {
+            all.insert(address.clone(), ledger.has);
+        });
+        known = reached;
+        let period = broker.config.load().register_period;
+        // A slave comes again soon as long as nobody knows its master.
+        let is_lost = broker.follows && broker.master.borrow().is_none();
+        let wait = if reached && !is_lost { period } else { again.min(period) };
+        again = if reached { AGAIN } else { again.saturating_mul(2).min(period) };
+        tokio::select! {
+            () = tokio::time::sleep(wait) => ledger.due = true,
+            // One that has started anew knows no broker.
+            () = closed(connection), if reached => ledger = Ledger::default(),
+            _ = changes.changed(), if reached => tokio::time::sleep(GATHER).await,
+            () = broker.shutdown.cancelled() => break,
+        }
+    }
+    if known && !broker.changes_role() {
+        unregister(&broker, &address).await;
+    }
+}
+
+async fn closed(connection: Option<Arc<Peer>>) {
+    while connection.as_ref().is_none_or(|it| !it.is_closed()) {
+        tokio::time::sleep(NOTICE_PERIOD).await;
+    }
+}
+
+/// What one nameserver was told.
+#[derive(Debug, Default)]
+struct Ledger {
+    /// The generation of the topic table that it has.
+    has: Option<u64>,
+    /// A period has passed: it is time for a sign of life.
+    due: bool,
+    /// Signs of life since it was told the whole table.
+    signs: u32,
+}
+
+/// Tells a nameserver what is new to it, and at times everything.
+async fn tell(broker: &Arc<Broker>, address: &str, ledger: &mut Ledger) -> Result<(), Failed> {
+    let News { generation, version, topics } = broker.state.topics.news(ledger.has);
+    let due = std::mem::take(&mut ledger.due);
+    let config = broker.config.load_full();
+    let version =
+        DataVersion { state_version: version.state_version.max(config.state_version), ..version };
+    let small = broker.state.topics.len() <= SMALL_TABLE_TOPICS;
+    let singles_max = SINGLE_TOPICS_MAX.max(broker.state.topics.len() / TOPICS_PER_SINGLE);
+    match topics {
+        Some(changed) if !changed.is_empty() && changed.len() <= singles_max => {
+            let found: Vec<TopicConfig> = changed
+                .iter()
+                .filter_map(|topic| broker.state.topics.made(topic))
+                .map(|topic| shown(&config, &topic.config))
+                .collect();
+            // That a topic is gone only a whole table says, which can wait if it is a large one.
+            if found.len() < changed.len() && small {
+                register_all(broker, address, version).await?;
+            } else if config.single_topic_register
+                && !changed.iter().any(|it| is_static(broker, it))
+            {
+                register_queues(broker, address, &found).await?;
+            } else {
+                register_singly(broker, address, found, version).await?;
+            }
+        }
+        Some(changed) if changed.is_empty() && !due => {}
+        Some(changed) if changed.is_empty() && !(config.force_register && small) => {
+            ledger.signs += 1;
+            let whole = config.force_register && ledger.signs >= WHOLE_AFTER_SIGNS;
+            if whole || lacks(broker, address, version).await? {
+                register_all(broker, address, version).await?;
+                ledger.signs = 0;
+            }
+        }
+        _ => register_all(broker, address, version).await?,
+    }
+    ledger.has = Some(generation);
+    Ok(())
+}
+
+/// Which queues of it are here only a registration of the broker says.
+fn is_static(broker: &Broker, topic: &str) -> bool {
+    broker.state.topics.made(topic).is_some_and(|topic| topic.mapping.is_some())
+}
+
+/// Waits until clients can find what the topic table holds now, at every nameserver that answers.
+pub fn caught_up(broker: &Broker) -> impl Future<Output = ()> + Send + 'static {
+    let wanted = broker.state.topics.generation();
+    let mut registered = broker.registered.subscribe();
+    async move {
+        let caught_up = registered
+            .wait_for(|all| all.values().flatten().all(|generation| *generation >= wanted));
+        // The change is made all the same; a nameserver that is away learns of it when it is back.
+        let _ = tokio::time::timeout(CATCH_UP_MAX, caught_up).await;
+    }
+}
+
+/// Tells the whole table, in as many parts as it takes.
+async fn register_all(
+    broker: &Arc<Broker>,
+    address: &str,
+    version: DataVersion,
+) -> Result<(), Failed> {
+    let config = broker.config.load_full();
+    let topics: Vec<TopicConfig> =
+        broker.state.topics.all().iter().map(|topic| shown(&config, &topic.config)).collect();
+    let parts = parts(topics, config.split_registration, PART_BYTES_MAX);
+    let count = parts.len();
+    for (at, part) in parts.into_iter().enumerate() {
+        register(broker, address, part, unlike(version, count - 1 - at)).await?;
+    }
+    Ok(())
+}
+
+/// The table as one, unless the configuration wants it in parts or it would exceed a frame: a nameserver
+/// may take each part for the whole table.
+fn parts(
+    topics: Vec<TopicConfig>,
+    topics_max: Option<usize>,
+    bytes_max: usize,
+) -> Vec<Vec<TopicConfig>> {
+    let mut parts = vec![Vec::new()];
+    let mut bytes = 0;
+    for topic in topics {
+        let attributes = topic.attributes.iter().map(|(key, value)| key.len() + value.len() + 8);
+        let size = TOPIC_BYTES + 2 * topic.topic_name.len() + attributes.sum::<usize>();
+        let part = parts.last().map_or(0, Vec::len);
+        if part > 0 && (topics_max.is_some_and(|max| part >= max) || bytes + size > bytes_max) {
+            parts.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += size;
+        parts.last_mut().expect("there is at least one part").push(topic);
+    }
+    parts
+}
+
+/// Tells topics one by one. A nameserver takes a single topic for an addition; of several it may think
+/// that there are no others.
+async fn register_singly(
+    broker: &Arc<Broker>,
+    address: &str,
+    topics: Vec<TopicConfig>,
+    version: DataVersion,
+) -> Result<(), Failed> {
+    let count = topics.len();
+    for (at, topic) in topics.into_iter().enumerate() {
+        register(broker, address, vec![topic], unlike(version, count - 1 - at)).await?;
+    }
+    Ok(())
+}
+
+/// The version of a part that so many others follow. A nameserver overlooks changes that come under the
+/// version it has, and must not believe it has this one before the last part is there.
+fn unlike(version: DataVersion, following: usize) -> DataVersion {
+    match i64::try_from(following) {
+        Ok(0) | Err(_) => version,
+        Ok(following) => DataVersion { counter: -following, ..version },
+    }
+}
+
+async fn register(
+    broker: &Arc<Broker>,
+    address: &str,
+    topics: Vec<TopicConfig>,
+    version: DataVersion,
+) -> Result<(), Failed> {
+    let config = broker.config.load_full();
+    let compressed = config.compressed_register;
+    let holder = broker.clone();
+    let encode = move || {
+        let known = topics.iter().filter_map(|topic| holder.state.topics.made(&topic.topic_name));
+        let topic_queue_mapping_info_map = known
+            .filter_map(|topic| Some((topic.name.to_string(), topic.mapping.as_deref()?.into())))
+            .collect();
+        let table = topics.into_iter().map(|topic| (topic.topic_name.clone(), topic)).collect();
+        let topic_config_serialize_wrapper = TopicConfigAndMappingSerializeWrapper {
+            data_version: version,
+            topic_config_table: table,
+            topic_queue_mapping_info_map,
+            ..Default::default()
+        };
+        let filter_server_list = Vec::new();
+        RegisterBrokerBody { filter_server_list, topic_config_serialize_wrapper }.encode(compressed)
+    };
+    // Many topics take a while.
+    let encoded = tokio::task::spawn_blocking(encode).await;
+    let body = encoded.map_err(|error| Failed::Unreadable(error.to_string()))?;
+    let header = RegisterBroker {
+        broker_name: config.name.clone(),
+        broker_addr: config.address(),
+        cluster_name: config.cluster.clone(),
+        ha_server_addr: config.replica_address(),
+        broker_id: config.id,
+        heartbeat_timeout_millis: None,
+        enable_acting_master: Some(config.replicas.acting_master),
+        compressed,
+        body_crc32: Some(body_crc32(&body)),
+    };
+    let (told, reply) = broker.pool.ask(address, &header, body, config.register_timeout).await?;
+    if broker.follows {
+        // A controller knows of a new master before nameservers do.
+        if !config.replicas.by_controller
+            && let Some(replicas) = told.ha_server_addr.filter(|master| !master.is_empty())
+        {
+            broker.master.send_replace(Some(Master { clients: told.master_addr, replicas }));
+        }
+        return Ok(());
+    }
+    if !reply.body.is_empty() {
+        let ordered: KVTable =
+            json::read(&reply.body).map_err(|error| Failed::Unreadable(error.to_string()))?;
+        put_in_order(broker, ordered.table.keys());
+    }
+    Ok(())
+}
+
+/// Topics that have an order by what operators told the nameserver. That others have none it does not say: the
+/// topic's own configuration may.
+fn put_in_order<'t>(broker: &Broker, topics: impl Iterator<Item = &'t String>) {
+    let _deciding = broker.deciding.lock();
+    let known = topics.filter_map(|topic| broker.state.topics.made(topic));
+    let changed = known.filter(|topic| !topic.config.order);
+    let ordered = |topic: Arc<Topic>| TopicConfig { order: true, ..topic.config.clone() };
+    let events: Vec<Event> = changed.map(|topic| Event::Topic(ordered(topic))).collect();
+    if events.is_empty() {
+        return;
+    }
+    match broker.record(&events) {
+        Ok(_) => info!(topics = events.len(), "topics marked as ordered by a nameserver"),
+        Err(error) => warn!(%error, "cannot record which topics are ordered"),
+    }
+}
+
+/// Adds topics without a word of the broker (217), as `enableSingleTopicRegister` wants it.
+async fn register_queues(
+    broker: &Broker,
+    address: &str,
+    topics: &[TopicConfig],
+) -> Result<(), Failed> {
+    let config = broker.config.load_full();
+    for topic in topics {
+        let queues = QueueData {
+            broker_name: config.name.clone(),
+            perm: topic.perm,
+            read_queue_nums: topic.read_queue_nums,
+            write_queue_nums: topic.write_queue_nums,
+            topic_sys_flag: topic.topic_sys_flag,
+        };
+        let route = TopicRouteData { queue_datas: vec![queues], ..Default::default() };
+        let body = json::write(&route, Dialect::Fastjson);
+        let header = RegisterTopic { topic: topic.topic_name.clone() };
+        broker.pool.ask(address, &header, body, config.register_timeout).await?;
+    }
+    Ok(())
+}
+
+/// A sign of life that asks whether the nameserver has another state of the table (322).
+async fn lacks(broker: &Broker, address: &str, version: DataVersion) -> Result<bool, Failed> {
+    let config = broker.config.load_full();
+    let header = QueryDataVersion {
+        broker_name: config.name.clone(),
+        broker_addr: config.address(),
+        cluster_name: config.cluster.clone(),
+        broker_id: config.id,
+    };
+    let body = json::write(&version, Dialect::Fastjson);
+    let (reply, _) = broker.pool.ask(address, &header, body, config.register_timeout).await?;
+    Ok(reply.changed)
+}
+
+/// A topic as nameservers are to know it: what the broker does not permit, no topic permits.
+fn shown(config: &Config, topic: &TopicConfig) -> TopicConfig {
+    let both = perm::may_read(config.permission) && perm::may_write(config.permission);
+    let perm = if both { topic.perm } else { topic.perm & config.permission };
+    TopicConfig { perm, ..topic.clone() }
+}
+
+async fn unregister(broker: &Broker, address: &str) {
+    let config = broker.config.load_full();
+    let header = UnregisterBroker {
+        broker_name: config.name.clone(),
+        broker_addr: config.address(),
+        cluster_name: config.cluster.clone(),
+        broker_id: config.id,
+    };
+    if let Err(error) = broker.pool.ask(address, &header, Vec::new(), LEAVE_TIMEOUT).await {
+        debug!(nameserver = address, %error, "cannot unregister");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::tests::blank;
+    use crate::state::topics::plain;
+
+    #[test]
+    fn topics_have_an_order_when_a_nameserver_says_so() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        broker.record(&["a", "b"].map(|topic| Event::Topic(plain(topic, 1, 6)))).unwrap();
+        let ordered = ["a".to_owned(), "unknown".to_owned()];
+        put_in_order(&broker, ordered.iter());
+        let order = |topic| broker.state.topics.made(topic).map(|topic| topic.config.order);
+        assert_eq!(["a", "b", "unknown"].map(order), [Some(true), Some(false), None]);
+        let generation = broker.state.topics.generation();
+        put_in_order(&broker, ordered.iter());
+        assert_eq!(broker.state.topics.generation(), generation, "nothing is new");
+    }
+
+    #[test]
+    fn a_table_is_told_as_one_unless_wanted_otherwise_or_too_large() {
+        let topics = |count: usize| {
+            let topic =
+                |at| TopicConfig { topic_name: format!("topic{at:07}"), ..Default::default() };
+            (0..count).map(topic).collect::<Vec<_>>()
+        };
+        let sizes = |count, max, bytes| {
+            parts(topics(count), max, bytes).iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        assert_eq!(sizes(0, None, PART_BYTES_MAX), [0]);
+        assert_eq!(sizes(30_000, None, PART_BYTES_MAX), [30_000]);
+        assert_eq!(sizes(1_700, Some(800), PART_BYTES_MAX), [800, 800, 100]);
+        assert_eq!(sizes(5, None, 2 * (TOPIC_BYTES + 24)), [2, 2, 1]);
+        for part in parts(topics(100_000), None, PART_BYTES_MAX) {
+            let table = part.into_iter().map(|topic| (topic.topic_name.clone(), topic)).collect();
+            let mut body = RegisterBrokerBody::default();
+            body.topic_config_serialize_wrapper.topic_config_table = table;
+            assert!(body.encode(false).len() < PART_BYTES_MAX);
+        }
+    }
+}

@@ -1,0 +1,452 @@
+//! The keys of compacted topics: of each key only the last message counts, and that one is kept for ever.
+//!
+//! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
+//! of one is deleted, it is written again, as it was, into a queue of the broker's own.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use compaction::{Expected, Keys, Location};
+use parking_lot::Mutex;
+use protocol::properties::{self, name as property};
+use protocol::record::{Record, tags_code};
+use protocol::reply::{Refusal, ReplyCode};
+use smallvec::smallvec;
+use store::{
+    Access, AppendError, Appended, Batch, Entry, Filter, Hold, Limits, QueueRef, Read, Status,
+    Store,
+};
+
+use crate::error::unreadable;
+
+/// Where messages are kept whose log file was deleted.
+pub const TOPIC: &str = "rmq_sys_ferromq_compacted";
+/// How often a producer's condition is looked at again while the queue has messages that replicas lack.
+const UNCONFIRMED_RETRIES_MAX: u32 = 50;
+const A_MOMENT: Duration = Duration::from_millis(1);
+/// Messages and bytes that are read, or kept, together.
+pub(crate) const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 1024 };
+
+/// The keys of all compacted topics.
+#[derive(Debug)]
+pub struct Compaction {
+    pub(crate) queues: Mutex<HashMap<QueueRef, Arc<Mutex<Keys>>>>,
+    /// What lies behind this is looked through before it is deleted.
+    pub(crate) hold: Hold,
+}
+
+/// A message that is stored only if its key is as its producer thinks.
+#[derive(Debug)]
+pub struct Condition {
+    pub queue: QueueRef,
+    pub key: Vec<u8>,
+    pub expected: Expected,
+}
+
+impl Compaction {
+    /// Finds what was kept. Reads the disk.
+    pub fn open(store: &Store) -> io::Result<Self> {
+        let this = Self { queues: Mutex::default(), hold: store.hold(store.min_position()) };
+        let Some(kept) = store.find_queue(TOPIC, 0) else { return Ok(this) };
+        let mut next = store.min_offset(kept);
+        loop {
+            let read = store.read(kept, next, LIMITS, Access::Blocking, store::All)?;
+            if read.next_offset <= next {
+                return Ok(this);
+            }
+            next = read.next_offset;
+            for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
+                if let Ok((record, _)) = Record::decode(bytes) {
+                    this.found(store, &record, Location { position: at.position, size: at.size })?;
+                }
+            }
+        }
+    }
+
+    /// A message that was kept, unless it is of an earlier life of its topic.
+    fn found(&self, store: &Store, kept: &Record<'_>, location: Location) -> io::Result<()> {
+        let Ok((record, _)) = Record::decode(kept.body) else { return Ok(()) };
+        let Some(queue) = store.find_queue(record.topic, record.queue_id) else { return Ok(()) };
+        let offset = record.queue_offset;
+        if offset >= store.local_min_offset(queue) {
+            let (first, units) = store.units(queue, offset, 1)?;
+            let position = units.first().map(|unit| unit.position.cast_signed());
+            if first != offset || position != Some(record.physical_offset) {
+                return Ok(());
+            }
+        }
+        let tombstone = record.body.is_empty();
+        self.keys(queue).lock().keep(offset, key_of(&record), tombstone, location);
+        Ok(())
+    }
+
+    pub(crate) fn keys(&self, queue: QueueRef) -> Arc<Mutex<Keys>> {
+        self.queues.lock().entry(queue).or_default().clone()
+    }
+
+    /// A topic was deleted, and its keys with it.
+    pub fn forget(&self, store: &Store, topic: &str) {
+        self.queues.lock().retain(|queue, _| store.queue_name(*queue).0 != topic);
+    }
+
+    /// The first offset a consumer can read.
+    pub fn min_offset(&self, store: &Store, queue: QueueRef) -> i64 {
+        let first = self.keys(queue).lock().kept(0).next();
+        let min = store.local_min_offset(queue);
+        first.map_or(min, |(offset, _)| offset.min(min))
+    }
+
+    /// As [`Store::read`], for the last message of each key only.
+    pub fn read(
+        &self,
+        store: &Store,
+        queue: QueueRef,
+        offset: i64,
+        limits: Limits,
+        access: Access,
+        mut filter: impl Filter,
+    ) -> io::Result<Read> {
+        let keys = self.keys(queue);
+        if access == Access::Blocking {
+            catch_up(store, queue, &keys, || true)?;
+        }
+        let mut keys = keys.lock();
+        let min = store.local_min_offset(queue);
+        let max = store.max_offset(queue);
+        let cold = Read {
+            status: Status::Cold,
+            next_offset: offset,
+            min_offset: keys.kept(0).next().map_or(min, |(first, _)| first.min(min)),
+            max_offset: max,
+            slices: smallvec![],
+            entries: Vec::new(),
+            bytes: 0,
+            is_remote: false,
+            ahead: None,
+        };
+        if !follow(store, queue, &mut keys, access)? {
+            return Ok(cold);
+        }
+        let min_offset = cold.min_offset;
+        if offset < min {
+            let kept = read_kept(store, &keys, offset, min, limits, access, &mut filter, cold)?;
+            if kept.status != Status::NoMatch {
+                return Ok(kept);
+            }
+        }
+        let from = if offset < min { min } else { offset };
+        let read = store.read(queue, from, limits, access, Newest { filter, keys: &keys })?;
+        Ok(Read { min_offset, ..read })
+    }
+
+    /// Appends one message if its key is as its producer expects. Nothing is stored otherwise.
+    pub fn append(
+        &self,
+        store: &Store,
+        batch: &mut Batch,
+        condition: &Condition,
+        now_ms: i64,
+    ) -> Result<Result<Appended, AppendError>, Refusal> {
+        let Condition { queue, key, expected } = condition;
+        let keys = self.keys(*queue);
+        let mut keys = keys.lock();
+        let mut retries = 0;
+        loop {
+            if !follow(store, *queue, &mut keys, Access::Cached).map_err(unreadable)? {
+                let remark = "the keys of the topic are still being read; try again";
+                return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+            }
+            if !keys.meets(key, *expected) {
+                let is =
+                    keys.last(key).map_or_else(|| "none".to_owned(), |offset| offset.to_string());
+                let remark = format!(
+                    "the last message of key `{}` is at offset {is} of its queue",
+                    String::from_utf8_lossy(key)
+                );
+                return Err(Refusal::new(ReplyCode::PreconditionFailed, remark));
+            }
+            // If anybody else wrote to the queue meanwhile, it may have been this key.
+            let next = keys.next();
+            match store.append_at(batch, *queue, next, now_ms) {
+                Ok(None) if store.max_offset(*queue) > next => {}
+                // Nobody may read it before the replicas have it, which mostly takes no time.
+                Ok(None) if retries < UNCONFIRMED_RETRIES_MAX => {
+                    retries += 1;
+                    std::thread::sleep(A_MOMENT);
+                }
+                Ok(None) => {
+                    let remark = "the queue has messages that the replicas lack so far; try again";
+                    return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+                }
+                Ok(Some(appended)) => return Ok(Ok(appended)),
+                Err(error) => return Ok(Err(error)),
+            }
+        }
+    }
+}
+
+/// The key of a message of a compacted topic: all of `KEYS`, as with stock.
+pub(crate) fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
+    properties::get(record.properties, property::KEYS).unwrap_or_default()
+}
+
+/// Reads what was stored since; false if the disk would have to be waited for.
+fn follow(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<bool> {
+    loop {
+        match read_on(store, queue, keys, access)? {
+            Status::Cold => return Ok(false),
+            Status::Empty | Status::AtEnd => return Ok(true),
+            _ => {}
+        }
+    }
+}
+
+/// Reads what was stored since, however long that takes, as long as it is to `go_on`. Others get at the keys in
+/// between: they may be on a thread that serves connections.
+pub(crate) fn catch_up(
+    store: &Store,
+    queue: QueueRef,
+    keys: &Mutex<Keys>,
+    go_on: impl Fn() -> bool,
+) -> io::Result<()> {
+    while go_on() {
+        let status = read_on(store, queue, &mut keys.lock(), Access::Blocking)?;
+        if matches!(status, Status::Empty | Status::AtEnd) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The next read of those that follow a queue.
+fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<Status> {
+    let next = keys.next().max(store.local_min_offset(queue));
+    let read = store.read(queue, next, LIMITS, access, store::All)?;
+    match read.status {
+        // Another life of the topic.
+        Status::Empty if keys.next() > 0 => *keys = Keys::default(),
+        Status::BeyondEnd => *keys = Keys::default(),
+        Status::Cold | Status::Empty | Status::AtEnd => {}
+        Status::Found | Status::NoMatch | Status::BelowMin => {
+            for (offset, bytes) in read.records() {
+                if let Ok((record, _)) = Record::decode(bytes) {
+                    keys.saw(offset, key_of(&record), record.body.is_empty());
+                }
+            }
+            keys.skip_to(read.next_offset);
+        }
+    }
+    Ok(read.status)
+}
+
+#[expect(
+    clippy::too_many_arguments,
+    reason = "what a read is told, and what is known of the queue"
+)]
+fn read_kept(
+    store: &Store,
+    keys: &Keys,
+    from: i64,
+    min: i64,
+    limits: Limits,
+    access: Access,
+    filter: &mut impl Filter,
+    cold: Read,
+) -> io::Result<Read> {
+    let mut read = Read { status: Status::NoMatch, next_offset: min, ..cold.clone() };
+    for (offset, location) in keys.kept(from).take_while(|(offset, _)| *offset < min) {
+        if read.entries.len() >= limits.messages
+            || !read.entries.is_empty() && read.bytes + location.size as usize > limits.bytes
+        {
+            read.next_offset = offset;
+            break;
+        }
+        let bytes = match store.message_at(location.position, access) {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => continue,
+            Err(store::ReadError::Cold) => return Ok(cold),
+            Err(error) => return Err(error.into()),
+        };
+        let Ok((outer, _)) = Record::decode(&bytes) else { continue };
+        let Ok((record, _)) = Record::decode(outer.body) else { continue };
+        let tags = properties::get(record.properties, property::TAGS).map_or(0, tags_code);
+        let wanted =
+            filter.by_tags(tags) && (!filter.wants_records() || filter.by_record(outer.body));
+        if wanted {
+            let (position, size) = (location.position, outer.body.len() as u32);
+            read.bytes += outer.body.len();
+            read.slices.push(bytes.slice_ref(outer.body));
+            read.entries.push(Entry { queue_offset: offset, position, size, tags_code: tags });
+            read.status = Status::Found;
+        }
+    }
+    Ok(read)
+}
+
+/// Leaves out what is not the last message of its key.
+struct Newest<'k, F> {
+    filter: F,
+    keys: &'k Keys,
+}
+
+impl<F: Filter> Filter for Newest<'_, F> {
+    fn by_tags(&mut self, tags_code: i64) -> bool {
+        self.filter.by_tags(tags_code)
+    }
+
+    fn wants_records(&self) -> bool {
+        true
+    }
+
+    fn by_record(&mut self, bytes: &[u8]) -> bool {
+        let is_newest = Record::decode(bytes)
+            .is_ok_and(|(record, _)| self.keys.is_last(key_of(&record), record.queue_offset));
+        is_newest && (!self.filter.wants_records() || self.filter.by_record(bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::header::pop::PopMessage;
+    use store::NewMessage;
+
+    use super::*;
+    use crate::broker::Broker;
+    use crate::broker::tests::{blank, delete_expired, make_static};
+    use crate::compaction::step;
+    use crate::consume::readable::Readable;
+    use crate::pop::take::{Attempt, Pop};
+    use crate::state::events::Event;
+    use crate::state::topics::plain;
+
+    fn topic(broker: &Broker) -> QueueRef {
+        let mut config = plain("t", 1, 6);
+        config.attributes.insert("cleanup.policy".into(), "COMPACTION".into());
+        broker.record(&[Event::Topic(config)]).unwrap();
+        broker.queue("t", 0).unwrap()
+    }
+
+    fn batch(broker: &Broker, queue: QueueRef, key: &str, body: &[u8]) -> Batch {
+        let mut batch = Batch::new();
+        let properties = format!("KEYS\u{1}{key}\u{2}");
+        let message = NewMessage {
+            properties: &[properties.as_bytes()],
+            ..NewMessage::plain(broker.store_host, 0, body)
+        };
+        broker.store.push(&mut batch, queue, &message).unwrap();
+        batch
+    }
+
+    fn write(broker: &Broker, queue: QueueRef, key: &str, body: &[u8]) {
+        broker.append(&mut batch(broker, queue, key, body)).unwrap();
+    }
+
+    /// Offsets and bodies, as who reads from the start gets them.
+    fn read(broker: &Broker, queue: QueueRef) -> Vec<(i64, String)> {
+        let (mut next, mut all) = (0, Vec::new());
+        loop {
+            let compaction = &broker.state.compaction;
+            let limits = Limits { messages: 2, bytes: 1 << 20, scan: 1000 };
+            let read = compaction
+                .read(&broker.store, queue, next, limits, Access::Blocking, store::All)
+                .unwrap();
+            for (offset, bytes) in read.records() {
+                let (record, _) = Record::decode(bytes).unwrap();
+                assert_eq!(record.queue_offset, offset);
+                all.push((offset, String::from_utf8_lossy(record.body).into_owned()));
+            }
+            if read.next_offset <= next {
+                return all;
+            }
+            next = read.next_offset;
+        }
+    }
+
+    #[test]
+    fn who_reads_from_the_start_gets_the_last_message_of_each_key_for_ever() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut broker = blank(dir.path());
+        let queue = topic(&broker);
+        for (key, body) in [("a", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("c", "")] {
+            write(&broker, queue, key, body.as_bytes());
+        }
+        let expected = [(1, "2".to_owned()), (2, "3".to_owned())];
+        assert_eq!(read(&broker, queue), [&expected[..], &[(4, String::new())]].concat());
+        let filler = broker.queue("filler", 0).unwrap();
+        for round in 0..10 {
+            (0..80).for_each(|_| write(&broker, filler, "x", &[0; 30_000]));
+            delete_expired(&broker);
+            if round == 7 {
+                drop(broker);
+                broker = blank(dir.path());
+            }
+        }
+        let queue = broker.queue("t", 0).unwrap();
+        assert!(broker.store.min_offset(queue) >= 5, "its log file is still there");
+        assert_eq!(read(&broker, queue), expected);
+        let readable = Readable::new(&broker, queue);
+        assert_eq!(readable.min_offset(), 1);
+        let at = |time_ms| readable.offset_by_time(time_ms, store::Boundary::Lower).unwrap();
+        assert_eq!([at(0), at(i64::MAX)], [1, 3], "before and behind what was kept");
+        write(&broker, queue, "b", b"5");
+        // As the proxy pops for a new group.
+        let request = PopMessage { init_mode: 1, ..PopMessage::plain("g", "t") };
+        let pop = Pop::check(&broker, &request).unwrap();
+        let popped = std::iter::from_fn(|| match pop.try_take(Access::Blocking).unwrap() {
+            Attempt::Found(reply) => Some(reply.messages[0].offset),
+            _ => None,
+        });
+        assert_eq!(popped.collect::<Vec<_>>(), [2, 5]);
+    }
+
+    #[test]
+    fn queues_of_a_static_topic_that_are_elsewhere_do_not_stop_compaction() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        topic(&broker);
+        let config = broker.topic("t").unwrap().config.clone();
+        make_static(&broker, config, &[0, 2]);
+        step(&broker).unwrap();
+    }
+
+    /// Stores a message of the key `k` if its last one is as expected.
+    fn write_if(broker: &Broker, queue: QueueRef, expected: Expected) -> Result<(), ReplyCode> {
+        let condition = Condition { queue, key: b"k".to_vec(), expected };
+        let mut batch = batch(broker, queue, "k", b"x");
+        let stored = broker.state.compaction.append(&broker.store, &mut batch, &condition, 0);
+        stored.map(|appended| assert!(appended.is_ok())).map_err(|refusal| refusal.code)
+    }
+
+    #[test]
+    fn a_condition_does_not_wait_for_ever_for_messages_that_replicas_lack() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let queue = topic(&broker);
+        broker.store.wait_for_confirmation();
+        write(&broker, queue, "k", b"unconfirmed");
+        assert_eq!(write_if(&broker, queue, Expected::Nothing), Err(ReplyCode::SystemBusy));
+        broker.store.confirm_always();
+        assert_eq!(write_if(&broker, queue, Expected::Offset(0)), Ok(()));
+        // Keys that somebody has looked at while the topic went are of its former life.
+        broker.store.delete_topic("t", 0).unwrap();
+        assert_eq!(write_if(&broker, queue, Expected::Nothing), Ok(()));
+    }
+
+    #[test]
+    fn a_message_is_stored_only_if_its_key_is_as_expected() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let queue = topic(&broker);
+        let store = |expected| write_if(&broker, queue, expected);
+        let end = || broker.store.max_offset(queue);
+        assert!(store(Expected::Nothing).is_ok());
+        assert_eq!(store(Expected::Nothing), Err(ReplyCode::PreconditionFailed));
+        assert_eq!((store(Expected::Offset(1)), end()), (Err(ReplyCode::PreconditionFailed), 1));
+        assert!(store(Expected::Offset(0)).is_ok());
+        write(&broker, queue, "k", b"by somebody who expects nothing");
+        assert_eq!((store(Expected::Offset(1)), end()), (Err(ReplyCode::PreconditionFailed), 3));
+        assert!(store(Expected::Offset(2)).is_ok());
+    }
+}
