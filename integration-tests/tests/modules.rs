@@ -48,7 +48,9 @@ fn the_state_of_a_broker_imports_nothing_that_serves() {
 fn a_circle_is_seen() {
     let files = [
         ("a", "use crate::{b::{self, B}, d};"),
-        ("b", "use super::c::C;"),
+        ("b", "use super::c::C; pub use z::Z; fn f() { y::f() }"),
+        ("b::y", "use super::B;"),
+        ("b::z", "use super::B;"),
         ("b::x", "fn f() { crate::a::f() }"),
         ("c", "use super::b::x;"),
         ("d", "// use crate::a;\n#[cfg(test)]\nuse crate::a;"),
@@ -56,7 +58,7 @@ fn a_circle_is_seen() {
     let names: BTreeSet<_> = files.iter().map(|(name, _)| (*name).to_owned()).collect();
     let modules: Modules =
         files.iter().map(|(name, text)| ((*name).to_owned(), named(name, text, &names))).collect();
-    let expected = ["a", "b", "b::x", "c"].map(str::to_owned);
+    let expected = ["a", "b", "b::x", "b::y", "c"].map(str::to_owned);
     assert_eq!(circle(&modules, "a"), BTreeSet::from(expected));
     assert_eq!(circle(&modules, "d").len(), 1);
 }
@@ -100,6 +102,7 @@ fn modules(root: &Path) -> Modules {
 
 /// The modules that a file names outside its tests.
 fn named(name: &str, text: &str, names: &BTreeSet<String>) -> BTreeSet<String> {
+    let text = text.replace("#[cfg(test)]\nmod tests;", "");
     let text = text.split("#[cfg(test)]").next().unwrap();
     let lines = text.lines().map(|line| line.split("//").next().unwrap());
     let text: String = lines.flat_map(|line| [line, " "]).collect();
@@ -126,8 +129,28 @@ fn named(name: &str, text: &str, names: &BTreeSet<String>) -> BTreeSet<String> {
             });
         }
     }
+    // A file names those in its folder without a prefix.
+    let inside = if name.is_empty() { String::new() } else { format!("{name}::") };
+    let statements = || text.split(';').filter(|statement| !is_re_export(statement));
+    for child in names.iter().filter(|child| *child != name) {
+        let Some(path) = child.strip_prefix(&inside).map(|below| format!("{below}::")) else {
+            continue;
+        };
+        let continues = |before: char| before.is_alphanumeric() || "_:".contains(before);
+        let names_it =
+            |text: &str| text.match_indices(&path).any(|(at, _)| !text[..at].ends_with(continues));
+        if statements().any(names_it) {
+            found.insert(child.clone());
+        }
+    }
     found.remove(name);
     found
+}
+
+/// Such a line gives a name to others; the code of its own file need not use it.
+fn is_re_export(statement: &str) -> bool {
+    let mut words = statement.split_whitespace();
+    words.next().is_some_and(|word| word.starts_with("pub")) && words.next() == Some("use")
 }
 
 /// Calls `each` with every path of a tree like `a::{b, c::{d, e}}`; returns what comes after it.

@@ -1,5 +1,6 @@
 //! What the proxy asks of brokers: one contract, served by a cluster behind sockets or by a broker in this process.
 
+mod calls;
 pub mod cluster;
 mod commands;
 pub mod faults;
@@ -12,12 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Access, Asks, Mode};
-use bytes::Bytes;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
-    AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeReply, PopMessage, PopMessageReply,
+    AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeReply, PopMessage,
 };
 use protocol::header::pull::PullMessage;
 use protocol::language::version;
@@ -27,12 +27,10 @@ pub use remoting::pool::Failed;
 use remoting::process::Shutdown;
 
 use crate::handle::Handle;
+pub use calls::{ANSWER_TIMEOUT, Entry, Outgoing, Pop, Popped, Pulled, Stored, refused};
 use cluster::Cluster;
 use local::Local;
 use route::Route;
-
-/// How long a broker may take for an answer that does not wait for anything.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Where the brokers are.
 ///
@@ -43,69 +41,6 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum Backend {
     Cluster(Arc<Cluster>),
     Local(Local),
-}
-
-/// Messages for one queue, to be stored together.
-#[derive(Debug)]
-pub struct Outgoing<'a> {
-    pub topic: &'a str,
-    pub queue_id: i32,
-    pub sys_flag: i32,
-    pub born_ms: i64,
-    pub messages: &'a [Entry],
-}
-
-/// One message to be stored.
-#[derive(Debug, Clone)]
-pub struct Entry {
-    pub body: Bytes,
-    pub properties: Vec<u8>,
-    pub reconsume_times: i32,
-}
-
-/// What became of one message.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stored {
-    /// How safe it is: 0, or one of the codes 10 to 12.
-    pub code: i32,
-    pub queue_offset: i64,
-    /// Where it lies in the broker's log.
-    pub position: i64,
-    pub recall_handle: Option<String>,
-}
-
-/// What a pop brought.
-#[derive(Debug)]
-pub struct Popped {
-    pub header: PopMessageReply,
-    /// Records, one after another, in pieces of whole records.
-    pub records: Vec<Bytes>,
-}
-
-/// How a pop ended.
-#[derive(Debug)]
-pub enum Pop {
-    Found(Popped),
-    Nothing,
-    /// Too many wait already.
-    Full,
-}
-
-/// How a pull ended.
-#[derive(Debug)]
-pub enum Pulled {
-    /// Records, one after another.
-    Found {
-        records: Bytes,
-        next_offset: i64,
-    },
-    Nothing {
-        next_offset: i64,
-    },
-    /// The queue begins later or ends earlier.
-    Moved {
-        next_offset: i64,
-    },
 }
 
 impl Backend {
@@ -369,9 +304,4 @@ impl Backend {
             Self::Local(local) => Ok(local.brokers()),
         }
     }
-}
-
-/// A refusal of our own making.
-pub fn refused(code: protocol::reply::ReplyCode, remark: impl Into<String>) -> Failed {
-    Failed::Refused { code: code.to_wire(), remark: remark.into() }
 }

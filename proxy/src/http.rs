@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use remoting::http::{Health, Router};
 
-use crate::events::{self, Bridge};
+use crate::events::bridge::Bridge;
+use crate::events::{self};
 use crate::proxy::Proxy;
 use access::Asked;
 

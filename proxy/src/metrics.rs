@@ -1,18 +1,19 @@
 //! What a proxy tells Prometheus and collectors.
 
+pub mod requests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use broker::monitoring::metrics::names::{CONSUMERS, labels};
-use parking_lot::RwLock;
-use protocol::grpc::{ClientType, Code};
-use telemetry::{Histogram, Metric, Page, Unit};
+use protocol::grpc::ClientType;
+use telemetry::{Metric, Page};
 
 use crate::backend::Backend;
-use crate::events::Bridge;
+use crate::events::bridge::Bridge;
 use crate::proxy::Proxy;
+use requests::REQUEST_TIME;
 
 const UP: Metric = Metric::gauge("rocketmq_proxy_up", "1 while the proxy serves");
 const CONNECTIONS: Metric = Metric::gauge("ferromq_proxy_connections", "Open connections");
@@ -25,12 +26,6 @@ const MESSAGES_IN: Metric =
     Metric::counter("ferromq_proxy_messages_in_total", "Messages that gRPC clients sent");
 const MESSAGES_OUT: Metric =
     Metric::counter("ferromq_proxy_messages_out_total", "Messages that gRPC clients received");
-const REQUEST_TIME: Metric = Metric::histogram(
-    "ferromq_grpc_request_time",
-    &[100, 250, 500, 1000, 2500, 5000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 3_000_000],
-    "Time from a gRPC request to its answer",
-)
-.in_unit(Unit::Microseconds);
 
 /// All metrics of a proxy, besides those of events.
 pub const METRICS: &[Metric] =
@@ -45,22 +40,6 @@ pub struct Metrics {
     pub(crate) proxy: Arc<Proxy>,
     /// Nothing where there is no event bridge.
     pub(crate) events: Option<Arc<Bridge>>,
-}
-
-/// How long requests took, by the name and the code of the answer. There are as many as there are of those.
-#[derive(Debug, Default)]
-pub struct Requests(RwLock<BTreeMap<(&'static str, &'static str), Arc<Histogram>>>);
-
-impl Requests {
-    pub fn answered(&self, answer: &'static str, code: Code, took: Duration) {
-        let key = (answer, code.as_str_name());
-        let known = self.0.read().get(&key).cloned();
-        let times = known.unwrap_or_else(|| {
-            let new = || Arc::new(Histogram::of(&REQUEST_TIME));
-            self.0.write().entry(key).or_insert_with(new).clone()
-        });
-        times.observe(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-    }
 }
 
 impl Metrics {

@@ -20,14 +20,14 @@ use crate::backend::cluster::Cluster;
 use crate::backend::local::Local;
 use crate::broker_requests::{self, NOTICES_MAX, Notice};
 use crate::config::Config;
-use crate::events::{Bridge, Vault};
+use crate::events::Vault;
+use crate::events::bridge::Bridge;
 use crate::grpc::query_route::endpoints_of;
-use crate::http;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::proxy::Proxy;
 use crate::relay::RemotingService;
-use crate::renewal;
+use crate::{http, renewal};
 
 /// A proxy that serves.
 #[derive(Debug)]

@@ -26,7 +26,7 @@ use crate::config::Config;
 use crate::grpc::status::Failure;
 use crate::handle::Handle;
 use crate::lite::RateLimit;
-use crate::metrics::Requests;
+use crate::metrics::requests::Requests;
 use crate::receipts::{Left, Receipts, Released};
 
 /// One proxy.

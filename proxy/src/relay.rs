@@ -6,33 +6,19 @@
 
 mod client;
 mod route;
+mod service;
 mod target;
 
 use std::sync::Arc;
 
 use protocol::frame::Command;
-use protocol::reply::Refusal;
 use remoting::connection;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use remoting::peer::Peer;
-use remoting::process::Shutdown;
 use remoting::server::Service;
-use remoting::tls::Connector;
 
-use crate::proxy::Proxy;
 use client::Client;
-
-/// Where remoting clients come in.
-#[derive(Debug)]
-pub struct RemotingService {
-    pub proxy: Arc<Proxy>,
-    /// What clients are told to dial, `host:port`; without it what they dialled.
-    pub advertise: Option<String>,
-    /// How brokers are spoken to, if not plainly.
-    pub tls: Option<Connector>,
-    /// Ends the connections to brokers, after everything that may use them.
-    pub calls: Shutdown,
-}
+pub use service::RemotingService;
 
 /// One client.
 #[derive(Debug)]
@@ -66,6 +52,3 @@ impl connection::Session for Session {
         self.0.end();
     }
 }
-
-/// How most requests end.
-type Outcome = Result<Command<'static>, Refusal>;

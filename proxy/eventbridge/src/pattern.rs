@@ -2,6 +2,7 @@
 
 mod exact;
 mod explain;
+pub(crate) mod expr;
 pub(crate) mod fold;
 mod parse;
 pub(crate) mod predicate;
@@ -17,7 +18,7 @@ pub use tree::COMBINATIONS_MAX;
 use crate::event::Event;
 use crate::json::{self, Json, JsonError, Value};
 use crate::view;
-use predicate::Predicate;
+use expr::Expr;
 use tree::{Term, Tree};
 
 /// Whose reading of a pattern counts.
@@ -41,40 +42,6 @@ pub struct Pattern {
     /// None for the pattern that every event matches.
     expr: Option<Arc<Expr>>,
     trees: Arc<[Tree]>,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) enum Expr {
-    All(Vec<Expr>),
-    Any(Vec<Expr>),
-    /// What is at the path is not like this; paths inside begin there.
-    Not(Arc<[Box<str>]>, Box<Expr>),
-    Field(Arc<Field>),
-}
-
-/// A path and what may stand there.
-#[derive(Debug)]
-pub(crate) struct Field {
-    pub(crate) path: Box<[Box<str>]>,
-    /// Any of these holds for the value.
-    pub(crate) any: Box<[Predicate]>,
-    /// Or there is none.
-    pub(crate) absent: bool,
-    /// As the user wrote it, for explanations.
-    shown: Box<str>,
-    wanted: Box<str>,
-}
-
-impl Field {
-    /// The path as the pattern writes it: `data.order.state`.
-    pub(crate) fn shown(&self) -> &str {
-        &self.shown
-    }
-
-    /// The alternatives as the pattern writes them.
-    pub(crate) fn wanted(&self) -> &str {
-        &self.wanted
-    }
 }
 
 impl Pattern {

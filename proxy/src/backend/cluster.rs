@@ -29,15 +29,16 @@ use remoting::cache::{Cache, DENIED_MAX, Rules};
 use remoting::clock;
 use remoting::outbox::Outbox;
 use remoting::peer::CallError;
-use remoting::pool::{Finds, Pool, read_reply, successful};
+use remoting::pool::{Failed, Finds, Pool, read_reply, successful};
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
 use remoting::users::{self, Users};
 
+use super::calls::{ANSWER_TIMEOUT, Outgoing, Pop, Pulled, Stored, refused};
 use super::commands::{ack, batch_ack, popped, popped_lite, pulled, sending, stored};
+use super::overdue;
 use super::route::Route;
 use super::waiting::Waiting;
-use super::{ANSWER_TIMEOUT, Failed, Outgoing, Pop, Pulled, Stored, overdue, refused};
 use crate::handle::Handle;
 
 /// Brokers and the way to them.

@@ -13,9 +13,10 @@ use protocol::json::{self, Dialect};
 use protocol::message::BatchEntry;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use remoting::pool::Failed;
 use remoting::pool::successful;
 
-use super::{Entry, Failed, Outgoing, Pop, Popped, Pulled, Stored, refused};
+use super::calls::{Entry, Outgoing, Pop, Popped, Pulled, Stored, refused};
 use crate::handle::Handle;
 
 /// The command that stores these messages.

@@ -20,13 +20,13 @@ use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
 use remoting::inside::Inside;
-use remoting::pool::{read_reply, successful};
+use remoting::pool::{Failed, read_reply, successful};
 use remoting::process::Shutdown;
 use tokio::sync::mpsc;
 
+use super::calls::{ANSWER_TIMEOUT, Outgoing, Pop, Popped, Pulled, Stored, refused};
 use super::commands::{popped_lite, pulled, sending, stored};
 use super::route::{Holder, Route};
-use super::{ANSWER_TIMEOUT, Failed, Outgoing, Pop, Popped, Pulled, Stored, refused};
 use crate::handle::{Handle, Retry};
 
 /// The broker, and connections to it that are none.

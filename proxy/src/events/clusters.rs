@@ -1,21 +1,17 @@
 //! Connections to other clusters whose topics are targets.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use auth::Credentials;
 use futures_util::future::BoxFuture;
 
-use super::Bridge;
+use super::bridge::Bridge;
 use crate::backend::Backend;
 use crate::backend::cluster::{Cluster, OtherCluster};
 
 /// Other clusters to which connections are kept.
 const CLUSTERS_MAX: usize = 64;
-
-/// Other clusters by their nameservers and our access key there.
-pub(super) type Clusters = HashMap<(String, Option<String>), (Option<Credentials>, Arc<Backend>)>;
 
 impl Bridge {
     /// The brokers of another cluster, for a user there.

@@ -12,22 +12,17 @@ use protocol::properties;
 use protocol::record::Record;
 use tracing::{debug, warn};
 
+use super::bridge::Bridge;
 use super::guards::CHECKED;
 use super::job::{InFlight, Job};
+use super::lane::Queued;
 use super::ready::ReadyTarget;
 use super::stored::{bytes, fingerprint, read_event};
-use super::{Bridge, topics};
+use super::topics;
 use crate::backend::Pulled;
 
 /// Between two attempts to read an event again.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// A delivery that waits for those of its key.
-#[derive(Debug)]
-pub(super) enum Queued {
-    InMemory(Box<Job>),
-    Deferred { in_flight: Arc<InFlight>, offset: i64, first_ms: i64, hash: u64 },
-}
 
 impl Queued {
     /// Lets go of the event, if it can be read from its bus again.

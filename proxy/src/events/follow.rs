@@ -1,12 +1,12 @@
 //! Keeps the plan of this proxy up to date with the records that any proxy writes.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use remoting::clock;
 use tracing::debug;
 
-use super::Bridge;
+use super::bridge::Bridge;
 use crate::backend::Failed;
 
 /// How long changes are waited for at a time.
@@ -17,16 +17,6 @@ const CHECK_PERIOD: Duration = Duration::from_secs(2);
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// How long events and requests wait for the newest records, before they go on with what is known.
 const CATCHING_UP_MAX: Duration = Duration::from_secs(2);
-
-/// How well this proxy knows the records.
-#[derive(Debug, Default)]
-pub(super) struct Freshness {
-    /// Everything that was written before this time is known. It is locked while one asks for all.
-    known: tokio::sync::Mutex<Option<Instant>>,
-    has_begun: AtomicBool,
-    /// The broker of the records does not answer, and nobody waits for it.
-    is_failing: AtomicBool,
-}
 
 impl Bridge {
     /// Reads what anybody changes.

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use eventbridge::event::Event;
 use eventbridge::schema::{Checker, ERROR_ATTRIBUTE, Enforce, Fault, Schema, Version, list};
 
-use super::NotPut;
 use super::keys::kind_of;
+use crate::backend::Failed;
 
 /// A property of messages whose data was looked at when they were put. Clients that write to a topic set none.
 /// Its value is the version of their delivery ids.
@@ -119,6 +119,25 @@ impl std::fmt::Display for Unfit {
         let Self { kind, version, faults } = self;
         let faults = list(faults);
         write!(f, "the data does not fit version {version} of the schema of `{kind}`: {faults}")
+    }
+}
+
+/// Why an event that was put is not stored.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum NotPut {
+    /// Neither will it be the next time.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Unfit(Unfit),
+    #[error("{0}")]
+    Failed(Failed),
+}
+
+impl NotPut {
+    /// Whether it helps to put the event once more.
+    pub(super) fn may_pass(&self) -> bool {
+        matches!(self, Self::Failed(_))
     }
 }
 

@@ -10,11 +10,13 @@ use protocol::properties::{self, name};
 use remoting::clock;
 use tracing::warn;
 
+use super::bridge::Bridge;
 use super::job::Job;
 use super::parked::{self, Parked};
 use super::ready::ReadyTarget;
 use super::target::Ended;
-use super::{Bridge, DEAD_PREFIX, QUEUES, RETRY_TOPIC, past, topics};
+use super::topics::{DEAD_PREFIX, QUEUES, RETRY_TOPIC};
+use super::{past, topics};
 use crate::backend::{Entry, Failed};
 
 /// Deliveries of a rule that does not work at the moment come back after this.

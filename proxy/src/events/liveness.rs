@@ -15,13 +15,12 @@ use remoting::clock;
 use tokio_util::sync::DropGuard;
 use tracing::debug;
 
-use super::members::GROUP;
+use super::bridge::Bridge;
+use super::members::{GROUP, MARK};
+use super::positions;
 use super::topics::{self, Queue};
-use super::{Bridge, positions};
 use crate::backend::{Entry, Failed, Outgoing, Pulled};
 
-/// How the name of a proxy ends that writes these messages. Those of older releases do not.
-pub(super) const MARK: &str = "@pulse";
 const TOPIC: &str = "EVENTBRIDGE_PULSE";
 const EVERY: Duration = Duration::from_secs(1);
 /// A member is gone when others have written for so long and it has not.

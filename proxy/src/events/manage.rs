@@ -13,14 +13,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tracing::warn;
 
+use super::bridge::Bridge;
 use super::keys::{CLAIM, key};
 use super::plan::filter_of;
 use super::positions::{self, Reader};
 use super::problem::Problem;
 use super::ready::Ready;
 use super::records::NotKept;
-use super::topics::{self, Queue};
-use super::{Bridge, QUEUES};
+use super::topics::{self, QUEUES, Queue};
 use crate::backend::Failed;
 
 /// How often a change is tried again that met another one: all targets of a rule may be saved at once.

@@ -13,6 +13,9 @@ use protocol::request::RequestCode;
 
 use crate::backend::{Backend, Failed};
 
+/// How the name of a proxy ends that writes the messages of `liveness`. Those of older releases do not.
+pub(super) const MARK: &str = "@pulse";
+
 /// The group whose members are proxies.
 pub(super) const GROUP: &str = "EVENTBRIDGE";
 

@@ -132,7 +132,7 @@ fn of_amazon(request: &Request) -> Option<Vec<Need>> {
     let body = read(request);
     let bus = |entry: &Value| {
         let name = entry["EventBusName"].as_str().filter(|name| !name.is_empty());
-        let name = name.map_or(eventbridge::rule::DEFAULT_BUS, super::api::amazon::last);
+        let name = name.map_or(eventbridge::rule::DEFAULT_BUS, super::api::amazon::input::last);
         (Kind::Bus, name.to_owned(), &[Pub][..])
     };
     Some(body["Entries"].as_array().map(|all| all.iter().map(bus).collect()).unwrap_or_default())

@@ -13,14 +13,14 @@ use remoting::clock;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::bridge::Bridge;
 use super::guards::CHECKED;
 use super::history::{self, Line, Outcome};
 use super::parked::Parked;
 use super::problem::Problem;
 use super::ready::Ready;
 use super::stored::read_event;
-use super::topics::{self, Queue};
-use super::{Bridge, DEAD_PREFIX, RETRY_TOPIC};
+use super::topics::{self, DEAD_PREFIX, Queue, RETRY_TOPIC};
 use crate::backend::Pulled;
 
 /// Properties of a dead letter that say how it came to be one.

@@ -17,6 +17,7 @@ use super::keys::{CLAIM, kind_of};
 use super::positions::Reader;
 use super::ready::{Ready, ReadyTarget};
 use super::records;
+use super::topics::RETRY_TOPIC;
 use super::vault::Vault;
 
 /// Everything, ready for use. Changes come one by one.
@@ -320,7 +321,7 @@ impl Plan {
             readers.insert(Reader::Replay { bus: bus.clone(), replay: name.clone() }, topic);
         }
         if !readers.is_empty() || self.buses.values().any(|entry| !entry.rules.is_empty()) {
-            readers.insert(Reader::Retries, super::RETRY_TOPIC.to_owned());
+            readers.insert(Reader::Retries, RETRY_TOPIC.to_owned());
         }
         if self.scheduled().next().is_some() {
             readers.insert(Reader::Schedules, records::TOPIC.to_owned());

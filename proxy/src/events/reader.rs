@@ -16,7 +16,7 @@ use remoting::process::Shutdown;
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
-use super::Bridge;
+use super::bridge::Bridge;
 use super::guards::CHECKED;
 use super::job::{InFlight, Job};
 use super::lane::Lane;

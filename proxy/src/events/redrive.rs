@@ -9,12 +9,13 @@ use protocol::properties::{self, name};
 use protocol::record::Record;
 use remoting::clock;
 
+use super::bridge::Bridge;
 use super::parked::Parked;
 use super::past::{BATCH, GROUP};
+use super::positions;
 use super::problem::Problem;
 use super::stored::read_event;
-use super::topics::{self, Queue};
-use super::{Bridge, DEAD_PREFIX, QUEUES, RETRY_TOPIC, positions};
+use super::topics::{self, DEAD_PREFIX, QUEUES, Queue, RETRY_TOPIC};
 use crate::backend::{Entry, Failed, Pulled};
 
 /// Dead letters that were sent once more are marked by the positions of this group.

@@ -15,11 +15,13 @@ use remoting::clock;
 use remoting::process::Shutdown;
 use tracing::debug;
 
+use super::bridge::Bridge;
 use super::keys::{CLAIM, key};
 use super::parked::Parked;
 use super::problem::Problem;
 use super::ready::Ready;
-use super::{Bridge, QUEUES, RETRY_TOPIC, history, topics};
+use super::topics::{QUEUES, RETRY_TOPIC};
+use super::{history, topics};
 use crate::backend::Entry;
 
 /// How long changes of rules and jumps of the clock may go unseen.

@@ -7,7 +7,7 @@ use remoting::clock;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::Bridge;
+use super::bridge::Bridge;
 use super::keys::key;
 use super::problem::Problem;
 

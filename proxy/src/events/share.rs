@@ -12,10 +12,11 @@ use remoting::process::Shutdown;
 use tokio::task::JoinSet;
 use tracing::debug;
 
+use super::bridge::Bridge;
 use super::liveness::Heartbeat;
 use super::positions::Reader;
-use super::topics::{self, Queue};
-use super::{Bridge, QUEUES, RETRY_TOPIC, members, reader, schedules};
+use super::topics::{self, QUEUES, Queue, RETRY_TOPIC};
+use super::{members, reader, schedules};
 
 /// How often it is looked who is here.
 const REBALANCE_PERIOD: Duration = Duration::from_secs(1);

@@ -14,15 +14,15 @@ use eventbridge::rule::{Auth, Connection, Kind, Parameter, check_file_name, chec
 use protocol::properties::{self, name as property};
 use tokio::io::AsyncWriteExt as _;
 
+use super::bridge::Bridge;
 use super::job::Job;
 use super::ready::ReadyTarget;
-use super::{Bridge, topics};
+use super::topics;
 use crate::backend::{Backend, Entry, Failed};
 
 mod http;
-mod oauth;
-
-pub(super) use oauth::Tokens;
+pub(super) mod oauth;
+mod percent;
 
 /// Extensions that events on their way carry.
 pub(super) const HOPS: &str = "ebhops";

@@ -18,6 +18,13 @@ use remoting::clock;
 use crate::backend::route::{Holder, Route, consistent_hash};
 use crate::backend::{Backend, Entry, Failed, Outgoing, Pulled, Stored, refused};
 
+/// Where deliveries wait that are to be tried again.
+pub(super) const RETRY_TOPIC: &str = "EVENTBRIDGE_RETRY";
+/// The dead letters of a bus.
+pub(super) const DEAD_PREFIX: &str = "EVENTBRIDGE_DLQ_";
+/// Queues of a topic that is made for a bus.
+pub(super) const QUEUES: i32 = 4;
+
 /// How long a new topic may take until its route is known.
 const KNOWN_WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of messages that are stored together.

@@ -23,7 +23,8 @@ use remoting::server;
 use tokio::sync::OnceCell;
 use tracing::debug;
 
-use super::{Outcome, RemotingService, route, target};
+use super::service::{Outcome, RemotingService};
+use super::{route, target};
 use crate::backend::{Failed, overdue};
 use crate::grpc::access;
 

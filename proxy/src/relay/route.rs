@@ -8,8 +8,8 @@ use protocol::json::{self, Dialect};
 use protocol::language::version;
 use protocol::reply::{Refusal, ReplyCode};
 
-use super::Outcome;
 use super::client::Client;
+use super::service::Outcome;
 
 pub(super) async fn answer(client: &Client, request: Command<'static>) -> Outcome {
     let header: GetRouteInfo = request.fields.read()?;

@@ -2,8 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::Pattern;
+use super::expr::{Expr, Field};
 use super::tree::{Term, Tree};
-use super::{Expr, Field, Pattern};
 use crate::decimal::Decimal;
 use crate::event::{DataForm, Event};
 use crate::json::{self, Json, Value};

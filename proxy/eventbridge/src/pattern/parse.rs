@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use super::Dialect;
+use super::expr::{Expr, Field};
 use super::fold::folded;
 use super::predicate::{Anchor, Network, Predicate, Relation, Wildcard, address};
 use super::tree::{self, COMBINATIONS_MAX, Term};
-use super::{Dialect, Expr, Field};
 use crate::decimal::Decimal;
 use crate::json::{self, Json, Member, Value};
 

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
+use super::expr::{Expr, Field};
 use super::predicate::{Predicate, Scalar};
-use super::{Expr, Field};
 use crate::json::{Json, Value};
 
 /// Combinations of the branches of `$or` in one pattern.

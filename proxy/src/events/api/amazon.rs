@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use eventbridge::event::Event;
 use eventbridge::pattern::{Dialect, Pattern};
-use eventbridge::rule::{ACCOUNT, Bus, DEFAULT_BUS, REGION, Rule, State, arn, rule_arn};
+use eventbridge::rule::{ACCOUNT, Bus, REGION, Rule, State, arn, rule_arn};
 use eventbridge::schedule::Missed;
 use remoting::http::{Method, Reply, Request, Router, StatusCode};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::{BYTES_MAX, with};
-use crate::events::Bridge;
+use super::handler::{BYTES_MAX, with};
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
+use input::{Input, last, milliseconds, page, seconds};
 
 mod archives;
 mod connections;
+pub(in crate::events) mod input;
 mod tags;
 mod targets;
 
@@ -102,68 +104,6 @@ fn set_region(answer: &mut Value, region: &str) {
         }
         _ => {}
     }
-}
-
-/// The members of a request.
-struct Input(Map<String, Value>);
-
-impl Input {
-    fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.as_str().filter(|text| !text.is_empty())
-    }
-
-    fn need(&self, name: &str) -> Result<&str, Problem> {
-        self.text(name).ok_or_else(|| Problem::bad(format!("`{name}` is missing")))
-    }
-
-    fn list(&self, name: &str) -> &[Value] {
-        self.0.get(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-    }
-
-    /// Whether a list is to have what comes from this bus.
-    fn wants_source(&self, name: &str) -> bool {
-        self.text("EventSourceArn").is_none_or(|arn| last(arn) == name)
-    }
-
-    /// A bus by its name or its ARN.
-    fn bus(&self, name: &str) -> &str {
-        self.text(name).map_or(DEFAULT_BUS, last)
-    }
-}
-
-/// The name in an ARN, or the name.
-pub(in crate::events) fn last(arn: &str) -> &str {
-    arn.rsplit(['/', ':']).next().unwrap_or(arn)
-}
-
-/// One page of a list: as many as `Limit` says, and where the next one begins.
-fn page(input: &Input, name: &str, all: impl Iterator<Item = Value>) -> Result<Value, Problem> {
-    let from: usize = match input.text("NextToken") {
-        Some(token) => token.parse().map_err(|_| Problem::bad("`NextToken` is not one of ours"))?,
-        None => 0,
-    };
-    let limit = input.0.get("Limit").and_then(Value::as_u64);
-    let limit = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let mut rest = all.skip(from);
-    let some: Vec<Value> = rest.by_ref().take(limit).collect();
-    let next = from + some.len();
-    let mut page = json!({ name: some });
-    if rest.next().is_some() {
-        page["NextToken"] = next.to_string().into();
-    }
-    Ok(page)
-}
-
-/// Seconds, as Amazon's JSON has times.
-fn seconds(ms: i64) -> f64 {
-    ms as f64 / 1000.0
-}
-
-fn milliseconds(value: Option<&Value>, name: &str) -> Result<i64, Problem> {
-    let seconds = value.and_then(Value::as_f64);
-    seconds
-        .map(|seconds| (seconds * 1000.0) as i64)
-        .ok_or_else(|| Problem::bad(format!("`{name}` is missing")))
 }
 
 async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value, Problem> {

@@ -8,12 +8,15 @@ use eventbridge::rule::{Bus, DEFAULT_BUS, Kind, Parameter, Rule, State, Target};
 use remoting::http::{Method, Reply, Request, Router, StatusCode};
 use serde_json::{Map, Value, json};
 
+use super::handler::{BYTES_MAX, EVENTS_BYTES_MAX, with};
 use super::put::{hook, put_all, received};
-use super::{BYTES_MAX, EVENTS_BYTES_MAX, with};
+use crate::events::bridge::Bridge;
+use crate::events::guards::NotPut;
 use crate::events::problem::Problem;
-use crate::events::{Bridge, NotPut};
+use input::{Input, page};
 
 mod connections;
+mod input;
 mod sources;
 
 /// The paths of what manages.
@@ -59,28 +62,6 @@ pub(super) fn routes(mut router: Router, bridge: &Arc<Bridge>) -> Router {
     }
     router = router.route(Method::POST, "/putEvents", EVENTS_BYTES_MAX, with(bridge, put));
     router.route(None, "/webhook/putEvents", EVENTS_BYTES_MAX, with(bridge, webhook))
-}
-
-/// Names are read with a small or a capital first letter, as the SDKs write them.
-struct Input(Map<String, Value>);
-
-impl Input {
-    fn value(&self, name: &str) -> Option<&Value> {
-        let capital = |name: &str| name[..1].to_uppercase() + &name[1..];
-        self.0.get(name).or_else(|| self.0.get(&capital(name))).filter(|value| !value.is_null())
-    }
-
-    fn text(&self, name: &str) -> Option<&str> {
-        self.value(name)?.as_str().filter(|text| !text.is_empty())
-    }
-
-    fn need(&self, name: &str) -> Result<&str, Problem> {
-        self.text(name).ok_or_else(|| Problem::bad(format!("{name} is missing")))
-    }
-
-    fn of(value: &Value) -> Self {
-        Self(value.as_object().cloned().unwrap_or_default())
-    }
 }
 
 /// How this API answers: with an id of the request and a code.
@@ -167,24 +148,6 @@ async fn manage(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem>
         _ => Err(Problem::bad("the body is no JSON object")),
     };
     Ok(answer(&bridge, outcome))
-}
-
-/// A page of a list.
-fn page(name: &str, all: Vec<Value>, input: &Input) -> Value {
-    let number = |name: &str| {
-        let value = input.value(name)?;
-        value
-            .as_u64()
-            .or_else(|| value.as_str()?.parse().ok())
-            .and_then(|n| usize::try_from(n).ok())
-    };
-    let (from, count) =
-        (number("nextToken").unwrap_or(0), number("maxResults").unwrap_or(10).max(1));
-    let total = all.len();
-    let next = from.saturating_add(count);
-    let page: Vec<Value> = all.into_iter().skip(from).take(count).collect();
-    let next = (next < total).then(|| next.to_string());
-    json!({ name: page, "nextToken": next, "total": total, "maxResults": count })
 }
 
 async fn serve(bridge: &Arc<Bridge>, path: &str, input: &Input) -> Result<Value, Problem> {

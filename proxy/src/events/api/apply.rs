@@ -9,8 +9,8 @@ use remoting::http::Request;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answer, body, ok};
-use crate::events::Bridge;
+use super::handler::{Answer, body, ok};
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
 
 /// Entries that one error names.

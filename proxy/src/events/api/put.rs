@@ -8,10 +8,12 @@ use eventbridge::event::{Event, EventError, http as forms};
 use remoting::http::{Reply, Request, StatusCode, header};
 use serde_json::{Value, json};
 
-use super::Answer;
+use super::handler::Answer;
+use crate::events::bridge::Bridge;
+use crate::events::guards::NotPut;
 use crate::events::problem::Problem;
+use crate::events::publish::EVENTS_MAX;
 use crate::events::topics::{self, Placed};
-use crate::events::{Bridge, EVENTS_MAX, NotPut};
 
 /// The events in a request, each or its fault.
 pub(super) fn received(request: &Request) -> Result<Vec<Result<Event, EventError>>, Problem> {

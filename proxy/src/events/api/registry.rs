@@ -8,8 +8,8 @@ use eventbridge::schema::{
 use remoting::http::{Method, Reply, Request, Router, StatusCode};
 use serde_json::{Value, json};
 
-use super::{BYTES_MAX, body, with};
-use crate::events::Bridge;
+use super::handler::{BYTES_MAX, body, with};
+use crate::events::bridge::Bridge;
 use crate::events::keys::kind_of;
 use crate::events::problem::Problem;
 use crate::events::schemas::no_version;

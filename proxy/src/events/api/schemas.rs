@@ -7,8 +7,8 @@ use eventbridge::schema::{Saving, Schema, Version};
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Value, json};
 
-use super::{Answer, Handler, named, number, ok, span};
-use crate::events::Bridge;
+use super::handler::{Answer, Handler, named, number, ok, span};
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
 use crate::events::schemas::no_version;
 

@@ -11,8 +11,8 @@ use remoting::http::Request;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Answer, body, number, ok};
-use crate::events::Bridge;
+use super::handler::{Answer, body, number, ok};
+use crate::events::bridge::Bridge;
 use crate::events::keys::{CLAIM, key};
 use crate::events::problem::Problem;
 

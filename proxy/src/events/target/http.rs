@@ -10,12 +10,12 @@ use eventbridge::event::{self, Event};
 use eventbridge::rule::Auth;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, Method, Request};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use remoting::clock;
 use ring::hmac;
 
+use super::percent::encoded;
 use super::{Attempt, Ended, again, leaving, never, required, text, together};
-use crate::events::Bridge;
+use crate::events::bridge::Bridge;
 use crate::events::client::Unanswered;
 use crate::events::job::Job;
 use crate::events::ready::ReadyTarget;
@@ -122,12 +122,6 @@ fn address(ready_target: &ReadyTarget, event: &Event) -> Attempt<String> {
         url.extend([encoded(name), "=".to_owned(), encoded(&value)]);
     }
     Ok(url)
-}
-
-pub(super) fn encoded(text: &str) -> String {
-    const SPECIAL: &AsciiSet =
-        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    percent_encoding::utf8_percent_encode(text, SPECIAL).to_string()
 }
 
 fn put(headers: &mut HeaderMap, name: &str, value: &str) -> Attempt<()> {

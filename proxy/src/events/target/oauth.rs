@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use remoting::clock;
 use serde::Deserialize;
 
-use super::http::encoded;
+use super::percent::encoded;
 use crate::events::client::Client;
 
 /// A token is not used in the last seconds of its life.

@@ -9,8 +9,8 @@ use remoting::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Input, last, milliseconds, page, seconds};
-use crate::events::Bridge;
+use super::input::{Input, last, milliseconds, page, seconds};
+use crate::events::bridge::Bridge;
 use crate::events::keys::key;
 use crate::events::problem::Problem;
 

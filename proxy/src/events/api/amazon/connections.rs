@@ -10,8 +10,8 @@ use eventbridge::rule::{
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::{Input, page, seconds};
-use crate::events::Bridge;
+use super::input::{Input, page, seconds};
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
 
 const INVOCATION: &str = "InvocationHttpParameters";

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use eventbridge::rule::{Bus, DEFAULT_BUS, Rule};
 use serde_json::{Value, json};
 
-use super::Input;
-use crate::events::Bridge;
+use super::input::Input;
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
 
 type Labels = BTreeMap<String, String>;

@@ -8,8 +8,8 @@ use eventbridge::rule::{ACCOUNT, Kind, Parameter, REGION, Rule, Target, arn};
 use eventbridge::transform::{self, Form, Transform};
 use serde_json::{Value, json};
 
-use super::{Input, last};
-use crate::events::Bridge;
+use super::input::{Input, last};
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
 
 /// Members of `HttpParameters`, and how the names of their parameters begin here.

@@ -6,8 +6,8 @@ use eventbridge::rule::{Auth, ClientIn, Connection, Destination, Invocation};
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
 
-use super::{Input, page};
-use crate::events::Bridge;
+use super::input::{Input, page};
+use crate::events::bridge::Bridge;
 use crate::events::problem::Problem;
 
 const PRIVATE: &str = "PrivateNetwork";

@@ -9,8 +9,8 @@ use remoting::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Input, page};
-use crate::events::Bridge;
+use super::input::{Input, page};
+use crate::events::bridge::Bridge;
 use crate::events::keys::key;
 use crate::events::past::{Seen, Span};
 use crate::events::problem::Problem;

@@ -7,7 +7,7 @@ use http::uri::InvalidUri;
 use http::{Request, Uri};
 use percent_encoding::percent_decode_str;
 
-use super::encoded;
+use crate::events::target::percent::encoded;
 
 /// Headers that Amazon accepts in a connection and does not send.
 const REMOVED: &[&str] = &[
