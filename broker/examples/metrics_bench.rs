@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use broker::config::Config;
-use broker::config::tiering::Answers;
 use broker::monitoring::metrics::Metrics;
+use broker::process::current::CurrentBroker;
 use broker::process::load;
 use broker::state::events::Event;
 use broker::state::topics::plain;
@@ -58,9 +58,9 @@ fn main() -> Result<()> {
         }
         broker.record(&events)?;
     }
-    let (answers, registry) = (Arc::new(Answers::default()), Registry::new(SERIES_MAX));
-    answers.ask(&broker);
-    let metrics = Metrics::new(answers, None);
+    let (current, registry) = (Arc::new(CurrentBroker::default()), Registry::new(SERIES_MAX));
+    current.set(&broker);
+    let metrics = Metrics::new(current, None);
     registry.add(labels, move |page| metrics.write(page));
     let (mut times, before) = (Vec::new(), cpu_ns()?);
     let mut bytes = 0;

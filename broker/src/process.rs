@@ -1,5 +1,6 @@
 //! Start and shutdown of a broker: open the store, listen, work; drain, flush, unregister.
 
+pub mod current;
 pub mod load;
 pub mod registration;
 
@@ -30,6 +31,7 @@ use crate::config::{Config, is_loopback, tiering};
 use crate::state::files::{self, Writer};
 use crate::state::follower_tables::FollowerTables;
 use crate::{compaction, consume, delay, lite, pop, replica, transaction};
+use current::CurrentBroker;
 
 /// How often clients that went silent are looked for.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
@@ -54,7 +56,7 @@ const PORT_WAIT_MAX: Duration = Duration::from_secs(60);
 pub struct Running {
     pub broker: Arc<Broker>,
     /// The same for those who watch it, whatever becomes of it.
-    pub answers: Arc<tiering::Answers>,
+    pub current: Arc<CurrentBroker>,
     pub address: SocketAddr,
     /// The threads connections are served on, for others of this process, too.
     pub workers: Arc<Workers>,
@@ -93,7 +95,7 @@ pub(crate) struct Ports {
     /// Connections stay on their threads from one role to the next.
     workers: Arc<Workers>,
     /// What the store asks the broker of the moment.
-    pub(crate) answers: Arc<tiering::Answers>,
+    pub(crate) current: Arc<CurrentBroker>,
 }
 
 impl Ports {
@@ -137,14 +139,14 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
     if let Some(doubt) = doubt_of_address(&config) {
         warn!(advertised = config.address(), bound = %config.bind_ip, "{doubt}; set brokerIP1");
     }
-    let answers = Arc::default();
+    let current = Arc::default();
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
-    Ok((config, Ports { tls, port: Mutex::new(Some(port)), workers, answers }))
+    Ok((config, Ports { tls, port: Mutex::new(Some(port)), workers, current }))
 }
 
 pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result<Arc<Store>> {
     let mut settings = config.store_settings();
-    settings.tier = tiering::settings(config, ports.answers.clone())?;
+    settings.tier = tiering::settings(config, ports.current.clone(), ports.current.counts.clone())?;
     Ok(tokio::task::spawn_blocking(move || Store::open(settings)).await??)
 }
 
@@ -243,7 +245,7 @@ pub(crate) async fn serve(
     })
     .await?
     .context("cannot read the broker's state")?;
-    ports.answers.ask(&broker);
+    ports.current.set(&broker);
     let leading = leading.map(|Leading { leader, broker: whom, end, serving }| {
         let _ = whom.set(Arc::downgrade(&broker));
         let _ = broker.leader.set(leader);
@@ -277,8 +279,8 @@ pub(crate) async fn serve(
         serving.spawn_blocking(move || pop::stock::take_over(&for_pops));
         tokio::spawn(write_files(broker.clone(), root))
     };
-    let (calls, answers) = (calls.drop_guard(), ports.answers.clone());
-    Ok(Running { broker, answers, address, workers, serving, calls, files, leading })
+    let (calls, current) = (calls.drop_guard(), ports.current.clone());
+    Ok(Running { broker, current, address, workers, serving, calls, files, leading })
 }
 
 /// Keeps the tables of a slave as its master's log says.

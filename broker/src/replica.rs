@@ -30,7 +30,7 @@ use self::find_master::MasterFinder;
 use crate::broker::{Broker, Master};
 use crate::config::Config;
 use crate::config::replicas::BrokerRole;
-use crate::config::tiering::Answers;
+use crate::process::current::CurrentBroker;
 use crate::process::{self, Ports};
 use crate::state::files;
 use crate::state::follower_tables::FollowerTables;
@@ -50,7 +50,7 @@ pub fn run(config: Config, told: Shutdown, begun: Begun<'_>) -> Starting<'_, Res
     Box::pin(take_roles(config, told, begun))
 }
 
-pub type Begun<'a> = Box<dyn FnOnce(Replica, Arc<Answers>) + Send + 'a>;
+pub type Begun<'a> = Box<dyn FnOnce(Replica, Arc<CurrentBroker>) + Send + 'a>;
 
 async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<()> {
     let (config, ports) = process::prepare(config)?;
@@ -82,10 +82,10 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
             let tls = Connector::new(&host.config.tls)?;
             let listening =
                 controlled::run(by_controller(&host.config), replica.clone(), tls, told);
-            let answers = host.ports.answers.clone();
+            let current = host.ports.current.clone();
             tokio::spawn(async move {
                 if listening.await {
-                    forward_the_rest(&answers).await;
+                    forward_the_rest(&current).await;
                 }
                 shutdown.cancel();
             });
@@ -102,7 +102,7 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
             }
         }
     };
-    begun(replica, host.ports.answers.clone());
+    begun(replica, host.ports.current.clone());
     let (ports, ended, mut host) = (host.ports.clone(), host.shutdown.clone(), host);
     tokio::spawn(async move {
         ended.cancelled().await;
@@ -112,9 +112,9 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
 }
 
 /// Serves clients that do not know yet who is master now.
-async fn forward_the_rest(answers: &Answers) {
+async fn forward_the_rest(current: &CurrentBroker) {
     let goes_on =
-        || answers.broker().is_some_and(|broker| broker.forwarding.goes_on(clock::now_ms()));
+        || current.broker().is_some_and(|broker| broker.forwarding.goes_on(clock::now_ms()));
     let begun = clock::instant();
     tokio::time::sleep(FORWARDING_MIN).await;
     while goes_on() && begun.elapsed() < FORWARDING_MAX {

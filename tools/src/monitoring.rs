@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use broker::config::tiering::Answers;
 use broker::monitoring::metrics::Metrics;
 use broker::monitoring::readiness;
+use broker::process::current::CurrentBroker;
 use broker::replica::Replica;
 use remoting::clock;
 use remoting::http::{
@@ -120,7 +120,7 @@ impl Monitoring {
     pub(crate) fn watch_broker(
         &self,
         labels: Vec<(String, String)>,
-        broker: Arc<Answers>,
+        broker: Arc<CurrentBroker>,
         replica: Option<Replica>,
     ) {
         let (asked, its_role) = (broker.clone(), replica.clone());

@@ -87,7 +87,7 @@ pub(crate) async fn standalone(args: Standalone) -> Result<()> {
     // What the proxy still has to answer needs the broker: it is told to end first.
     let proxy = proxy::process::start_local(proxy, &broker, shutdown)?;
     let labels = Metrics::labels(&broker.broker.config.load());
-    monitoring.watch_broker(labels, broker.answers.clone(), None);
+    monitoring.watch_broker(labels, broker.current.clone(), None);
     monitoring.watch_nameserver(&nameserver);
     monitoring.watch_proxy(&proxy);
     monitoring.health.started();
@@ -346,12 +346,12 @@ pub(crate) async fn broker(args: BrokerSettings) -> Result<()> {
     );
     let is_slave = config.replicas.role == broker::config::replicas::BrokerRole::Slave;
     if config.replicas.by_controller || is_slave {
-        let begun: broker::replica::Begun<'_> = Box::new(|replica, answers| {
+        let begun: broker::replica::Begun<'_> = Box::new(|replica, current| {
             if let Some(reloads) = reloads {
-                let of_the_moment = answers.clone();
+                let of_the_moment = current.clone();
                 reloads.serve(move || of_the_moment.broker());
             }
-            monitoring.watch_broker(labels, answers, Some(replica.clone()));
+            monitoring.watch_broker(labels, current, Some(replica.clone()));
             let health = monitoring.health.clone();
             tokio::spawn(async move {
                 // It ends with the process.
@@ -367,7 +367,7 @@ pub(crate) async fn broker(args: BrokerSettings) -> Result<()> {
         let broker = running.broker.clone();
         reloads.serve(move || Some(broker.clone()));
     }
-    monitoring.watch_broker(labels, running.answers.clone(), None);
+    monitoring.watch_broker(labels, running.current.clone(), None);
     monitoring.health.started();
     info!(address = %running.address, store = %store.display(), "broker ready");
     running.finished().await

@@ -2,18 +2,16 @@
 
 use std::fmt::Debug;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use cloud::{Kind, Location};
-use parking_lot::Mutex;
-use store::tier::{Directory, Level, Owner, Remote, Role, Search, Settings, folder_name};
+use store::tier::{Directory, Level, Owner, Remote, Settings, folder_name};
 use tracing::warn;
 
 use super::{Config, ConfigError};
-use crate::broker::Broker;
 use crate::monitoring::metrics::tiered::{Counts, Measured};
 
-const HOUR_MS: i64 = 3_600_000;
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 
 /// Why tiered storage cannot be used as it is configured.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +92,7 @@ pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> 
     let (cluster, name) = (folder_name(&config.cluster), folder_name(&config.name));
     if let Some(kind) = kind {
         let text = |key| given.text(key).unwrap_or_default().to_owned();
-        let place = Location {
+        let folder = Location {
             kind,
             endpoint: text("objectStoreEndpoint"),
             region: text("objectStoreRegion"),
@@ -103,7 +101,7 @@ pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> 
             access_key: text("objectStoreAccessKey"),
             secret_key: text("objectStoreSecretKey"),
         };
-        return Ok(Some(cloud::open(&place)?));
+        return Ok(Some(cloud::open(&folder)?));
     }
     let Some(path) = path else {
         if let Some(key) = given.asking_key() {
@@ -113,16 +111,20 @@ pub fn remote(config: &Config) -> Result<Option<Arc<dyn Remote>>, TieringError> 
         }
         return Ok(None);
     };
-    let place = Path::new(path).join(cluster).join(name);
-    std::fs::create_dir_all(&place)
+    let folder = Path::new(path).join(cluster).join(name);
+    std::fs::create_dir_all(&folder)
         .map_err(|error| TieringError::Directory { path: path.to_owned(), error })?;
-    Ok(Some(Arc::new(Directory::new(place))))
+    Ok(Some(Arc::new(Directory::new(folder))))
 }
 
 /// What the store is told, if closed log files are to be moved.
-pub fn settings(config: &Config, owner: Arc<Answers>) -> Result<Option<Settings>, TieringError> {
+pub fn settings(
+    config: &Config,
+    owner: Arc<dyn Owner>,
+    counts: Arc<Counts>,
+) -> Result<Option<Settings>, TieringError> {
     let Some(remote) = remote(config)? else { return Ok(None) };
-    let remote = Arc::new(Measured { remote, counts: owner.counts.clone() });
+    let remote = Arc::new(Measured { remote, counts });
     let given = Given(config);
     let level = match given.text("tieredStorageLevel").unwrap_or("NOT_IN_DISK") {
         "DISABLE" => Level::Disable,
@@ -167,69 +169,12 @@ pub fn settings(config: &Config, owner: Arc<Answers>) -> Result<Option<Settings>
     }))
 }
 
-/// The broker of the moment, for its store, which is there before it, and for those who watch it.
-#[derive(Debug, Default)]
-pub struct Answers {
-    broker: Mutex<Weak<Broker>>,
-    /// What becomes of its object store, over all roles.
-    pub counts: Arc<Counts>,
-}
-
-impl Answers {
-    pub fn ask(&self, broker: &Arc<Broker>) {
-        // Another one takes its place when its role changes.
-        *self.broker.lock() = Arc::downgrade(broker);
-    }
-
-    /// Nobody between two roles.
-    pub fn broker(&self) -> Option<Arc<Broker>> {
-        self.broker.lock().upgrade()
-    }
-}
-
-impl Owner for Answers {
-    fn role(&self) -> Role {
-        let Some(broker) = self.broker() else { return Role::Starting };
-        if broker.follows {
-            return Role::Reader;
-        }
-        let term = broker.config.load().state_version;
-        Role::Writer { term: u64::try_from(term).unwrap_or(0) }
-    }
-
-    fn kept_position(&self) -> u64 {
-        let Some(broker) = self.broker() else { return 0 };
-        match broker.leader.get() {
-            // A new master shows its whole log at once, also what the others do not have yet.
-            Some(leader) if leader.is_of_an_epoch() && leader.waits() => leader.safe_position(),
-            None if broker.config.load().state_version > 0 => 0,
-            _ => u64::MAX,
-        }
-    }
-
-    fn reserved_ms(&self, topic: &str) -> Option<i64> {
-        // The role may end while the store looks for what has expired. The default time could be the shorter one.
-        let Some(broker) = self.broker() else { return Some(i64::MAX) };
-        let topic = broker.state.topics.get(topic)?;
-        let hours: i64 = topic.config.attributes.get("reserve.time")?.parse().ok()?;
-        (hours >= 0).then(|| hours.saturating_mul(HOUR_MS))
-    }
-
-    fn answered(&self, search: Search, topic: &str, took_ms: u64) {
-        self.counts.searched(search, topic, took_ms);
-    }
-
-    fn moved(&self, topic: &str, queue_id: i32, messages: u64) {
-        self.counts.moved(topic, queue_id, messages);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_key_that_needs_a_place_is_named() {
+    fn a_key_that_needs_an_object_store_is_named() {
         for (key, value, asks) in [
             ("messageStorePlugIn", "org.apache.rocketmq.tieredstore.TieredMessageStore", true),
             ("tieredBackendServiceProvider", "a.PosixFileSegment", true),
@@ -240,10 +185,5 @@ mod tests {
             let config = Config::new([(key.to_owned(), value.to_owned())]).unwrap();
             assert_eq!(Given(&config).asking_key(), asks.then_some(key), "{key}={value}");
         }
-    }
-
-    #[test]
-    fn nothing_expires_while_no_broker_tells_the_times_of_topics() {
-        assert_eq!(Answers::default().reserved_ms("orders"), Some(i64::MAX));
     }
 }

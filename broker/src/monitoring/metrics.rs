@@ -23,15 +23,15 @@ use telemetry::{Metric, Page};
 
 use crate::broker::Broker;
 use crate::config::Config;
-use crate::config::tiering::Answers;
 use crate::monitoring::stats::{NotTaken, kind};
+use crate::process::current::CurrentBroker;
 use names::{DURATIONS_US, labels};
 use times::Times;
 
 /// The metrics of a broker over all its roles, with what is kept from one answer to the next.
 #[derive(Debug)]
 pub struct Metrics {
-    broker: Arc<Answers>,
+    broker: Arc<CurrentBroker>,
     replica: Option<Replica>,
     times: Mutex<Times>,
 }
@@ -41,7 +41,7 @@ const TIMER_BOUNDS_S: [i64; 8] = [5, 60, 300, 900, 3600, 14_400, 28_800, 86_400]
 
 impl Metrics {
     /// `replica` tells the role where that may change.
-    pub fn new(broker: Arc<Answers>, replica: Option<Replica>) -> Self {
+    pub fn new(broker: Arc<CurrentBroker>, replica: Option<Replica>) -> Self {
         Self { broker, replica, times: Mutex::default() }
     }
 

@@ -2,13 +2,13 @@
 
 use replication::Replica;
 
-use crate::config::tiering::Answers;
+use crate::process::current::CurrentBroker;
 use crate::process::registration;
 
 /// Why not, if not. `replica` is there where the role may change. Looks only at what is known.
-pub fn check(answers: &Answers, replica: Option<&Replica>) -> Result<(), String> {
+pub fn check(current: &CurrentBroker, replica: Option<&Replica>) -> Result<(), String> {
     replica.map_or(Ok(()), Replica::ready)?;
-    let broker = answers.broker().ok_or("the broker changes its role")?;
+    let broker = current.broker().ok_or("the broker changes its role")?;
     if !registration::is_known(&broker) {
         return Err("no nameserver has registered it".to_owned());
     }

@@ -1,0 +1,78 @@
+//! The broker of the current role, for the parts of the process that outlive a role.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use store::tier::{Owner, Role, Search};
+
+use crate::broker::Broker;
+use crate::config::tiering::HOUR_MS;
+use crate::monitoring::metrics::tiered::Counts;
+
+/// The store is opened before the broker and asks it about tiered storage. Metrics and probes read it.
+#[derive(Debug, Default)]
+pub struct CurrentBroker {
+    broker: Mutex<Weak<Broker>>,
+    /// What becomes of its object store, over all roles.
+    pub counts: Arc<Counts>,
+}
+
+impl CurrentBroker {
+    pub fn set(&self, broker: &Arc<Broker>) {
+        // Another one replaces it when its role changes.
+        *self.broker.lock() = Arc::downgrade(broker);
+    }
+
+    /// Nobody between two roles.
+    pub fn broker(&self) -> Option<Arc<Broker>> {
+        self.broker.lock().upgrade()
+    }
+}
+
+impl Owner for CurrentBroker {
+    fn role(&self) -> Role {
+        let Some(broker) = self.broker() else { return Role::Starting };
+        if broker.follows {
+            return Role::Reader;
+        }
+        let term = broker.config.load().state_version;
+        Role::Writer { term: u64::try_from(term).unwrap_or(0) }
+    }
+
+    fn kept_position(&self) -> u64 {
+        let Some(broker) = self.broker() else { return 0 };
+        match broker.leader.get() {
+            // A new master shows its whole log at once, also what the others do not have yet.
+            Some(leader) if leader.is_of_an_epoch() && leader.waits() => leader.safe_position(),
+            None if broker.config.load().state_version > 0 => 0,
+            _ => u64::MAX,
+        }
+    }
+
+    fn reserved_ms(&self, topic: &str) -> Option<i64> {
+        // The role may end while the store looks for what has expired. The default time could be the shorter one.
+        let Some(broker) = self.broker() else { return Some(i64::MAX) };
+        let topic = broker.state.topics.get(topic)?;
+        let hours: i64 = topic.config.attributes.get("reserve.time")?.parse().ok()?;
+        (hours >= 0).then(|| hours.saturating_mul(HOUR_MS))
+    }
+
+    fn answered(&self, search: Search, topic: &str, took_ms: u64) {
+        self.counts.searched(search, topic, took_ms);
+    }
+
+    fn moved(&self, topic: &str, queue_id: i32, messages: u64) {
+        self.counts.moved(topic, queue_id, messages);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_expires_while_no_broker_tells_the_times_of_topics() {
+        assert_eq!(CurrentBroker::default().reserved_ms("orders"), Some(i64::MAX));
+    }
+}
