@@ -469,7 +469,7 @@ impl SendBatch {
                     return;
                 }
             }
-        } else if out.alone && broker.config.load().sync_flush {
+        } else if out.alone {
             broker.store.append_alone(&mut self.batch, now_ms)
         } else {
             broker.store.append(&mut self.batch, now_ms)
