@@ -12,7 +12,7 @@ use std::thread::ThreadId;
 use parking_lot::Mutex;
 use store::{FlushError, Store, WaitDurable};
 
-/// The gates of all threads that serve a broker.
+/// The waiters of all threads that serve a broker.
 #[derive(Debug, Default)]
 pub struct AllFlushWaiters(Mutex<HashMap<ThreadId, Arc<FlushWaiters>>>);
 
@@ -32,14 +32,14 @@ struct Waiting {
 /// Resolves when everything before a position is on disk, or never will be.
 #[derive(Debug)]
 pub struct Durable {
-    gate: Arc<FlushWaiters>,
+    of_thread: Arc<FlushWaiters>,
     wait: WaitDurable,
     id: Option<u64>,
     leads: bool,
 }
 
 impl AllFlushWaiters {
-    /// The gate of this thread.
+    /// The waiters of this thread.
     pub fn here(&self) -> Arc<FlushWaiters> {
         self.0.lock().entry(std::thread::current().id()).or_default().clone()
     }
@@ -47,7 +47,7 @@ impl AllFlushWaiters {
 
 impl FlushWaiters {
     pub fn durable(self: &Arc<Self>, store: &Store, position: u64) -> Durable {
-        Durable { gate: self.clone(), wait: store.durable(position), id: None, leads: false }
+        Durable { of_thread: self.clone(), wait: store.durable(position), id: None, leads: false }
     }
 }
 
@@ -56,7 +56,7 @@ impl Future for Durable {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let mut waiting = this.gate.0.lock();
+        let mut waiting = this.of_thread.0.lock();
         if let Some(outcome) = this.wait.outcome() {
             drop(waiting);
             this.leave();
@@ -86,7 +86,7 @@ impl Future for Durable {
 impl Durable {
     /// Wakes those that are done too, and another one to lead the rest.
     fn leave(&mut self) {
-        let mut waiting = self.gate.0.lock();
+        let mut waiting = self.of_thread.0.lock();
         if let Some(id) = self.id.take() {
             waiting.followers.remove(&(self.wait.position(), id));
         }
@@ -127,8 +127,8 @@ mod tests {
     }
 
     /// A position that is never reached, as nothing is appended.
-    fn waiters(gate: &Arc<FlushWaiters>, store: &Store) -> Vec<(Durable, Arc<Woken>)> {
-        (1..=4).map(|position| (gate.durable(store, position), Arc::default())).collect()
+    fn waiters(of_thread: &Arc<FlushWaiters>, store: &Store) -> Vec<(Durable, Arc<Woken>)> {
+        (1..=4).map(|position| (of_thread.durable(store, position), Arc::default())).collect()
     }
 
     fn poll((durable, woken): &mut (Durable, Arc<Woken>)) -> Poll<Result<(), FlushError>> {
@@ -141,10 +141,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = Config { segment_bytes: 1 << 16, maintenance: false, ..config(dir.path()) };
         let store = Store::open(config).unwrap();
-        let gate = AllFlushWaiters::default().here();
-        let mut waiters = waiters(&gate, &store);
+        let of_thread = AllFlushWaiters::default().here();
+        let mut waiters = waiters(&of_thread, &store);
         assert!(waiters.iter_mut().all(|waiter| poll(waiter).is_pending()));
-        assert!(waiters[0].0.leads && gate.0.lock().followers.len() == 3);
+        assert!(waiters[0].0.leads && of_thread.0.lock().followers.len() == 3);
         // Who goes unserved leaves the others a leader, also when the next one goes before it was polled.
         drop(waiters.remove(0));
         assert!(*waiters[0].1.0.lock() && !*waiters[1].1.0.lock());
@@ -157,7 +157,7 @@ mod tests {
             let told = poll(&mut waiter);
             assert!(matches!(told, Poll::Ready(Err(FlushError::Closed(_)))), "{told:?}");
         }
-        assert!(gate.0.lock().followers.is_empty());
+        assert!(of_thread.0.lock().followers.is_empty());
     }
 
     fn config(root: &std::path::Path) -> Config {

@@ -29,7 +29,7 @@ struct Queue {
     arrived: Arc<Notify>,
 }
 
-/// One place in the waiting room of a queue; given up when dropped.
+/// Counts one waiting pull of a queue until it is dropped.
 #[derive(Debug)]
 pub struct Ticket {
     waiting: Arc<WaitingPulls>,
@@ -38,7 +38,7 @@ pub struct Ticket {
 }
 
 impl WaitingPulls {
-    /// Takes a place, unless too many wait. Look at the queue once more after this: what arrives from
+    /// Registers a pull, unless too many wait. Read the queue once more after this: what arrives from
     /// now on is noticed.
     pub fn enter(self: &Arc<Self>, queue: QueueRef) -> Option<Ticket> {
         if self.count.fetch_add(1, Ordering::SeqCst) >= *WAITING_MAX {
@@ -48,9 +48,9 @@ impl WaitingPulls {
         // With the fence in `arrived`: one of the two sees what the other has just done.
         fence(Ordering::SeqCst);
         let mut queues = self.queues.lock();
-        let place = queues.entry(queue.index()).or_default();
-        place.count += 1;
-        let arrived = place.arrived.clone();
+        let waiters = queues.entry(queue.index()).or_default();
+        waiters.count += 1;
+        let arrived = waiters.arrived.clone();
         Some(Ticket { waiting: self.clone(), queue: queue.index(), arrived })
     }
 
@@ -66,24 +66,24 @@ impl WaitingPulls {
             return;
         }
         let mut fed: SmallVec<[Arc<Notify>; 4]> = SmallVec::new();
-        let places = self.queues.lock();
+        let by_queue = self.queues.lock();
         let mut last = None;
         for queue in queues {
             if last.replace(queue) != Some(queue)
-                && let Some(place) = places.get(&queue.index())
+                && let Some(waiters) = by_queue.get(&queue.index())
             {
-                fed.push(place.arrived.clone());
+                fed.push(waiters.arrived.clone());
             }
         }
-        // Whoever is woken gives its place up, for which it needs the lock.
-        drop(places);
+        // A woken pull drops its ticket, which takes the lock.
+        drop(by_queue);
         fed.iter().for_each(|arrived| arrived.notify_waiters());
     }
 
     /// Wakes everyone, for the end of the process.
     pub fn wake_all(&self) {
-        for place in self.queues.lock().values() {
-            place.arrived.notify_waiters();
+        for waiters in self.queues.lock().values() {
+            waiters.arrived.notify_waiters();
         }
     }
 
@@ -99,9 +99,9 @@ impl WaitingPulls {
 impl Drop for Ticket {
     fn drop(&mut self) {
         let mut queues = self.waiting.queues.lock();
-        if let Some(place) = queues.get_mut(&self.queue) {
-            place.count -= 1;
-            if place.count == 0 {
+        if let Some(waiters) = queues.get_mut(&self.queue) {
+            waiters.count -= 1;
+            if waiters.count == 0 {
                 queues.remove(&self.queue);
             }
         }

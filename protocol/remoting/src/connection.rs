@@ -127,7 +127,7 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
     peer.close();
     session.closed();
     let Ok(outcome) = outcome else {
-        error!(peer = %peer.remote, "a connection met a defect");
+        error!(peer = %peer.remote, "a connection panicked");
         return None;
     };
     match outcome {

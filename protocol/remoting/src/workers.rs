@@ -120,6 +120,6 @@ mod tests {
         end.cancel();
         tasks.close();
         Builder::new_current_thread().build().unwrap().block_on(tasks.wait());
-        assert_eq!(loads(), vec![0; count], "a place is given back");
+        assert_eq!(loads(), vec![0; count], "a connection that ends is no longer counted");
     }
 }

@@ -32,7 +32,7 @@ const NATIVE_WARMUP_MAX: f64 = 2.0;
 /// Each run begins with so much of its load, unmeasured, after the other server ran.
 const RUN_WARMUP: f64 = 1.0;
 /// Between stopping one server and measuring the next.
-const SETTLE: Duration = Duration::from_millis(500);
+const PAUSE_AFTER_SYNC: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
@@ -317,7 +317,7 @@ impl Comparison {
         rustix::fs::syncfs(fs::File::open(&self.ground.dir)?)?;
         self.thaw_nameserver(server.kind)?;
         server.process.thaw()?;
-        thread::sleep(SETTLE);
+        thread::sleep(PAUSE_AFTER_SYNC);
         Ok(())
     }
 

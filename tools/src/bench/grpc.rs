@@ -130,7 +130,7 @@ pub(crate) struct Idle {
 }
 
 impl Target {
-    fn place(&self) -> Destination {
+    fn destination(&self) -> Destination {
         let (proxy, topic, group) = (self.proxy.clone(), self.topic.clone(), self.group.clone());
         Destination { proxy, topic, group }
     }
@@ -204,9 +204,9 @@ impl Window {
 pub(super) fn first_send(proxy: &str, broker: &str) -> Result<()> {
     let topic = "bench-first-grpc".to_owned();
     target::create_topics(&mut Wire::connect(broker)?, std::slice::from_ref(&topic), 1)?;
-    let place = Destination { proxy: proxy.to_owned(), topic, group: String::new() };
+    let destination = Destination { proxy: proxy.to_owned(), topic, group: String::new() };
     let sending = Sending { connections: 1, depth: 1, batch: 1, size: 1, rate: None };
-    let mut engine = Engine::new(place, Some(sending), None)?;
+    let mut engine = Engine::new(destination, Some(sending), None)?;
     engine.run(5.0, |tally| tally.sent > 0 || !tally.errors.is_empty())?;
     ensure!(engine.tally.sent > 0, "refused with {:?}", engine.tally.errors);
     Ok(())
@@ -217,7 +217,7 @@ pub(super) fn send(args: &SendArgs) -> Result<Figures> {
     ensure!(connections > 0 && depth > 0 && batch > 0, "there is nothing to send");
     target.prepare()?;
     let sending = Sending { connections, depth, batch, size, rate };
-    let mut engine = Engine::new(target.place(), Some(sending), None)?;
+    let mut engine = Engine::new(target.destination(), Some(sending), None)?;
     let window = target.measure(&mut engine, |tally| tally.sent)?;
     let paced = rate.map(|rate| format!(", {rate} requests/s")).unwrap_or_default();
     let workload =
@@ -237,11 +237,11 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<Figures> {
     let receiving = Receiving { connections, depth, batch, push: false };
     if let Some(prefill) = prefill {
         let sending = Sending { connections: 4, depth: 4, batch: 32, size, rate: None };
-        let mut engine = Engine::new(target.place(), Some(sending), None)?;
+        let mut engine = Engine::new(target.destination(), Some(sending), None)?;
         engine.run(600.0, |tally| tally.sent >= prefill)?;
         engine.drain()?;
     }
-    let mut engine = Engine::new(target.place(), None, Some(receiving))?;
+    let mut engine = Engine::new(target.destination(), None, Some(receiving))?;
     let window = target.measure(&mut engine, |tally| tally.acknowledged)?;
     let workload =
         format!("gRPC receive + ack: {connections} × {depth} at once, batches of {batch}");
@@ -258,7 +258,7 @@ pub(super) fn e2e(args: &E2eArgs) -> Result<Figures> {
     target.prepare()?;
     let sending = Sending { connections: producers, depth: 64, batch: 1, size, rate: Some(rate) };
     let receiving = Receiving { connections: consumers, depth, batch: 32, push: true };
-    let mut engine = Engine::new(target.place(), Some(sending), Some(receiving))?;
+    let mut engine = Engine::new(target.destination(), Some(sending), Some(receiving))?;
     let window = target.measure(&mut engine, |tally| tally.arrived)?;
     let workload = format!("gRPC e2e: {rate} messages/s of {size} B, {consumers} push consumers");
     let tally = &engine.tally;
@@ -278,7 +278,7 @@ pub(super) fn idle(args: &IdleArgs) -> Result<Idle> {
     target.prepare()?;
     let before = target.used()?.unwrap_or_default();
     let receiving = Receiving { connections: consumers, depth: 1, batch: 32, push: true };
-    let mut engine = Engine::new(target.place(), None, Some(receiving))?;
+    let mut engine = Engine::new(target.destination(), None, Some(receiving))?;
     let seconds = engine.run(target.duration, |_| false)?;
     let errors = &engine.tally.errors;
     ensure!(errors.is_empty(), "the consumers were refused: {errors:?}");

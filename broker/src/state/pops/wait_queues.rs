@@ -39,7 +39,7 @@ impl WaitQueues {
         self.by_queue.write().entry(key).or_default().clone()
     }
 
-    /// Those who wait for messages of this queue shall look again: one in each wait queue that it matters to.
+    /// Those who wait for messages of this queue shall check again: one in each wait queue that it matters to.
     pub fn wake(&self, kind: Kind, queue_id: i32) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
@@ -79,7 +79,7 @@ impl WaitQueues {
 }
 
 impl WaitQueue {
-    /// Somebody shall look again; everybody, when not everybody can take everything.
+    /// Somebody shall check again; everybody, when not everybody can take everything.
     pub(crate) fn wake(&self) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
@@ -92,7 +92,7 @@ impl WaitQueue {
     }
 }
 
-/// A place in a wait queue; given up when dropped.
+/// Counts one request in a wait queue until it is dropped.
 #[derive(Debug)]
 pub struct Ticket {
     /// Of the whole broker.
@@ -105,7 +105,7 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Takes a place, unless too many wait. Look once more after this: what arrives from now on is noticed.
+    /// Registers a request, unless too many wait. Check the queues once more after this: what arrives from now on is noticed.
     pub(crate) fn take(
         all: &Arc<AtomicUsize>,
         here_max: usize,
@@ -126,7 +126,7 @@ impl Ticket {
         (before < WAITING_MAX && before_here < here_max).then_some(ticket)
     }
 
-    /// Gives up the place of somebody who got something and has told others of what is left. To wake one of them
+    /// Ends the wait of somebody who got something and has told others of what is left. To wake one of them
     /// now would be for nothing, and costs as much as to serve one.
     pub(crate) fn served(mut self) {
         self.served = true;

@@ -16,7 +16,7 @@ use remoting::clock;
 use super::clusters::{Cluster, Shape};
 use super::servers::{self, Ground};
 use super::table::{self, Runs, State};
-use super::{NATIVE_WARMUP_MAX, SETTLE, say};
+use super::{NATIVE_WARMUP_MAX, PAUSE_AFTER_SYNC, say};
 use crate::bench::figures::Figures;
 use crate::bench::target::{self, Header, Target};
 use crate::bench::{grpc, process, send};
@@ -28,7 +28,7 @@ const TOPIC: &str = "bench-grpc";
 /// Messages whose bytes in the log are counted.
 const LOGGED: u64 = 20_000;
 /// What a server may still write when the last answer has come.
-const LOG_SETTLE: Duration = Duration::from_secs(5);
+const LOG_PAUSE_AFTER_SYNC: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Args {
@@ -228,7 +228,7 @@ impl Comparison {
                 clusters.iter().try_for_each(Cluster::freeze)?;
                 rustix::fs::syncfs(fs::File::open(&self.ground.dir)?)?;
                 cluster.thaw()?;
-                thread::sleep(SETTLE);
+                thread::sleep(PAUSE_AFTER_SYNC);
                 let (figures, others) = self.watched(row, cluster)?;
                 say(&format!(
                     "{}: {} {:.0}/s, p50 {:.0} µs, p99 {:.0} µs; others used {others:.2} cores",
@@ -372,7 +372,7 @@ impl Comparison {
             target.count = Some(LOGGED);
             target.server_pids.clear();
             let end = || {
-                thread::sleep(LOG_SETTLE);
+                thread::sleep(LOG_PAUSE_AFTER_SYNC);
                 target::log_end(&cluster.broker)
             };
             // The group and the topic are written down before anything is counted.
@@ -402,13 +402,13 @@ impl Comparison {
             let sent = grpc::send(&send)?.messages as f64;
             let stored = end()?;
             let popped = receive(target, None)?.messages as f64;
-            let settled = end()?;
+            let acknowledged = end()?;
             let each = |bytes: i64, messages: f64| bytes as f64 / messages.max(1.0);
             if batch == 1 {
                 measured.push(("log bytes a message sent".to_owned(), each(stored - before, sent)));
             }
             let what = format!("log bytes a message popped and acknowledged, batches of {batch}");
-            measured.push((what, each(settled - stored, popped)));
+            measured.push((what, each(acknowledged - stored, popped)));
         }
         Ok(measured)
     }

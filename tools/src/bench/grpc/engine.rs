@@ -57,7 +57,7 @@ pub(super) struct Destination {
 pub(super) struct Engine {
     poll: Poll,
     clients: Vec<Client>,
-    place: Destination,
+    destination: Destination,
     sending: Option<Sending>,
     send: Send,
     receiving: Option<(Receiving, Vec<u8>, Acks)>,
@@ -139,10 +139,10 @@ impl Pace {
 
 impl Client {
     /// Connects as a client of this role, and says hello as SDKs do.
-    fn connect(place: &Destination, role: ClientType, number: usize) -> Result<Self> {
+    fn connect(destination: &Destination, role: ClientType, number: usize) -> Result<Self> {
         let id = format!("bench@{}@{number}@{:x}", std::process::id(), clock::now_ms());
         let mut client = Self {
-            connection: Connection::connect(&place.proxy)?,
+            connection: Connection::connect(&destination.proxy)?,
             id,
             role,
             calls: HashMap::new(),
@@ -150,8 +150,8 @@ impl Client {
             blocked: false,
             ended: Vec::new(),
         };
-        let settings = calls::settings(role, &place.topic, &place.group);
-        let fields = calls::fields(Rpc::Telemetry, &place.proxy, &client.id);
+        let settings = calls::settings(role, &destination.topic, &destination.group);
+        let fields = calls::fields(Rpc::Telemetry, &destination.proxy, &client.id);
         let telemetry = client.connection.call(Rpc::Telemetry.path(), &fields, &settings, true);
         client.connection.flush()?;
         let (mut heard, mut refused) = (false, false);
@@ -163,16 +163,16 @@ impl Client {
             ensure!(open && !refused, "the server does not take the client's settings");
         }
         client.calls.insert(telemetry, Call::Telemetry);
-        let beat = calls::heartbeat(role, &place.group);
-        let answer = client.ask(place, Rpc::Heartbeat, &beat)?;
+        let beat = calls::heartbeat(role, &destination.group);
+        let answer = client.ask(destination, Rpc::Heartbeat, &beat)?;
         let code = calls::code(&answer);
         ensure!(code == calls::OK, "a heartbeat was answered with {code}");
         Ok(client)
     }
 
     /// One call whose answer is waited for.
-    fn ask(&mut self, place: &Destination, rpc: Rpc, request: &[u8]) -> Result<Vec<u8>> {
-        let fields = calls::fields(rpc, &place.proxy, &self.id);
+    fn ask(&mut self, destination: &Destination, rpc: Rpc, request: &[u8]) -> Result<Vec<u8>> {
+        let fields = calls::fields(rpc, &destination.proxy, &self.id);
         let wanted = self.connection.call(rpc.path(), &fields, request, false);
         let (mut answer, mut ended) = (None, false);
         while !ended {
@@ -193,7 +193,7 @@ impl Client {
 
 impl Engine {
     pub(super) fn new(
-        place: Destination,
+        destination: Destination,
         sending: Option<Sending>,
         receiving: Option<Receiving>,
     ) -> Result<Self> {
@@ -203,8 +203,8 @@ impl Engine {
         let mut engine = Self {
             poll: Poll::new()?,
             clients: Vec::new(),
-            send: Send::new(&place.topic, batch, size, run),
-            place,
+            send: Send::new(&destination.topic, batch, size, run),
+            destination,
             sending,
             receiving: None,
             sequence: 0,
@@ -228,7 +228,7 @@ impl Engine {
 
     fn add(&mut self, role: ClientType) -> Result<()> {
         let number = self.clients.len();
-        let client = Client::connect(&self.place, role, number)
+        let client = Client::connect(&self.destination, role, number)
             .with_context(|| format!("client {number}"))?;
         self.clients.push(client);
         Ok(())
@@ -243,25 +243,29 @@ impl Engine {
         for _ in 0..receiving.connections {
             self.add(role)?;
         }
-        let endpoints = endpoints(&self.place.proxy)?;
-        let place = self.place.clone();
+        let endpoints = endpoints(&self.destination.proxy)?;
+        let destination = self.destination.clone();
         let mut queue: Option<MessageQueue> = None;
         for client in &mut self.clients[first..] {
             if receiving.push {
-                let request = calls::query_assignment(&place.topic, &place.group, &endpoints);
-                let code = calls::code(&client.ask(&place, Rpc::QueryAssignment, &request)?);
+                let request =
+                    calls::query_assignment(&destination.topic, &destination.group, &endpoints);
+                let code =
+                    calls::code(&client.ask(&destination, Rpc::QueryAssignment, &request)?);
                 ensure!(code == calls::OK, "an assignment was answered with {code}");
             }
             if queue.is_none() || receiving.push {
-                let request = calls::query_route(&place.topic, &endpoints);
-                let answer = client.ask(&place, Rpc::QueryRoute, &request)?;
+                let request = calls::query_route(&destination.topic, &endpoints);
+                let answer = client.ask(&destination, Rpc::QueryRoute, &request)?;
                 queue = Some(calls::queue_of_route(&answer)?);
             }
         }
         let queue = queue.context("there is no consumer")?;
         let (invisible, polling) = if receiving.push { (None, 20) } else { (Some(60), 5) };
-        let request = calls::receive(&place.group, &queue, receiving.batch, invisible, polling);
-        self.receiving = Some((receiving, request, Acks::new(&place.group, &place.topic)));
+        let request =
+            calls::receive(&destination.group, &queue, receiving.batch, invisible, polling);
+        self.receiving =
+            Some((receiving, request, Acks::new(&destination.group, &destination.topic)));
         for number in first..self.clients.len() {
             for _ in 0..receiving.depth {
                 self.receive(number);
@@ -341,8 +345,8 @@ impl Engine {
         self.next_beat_ns = now + BEAT_NS;
         for number in 0..self.clients.len() {
             let client = &mut self.clients[number];
-            let request = calls::heartbeat(client.role, &self.place.group);
-            let fields = calls::fields(Rpc::Heartbeat, &self.place.proxy, &client.id);
+            let request = calls::heartbeat(client.role, &self.destination.group);
+            let fields = calls::fields(Rpc::Heartbeat, &self.destination.proxy, &client.id);
             let stream = client.connection.call(Rpc::Heartbeat.path(), &fields, &request, false);
             client.calls.insert(stream, Call::Beat);
             self.flush(number)?;
@@ -366,7 +370,7 @@ impl Engine {
             }
             return Ok(());
         };
-        // What is due and finds no free place waits, and its time counts from when it was due.
+        // What is due and finds no free slot waits, and its time counts from when it was due.
         let (mut due, mut tried) = (Vec::new(), 0);
         let mut taken = vec![0; sending.connections];
         while pace.next_ns() <= now && tried < sending.connections {
@@ -391,7 +395,7 @@ impl Engine {
 
     fn send(&mut self, number: usize, since_ns: u64) {
         let client = &mut self.clients[number];
-        let fields = calls::fields(Rpc::SendMessage, &self.place.proxy, &client.id);
+        let fields = calls::fields(Rpc::SendMessage, &self.destination.proxy, &client.id);
         let request = self.send.stamp(&mut self.sequence, since_ns);
         let stream = client.connection.call(Rpc::SendMessage.path(), &fields, request, false);
         client.calls.insert(stream, Call::Send { since_ns, code: 0 });
@@ -405,7 +409,7 @@ impl Engine {
         let since_ns = self.now_ns();
         let Some((_, request, acks)) = &self.receiving else { return };
         let client = &mut self.clients[number];
-        let fields = calls::fields(Rpc::ReceiveMessage, &self.place.proxy, &client.id);
+        let fields = calls::fields(Rpc::ReceiveMessage, &self.destination.proxy, &client.id);
         let stream = client.connection.call(Rpc::ReceiveMessage.path(), &fields, request, false);
         let mut head = Vec::new();
         acks.begin(&mut head);
@@ -464,7 +468,7 @@ impl Engine {
             }
             Call::Receive { since_ns, acks, count, .. } => {
                 let client = &mut self.clients[number];
-                let fields = calls::fields(Rpc::AckMessage, &self.place.proxy, &client.id);
+                let fields = calls::fields(Rpc::AckMessage, &self.destination.proxy, &client.id);
                 let stream = client.connection.call(Rpc::AckMessage.path(), &fields, &acks, false);
                 client.calls.insert(stream, Call::Ack { since_ns, count, code: 0 });
                 if self.receiving.as_ref().is_some_and(|(receiving, _, _)| receiving.push) {
