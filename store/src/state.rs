@@ -9,10 +9,11 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use machine::atomic_file::replace_with;
+
 use crate::keys::{KeyItem, RunInfo};
 use crate::queue::files::Extent;
 use crate::queue::{QueueRef, UNIT};
-use crate::segment::sync_dir;
 
 const FRAME_MAGIC: u32 = 0xFE44_057A;
 const FRAME_HEAD: usize = 12;
@@ -360,11 +361,9 @@ impl StateFile {
 
     pub(crate) fn finish_account(&mut self, mut account: Account) -> io::Result<()> {
         account.write()?;
-        account.file.sync_all()?;
         let old = self.path();
+        replace_with(&account.file, &account.path, &account.path.with_extension(""))?;
         self.number += 1;
-        std::fs::rename(&account.path, self.path())?;
-        sync_dir(&self.dir)?;
         self.end = account.end;
         self.account_bytes = account.end;
         self.file = Some(account.file);

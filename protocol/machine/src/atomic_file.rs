@@ -40,6 +40,13 @@ fn write_temporary(path: &Path, bytes: &[u8], mode: u32) -> std::io::Result<Path
     Ok(temporary)
 }
 
+/// Syncs a file that the caller has written at `temporary` and gives it its name, durably. For files that are too
+/// large to hold in memory.
+pub fn replace_with(file: &File, temporary: &Path, path: &Path) -> std::io::Result<()> {
+    file.sync_all()?;
+    put_in_place(temporary, path)
+}
+
 /// Gives a file that was written beside `path` its name, durably.
 pub fn put_in_place(temporary: &Path, path: &Path) -> std::io::Result<()> {
     std::fs::rename(temporary, path)?;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::light;
 use protocol::record::OVERHEAD;
 
-use machine::atomic_file::write_atomically;
+use machine::atomic_file::{replace_with, write_atomically};
 
 use crate::segment::{file_name, sync_dir};
 use crate::state::{Fact, StateFile, Witness};
@@ -210,7 +210,5 @@ fn make_file(
             Damaged("the file made of it has another checksum than the log file had").into()
         );
     }
-    file.sync_all()?;
-    std::fs::rename(&part, path)?;
-    sync_dir(path.parent().unwrap_or_else(|| Path::new(".")))
+    replace_with(&file, &part, path)
 }
