@@ -168,8 +168,8 @@ impl Remote for Far {
         self.0.delete(name)
     }
 
-    fn place(&self) -> String {
-        self.0.place()
+    fn location(&self) -> String {
+        self.0.location()
     }
 }
 

@@ -401,7 +401,7 @@ impl Core {
                 } else {
                     push_gathered(&mut gathered, slices);
                     let slice = map.slice(from..from + run.bytes);
-                    mapped::look(&slice);
+                    mapped::touch_pages(&slice);
                     slices.push(slice);
                 }
                 continue;

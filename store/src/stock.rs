@@ -138,8 +138,8 @@ impl Checkpoint {
             self.master_flushed,
             self.confirmed,
         ];
-        for (place, field) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(fields) {
-            *place = field.to_be_bytes();
+        for (slot, field) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(fields) {
+            *slot = field.to_be_bytes();
         }
         bytes
     }

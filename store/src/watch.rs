@@ -20,7 +20,7 @@ pub(crate) struct Watch {
     seen: Mutex<Seen>,
 }
 
-/// What there was at the last look.
+/// What there was at the last check.
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     log: Option<DiskSpace>,
@@ -41,14 +41,14 @@ impl Watch {
         retention: &Retention,
         unwritten_bytes: Option<usize>,
     ) -> Option<DiskSpace> {
-        let look = |path: &PathBuf| {
+        let measure = |path: &PathBuf| {
             let room = self.disk.room(path);
             room.inspect_err(|error| {
                 warn!(path = %path.display(), %error, "cannot tell how full the disk is");
             })
         };
-        let log = look(&self.log).ok()?;
-        let root = look(&self.root).unwrap_or(log);
+        let log = measure(&self.log).ok()?;
+        let root = measure(&self.root).unwrap_or(log);
         let is_full = |room: &DiskSpace| {
             room.used_ratio() > retention.full_ratio
                 || room.available_bytes < retention.free_bytes_min
@@ -71,7 +71,7 @@ impl Watch {
         self.full.load(Ordering::Acquire).then(|| self.refusal())
     }
 
-    /// The file system itself said so; appends stop until the next look at the disk.
+    /// The file system itself said so; appends stop until the next check of the disk.
     pub(crate) fn mark_full(&self) -> AppendError {
         if !self.full.swap(true, Ordering::AcqRel) {
             warn!("the file system has no room for the log: appends are refused");

@@ -12,7 +12,7 @@ pub(crate) struct Watchers {
 }
 
 impl Watchers {
-    /// Called after an append, outside of the log lock. Costs a look where nobody waits.
+    /// Called after an append, outside of the log lock. Costs one atomic load where nobody waits.
     pub(crate) fn wake(&self) {
         if self.any.load(Ordering::SeqCst) {
             let wakers = {

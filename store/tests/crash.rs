@@ -168,8 +168,8 @@ fn run_and_kill(
         let words: Vec<_> = line.split_whitespace().collect();
         match words[..] {
             ["stored", topic, queue_id, offset, id] if id.contains('-') => {
-                let place = (topic.to_string(), queue_id.parse().unwrap(), offset.parse().unwrap());
-                acknowledged.insert(place, id.to_string());
+                let key = (topic.to_string(), queue_id.parse().unwrap(), offset.parse().unwrap());
+                acknowledged.insert(key, id.to_string());
                 left -= 1;
             }
             ["deleted", "brief"] => acknowledged.retain(|(topic, ..), _| topic != "brief"),

@@ -120,8 +120,8 @@ fn consume_queues_rebuilt_from_the_log_are_stock_s() {
         let exported = exported.join("consumequeue");
         let mut expected = BTreeSet::new();
         for (rest, golden) in &scene {
-            let Some(place) = rest.strip_prefix("consumequeue.") else { continue };
-            let [base, queue_id, topic] = place.rsplitn(3, '.').collect::<Vec<_>>()[..] else {
+            let Some(queue) = rest.strip_prefix("consumequeue.") else { continue };
+            let [base, queue_id, topic] = queue.rsplitn(3, '.').collect::<Vec<_>>()[..] else {
                 panic!("{rest}");
             };
             let file = format!("{topic}/{queue_id}/{:020}", base.parse::<u64>().unwrap());
@@ -225,8 +225,8 @@ fn index_of(records: &[Record<'_>]) -> Vec<u8> {
             bytes[item + 16..item + 20].copy_from_slice(&before);
             bytes[slot..slot + 4].copy_from_slice(&number.to_be_bytes());
             number += 1;
-            for (place, field) in [first_stored, stored, first_at, at].into_iter().enumerate() {
-                bytes[8 * place..8 * place + 8].copy_from_slice(&field.to_be_bytes());
+            for (number, field) in [first_stored, stored, first_at, at].into_iter().enumerate() {
+                bytes[8 * number..8 * number + 8].copy_from_slice(&field.to_be_bytes());
             }
         }
     }

@@ -148,7 +148,7 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
         settings.root.display(),
         done.files,
         done.objects,
-        remote.place()
+        remote.location()
     );
     if config.replicas.by_controller {
         said.push_str(

@@ -180,7 +180,7 @@ fn outside(table: &mut Table) {
 
 /// How far closed log files have moved to the object store.
 fn tiered(table: &mut Table, tier: &store::tier::Figures) {
-    put(table, "tieredStorePlace", &tier.place);
+    put(table, "tieredStorePlace", &tier.location);
     put(table, "tieredStoreObjects", tier.objects);
     put(table, "tieredStoreBytes", readable_bytes(tier.object_bytes));
     put(table, "tieredStoreWaitingFiles", tier.waiting_files);

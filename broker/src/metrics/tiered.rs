@@ -144,8 +144,8 @@ impl Remote for Measured {
         self.counts.asked("delete", kind(name), || self.remote.delete(name))
     }
 
-    fn place(&self) -> String {
-        self.remote.place()
+    fn location(&self) -> String {
+        self.remote.location()
     }
 
     fn piece_bytes(&self) -> u64 {

@@ -128,21 +128,23 @@ pub enum OpenError {
 }
 
 /// Makes an object store ready. Nothing is asked of it yet.
-pub fn open(place: &Location) -> Result<Arc<dyn Remote>, OpenError> {
-    if place.bucket.is_empty() {
+pub fn open(location: &Location) -> Result<Arc<dyn Remote>, OpenError> {
+    if location.bucket.is_empty() {
         return Err(OpenError::Bucket);
     }
-    let place = &place.with_scheme();
-    place.check_names()?;
-    let by_role = place.access_key == INSTANCE;
-    let has_keys = match place.kind {
-        Kind::Google => !place.secret_key.is_empty(),
-        Kind::S3 | Kind::Azure => !place.access_key.is_empty() && !place.secret_key.is_empty(),
+    let location = &location.with_scheme();
+    location.check_names()?;
+    let by_role = location.access_key == INSTANCE;
+    let has_keys = match location.kind {
+        Kind::Google => !location.secret_key.is_empty(),
+        Kind::S3 | Kind::Azure => {
+            !location.access_key.is_empty() && !location.secret_key.is_empty()
+        }
     };
     if !by_role && !has_keys {
         return Err(OpenError::Credentials);
     }
-    if by_role && place.kind == Kind::Azure && place.account().is_none() {
+    if by_role && location.kind == Kind::Azure && location.account().is_none() {
         return Err(OpenError::Account);
     }
     // Whoever set another one before wants that.
@@ -153,42 +155,42 @@ pub fn open(place: &Location) -> Result<Arc<dyn Remote>, OpenError> {
         .enable_all()
         .build()?;
     let inner = Inner {
-        reads: client(place, by_role, READ_TIMEOUT, READ_LIMIT)?,
-        writes: client(place, by_role, WRITE_TIMEOUT, WRITE_LIMIT)?,
-        prefix: place.prefix.clone(),
-        place: place.text(),
+        reads: client(location, by_role, READ_TIMEOUT, READ_LIMIT)?,
+        writes: client(location, by_role, WRITE_TIMEOUT, WRITE_LIMIT)?,
+        prefix: location.prefix.clone(),
+        location: location.text(),
         runtime: Some(runtime),
     };
     Ok(Arc::new(Cloud(Arc::new(inner))))
 }
 
 fn client(
-    place: &Location,
+    location: &Location,
     by_role: bool,
     timeout: Duration,
     limit: Duration,
 ) -> Result<Arc<dyn ObjectStore>, object_store::Error> {
-    let is_plain = place.endpoint.to_ascii_lowercase().starts_with("http://");
+    let is_plain = location.endpoint.to_ascii_lowercase().starts_with("http://");
     let options = ClientOptions::new()
         .with_allow_http(is_plain)
         .with_timeout(timeout)
         .with_connect_timeout(Duration::from_secs(5));
     let retry = RetryConfig { max_retries: 5, retry_timeout: limit / 2, ..RetryConfig::default() };
-    match place.kind {
+    match location.kind {
         Kind::S3 => {
-            let region = if place.region.is_empty() { "us-east-1" } else { &place.region };
+            let region = if location.region.is_empty() { "us-east-1" } else { &location.region };
             let mut builder = AmazonS3Builder::new()
-                .with_bucket_name(&place.bucket)
+                .with_bucket_name(&location.bucket)
                 .with_region(region)
                 .with_client_options(options)
                 .with_retry(retry);
-            if !place.endpoint.is_empty() {
-                builder = builder.with_endpoint(&place.endpoint);
+            if !location.endpoint.is_empty() {
+                builder = builder.with_endpoint(&location.endpoint);
             }
             if !by_role {
                 builder = builder
-                    .with_access_key_id(&place.access_key)
-                    .with_secret_access_key(&place.secret_key);
+                    .with_access_key_id(&location.access_key)
+                    .with_secret_access_key(&location.secret_key);
             }
             if !is_plain {
                 // The line is safe, and a third of the work is left.
@@ -199,30 +201,31 @@ fn client(
         }
         Kind::Azure => {
             let mut builder = MicrosoftAzureBuilder::new()
-                .with_container_name(&place.bucket)
+                .with_container_name(&location.bucket)
                 .with_client_options(options)
                 .with_retry(retry);
-            if !place.endpoint.is_empty() {
-                builder = builder.with_endpoint(place.endpoint.clone());
+            if !location.endpoint.is_empty() {
+                builder = builder.with_endpoint(location.endpoint.clone());
             }
             if !by_role {
-                builder =
-                    builder.with_account(&place.access_key).with_access_key(&place.secret_key);
-            } else if let Some(account) = place.account() {
+                builder = builder
+                    .with_account(&location.access_key)
+                    .with_access_key(&location.secret_key);
+            } else if let Some(account) = location.account() {
                 builder = builder.with_account(account);
             }
             Ok(Arc::new(builder.build()?))
         }
         Kind::Google => {
             let mut builder = GoogleCloudStorageBuilder::new()
-                .with_bucket_name(&place.bucket)
+                .with_bucket_name(&location.bucket)
                 .with_client_options(options)
                 .with_retry(retry);
-            if !place.endpoint.is_empty() {
-                builder = builder.with_base_url(&place.endpoint);
+            if !location.endpoint.is_empty() {
+                builder = builder.with_base_url(&location.endpoint);
             }
             if !by_role {
-                builder = builder.with_service_account_path(&place.secret_key);
+                builder = builder.with_service_account_path(&location.secret_key);
             }
             Ok(Arc::new(builder.build()?))
         }
@@ -237,7 +240,7 @@ pub(crate) struct Inner {
     reads: Arc<dyn ObjectStore>,
     pub(crate) writes: Arc<dyn ObjectStore>,
     prefix: String,
-    place: String,
+    location: String,
     /// Taken when this ends.
     runtime: Option<Runtime>,
 }
@@ -351,8 +354,8 @@ impl Remote for Cloud {
         }
     }
 
-    fn place(&self) -> String {
-        self.0.place.clone()
+    fn location(&self) -> String {
+        self.0.location.clone()
     }
 }
 
@@ -362,8 +365,8 @@ mod tests {
 
     #[test]
     fn the_endpoint_names_the_account() {
-        let place =
+        let location =
             Location { endpoint: "https://ours.blob.invalid".into(), ..Location::default() };
-        assert_eq!((place.account(), Location::default().account()), (Some("ours"), None));
+        assert_eq!((location.account(), Location::default().account()), (Some("ours"), None));
     }
 }

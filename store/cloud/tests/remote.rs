@@ -29,7 +29,7 @@ const BODY_AT: usize = 88;
 /// A server that ends with its test.
 struct Server {
     child: Child,
-    place: Location,
+    location: Location,
     _dir: tempfile::TempDir,
 }
 
@@ -76,17 +76,17 @@ fn server(kind: Kind) -> Option<Server> {
         println!("{} is not installed: {kind:?} is not tried", program.display());
         return None;
     };
-    let mut place = place(port);
-    place.kind = kind;
+    let mut location = location(port);
+    location.kind = kind;
     match kind {
         Kind::S3 => {}
         Kind::Azure => {
-            place.endpoint += &format!("/{}", AZURITE[0]);
-            [place.access_key, place.secret_key] = AZURITE.map(str::to_owned);
+            location.endpoint += &format!("/{}", AZURITE[0]);
+            [location.access_key, location.secret_key] = AZURITE.map(str::to_owned);
         }
         Kind::Google => {}
     }
-    let server = Server { child, place, _dir: dir };
+    let server = Server { child, location, _dir: dir };
     let listens = |_: &i32| {
         std::thread::sleep(Duration::from_millis(50));
         TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
@@ -121,7 +121,7 @@ fn create_container(port: u16) {
 
 const BUCKET: &str = "logs";
 
-fn place(port: u16) -> Location {
+fn location(port: u16) -> Location {
     let [access_key, secret_key] = CREDENTIALS.map(str::to_owned);
     Location {
         kind: Kind::S3,
@@ -202,13 +202,13 @@ fn a_directory_does_what_the_store_relies_on() {
 #[test]
 fn an_s3_server_does_what_the_store_relies_on() {
     let Some(server) = server(Kind::S3) else { return };
-    check(&open(&server.place).unwrap());
+    check(&open(&server.location).unwrap());
 }
 
 #[test]
 fn an_azure_server_does_what_the_store_relies_on() {
     let Some(server) = server(Kind::Azure) else { return };
-    check(&open(&server.place).unwrap());
+    check(&open(&server.location).unwrap());
 }
 
 #[test]
@@ -220,14 +220,16 @@ fn a_model_of_googles_interface_does_what_the_store_relies_on() {
     write!(account, r#"{{"private_key":{key:?},"private_key_id":"1","client_email":"test"}}"#)
         .unwrap();
     let secret_key = account.path().display().to_string();
-    check(&open(&Location { kind: Kind::Google, secret_key, ..place(google::serve()) }).unwrap());
+    check(
+        &open(&Location { kind: Kind::Google, secret_key, ..location(google::serve()) }).unwrap(),
+    );
 }
 
 #[test]
 fn a_log_moves_to_an_s3_server_and_is_read_from_there() {
     let Some(server) = server(Kind::S3) else { return };
     let dir = tempfile::tempdir().unwrap();
-    let remote = open(&server.place).unwrap();
+    let remote = open(&server.location).unwrap();
     let clock = Clock::new(|| NOW, || 0);
     let store = Store::open(Config {
         segment_bytes: 12 << 20,
@@ -285,7 +287,7 @@ fn a_log_moves_to_an_s3_server_and_is_read_from_there() {
 fn a_server_that_is_away_is_an_error_in_time() {
     // Nobody listens there.
     let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
-    let remote = open(&place(port)).unwrap();
+    let remote = open(&location(port)).unwrap();
     let error = remote.read("epochs/1", None).unwrap_err();
     assert!(matches!(error, RemoteError::Failed(_)), "{error}");
     assert!(error.to_string().starts_with("GET failed: Connection refused"), "{error}");
@@ -294,7 +296,7 @@ fn a_server_that_is_away_is_an_error_in_time() {
 #[test]
 fn a_refusal_keeps_the_reason_that_the_server_gave() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let remote = open(&place(listener.local_addr().unwrap().port())).unwrap();
+    let remote = open(&location(listener.local_addr().unwrap().port())).unwrap();
     let server = std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         let mut lines = std::io::BufRead::lines(std::io::BufReader::new(&stream));
@@ -325,8 +327,8 @@ fn what_makes_no_url_is_refused_at_the_start() {
         ("HTTP://127.0.0.1:1/", "tenant:logs", None),
         ("https://[::1]:1/s3", BUCKET, None),
     ] {
-        let place = Location { endpoint: endpoint.into(), bucket: bucket.into(), ..place(1) };
-        let said = open(&place).err().map(|error| error.to_string());
+        let location = Location { endpoint: endpoint.into(), bucket: bucket.into(), ..location(1) };
+        let said = open(&location).err().map(|error| error.to_string());
         let key = said.as_deref().and_then(|said| said.split(' ').next());
         assert_eq!(key, refused, "{endpoint} {bucket}");
     }
@@ -335,11 +337,11 @@ fn what_makes_no_url_is_refused_at_the_start() {
 #[test]
 fn without_credentials_nobody_is_asked_for_any() {
     for kind in [Kind::S3, Kind::Azure, Kind::Google] {
-        let place =
-            Location { kind, access_key: String::new(), secret_key: String::new(), ..place(1) };
-        assert!(matches!(open(&place), Err(OpenError::Credentials)), "{kind:?}");
+        let location =
+            Location { kind, access_key: String::new(), secret_key: String::new(), ..location(1) };
+        assert!(matches!(open(&location), Err(OpenError::Credentials)), "{kind:?}");
         assert!(matches!(
-            open(&Location { bucket: String::new(), ..place }),
+            open(&Location { bucket: String::new(), ..location }),
             Err(OpenError::Bucket)
         ));
     }

@@ -35,7 +35,7 @@ pub(crate) fn has_failed() -> bool {
 }
 
 /// Finds out whether every page can be read. A socket that is given one that cannot would fail without a reason.
-pub(crate) fn look(slice: &[u8]) {
+pub(crate) fn touch_pages(slice: &[u8]) {
     for byte in slice.iter().step_by(PAGE).chain(slice.last()) {
         std::hint::black_box(*byte);
     }
@@ -78,7 +78,7 @@ pub(crate) fn map(file: &File, advice: Advice) -> io::Result<Bytes> {
 /// A mapping that the handler of bus errors knows.
 struct Guarded {
     map: Mmap,
-    place: usize,
+    slot: usize,
 }
 
 impl Guarded {
@@ -87,9 +87,9 @@ impl Guarded {
         let free = |[first, _]: &[AtomicUsize; 2]| {
             first.compare_exchange(0, start, Ordering::AcqRel, Ordering::Relaxed).is_ok()
         };
-        let place = MAPS.iter().position(free).ok_or(io::ErrorKind::OutOfMemory)?;
-        MAPS[place][1].store(start + map.len(), Ordering::Release);
-        Ok(Guarded { map, place })
+        let slot = MAPS.iter().position(free).ok_or(io::ErrorKind::OutOfMemory)?;
+        MAPS[slot][1].store(start + map.len(), Ordering::Release);
+        Ok(Guarded { map, slot })
     }
 }
 
@@ -101,7 +101,7 @@ impl AsRef<[u8]> for Guarded {
 
 impl Drop for Guarded {
     fn drop(&mut self) {
-        let [first, end] = &MAPS[self.place];
+        let [first, end] = &MAPS[self.slot];
         end.store(0, Ordering::Release);
         first.store(0, Ordering::Release);
     }

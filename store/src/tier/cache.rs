@@ -77,13 +77,13 @@ impl CachedRecord {
 }
 
 impl Chunk {
-    pub(crate) fn record(&self, place: &CachedRecord) -> Bytes {
-        self.data.slice(place.at as usize..(place.at + place.size) as usize)
+    pub(crate) fn record(&self, cached: &CachedRecord) -> Bytes {
+        self.data.slice(cached.at as usize..(cached.at + cached.size) as usize)
     }
 
     /// The records from an offset on.
     pub(crate) fn from(&self, offset: i64) -> &[CachedRecord] {
-        &self.records[self.records.partition_point(|place| place.end() <= offset)..]
+        &self.records[self.records.partition_point(|cached| cached.end() <= offset)..]
     }
 
     pub(crate) fn bytes(&self) -> u64 {

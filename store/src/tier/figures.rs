@@ -13,7 +13,7 @@ use crate::tier::state::Counts;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Where it is.
-    pub place: String,
+    pub location: String,
     /// Everything before this position of the log was uploaded and verified.
     pub end: u64,
     /// Closed log files that wait for it, and when the newest message of the oldest was stored.
@@ -67,7 +67,7 @@ impl Store {
             &tier.counts;
         let Counts { messages_out, cache_reads, cache_hits, failures, .. } = &tier.counts;
         Some(Figures {
-            place: tier.settings.remote.place(),
+            location: tier.settings.remote.location(),
             end,
             waiting_files: waiting.clone().count() as u64,
             waiting_bytes: waiting.map(|segment| segment.bytes).sum(),
@@ -123,11 +123,12 @@ impl Core {
         if files == 0 {
             return None;
         }
-        let place = tier.settings.remote.place();
+        let location = tier.settings.remote.location();
         let why = tier.trouble.lock().as_ref().map(|trouble| trouble.why.clone());
         let why = why.map_or(String::new(), |why| format!(", which fails: {why}"));
         Some(
-            format!("; {files} log files wait to be moved to the object store {place}{why}").into(),
+            format!("; {files} log files wait to be moved to the object store {location}{why}")
+                .into(),
         )
     }
 }

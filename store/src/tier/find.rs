@@ -82,16 +82,16 @@ impl Core {
     ) -> io::Result<Option<(i64, Vec<Unit>)>> {
         let Some((from, chunk)) = self.remote_chunk(queue_ref, offset)? else { return Ok(None) };
         let mut units = Vec::new();
-        let mut next = chunk.from(from).first().map_or(from, |place| place.offset.max(from));
+        let mut next = chunk.from(from).first().map_or(from, |cached| cached.offset.max(from));
         let first = next;
-        for place in chunk.from(from) {
+        for cached in chunk.from(from) {
             // Offsets without a message end the answer, as they do between two files.
-            if place.offset > next {
+            if cached.offset > next {
                 break;
             }
             let unit =
-                Unit { position: place.position, size: place.size, tags_code: place.tags_code };
-            while next < place.offset + i64::from(place.offsets) && units.len() < count {
+                Unit { position: cached.position, size: cached.size, tags_code: cached.tags_code };
+            while next < cached.offset + i64::from(cached.offsets) && units.len() < count {
                 units.push(unit);
                 next += 1;
             }
@@ -158,9 +158,9 @@ impl Core {
         let mut offset = run.blocks[before].offset;
         while offset < next {
             let chunk = self.load_chunk(tier, queue_ref, &span, offset)?;
-            for place in chunk.from(offset) {
-                if store_timestamp(&chunk.record(place)).is_some_and(is_new) {
-                    return Ok(Some(place.offset));
+            for cached in chunk.from(offset) {
+                if store_timestamp(&chunk.record(cached)).is_some_and(is_new) {
+                    return Ok(Some(cached.offset));
                 }
             }
             offset = chunk.end;
@@ -180,8 +180,10 @@ impl Core {
         while low < high {
             let middle = low + (high - low) / 2;
             let chunk = self.load_chunk(tier, queue_ref, span, middle)?;
-            let time =
-                chunk.from(middle).first().and_then(|place| store_timestamp(&chunk.record(place)));
+            let time = chunk
+                .from(middle)
+                .first()
+                .and_then(|cached| store_timestamp(&chunk.record(cached)));
             // Where messages have expired, the earlier offset misses none.
             if time.is_none_or(&is_new) {
                 high = middle;
@@ -204,9 +206,9 @@ impl Core {
         let _timed = self.timed(tier, search, &self.queues.topic(queue).name);
         let from = offset.max(span.first);
         let chunk = self.load_chunk(tier, queue_ref, &span, from)?;
-        let Some(place) = chunk.from(from).first() else { return Ok(None) };
-        let time = store_timestamp(&chunk.record(place));
-        Ok(time.map(|time| (place.offset.max(from), time)))
+        let Some(cached) = chunk.from(from).first() else { return Ok(None) };
+        let time = store_timestamp(&chunk.record(cached));
+        Ok(time.map(|time| (cached.offset.max(from), time)))
     }
 
     /// Messages with a key, newest first, that lie before this position of the log.
@@ -232,8 +234,8 @@ impl Core {
         let _timed = (!entries.is_empty()).then(|| self.timed(tier, Search::ByKey, query.topic));
         let mut found = Vec::new();
         for entries in entries.chunks(AT_ONCE) {
-            let look = |entry: &Entry| self.query_object(tier, entry, query, hash, before, max);
-            found.extend(ask_all(entries, look)?.into_iter().flatten());
+            let search = |entry: &Entry| self.query_object(tier, entry, query, hash, before, max);
+            found.extend(ask_all(entries, search)?.into_iter().flatten());
             if found.len() >= max {
                 break;
             }
@@ -259,19 +261,19 @@ impl Core {
         let mut keys = Table::keys(tier, entry, &index);
         let first = keys.first_key(KeyItem::new(hash, 0, query.begin_ms))?;
         let last = KeyItem::new(hash, u64::MAX, query.end_ms);
-        let mut places = Vec::new();
+        let mut starts = Vec::new();
         for number in first..keys.items {
             let item = keys.key(number)?;
             if item > last {
                 break;
             }
-            places.push(item.position);
+            starts.push(item.position);
         }
         // By time, and then by place: the newest are the last.
-        places.dedup();
+        starts.dedup();
         let mut found = Vec::new();
-        for place in places.into_iter().rev().take(max.saturating_mul(CANDIDATES_PER_MESSAGE)) {
-            let bytes = tier.record_at(entry, &index, place)?;
+        for at in starts.into_iter().rev().take(max.saturating_mul(CANDIDATES_PER_MESSAGE)) {
+            let bytes = tier.record_at(entry, &index, at)?;
             if let Ok((record, _)) = Record::decode(&bytes)
                 && query.is_answered_by(&record)
                 && record.physical_offset.cast_unsigned() < before

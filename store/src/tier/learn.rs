@@ -57,8 +57,8 @@ impl Core {
         let newest = match tier.copies.manifest() {
             Some(known) => Some((known.version, known.manifest)),
             None => newest_manifest(tier).unwrap_or_else(|error| {
-                let place = tier.settings.remote.place();
-                warn!(%place, %error, "cannot tell which messages are in the object store");
+                let location = tier.settings.remote.location();
+                warn!(%location, %error, "cannot tell which messages are in the object store");
                 // A log that was never there has none.
                 tier.known.store(!self.config.root.join(LOG_ID).exists(), Ordering::Release);
                 None
@@ -72,8 +72,8 @@ impl Core {
                 return;
             }
             if let Err(error) = self.adopt(tier, version, manifest) {
-                let place = tier.settings.remote.place();
-                warn!(%place, %error, "cannot tell which messages are in the object store");
+                let location = tier.settings.remote.location();
+                warn!(%location, %error, "cannot tell which messages are in the object store");
                 tier.known.store(false, Ordering::Release);
             }
         }

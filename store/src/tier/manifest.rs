@@ -218,7 +218,7 @@ pub(crate) enum Step {
     /// Bring new objects, then the next manifest, which names them.
     Publish,
     /// See whether there is an epoch after this one.
-    LookForNewer,
+    CheckEpoch,
     /// What the manifest names may be deleted locally, and in the store what it does not. Then publish again.
     Delete,
     /// Somebody else writes now.
@@ -255,16 +255,16 @@ impl Fence {
 
     pub(crate) fn published(&mut self) {
         debug_assert_eq!(self.step, Step::Publish, "objects come before their manifest");
-        *self = Fence { step: Step::LookForNewer, version: self.next() };
+        *self = Fence { step: Step::CheckEpoch, version: self.next() };
     }
 
-    pub(crate) fn looked(&mut self, is_newest: bool) {
-        debug_assert_eq!(self.step, Step::LookForNewer, "after each manifest");
+    pub(crate) fn checked(&mut self, is_newest: bool) {
+        debug_assert_eq!(self.step, Step::CheckEpoch, "after each manifest");
         self.step = if is_newest { Step::Delete } else { Step::Stop };
     }
 
     pub(crate) fn deleted(&mut self) {
-        debug_assert_eq!(self.step, Step::Delete, "only who looked may delete");
+        debug_assert_eq!(self.step, Step::Delete, "the epoch is checked before a deletion");
         self.step = Step::Publish;
     }
 }
@@ -302,9 +302,9 @@ mod tests {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     enum Mistake {
         None,
-        NeverLooks,
+        NeverChecks,
         ReadsBeforeItsEpoch,
-        CollectsBeforeItLooks,
+        CollectsBeforeItChecks,
     }
 
     impl World {
@@ -354,15 +354,15 @@ mod tests {
                         writer.entries.extend(writer.uploaded.take());
                         let manifest = (writer.fence.next(), writer.entries.clone());
                         writer.fence.published();
-                        writer.collects |= mistake == Mistake::CollectsBeforeItLooks;
+                        writer.collects |= mistake == Mistake::CollectsBeforeItChecks;
                         next.manifests.insert(manifest);
                         found.push(next);
                     }
                 }
-                Step::LookForNewer => {
+                Step::CheckEpoch => {
                     let epoch = writer.fence.version.epoch;
-                    let is_newest = self.newest_epoch == epoch || mistake == Mistake::NeverLooks;
-                    writer.fence.looked(is_newest);
+                    let is_newest = self.newest_epoch == epoch || mistake == Mistake::NeverChecks;
+                    writer.fence.checked(is_newest);
                     writer.collects |= is_newest;
                     found.push(next);
                 }
@@ -434,7 +434,7 @@ mod tests {
     #[test]
     fn the_search_finds_each_mistake() {
         for mistake in
-            [Mistake::NeverLooks, Mistake::ReadsBeforeItsEpoch, Mistake::CollectsBeforeItLooks]
+            [Mistake::NeverChecks, Mistake::ReadsBeforeItsEpoch, Mistake::CollectsBeforeItChecks]
         {
             assert!(search(3, 2, mistake).is_err(), "{mistake:?}");
         }

@@ -80,7 +80,7 @@ mod tests {
     }
 
     fn unpacked(object: &[u8]) -> io::Result<Vec<u8>> {
-        let index_at = Index::place(&object[object.len() - FOOTER..])?;
+        let index_at = Index::start(&object[object.len() - FOOTER..])?;
         let index = Index::decode(&object[index_at as usize..])?;
         let mut log = vec![0; index.file_bytes as usize];
         let read = |range: Range<u64>| {
@@ -119,12 +119,12 @@ mod tests {
     fn a_queue_lies_together_in_its_order() {
         let (position, log) = logs(7).remove(1);
         let (object, written) = packed(&log, position);
-        let mut place = 0;
+        let mut at = 0;
         for run in &written.index.runs {
-            assert_eq!(u64::from(run.place), place);
+            assert_eq!(u64::from(run.start), at);
             let mut next = run.first;
             for block in &run.blocks {
-                let mut records = &object[place as usize..][..block.bytes as usize];
+                let mut records = &object[at as usize..][..block.bytes as usize];
                 assert_eq!(crc32fast::hash(records), block.crc);
                 assert!(run.first == run.end || block.offset == next);
                 while !records.is_empty() {
@@ -134,11 +134,11 @@ mod tests {
                     next += 1;
                     records = &records[size..];
                 }
-                place += u64::from(block.bytes);
+                at += u64::from(block.bytes);
             }
             assert!(run.first == run.end || next == run.end);
         }
-        assert_eq!(place, written.index.keys_at);
+        assert_eq!(at, written.index.keys_at);
         assert!(written.index.runs.len() >= 9);
     }
 }

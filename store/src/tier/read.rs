@@ -76,9 +76,10 @@ impl Core {
         let max = queue.max.load(Ordering::Acquire);
         let everything = matches!(tier.settings.level, Level::Force | Level::NotInMemory);
         if offset < min && !tier.known.load(Ordering::Acquire) {
-            let place = tier.settings.remote.place();
-            let why =
-                format!("the object store {place} has not said yet which old messages there are");
+            let location = tier.settings.remote.location();
+            let why = format!(
+                "the object store {location} has not said yet which old messages there are"
+            );
             return Err(io::Error::other(why));
         }
         if offset < oldest || offset >= max || (offset >= min && !everything) {
@@ -195,7 +196,7 @@ impl Core {
         for (queue_id, chunk) in loaded {
             let Some(owner) = self.queues.find(topic, queue_id) else { continue };
             // The object may also hold these offsets of a deleted topic of the same name.
-            let is_deleted = |place: &CachedRecord| place.position < deleted_at;
+            let is_deleted = |cached: &CachedRecord| cached.position < deleted_at;
             if chunk.records.first().is_some_and(is_deleted) {
                 continue;
             }
@@ -227,7 +228,7 @@ impl Core {
         for run in &index.runs[runs] {
             let blocks = if whole { 0..run.blocks.len() } else { blocks(run, offset, window) };
             let skipped: u64 = run.blocks[..blocks.start].iter().map(|b| u64::from(b.bytes)).sum();
-            let from = u64::from(run.place) + skipped;
+            let from = u64::from(run.start) + skipped;
             start.get_or_insert(from);
             end = from + run.blocks[blocks.clone()].iter().map(|b| u64::from(b.bytes)).sum::<u64>();
             parts.push((run, blocks));
@@ -319,15 +320,15 @@ fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, rea
     let (mut messages, mut scanned) = (0, 0);
     let mut open: Option<Range<usize>> = None;
     read.next_offset = from;
-    for place in chunk.from(from) {
+    for cached in chunk.from(from) {
         if messages >= limits.messages || scanned >= limits.scan {
             return finish(chunk, open, read);
         }
-        let offset = place.offset.max(from);
-        let end = place.end();
+        let offset = cached.offset.max(from);
+        let end = cached.end();
         let count = usize::try_from(end - offset).unwrap_or(1);
-        let record = place.at as usize..(place.at + place.size) as usize;
-        let wanted = filter.by_tags(place.tags_code)
+        let record = cached.at as usize..(cached.at + cached.size) as usize;
+        let wanted = filter.by_tags(cached.tags_code)
             && (!filter.wants_records() || filter.by_record(&chunk.data[record.clone()]));
         if wanted {
             if !read.entries.is_empty() && read.bytes + record.len() > limits.bytes {
@@ -336,9 +337,9 @@ fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, rea
             read.bytes += record.len();
             read.entries.push(Found {
                 queue_offset: offset,
-                position: place.position,
-                size: place.size,
-                tags_code: place.tags_code,
+                position: cached.position,
+                size: cached.size,
+                tags_code: cached.tags_code,
             });
             messages += count;
             open = Some(match open.take() {

@@ -76,7 +76,7 @@ pub trait Remote: Debug + Send + Sync {
     fn delete(&self, name: &str) -> Result<(), RemoteError>;
 
     /// Where it is, for people.
-    fn place(&self) -> String;
+    fn location(&self) -> String;
 
     /// How much one read or write of a large object carries: each costs a request where there is a network.
     fn piece_bytes(&self) -> u64 {
@@ -195,7 +195,7 @@ impl Remote for Directory {
         }
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         self.root.display().to_string()
     }
 

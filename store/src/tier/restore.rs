@@ -68,7 +68,7 @@ pub fn restore(
         std::fs::create_dir_all(folder)?;
     }
     make_empty(root, commit_log)?;
-    let nothing = || RestoreError::Nothing(remote.place());
+    let nothing = || RestoreError::Nothing(remote.location());
     let (version, manifest) = newest_of(remote)?.ok_or_else(nothing)?;
     let last = *manifest.entries.last().ok_or_else(nothing)?;
     write_atomically(
@@ -180,7 +180,7 @@ pub fn unpack_file(object: &Path, log_file: &Path) -> io::Result<()> {
         Ok(Bytes::from(bytes))
     };
     let footer = bytes.checked_sub(FOOTER as u64).ok_or(Damaged("it is too short"))?;
-    let index_at = Index::place(&read(footer..bytes)?)?;
+    let index_at = Index::start(&read(footer..bytes)?)?;
     if index_at > footer {
         return Err(Damaged("its index lies behind its end").into());
     }

@@ -188,8 +188,9 @@ impl Tier {
         self.counts.downloads.fetch_add(1, Ordering::Relaxed);
         let bytes = bytes.map_err(|error| {
             self.counts.failures.fetch_add(1, Ordering::Relaxed);
-            let place = self.settings.remote.place();
-            let why = format!("the object store {place} does not give {}: {error}", entry.name());
+            let location = self.settings.remote.location();
+            let why =
+                format!("the object store {location} does not give {}: {error}", entry.name());
             self.note_failed_read(io::Error::other(why))
         })?;
         self.counts.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);

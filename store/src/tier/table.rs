@@ -52,8 +52,8 @@ impl<'a> Table<'a> {
     }
 
     pub(crate) fn item(&mut self, number: u64) -> io::Result<Bytes> {
-        let place = self.from + number * self.item_bytes;
-        let (page, range) = self.index.page(place);
+        let at = self.from + number * self.item_bytes;
+        let (page, range) = self.index.page(at);
         let start = range.start;
         if self.page.as_ref().is_none_or(|(known, _)| *known != page) {
             let crc = self.index.pages.get(page).copied();
@@ -61,7 +61,7 @@ impl<'a> Table<'a> {
             self.page = Some((page, self.tier.fetch(self.entry, range, checked)?));
         }
         let (_, bytes) = self.page.as_ref().expect("just read");
-        let from = (place - start) as usize;
+        let from = (at - start) as usize;
         Ok(bytes.slice(from..from + self.item_bytes as usize))
     }
 
@@ -94,10 +94,10 @@ fn key(bytes: &[u8]) -> KeyItem {
 }
 
 impl Tier {
-    /// The record at a place of an object.
-    pub(crate) fn record_at(&self, entry: &Entry, index: &Index, place: u64) -> io::Result<Bytes> {
-        let (from, block) = index.block_at(place)?;
-        let rest = self.block(entry, from, &block)?.slice((place - from) as usize..);
+    /// The record at a byte offset of an object.
+    pub(crate) fn record_at(&self, entry: &Entry, index: &Index, at: u64) -> io::Result<Bytes> {
+        let (from, block) = index.block_at(at)?;
+        let rest = self.block(entry, from, &block)?.slice((at - from) as usize..);
         let size = record::peek(&rest).map_err(|_| Damaged("a table points at no message"))?;
         Ok(rest.slice(..size))
     }

@@ -48,7 +48,7 @@ impl Core {
         if had > 0 {
             return Err(io::Error::other(format!(
                 "{} is empty, but {had} log files were moved there; bring them back, or delete {} to begin anew",
-                tier.settings.remote.place(),
+                tier.settings.remote.location(),
                 self.config.root.join("ferromq/remote").display()
             )));
         }
@@ -76,9 +76,9 @@ impl Core {
         let refusal = || {
             io::Error::other(format!(
                 "the log in {} (it ends at {end}) is not the one whose files are in {} (up to {}); start it \
-                 with `ferromq store restore`, or give it a place of its own",
+                 with `ferromq store restore`, or give it a location of its own",
                 self.config.root.display(),
-                tier.settings.remote.place(),
+                tier.settings.remote.location(),
                 manifest.end
             ))
         };

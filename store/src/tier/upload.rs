@@ -86,7 +86,7 @@ enum StepError {
     Refused(String),
     /// The writer's own epoch is missing. What is written below an empty mount point is hidden by the next mount.
     #[error("what this broker has written there is gone; mount it again, or bring it back")]
-    OtherPlace,
+    EpochMissing,
 }
 
 impl Core {
@@ -121,15 +121,19 @@ impl Core {
     fn tell_of_end(&self, tier: &Tier) {
         if let Some(trouble) = tier.trouble.lock().take() {
             let for_ms = self.config.clock.now_ms().saturating_sub(trouble.since_ms);
-            info!(for_ms, place = tier.settings.remote.place(), "the object store works again");
+            info!(
+                for_ms,
+                location = tier.settings.remote.location(),
+                "the object store works again"
+            );
         }
     }
 
     fn tell_trouble(&self, tier: &Tier, error: &StepError) {
         let why = error.to_string();
         if Trouble::note(&tier.trouble, &why, self.config.clock.now_ms()) {
-            let place = tier.settings.remote.place();
-            warn!(%place, %why, "log files cannot be moved to the object store; they stay here until they can");
+            let location = tier.settings.remote.location();
+            warn!(%location, %why, "log files cannot be moved to the object store; they stay here until they can");
         }
     }
 
@@ -162,12 +166,12 @@ impl Core {
                 self.expire(tier, now_ms)?;
             }
             Step::Publish => return self.publish(tier, uploader, now_ms),
-            Step::LookForNewer => {
+            Step::CheckEpoch => {
                 let is_newest = !has_epoch(tier, uploader.fence.version.epoch + 1)?;
-                uploader.fence.looked(is_newest);
+                uploader.fence.checked(is_newest);
             }
             Step::Delete => {
-                self.settle_upload(tier, uploader, now_ms)?;
+                self.apply_manifest(tier, uploader, now_ms)?;
                 uploader.fence.deleted();
             }
             Step::Stop if uploader.term < term => uploader.fence = Fence::new(),
@@ -233,7 +237,7 @@ impl Core {
         if !has_epoch(tier, uploader.fence.version.epoch)? {
             // Its new object may have gone to the wrong place.
             uploader.next = None;
-            return Err(StepError::OtherPlace);
+            return Err(StepError::EpochMissing);
         }
         match create(tier, &uploader.fence.next().to_string(), &manifest.encode()) {
             Ok(()) => uploader.fence.published(),
@@ -312,7 +316,7 @@ impl Core {
         };
         if self.queues.all().any(is_new) {
             if !has_epoch(tier, uploader.fence.version.epoch)? {
-                return Err(StepError::OtherPlace);
+                return Err(StepError::EpochMissing);
             }
             self.keep_ends(tier, uploader)?;
         }
@@ -433,7 +437,7 @@ impl Core {
         write: impl FnOnce(&mut Sink<'_>) -> io::Result<Written>,
     ) -> Result<(Entry, Arc<Index>), StepError> {
         if !has_epoch(tier, uploader.fence.version.epoch)? {
-            return Err(StepError::OtherPlace);
+            return Err(StepError::EpochMissing);
         }
         let started = self.config.clock.now_ms();
         let (epoch, number) = (uploader.fence.version.epoch, uploader.objects);
@@ -517,7 +521,7 @@ impl Core {
     }
 
     /// The manifest counts, and nobody else writes: what it names may go here, and there what it does not.
-    fn settle_upload(
+    fn apply_manifest(
         &self,
         tier: &Tier,
         uploader: &mut Uploader,

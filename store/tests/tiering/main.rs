@@ -163,8 +163,8 @@ fn old_messages_are_read_as_if_they_were_local() {
 #[test]
 fn a_start_without_the_object_store_still_knows_what_is_there() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let place = remote.path().join("objects");
-    let store = open_with(dir.path(), settings(&place));
+    let archive = remote.path().join("objects");
+    let store = open_with(dir.path(), settings(&archive));
     let sent = fill(&store, 300, NOW);
     upload(&store);
     assert!(delete_local(&store) > 2);
@@ -172,21 +172,21 @@ fn a_start_without_the_object_store_still_knows_what_is_there() {
     drop(store);
 
     let away = remote.path().join("away");
-    std::fs::rename(&place, &away).unwrap();
-    let store = open_with(dir.path(), settings(&place));
+    std::fs::rename(&archive, &away).unwrap();
+    let store = open_with(dir.path(), settings(&archive));
     let queue = store.queue("apples", 0).unwrap();
     assert_eq!((store.min_offset(queue), store.max_offset(queue)), (0, 300));
     let limits = Limits { messages: 9, bytes: 1 << 20, scan: 9 };
     assert!(store.read(queue, 0, limits, Access::Blocking, All).is_err(), "not an empty answer");
     assert_eq!(store.read(queue, 299, limits, Access::Blocking, All).unwrap().entries.len(), 1);
-    std::fs::remove_dir_all(&place).ok();
-    std::fs::rename(&away, &place).unwrap();
+    std::fs::remove_dir_all(&archive).ok();
+    std::fs::rename(&away, &archive).unwrap();
     assert_all_there(&store, &sent);
     drop(store);
 
     // What is derived may be lost: then the object store says it.
     std::fs::remove_dir_all(dir.path().join("ferromq")).unwrap();
-    let store = open_with(dir.path(), settings(&place));
+    let store = open_with(dir.path(), settings(&archive));
     assert_all_there(&store, &sent);
     let next = send(&store, "apples", 0, b"next");
     assert_eq!(next, 300);
@@ -400,9 +400,9 @@ struct Faulty {
 }
 
 impl Faulty {
-    fn new(place: &Path, seed: u64, faults: u64) -> Faulty {
+    fn new(archive: &Path, seed: u64, faults: u64) -> Faulty {
         Faulty {
-            inner: Directory::new(place),
+            inner: Directory::new(archive),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
             faults: AtomicU64::new(faults),
             away: AtomicBool::new(false),
@@ -492,7 +492,7 @@ impl Remote for Faulty {
         self.inner.delete(name)
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         "a faulty store".into()
     }
 }

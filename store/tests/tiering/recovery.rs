@@ -47,14 +47,14 @@ fn a_restore_that_was_interrupted_is_no_store_and_can_be_run_again() {
 
 #[test]
 fn a_directory_loses_what_a_killed_process_left_there() {
-    let place = tempfile::tempdir().unwrap();
-    let remote = Directory::new(place.path());
+    let archive = tempfile::tempdir().unwrap();
+    let remote = Directory::new(archive.path());
     let running = remote.upload("segments/2").unwrap();
-    let left = std::fs::File::create(place.path().join("segments/1.7.0.part")).unwrap();
+    let left = std::fs::File::create(archive.path().join("segments/1.7.0.part")).unwrap();
     left.set_modified(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(remote.list("segments").unwrap(), []);
     running.finish().unwrap();
-    assert_eq!(files(&place.path().join("segments")), 1);
+    assert_eq!(files(&archive.path().join("segments")), 1);
 }
 
 #[test]
@@ -78,18 +78,18 @@ fn after_a_restore_a_queue_whose_messages_had_all_expired_gives_no_offset_twice(
 #[test]
 fn nothing_is_moved_to_a_directory_while_it_is_unmounted() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (place, away) = (remote.path().join("objects"), remote.path().join("away"));
-    let store = open_with(dir.path(), settings(&place));
+    let (archive, away) = (remote.path().join("objects"), remote.path().join("away"));
+    let store = open_with(dir.path(), settings(&archive));
     let sent: Vec<_> = (0..3).map(|file| format!("{file:40000}")).collect();
     send(&store, "t", 0, sent[0].as_bytes());
     send(&store, "t", 0, sent[1].as_bytes());
     upload(&store);
-    std::fs::rename(&place, &away).unwrap();
+    std::fs::rename(&archive, &away).unwrap();
     send(&store, "t", 0, sent[2].as_bytes());
     store.flush().unwrap();
     wait_for(|| store.tier_figures().unwrap().trouble.is_some(), &store);
-    assert!(!place.exists());
-    std::fs::rename(&away, &place).unwrap();
+    assert!(!archive.exists());
+    std::fs::rename(&away, &archive).unwrap();
     upload(&store);
     assert_eq!(delete_local(&store), 2);
     assert!(bodies(&store, "t", 0, 0) == sent);

@@ -26,8 +26,8 @@ pub(crate) struct Run {
     pub(crate) position: u64,
     pub(crate) first_ms: i64,
     pub(crate) newest_ms: i64,
-    /// Place of the first record in the object.
-    pub(crate) place: u32,
+    /// Byte offset of the first record in the object.
+    pub(crate) start: u32,
     pub(crate) blocks: Vec<Block>,
 }
 
@@ -88,7 +88,7 @@ impl Index {
                 let at = (run.position - self.position) as u32;
                 put(
                     &mut out,
-                    &[run.queue_id.cast_unsigned(), at, run.place, run.blocks.len() as u32],
+                    &[run.queue_id.cast_unsigned(), at, run.start, run.blocks.len() as u32],
                 );
                 for long in [run.first, run.end, run.first_ms, run.newest_ms] {
                     out.extend_from_slice(&long.to_be_bytes());
@@ -118,7 +118,7 @@ impl Index {
     }
 
     /// Where the index begins, by the footer.
-    pub(crate) fn place(footer: &[u8]) -> Result<u64, Damaged> {
+    pub(crate) fn start(footer: &[u8]) -> Result<u64, Damaged> {
         Footer::decode(footer).map(|footer| footer.index_at)
     }
 
@@ -133,9 +133,9 @@ impl Index {
         runs_and_pages(body, &footer).ok_or(Damaged("its index does not add up"))
     }
 
-    /// The number of the page that holds this place, and its range.
-    pub(crate) fn page(&self, place: u64) -> (usize, Range<u64>) {
-        let number = (place - self.keys_at) / PAGE_BYTES;
+    /// The number of the page that holds this byte offset, and its range.
+    pub(crate) fn page(&self, at: u64) -> (usize, Range<u64>) {
+        let number = (at - self.keys_at) / PAGE_BYTES;
         let start = self.keys_at + number * PAGE_BYTES;
         (number as usize, start..(start + PAGE_BYTES).min(self.index_at))
     }
@@ -148,13 +148,13 @@ impl Index {
         })
     }
 
-    /// The block that holds this place, and where it begins.
-    pub(crate) fn block_at(&self, place: u64) -> Result<(u64, Block), Damaged> {
-        let before = self.runs.partition_point(|run| u64::from(run.place) <= place);
+    /// The block that holds this byte offset, and where it begins.
+    pub(crate) fn block_at(&self, at: u64) -> Result<(u64, Block), Damaged> {
+        let before = self.runs.partition_point(|run| u64::from(run.start) <= at);
         if let Some(run) = self.runs[..before].last() {
-            let mut from = u64::from(run.place);
+            let mut from = u64::from(run.start);
             for block in &run.blocks {
-                if place < from + u64::from(block.bytes) {
+                if at < from + u64::from(block.bytes) {
                     return Ok((from, *block));
                 }
                 from += u64::from(block.bytes);
@@ -227,7 +227,7 @@ fn runs_and_pages(mut rest: &[u8], footer: &Footer) -> Option<Index> {
         let topic: Arc<str> = std::str::from_utf8(take(&mut rest, length as usize)?).ok()?.into();
         for _ in 0..count {
             let queue_id = u32_of(&mut rest)?.cast_signed();
-            let (at, place, count) = (u32_of(&mut rest)?, u32_of(&mut rest)?, u32_of(&mut rest)?);
+            let (at, start, count) = (u32_of(&mut rest)?, u32_of(&mut rest)?, u32_of(&mut rest)?);
             let (first, end) = (i64_of(&mut rest)?, i64_of(&mut rest)?);
             let (first_ms, newest_ms) = (i64_of(&mut rest)?, i64_of(&mut rest)?);
             let mut blocks = Vec::new();
@@ -249,7 +249,7 @@ fn runs_and_pages(mut rest: &[u8], footer: &Footer) -> Option<Index> {
                 position,
                 first_ms,
                 newest_ms,
-                place,
+                start,
                 blocks,
             });
         }

@@ -26,7 +26,7 @@ struct Row {
     /// Where it stands in the log file.
     at: u32,
     size: u32,
-    /// Its run, and once that has been written, its place in the object.
+    /// Its run, and once that has been written, its byte offset in the object.
     to: u32,
 }
 
@@ -61,11 +61,11 @@ pub(crate) fn pack(
     let mut out = Summed { out, crc: crc32fast::Hasher::new(), at: 0, pages: None };
     write_records(log, &mut scanned.runs, &order, &mut out)?;
     drop(order);
-    let mut next: Vec<u32> = scanned.runs.iter().map(|run| run.place).collect();
+    let mut next: Vec<u32> = scanned.runs.iter().map(|run| run.start).collect();
     for row in &mut scanned.rows {
-        let place = &mut next[row.to as usize];
-        row.to = *place;
-        *place += row.size;
+        let at = &mut next[row.to as usize];
+        row.to = *at;
+        *at += row.size;
     }
     let keys_at = out.at;
     out.pages = Some(Pages::default());
@@ -154,8 +154,8 @@ fn scan(log: &[u8], position: u64, meaning: &mut Meaning<'_>) -> Scanned {
         let run = open.run(&mut scanned.runs, &record, offsets);
         let known = &mut scanned.runs[run as usize];
         known.newest_ms = known.newest_ms.max(record.store_timestamp);
-        // For now the number of records, from which their places follow.
-        known.place += 1;
+        // For now the number of records, from which their starts follow.
+        known.start += 1;
         let row = scanned.rows.len() as u64;
         scanned.keys_total += hashes.len();
         if scanned.keys_total <= KEYS_AT_ONCE {
@@ -200,7 +200,7 @@ impl Open {
             position,
             first_ms: time_ms,
             newest_ms: time_ms,
-            place: 0,
+            start: 0,
             blocks: Vec::new(),
         });
     }
@@ -242,7 +242,7 @@ impl Open {
                 position: record.physical_offset.cast_unsigned(),
                 first_ms: record.store_timestamp,
                 newest_ms: record.store_timestamp,
-                place: 0,
+                start: 0,
                 blocks: Vec::new(),
             });
             self.runs.insert(key.clone(), runs.len() as u32 - 1);
@@ -267,13 +267,13 @@ fn sort(scanned: &mut Scanned) -> Vec<u32> {
     let mut count = 0;
     for run in &ranks {
         next[*run as usize] = count;
-        count += scanned.runs[*run as usize].place;
+        count += scanned.runs[*run as usize].start;
     }
     let mut order = vec![0; scanned.rows.len()];
     for row in &scanned.rows {
-        let place = &mut next[row.to as usize];
-        order[*place as usize] = row.at;
-        *place += 1;
+        let at = &mut next[row.to as usize];
+        order[*at as usize] = row.at;
+        *at += 1;
     }
     let mut rank_of = vec![0; ranks.len()];
     for (rank, run) in ranks.iter().enumerate() {
@@ -295,9 +295,9 @@ fn write_records(
     let mut rest = order;
     let mut bytes = Vec::new();
     for run in runs {
-        let (records, later) = rest.split_at(run.place as usize);
+        let (records, later) = rest.split_at(run.start as usize);
         rest = later;
-        run.place = out.at as u32;
+        run.start = out.at as u32;
         let mut open: Option<Block> = None;
         // Records are summed up and handed on by blocks: one after the other costs much more.
         let mut end = |open: &mut Option<Block>, bytes: &mut Vec<u8>| -> io::Result<()> {
@@ -348,7 +348,7 @@ pub(crate) fn size_of_record(head: &[u8]) -> usize {
     u32::from_be_bytes(*head.first_chunk().expect("a record has a head")) as usize
 }
 
-/// Writes the keys sorted, with the places of their records.
+/// Writes the keys sorted, with the byte offsets of their records.
 fn write_keys(
     log: &[u8],
     scanned: &Scanned,

@@ -24,9 +24,9 @@ pub(crate) fn rewrite(
     let mut blocks = Vec::new();
     let mut to = 0;
     for run in index.runs.iter().filter(|run| lives(run)) {
-        let (from, bytes) = (u64::from(run.place), run.bytes());
+        let (from, bytes) = (u64::from(run.start), run.bytes());
         moved.push((from, from + bytes, to));
-        runs.push(Run { place: to as u32, ..run.clone() });
+        runs.push(Run { start: to as u32, ..run.clone() });
         let mut at = from;
         for block in &run.blocks {
             blocks.push((at, block));
@@ -35,14 +35,14 @@ pub(crate) fn rewrite(
         to += bytes;
     }
     copy_records(&blocks, &mut read, &mut out)?;
-    let new_place = |place: u64| {
-        let run = moved.partition_point(|(from, ..)| *from <= place).checked_sub(1)?;
+    let moved_to = |at: u64| {
+        let run = moved.partition_point(|(from, ..)| *from <= at).checked_sub(1)?;
         let (from, end, to) = moved[run];
-        (place < end).then_some(place - from + to)
+        (at < end).then_some(at - from + to)
     };
     let keys_at = out.at;
     out.pages = Some(Pages::default());
-    let rows_at = copy_tables(index, new_place, &mut read, &mut out)?;
+    let rows_at = copy_tables(index, moved_to, &mut read, &mut out)?;
     let index = Index {
         whole: false,
         first_ms: runs.iter().map(|run| run.first_ms).min().unwrap_or(0),
@@ -91,7 +91,7 @@ fn copy_records(
 /// Writes the keys and the places of the records that have a new place; where the latter begin.
 fn copy_tables(
     index: &Index,
-    new_place: impl Fn(u64) -> Option<u64>,
+    moved_to: impl Fn(u64) -> Option<u64>,
     read: &mut impl FnMut(Range<u64>) -> io::Result<bytes::Bytes>,
     out: &mut Summed<'_, '_>,
 ) -> io::Result<u64> {
@@ -107,7 +107,7 @@ fn copy_tables(
         let keys = piece.len().min(index.rows_at.saturating_sub(start) as usize);
         for item in piece[..keys].as_chunks().0 {
             let item = KeyItem::decode(item);
-            if let Some(position) = new_place(item.position) {
+            if let Some(position) = moved_to(item.position) {
                 out.write(&KeyItem { position, ..item }.encode())?;
             }
         }
@@ -117,8 +117,8 @@ fn copy_tables(
         }
         for row in piece[keys..rows].as_chunks().0 {
             let row = u64::from_be_bytes(*row);
-            if let Some(place) = new_place(row & u64::from(u32::MAX)) {
-                out.write(&((row >> 32) << 32 | place).to_be_bytes())?;
+            if let Some(at) = moved_to(row & u64::from(u32::MAX)) {
+                out.write(&((row >> 32) << 32 | at).to_be_bytes())?;
             }
         }
     }
