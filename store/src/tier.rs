@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod catalog;
+pub(crate) mod cleanup;
 pub(crate) mod copies;
 pub(crate) mod damaged;
 pub(crate) mod ends;
@@ -17,9 +18,11 @@ pub(crate) mod remote;
 pub(crate) mod restore;
 pub(crate) mod settings;
 pub(crate) mod state;
+pub(crate) mod steps;
 pub(crate) mod table;
 pub(crate) mod takeover;
 pub(crate) mod upload;
+pub(crate) mod writer;
 
 pub use figures::{Figures, QueueFigures};
 pub use remote::{Directory, Listed, PIECE_BYTES, Remote, RemoteError, Upload, folder_name};
