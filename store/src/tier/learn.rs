@@ -106,8 +106,9 @@ impl Core {
         &self,
         tier: &Tier,
         version: Version,
-        manifest: Manifest,
+        mut manifest: Manifest,
     ) -> io::Result<()> {
+        manifest.limit_deletions();
         let catalog = {
             let known = tier.catalog.read();
             let grows = known.manifest.log == manifest.log

@@ -123,6 +123,12 @@ impl Manifest {
         self.needed_from = 0;
     }
 
+    /// A deletion behind the end may have been lost with its log file. It must not hit what is written there next;
+    /// where it was not lost, the local log tells its position.
+    pub(crate) fn limit_deletions(&mut self) {
+        self.deleted.values_mut().for_each(|at| *at = self.end.min(*at));
+    }
+
     /// Deletions that have nothing left to delete say nothing any more.
     pub(crate) fn forget_deletions(&mut self) {
         let first = self.entries.first().map_or(self.end, |entry| entry.position);

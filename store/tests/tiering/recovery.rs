@@ -128,3 +128,24 @@ fn no_restore_gives_an_offset_again_that_was_only_in_lost_files() {
         given = next;
     }
 }
+
+#[test]
+fn a_deletion_that_was_lost_with_the_disk_does_not_hit_new_messages() {
+    let [dir, remote, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (store, role) = replicas::member(dir.path(), remote.path(), Role::Starting);
+    for _ in 0..2 {
+        send(&store, "t", 0, &[b'x'; 40_000]);
+    }
+    store.delete_topic("t", NOW).unwrap();
+    *role.0.lock() = Role::Writer { term: 0 };
+    upload(&store);
+    drop(store);
+    let root = restored.path();
+    restore(root, &root.join("commitlog"), &Directory::new(remote.path()), None, |_| ()).unwrap();
+    let store = open_with(root, settings(remote.path()));
+    let offset = send(&store, "t", 0, b"new");
+    fill(&store, 100, NOW);
+    upload(&store);
+    assert!(delete_local(&store) > 1);
+    assert_eq!(bodies(&store, "t", 0, offset), ["new"]);
+}

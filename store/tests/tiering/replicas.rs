@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use super::*;
 
 #[derive(Debug)]
-struct Told(Mutex<Role>);
+pub(crate) struct Told(pub(crate) Mutex<Role>);
 
 impl Owner for Told {
     fn role(&self) -> Role {
@@ -13,7 +13,7 @@ impl Owner for Told {
     }
 }
 
-fn member(root: &Path, remote: &Path, role: Role) -> (Arc<Store>, Arc<Told>) {
+pub(crate) fn member(root: &Path, remote: &Path, role: Role) -> (Arc<Store>, Arc<Told>) {
     let owner = Arc::new(Told(Mutex::new(role)));
     (open_with(root, Settings { owner: owner.clone(), ..settings(remote) }), owner)
 }
