@@ -83,8 +83,9 @@ impl Counts {
         let begun = clock::instant();
         let answer = ask();
         let new = || Histogram::of(&names::TIER_REQUEST_TIME);
-        // After each manifest the writer asks for a newer epoch, and hopes for none.
-        let is_as_hoped = kind == "epoch" && matches!(answer, Err(RemoteError::Missing));
+        // After each manifest the writer asks for a newer epoch, and hopes for none. Replicas ask for the next manifest.
+        let is_as_hoped =
+            matches!(kind, "epoch" | "manifest") && matches!(answer, Err(RemoteError::Missing));
         let key = (operation, kind, answer.is_ok() || is_as_hoped);
         self.requests.lock().entry(key).or_insert_with(new).observe(ms(begun.elapsed()));
         answer

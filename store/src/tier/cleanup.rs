@@ -6,6 +6,7 @@ use std::io;
 use tracing::debug;
 
 use crate::shared::Core;
+use crate::tier::ends;
 use crate::tier::manifest::{self, Entry, MANIFESTS, Manifest, SEGMENTS, Version};
 use crate::tier::object::Run;
 use crate::tier::state::Tier;
@@ -13,7 +14,7 @@ use crate::tier::steps::{StepError, Uploader};
 
 /// Others may still be reading an object that has just left the manifest.
 pub(super) const DELETE_AFTER_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * 3_600_000;
+pub(super) const DAY_MS: i64 = 24 * 3_600_000;
 /// Older manifests that are kept, for people.
 const MANIFESTS_KEPT: usize = 100;
 
@@ -73,6 +74,7 @@ impl Core {
                 remote.delete(&object.name)?;
             }
         }
+        ends::delete_older(&**remote)?;
         let mut manifests = remote.list(MANIFESTS)?;
         manifests.sort_by_key(|object| std::cmp::Reverse(Version::of(&object.name)));
         for object in manifests.iter().skip(MANIFESTS_KEPT) {

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use crate::state::{i64_of, take, u32_of};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Version;
-use crate::tier::remote::Remote;
+use crate::tier::remote::{Remote, RemoteError};
 
 const FOLDER: &str = "ends";
 
 /// The next offset by topic and queue.
 pub(crate) type Ends = HashMap<(Arc<str>, i32), i64>;
 
-/// Writes a new list and deletes the older ones.
+/// Writes a new list; its name.
 pub(crate) fn write<'a>(
     remote: &dyn Remote,
     version: Version,
     ends: impl Iterator<Item = (&'a str, i32, i64)>,
-) -> io::Result<()> {
+) -> io::Result<String> {
     let mut bytes = Vec::new();
     for (topic, queue_id, end) in ends {
         bytes.extend((topic.len() as u32).to_be_bytes());
@@ -31,13 +31,15 @@ pub(crate) fn write<'a>(
     bytes.extend(crc32fast::hash(&bytes).to_be_bytes());
     let name = format!("{FOLDER}/{:010}.{:010}", version.epoch, version.number);
     remote.create(&name, &bytes)?;
-    for older in remote.list(FOLDER)?.iter().filter(|object| object.name < name) {
-        // Where nothing may be deleted, uploads have to go on. The next list tries again.
-        if remote.delete(&older.name).is_err() {
-            break;
-        }
-    }
-    Ok(())
+    Ok(name)
+}
+
+/// Deletes all lists but the newest.
+pub(crate) fn delete_older(remote: &dyn Remote) -> Result<(), RemoteError> {
+    let mut names: Vec<_> = remote.list(FOLDER)?.into_iter().map(|object| object.name).collect();
+    names.sort_unstable();
+    names.pop();
+    names.iter().try_for_each(|name| remote.delete(name))
 }
 
 /// The newest list; empty if there is none.

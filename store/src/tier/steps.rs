@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::queue::QueueRef;
-use crate::tier::manifest::{Entry, Fence, Manifest, epoch_name};
+use crate::tier::manifest::{Entry, Fence, Manifest, Version, epoch_name};
 use crate::tier::object::Index;
 use crate::tier::remote::RemoteError;
 use crate::tier::state::Tier;
@@ -27,6 +27,8 @@ pub(super) struct Uploader {
     pub(super) listed_ms: i64,
     pub(super) expired_ms: i64,
     pub(super) followed_ms: i64,
+    /// The newest manifest that it has read while another broker writes, and when it last listed them.
+    pub(super) followed: Option<(Version, i64)>,
     pub(super) retry: Duration,
     /// From where the owner needed the log for a start when it ended there.
     pub(super) needs: Vec<(u64, u64)>,
@@ -35,6 +37,7 @@ pub(super) struct Uploader {
     /// Queues in the newest list of ends of this epoch, and when others were looked for.
     pub(super) with_ends: HashSet<QueueRef>,
     pub(super) new_queues_ms: i64,
+    pub(super) ends_name: Option<String>,
 }
 
 /// The next manifest.
@@ -71,11 +74,13 @@ impl Uploader {
             listed_ms: 0,
             expired_ms: 0,
             followed_ms: 0,
+            followed: None,
             retry: RETRY,
             needs: Vec::new(),
             half_gone: Vec::new(),
             with_ends: HashSet::new(),
             new_queues_ms: 0,
+            ends_name: None,
         }
     }
 }

@@ -9,9 +9,14 @@ use tracing::warn;
 
 use crate::shared::Core;
 use crate::tier::learn::{LOG_ID, newest_manifest, tell_of_copy};
-use crate::tier::manifest::{self, Entry, Manifest, epoch_of};
+use crate::tier::manifest::{Entry, Manifest, Version};
 use crate::tier::object::Run;
+use crate::tier::remote::RemoteError;
 use crate::tier::state::Tier;
+use crate::tier::steps::has_epoch;
+
+/// Manifests that a replica reads one after the other; for more, a listing is cheaper.
+const FOLLOWED_MAX: usize = 8;
 
 impl Core {
     /// Goes on from the newest manifest, if it is one of this log; whether objects were taken out of it.
@@ -134,29 +139,41 @@ impl Core {
         write_atomically(&self.config.root.join(LOG_ID), format!("{log:032x}\n").as_bytes())
     }
 
-    /// A broker that does not write reads what the writer wrote, and keeps what is not safe there yet.
-    pub(crate) fn follow(&self, tier: &Tier) -> io::Result<()> {
-        let Some((version, manifest)) = newest_manifest(tier)? else { return Ok(()) };
-        let listed = tier.settings.remote.list(manifest::EPOCHS)?;
-        let newest = listed.iter().filter_map(|object| epoch_of(&object.name)).max();
-        // What this replica has not copied yet may become something else, should it be elected.
-        let end = manifest.end.min(self.log.lock().segment.base);
-        let is_known = tier.copies.manifest().is_some_and(|known| known.version == version)
-            && tier.catalog.read().manifest.end == manifest.end;
-        if is_known {
-            // Queues may have been copied since.
-            self.show_remote(tier);
-        } else {
-            if self.is_same_log(tier, &manifest)? {
-                tell_of_copy(self.set_log_id(manifest.log));
+    /// A broker that does not write reads what the writer wrote, and keeps what is not safe there yet. Returns the
+    /// manifest to go on from next time, if its epoch is the newest.
+    pub(crate) fn follow(
+        &self,
+        tier: &Tier,
+        known: Option<Version>,
+    ) -> io::Result<Option<Version>> {
+        let newer = match known {
+            Some(known) => manifest_after(tier, known)?,
+            None => newest_manifest(tier)?,
+        };
+        let version = match (newer, known) {
+            (Some((version, manifest)), _) => {
+                if self.is_same_log(tier, &manifest)? {
+                    tell_of_copy(self.set_log_id(manifest.log));
+                }
+                self.adopt(tier, version, manifest)?;
+                version
             }
-            self.adopt(tier, version, manifest)?;
+            (None, Some(known)) => {
+                // Queues may have been copied since.
+                self.show_remote(tier);
+                known
+            }
+            (None, None) => return Ok(None),
+        };
+        // A new writer may not have seen this manifest. A directory that is not mounted has neither epoch.
+        if has_epoch(tier, version.epoch + 1)? || !has_epoch(tier, version.epoch)? {
+            return Ok(None);
         }
-        // A new writer may not have seen this manifest.
-        if newest == Some(version.epoch) {
-            self.release(tier, end);
-        }
-        Ok(())
+        // What this replica has not copied yet may become something else, should it be elected.
+        let copied = self.log.lock().segment.base;
+        let end = tier.catalog.read().manifest.end.min(copied);
+        self.release(tier, end);
+        Ok(Some(version))
     }
 
     pub(crate) fn release(&self, tier: &Tier, end: u64) {
@@ -164,6 +181,20 @@ impl Core {
             hold.move_to(end.max(hold.position()));
         }
     }
+}
+
+/// The newest manifest of the same epoch behind this one. Their numbers have no gaps, so no listing is needed.
+fn manifest_after(tier: &Tier, mut version: Version) -> io::Result<Option<(Version, Manifest)>> {
+    let mut newest = None;
+    for _ in 0..FOLLOWED_MAX {
+        version.number += 1;
+        match tier.settings.remote.read(&version.to_string(), None) {
+            Ok(bytes) => newest = Some((version, Manifest::decode(&bytes)?)),
+            Err(RemoteError::Missing) => return Ok(newest),
+            Err(error) => return Err(error.into()),
+        }
+    }
+    newest_manifest(tier)
 }
 
 pub(crate) fn random() -> u128 {

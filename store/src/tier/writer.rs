@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::queue::{Queue, QueueRef};
 use crate::shared::Core;
 use crate::tier::catalog::is_own;
-use crate::tier::cleanup::DELETE_AFTER_MS;
+use crate::tier::cleanup::{DAY_MS, DELETE_AFTER_MS};
 use crate::tier::copies::Known;
 use crate::tier::ends;
 use crate::tier::learn::{newest_manifest, tell_of_copy};
@@ -89,13 +89,20 @@ impl Core {
             Role::Reader => {
                 uploader.fence = Fence::new();
                 if now_ms.saturating_sub(uploader.followed_ms) >= FOLLOW_MS {
-                    self.follow(tier)?;
+                    let known = uploader
+                        .followed
+                        .take()
+                        .filter(|(_, listed_ms)| now_ms.saturating_sub(*listed_ms) < DAY_MS);
+                    let version = self.follow(tier, known.map(|(version, _)| version))?;
+                    let listed_ms = known.map_or(now_ms, |(_, listed_ms)| listed_ms);
+                    uploader.followed = version.map(|version| (version, listed_ms));
                     uploader.followed_ms = now_ms;
                     self.expire(tier, now_ms)?;
                 }
                 return Ok(false);
             }
         };
+        uploader.followed = None;
         self.note_needs(tier, uploader);
         match uploader.fence.step {
             Step::TakeEpoch => self.take_epoch(tier, uploader, term)?,
@@ -158,6 +165,7 @@ impl Core {
                 uploader.term = term;
                 uploader.next = None;
                 uploader.with_ends.clear();
+                uploader.ends_name = None;
                 uploader.fence.took_epoch(newest + 1);
                 Ok(())
             }
@@ -275,7 +283,12 @@ impl Core {
             (queue_ref, (&*self.queues.topic(queue).name, queue.queue_id, end))
         });
         let used: Vec<_> = all.filter(|(_, (topic, _, end))| *end > 0 && !is_own(topic)).collect();
-        ends::write(&*tier.settings.remote, version, used.iter().map(|(_, end)| *end))?;
+        let remote = &*tier.settings.remote;
+        let name = ends::write(remote, version, used.iter().map(|(_, end)| *end))?;
+        if let Some(older) = uploader.ends_name.replace(name) {
+            // Where nothing may be deleted, uploads have to go on. The daily listing tries again.
+            let _ = remote.delete(&older);
+        }
         uploader.with_ends = used.iter().map(|(queue_ref, _)| *queue_ref).collect();
         Ok(())
     }

@@ -396,6 +396,7 @@ struct Faulty {
     /// The first upload of each file has a wrong bit.
     flips_first: bool,
     uploads: AtomicU64,
+    lists: AtomicU64,
     seen: Mutex<Vec<&'static str>>,
 }
 
@@ -408,6 +409,7 @@ impl Faulty {
             away: AtomicBool::new(false),
             flips_first: false,
             uploads: AtomicU64::new(0),
+            lists: AtomicU64::new(0),
             seen: Mutex::default(),
         }
     }
@@ -484,6 +486,7 @@ impl Remote for Faulty {
 
     fn list(&self, folder: &str) -> Result<Vec<Listed>, RemoteError> {
         self.before()?;
+        self.lists.fetch_add(1, Ordering::SeqCst);
         self.inner.list(folder)
     }
 

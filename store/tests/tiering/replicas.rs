@@ -154,3 +154,34 @@ fn a_replica_that_learns_the_time_of_a_topic_late_has_its_old_messages_as_the_ma
     wait_for(|| replica.min_offset(queue) == 0, &replica);
     assert_all_there(&replica, &sent);
 }
+
+#[test]
+fn after_their_start_neither_a_master_nor_a_replica_lists_objects() {
+    let [one, two, remote] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (hands, counted) = (Hands::new(), Arc::new(Faulty::new(remote.path(), 0, 0)));
+    let open = |root: &Path, role| {
+        let tier = Some(Settings::new(counted.clone(), Arc::new(Told(Mutex::new(role)))));
+        Store::open(Config { clock: hands.clock(), tier, ..config(root) }).unwrap()
+    };
+    let master = open(one.path(), Role::Writer { term: 1 });
+    let replica = open(two.path(), Role::Reader);
+    replica.follow();
+    let mut lists = Vec::new();
+    for round in 0..4 {
+        // A new queue makes a new list of ends.
+        for _ in 0..2 {
+            send(&master, "t", round, &[0; 40_000]);
+        }
+        upload(&master);
+        while let Some(stretch) =
+            master.log(replica.appended_position(), 1 << 20, Access::Blocking).unwrap()
+        {
+            replica.append_copied(&stretch).unwrap();
+        }
+        hands.set(NOW + i64::from(round + 1) * 60_000);
+        upload(&replica);
+        lists.push(counted.lists.load(Ordering::SeqCst));
+    }
+    assert_eq!(lists[1], lists[3]);
+    wait_for(|| files(&remote.path().join("ends")) == 1, &master);
+}
