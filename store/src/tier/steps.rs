@@ -32,12 +32,23 @@ pub(super) struct Uploader {
     pub(super) retry: Duration,
     /// From where the owner needed the log for a start when it ended there.
     pub(super) needs: Vec<(u64, u64)>,
-    /// Objects that are to be written anew without what has expired, by position.
-    pub(super) half_gone: Vec<u64>,
+    /// Objects that are to be written anew without what has expired or was deleted, by position.
+    pub(super) to_rewrite: Vec<u64>,
+    pub(super) purge: Purge,
     /// Queues in the newest list of ends of this epoch, and when others were looked for.
     pub(super) with_ends: HashSet<QueueRef>,
     pub(super) new_queues_ms: i64,
     pub(super) ends_name: Option<String>,
+}
+
+/// The removal of deleted topics from objects in which other messages live.
+#[derive(Debug, Default)]
+pub(super) struct Purge {
+    /// It is for the deletions before this position of the log.
+    pub(super) before: u64,
+    pub(super) begun_ms: i64,
+    /// The end of the last such object that a restore still needs whole.
+    pub(super) needed_end: Option<u64>,
 }
 
 /// The next manifest.
@@ -77,7 +88,8 @@ impl Uploader {
             followed: None,
             retry: RETRY,
             needs: Vec::new(),
-            half_gone: Vec::new(),
+            to_rewrite: Vec::new(),
+            purge: Purge::default(),
             with_ends: HashSet::new(),
             new_queues_ms: 0,
             ends_name: None,

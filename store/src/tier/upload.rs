@@ -18,13 +18,16 @@ use crate::tier::state::Tier;
 use crate::tier::steps::{StepError, Uploader, has_epoch};
 
 impl Core {
+    /// What the replicas have not confirmed may be something else under the next master.
+    pub(super) fn confirmed_end(&self, tier: &Tier) -> u64 {
+        self.durable.position().min(self.visible_end()).min(tier.settings.owner.kept_position())
+    }
+
     /// The oldest log file that is complete and not uploaded.
     pub(super) fn next_file(&self, tier: &Tier, end: u64, now_ms: i64) -> Option<Arc<Segment>> {
         let segments = self.segments.all();
         let (last, closed) = segments.split_last()?;
-        // What the replicas have not confirmed may be something else under the next master.
-        let kept = self.visible_end().min(tier.settings.owner.kept_position());
-        let safe = self.durable.position().min(kept);
+        let safe = self.confirmed_end(tier);
         let next = closed.iter().find(|segment| segment.base >= end && segment.end() <= safe);
         if next.is_none() && closed.iter().all(|segment| segment.base < end) {
             let used = self.durable.appended().saturating_sub(last.base);
@@ -67,7 +70,7 @@ impl Core {
         Ok((entry, index))
     }
 
-    /// Writes an object anew without what has expired.
+    /// Writes an object anew without what has expired or was deleted.
     pub(super) fn rewrite(
         &self,
         tier: &Tier,
@@ -77,7 +80,7 @@ impl Core {
     ) -> Result<(Entry, Arc<Index>), StepError> {
         let index = tier.index(entry)?;
         let manifest = tier.catalog.read().manifest.clone();
-        let lives = |run: &Run| !tier.is_over(&manifest, run, now_ms);
+        let lives = |run: &Run| !tier.is_dead(&manifest, &index, run, now_ms);
         self.send(tier, uploader, entry.position, |out| {
             object::rewrite(&index, lives, |range| tier.read(entry, range), out)
         })

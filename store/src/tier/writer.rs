@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::queue::{Queue, QueueRef};
 use crate::shared::Core;
 use crate::tier::catalog::is_own;
-use crate::tier::cleanup::{DAY_MS, DELETE_AFTER_MS};
+use crate::tier::cleanup::DAY_MS;
 use crate::tier::copies::Known;
 use crate::tier::ends;
 use crate::tier::learn::{newest_manifest, tell_of_copy};
@@ -222,20 +222,20 @@ impl Core {
             && now_ms.saturating_sub(uploader.expired_ms) >= tier.settings.delete_interval_ms;
         if due {
             self.expire(tier, now_ms)?;
-            let (gone, half_gone) = self.over(tier, &manifest, now_ms)?;
-            if !(gone.is_empty() && half_gone.is_empty()) {
+            let (gone, to_rewrite) = self.plan_cleanup(tier, uploader, &manifest, now_ms)?;
+            if !(gone.is_empty() && to_rewrite.is_empty()) {
                 self.keep_ends(tier, uploader)?;
             }
             uploader.expired_ms = now_ms;
-            uploader.half_gone = half_gone;
+            uploader.to_rewrite = to_rewrite;
             manifest.entries.retain(|entry| gone.binary_search(&entry.position).is_err());
             manifest.forget_deletions();
-            let is_due = |waste: &(String, i64)| now_ms.saturating_sub(waste.1) >= DELETE_AFTER_MS;
-            if !gone.is_empty() || uploader.waste.first().is_some_and(is_due) {
+            if !gone.is_empty() || uploader.has_waste_due(now_ms) {
                 return Ok(Some(Next { manifest, new: None }));
             }
         }
-        if let Some(position) = uploader.half_gone.pop()
+        self.release_for_purge(uploader);
+        if let Some(position) = uploader.to_rewrite.pop()
             && let Some(entry) =
                 manifest.entries.iter_mut().find(|entry| entry.position == position)
         {

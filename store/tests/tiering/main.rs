@@ -9,6 +9,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod light;
+mod purge;
 mod reading;
 mod recovery;
 mod replicas;
@@ -259,6 +260,7 @@ fn what_is_mostly_deleted_is_written_anew_without_it() {
     let before = store.tier_figures().unwrap().object_bytes;
     store.delete_topic("pears", NOW).unwrap();
     store.delete_topic("plums", NOW).unwrap();
+    store.flush().unwrap();
     hands.set(NOW + 1000);
     wait_for(|| store.tier_figures().unwrap().object_bytes < before / 2, &store);
     let apples = ("apples".to_owned(), 0);
