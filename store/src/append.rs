@@ -128,6 +128,7 @@ impl Core {
             return Ok(Appended { start: log.position, end: log.position, store_timestamp });
         }
         self.make_room(log, batch.bytes.len())?;
+        self.begin_new_queues(batch, now_ms);
         let start = log.position;
         for index in 0..batch.items.len() {
             let item = &mut batch.items[index];

@@ -16,6 +16,7 @@ pub(crate) mod parallel;
 pub(crate) mod read;
 pub(crate) mod remote;
 pub(crate) mod restore;
+pub(crate) mod restored;
 pub(crate) mod settings;
 pub(crate) mod state;
 pub(crate) mod steps;

@@ -71,7 +71,7 @@ pub(crate) fn begins_lately(
     access: Access,
 ) -> Result<bool, ReadError> {
     // What went to an object store was the first once, and is not recent.
-    if store.min_offset(queue) > 0 || store.local_min_offset(queue) > 0 {
+    if !store.is_first_offset(store.local_min_offset(queue)) {
         return Ok(false);
     }
     let recent_from = store.appended_position().saturating_sub(recent_bytes);

@@ -24,7 +24,20 @@ pub(crate) struct Known {
     pub(crate) manifest: Manifest,
 }
 
+/// What a restore leaves for queues that it did not know.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Restored {
+    /// Where the log went on.
+    pub(crate) position: u64,
+    /// A queue begins here if it gets its first message before that time, which is 0 until the first start.
+    pub(crate) first_offset: i64,
+    pub(crate) until_ms: i64,
+}
+
 const MANIFEST: &str = "manifest";
+const RESTORED: &str = "restored";
+/// For so long after the first start, a new queue may be one that was lost.
+const RESTORED_MS: i64 = 3 * 24 * 3_600_000;
 
 impl Copies {
     pub(crate) fn open(dir: PathBuf) -> io::Result<Copies> {
@@ -50,6 +63,31 @@ impl Copies {
         }
         bytes.extend_from_slice(&manifest.encode());
         write_atomically(&self.dir.join(MANIFEST), &bytes)
+    }
+
+    /// What the last restore left, if there was one. The first call starts its time.
+    pub(crate) fn restored(&self, now_ms: i64) -> io::Result<Option<Restored>> {
+        let bytes = match std::fs::read(self.dir.join(RESTORED)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+        let mut rest = &bytes[..];
+        let [Some(position), Some(first_offset), Some(until_ms)] =
+            [(); 3].map(|()| i64_of(&mut rest))
+        else {
+            return Ok(None);
+        };
+        let mut restored = Restored { position: position.cast_unsigned(), first_offset, until_ms };
+        if until_ms == 0 {
+            restored.until_ms = now_ms.saturating_add(RESTORED_MS);
+            self.keep_restored(restored)?;
+        }
+        Ok(Some(restored))
+    }
+
+    pub(crate) fn keep_restored(&self, restored: Restored) -> io::Result<()> {
+        let longs = [restored.position.cast_signed(), restored.first_offset, restored.until_ms];
+        write_atomically(&self.dir.join(RESTORED), longs.map(i64::to_be_bytes).as_flattened())
     }
 
     pub(crate) fn index(&self, entry: &Entry) -> Option<Index> {

@@ -82,6 +82,21 @@ impl Core {
             );
             return Err(io::Error::other(why));
         }
+        let mut read = Read {
+            status: Status::NoMatch,
+            next_offset: offset,
+            min_offset: oldest,
+            max_offset: max,
+            slices: SmallVec::new(),
+            entries: Vec::new(),
+            bytes: 0,
+            is_remote: true,
+            ahead: None,
+        };
+        if (0..oldest).contains(&offset) && tier.begins_queues_at(oldest) {
+            // Nothing has expired, and clients pause for many seconds when they are told that their offset is wrong.
+            return Ok(Some(Read { next_offset: oldest, ..read }));
+        }
         if offset < oldest || offset >= max || (offset >= min && !everything) {
             return Ok(None);
         }
@@ -97,17 +112,6 @@ impl Core {
                 return Ok(None);
             }
         }
-        let mut read = Read {
-            status: Status::NoMatch,
-            next_offset: offset,
-            min_offset: oldest,
-            max_offset: max,
-            slices: SmallVec::new(),
-            entries: Vec::new(),
-            bytes: 0,
-            is_remote: true,
-            ahead: None,
-        };
         let Some(span) = span.filter(|span| span.first < min || offset >= min) else {
             // What was between the newest that was uploaded and the oldest that is here is lost.
             read.next_offset = min;

@@ -14,7 +14,7 @@ use machine::atomic_file::{replace_with, write_atomically};
 use crate::segment::{file_name, sync_dir};
 use crate::state::{Fact, StateFile, Witness};
 use crate::tier::catalog::is_own;
-use crate::tier::copies::{Copies, Known};
+use crate::tier::copies::{Copies, Known, Restored};
 use crate::tier::damaged::Damaged;
 use crate::tier::ends::{self, Ends};
 use crate::tier::learn::{LOG_ID, newest_of};
@@ -122,6 +122,9 @@ pub fn restore(
     }
     let jump = FILES_LOST_MAX * u64::from(last.file_bytes) / OVERHEAD as u64;
     write_ends(ours, &manifest, ends, jump as i64)?;
+    // Each start takes an epoch, so this lies behind what an earlier restore has given out.
+    let first_offset = jump.saturating_mul(version.epoch).min(1 << 61).cast_signed();
+    copies.keep_restored(Restored { position: manifest.end, first_offset, until_ms: 0 })?;
     write_atomically(&root.join(LOG_ID), format!("{:032x}\n", manifest.log).as_bytes())?;
     copies.keep_manifest(&Known { version, safe_end: manifest.end, manifest })?;
     std::fs::remove_file(root.join(RESTORING))?;

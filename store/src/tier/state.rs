@@ -17,7 +17,7 @@ use crate::hold::Hold;
 use crate::sleep::Sleep;
 use crate::tier::cache::{Chunks, Indexes};
 use crate::tier::catalog::Catalog;
-use crate::tier::copies::Copies;
+use crate::tier::copies::{Copies, Restored};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::Index;
@@ -33,6 +33,7 @@ const FAILED_READ_MS: u64 = 60_000;
 pub(crate) struct Tier {
     pub(crate) settings: Settings,
     pub(crate) copies: Copies,
+    pub(crate) restored: Option<Restored>,
     pub(crate) catalog: RwLock<Catalog>,
     /// Whether the catalog says what there is. Until then nobody is told that old messages are gone.
     pub(crate) known: AtomicBool,
@@ -94,8 +95,10 @@ impl Tier {
         ours: &std::path::Path,
         clock: Clock,
     ) -> io::Result<Tier> {
+        let copies = Copies::open(ours.join("remote"))?;
         Ok(Tier {
-            copies: Copies::open(ours.join("remote"))?,
+            restored: copies.restored(clock.now_ms())?,
+            copies,
             settings,
             catalog: RwLock::default(),
             known: AtomicBool::new(true),

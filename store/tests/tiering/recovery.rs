@@ -149,3 +149,47 @@ fn a_deletion_that_was_lost_with_the_disk_does_not_hit_new_messages() {
     assert!(delete_local(&store) > 1);
     assert_eq!(bodies(&store, "t", 0, offset), ["new"]);
 }
+
+#[test]
+fn no_restore_gives_an_offset_again_of_a_queue_that_the_object_store_never_heard_of() {
+    let [first, second, third, remote] = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let (hands, archive) = (Hands::new(), Directory::new(remote.path()));
+    let open = |root: &Path| {
+        let tier = Some(settings(remote.path()));
+        let config = Config { clock: hands.clock(), tier, light_queues: true, ..config(root) };
+        Store::open(config).unwrap()
+    };
+    let send_all = |store: &Store| {
+        for _ in 0..2 {
+            send(store, "busy", 0, &[0; 40_000]);
+        }
+        upload(store);
+        // The clock stands still, so no list of ends follows.
+        ["unknown", "%LMQ%unknown"].map(|topic| send(store, topic, 0, b"x"))
+    };
+    let mut store = open(first.path());
+    let mut given = send_all(&store);
+    for root in [second.path(), third.path()] {
+        drop(store);
+        restore(root, &root.join("commitlog"), &archive, None, |_| ()).unwrap();
+        store = open(root);
+        let next = send_all(&store);
+        assert!(next.iter().zip(given).all(|(next, given)| *next > given), "{next:?} {given:?}");
+        assert!(store.is_first_offset(next[0]));
+        for old_offset in [0, given[0] + 1] {
+            assert_eq!(bodies(&store, "unknown", 0, old_offset), ["x"]);
+        }
+        given = next;
+    }
+    for is_checkpointed in [false, true] {
+        if is_checkpointed {
+            checkpoint(&store);
+        }
+        drop(store);
+        store = open(third.path());
+        assert_eq!(read(&store, "unknown", 0, given[0]).next_offset, given[0] + 1);
+    }
+    store.delete_topic("unknown", NOW).unwrap();
+    assert_eq!(send(&store, "unknown", 0, b"made again"), 0);
+    assert_eq!(send_at(&store, "later", 0, b"x", NOW + 72 * HOUR_MS).0, 0);
+}

@@ -1,0 +1,60 @@
+//! Where queues begin that a restore knew nothing of.
+//!
+//! All messages of a queue may have been in lost log files, and a consumer may still have an offset there. Such a queue
+//! cannot be told from a new one, so for some days every queue begins behind all offsets that can have been given out.
+
+use std::sync::atomic::Ordering;
+
+use protocol::{light, name};
+
+use crate::batch::Batch;
+use crate::queue::QueueRef;
+use crate::shared::{Core, Store};
+use crate::tier::state::Tier;
+
+impl Store {
+    /// Whether this is the offset of the first message that a queue ever had: 0, or a higher one after a restore.
+    pub fn is_first_offset(&self, offset: i64) -> bool {
+        offset == 0 || self.core.tier.as_ref().is_some_and(|tier| tier.begins_queues_at(offset))
+    }
+}
+
+impl Tier {
+    pub(crate) fn begins_queues_at(&self, offset: i64) -> bool {
+        self.restored.is_some_and(|restored| restored.first_offset == offset)
+    }
+}
+
+impl Core {
+    /// Moves the queues that get their first message with this batch. Under the log lock.
+    pub(crate) fn begin_new_queues(&self, batch: &Batch, now_ms: i64) {
+        let Some(tier) = &self.tier else { return };
+        let Some(restored) = tier.restored.filter(|it| now_ms < it.until_ms) else { return };
+        let items = batch.items.iter().filter(|item| item.offsets > 0).map(|item| item.queue);
+        for queue_ref in items.chain(batch.lights.iter().map(|light| light.queue)) {
+            let queue = self.queues.queue(queue_ref);
+            if queue.next.load(Ordering::Relaxed) > 0 {
+                continue;
+            }
+            let topic = &self.queues.topic(queue).name;
+            // Only the broker has offsets of these, and has lost them with the messages.
+            let is_internal = name::is_system_topic(topic) || light::lite_topic(topic).is_some();
+            // Offset 0 is what tells the two lives of a topic apart in an object.
+            let is_made_again = tier.catalog.read().manifest.is_deleted(topic, restored.position);
+            if !(is_internal || is_made_again) {
+                self.begin_queue_at(queue_ref, restored.first_offset);
+            }
+        }
+    }
+
+    fn begin_queue_at(&self, queue_ref: QueueRef, offset: i64) {
+        let queue = self.queues.queue(queue_ref);
+        // Under the queue's lock, so that no reader finds its end before its start.
+        let mut state = queue.state.lock();
+        queue.max.store(offset, Ordering::Release);
+        queue.next.store(offset, Ordering::Relaxed);
+        self.start_queue_at(&mut state, offset);
+        drop(state);
+        self.mark_dirty(queue_ref, queue);
+    }
+}
