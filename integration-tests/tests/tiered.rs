@@ -180,14 +180,28 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert_eq!(found, all[..found.len()]);
     // Queues go on further up, and nobody has to consume what lies between.
     assert_eq!(lags(&server, &mut wire, "idle"), (Some(0.0), 0));
-    assert_eq!(lags(&server, &mut wire, "late").0, Some((kept - 100) as f64));
+    assert_eq!(lags(&server, &mut wire, "late"), (Some((kept - 100) as f64), kept - 100));
     send(&mut wire, 1000..1010);
+    assert_eq!(lags(&server, &mut wire, "late").1, kept - 90);
+    a_new_group_gets_the_first_message_of_a_new_topic(&mut wire);
     let max = GetMaxOffset { topic: TOPIC.to_owned(), queue_id: 0, committed: true };
     assert!(wire.ask(&max).unwrap().0.offset > MESSAGES + 10, "no offset is given twice");
     let new: Vec<_> = pulled(&mut wire, MESSAGES).into_iter().map(|(_, number)| number).collect();
     assert_eq!(new, (1000..1010).collect::<Vec<_>>());
     drop(server);
     an_idle_group_has_no_lag_when_the_archive_expires(data.path());
+}
+
+/// Although it has a high offset after a restore.
+fn a_new_group_gets_the_first_message_of_a_new_topic(wire: &mut Wire) {
+    wire.ask(&ask::topic("young", 1)).unwrap();
+    let offset = ask::send_one(wire, "young", 0).unwrap().queue_offset;
+    assert!(offset > MESSAGES);
+    let consumed = ("new".to_owned(), "young".to_owned(), 0);
+    let start = wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset;
+    let reply = wire.call(ask::request(&ask::pull(&consumed, start))).unwrap();
+    assert_eq!(reply.code, ReplyCode::PullRetryImmediately.to_wire());
+    assert_eq!(reply.fields.get("nextBeginOffset").unwrap(), offset.to_string());
 }
 
 fn lose_the_disk_and_restore(data: &Path) {

@@ -78,13 +78,21 @@ fn queue_of(broker: &Broker, topic: &str, queue_id: i32) -> MessageQueue {
     MessageQueue::new(topic, broker.config.load().name.as_str(), queue_id)
 }
 
-/// Where a group goes on that has consumed all before a gap: tools take the distance to the end for its lag.
-fn behind_gap(broker: &Broker, queue: QueueRef, committed: i64) -> i64 {
-    let [rest] = broker.store.rest(queue, [committed]);
+/// The offsets of a group in a queue, for tools that take their differences for lag and messages in flight. Offsets in
+/// a gap lower the end and never raise the committed offset over a message, because tools copy that one.
+fn without_gaps(broker: &Broker, queue: QueueRef, committed: i64, pulled: i64) -> OffsetWrapper {
+    let [rest, not_pulled] = broker.store.rest(queue, [committed, pulled]);
     // Messages that were deleted unread count, as they do in a stock broker. With an object store they cannot be told
     // from the offsets that a restore has left out.
-    let min = if broker.store.is_tiered() { 0 } else { broker.store.min_offset(queue) };
-    if committed > min { rest.first.max(committed) } else { committed }
+    let skips = broker.store.is_tiered() || committed > broker.store.min_offset(queue);
+    let consumer_offset = if skips { rest.first.max(committed) } else { committed };
+    let mut broker_offset = broker.store.max_offset(queue);
+    let mut pull_offset = pulled.max(consumer_offset);
+    if broker.store.is_tiered() && rest.first + rest.messages < broker_offset {
+        broker_offset = rest.first + rest.messages;
+        pull_offset = (broker_offset - not_pulled.messages).max(consumer_offset);
+    }
+    OffsetWrapper { consumer_offset, broker_offset, pull_offset, ..OffsetWrapper::default() }
 }
 
 /// Adds what a group has consumed of a topic.
@@ -101,12 +109,11 @@ fn add(
         let pulled = broker.state.offsets.pulled(group, &topic.name, queue_id).unwrap_or(-1);
         let popped = broker.state.pops.next(group, &topic.name, queue_id).unwrap_or(-1);
         let mut entry = OffsetWrapper { consumer_offset: committed, ..OffsetWrapper::default() };
+        entry.pull_offset = committed.max(pulled).max(popped);
         if let Some(queue) = broker.store.find_queue(&topic.name, queue_id) {
-            entry.consumer_offset = behind_gap(broker, queue, committed);
-            entry.broker_offset = broker.store.max_offset(queue);
+            entry = without_gaps(broker, queue, committed, entry.pull_offset);
             entry.last_timestamp = stored_at(broker, queue, committed - 1)?;
         }
-        entry.pull_offset = entry.consumer_offset.max(pulled).max(popped);
         stats.offset_table.insert(queue_of(broker, &topic.name, told), entry);
     }
     let key = format!("{}@{group}", topic.name);
