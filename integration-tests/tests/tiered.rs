@@ -15,6 +15,7 @@ use integration_tests::scrape;
 use integration_tests::wire::Wire;
 use protocol::body::ConsumeStats;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
+use protocol::header::pop::PopMessage;
 use protocol::header::send::Send;
 use protocol::header::stats::GetConsumeStats;
 use protocol::json;
@@ -452,4 +453,27 @@ fn sends_that_come_together_may_be_more_than_a_log_file_takes() {
         let reply = wire.receive().unwrap();
         assert_eq!(reply.code, 0, "{reply:?}");
     }
+}
+
+#[test]
+fn each_popped_message_counts_once_as_read_from_the_archive() {
+    let data = tempfile::tempdir().unwrap();
+    let server = start(data.path());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    send(&mut wire, 0..MESSAGES);
+    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    let plain = PopMessage::plain("poppers", TOPIC);
+    let pop = PopMessage { max_msg_nums: 10, init_mode: 0, invisible_time: 3_600_000, ..plain };
+    for _ in 0..10 {
+        wire.ask(&pop).unwrap();
+    }
+    let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&status).unwrap();
+    assert_eq!(status["table"]["tieredStoreMessagesOut"], "100");
+    let metrics = scrape::get(scrape::port(&server.process).unwrap(), "/metrics").unwrap();
+    assert_eq!(
+        scrape::value(&metrics, &["rocketmq_tiered_store_messages_out_total{"]),
+        Some(100.0)
+    );
 }

@@ -185,7 +185,6 @@ fn tiered(table: &mut Table, tier: &store::tier::Figures) {
     put(table, "tieredStoreBytes", readable_bytes(tier.object_bytes));
     put(table, "tieredStoreWaitingFiles", tier.waiting_files);
     put(table, "tieredStoreWaitingBytes", readable_bytes(tier.waiting_bytes));
-    put(table, "tieredStoreMessagesOut", tier.messages_out);
     put(table, "tieredStoreTrouble", tier.trouble.as_ref().map_or("", |(_, why)| why));
 }
 
@@ -196,6 +195,7 @@ fn disk(broker: &Broker, table: &mut Table, figures: &Figures) {
     put(table, "remainHowManyDataToFlush", readable_bytes(unflushed));
     if let Some(tier) = broker.store.tier_figures() {
         tiered(table, &tier);
+        put(table, "tieredStoreMessagesOut", broker.stats.tiered.total());
     }
     let Some(room) = figures.room else { return };
     // As stock: percent, rounded up.

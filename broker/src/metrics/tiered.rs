@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,7 +17,10 @@ use super::names;
 
 /// What groups were given from the object store.
 #[derive(Debug, Default)]
-pub struct Reads(pub(super) Mutex<BTreeMap<(String, String), Given>>);
+pub struct Reads {
+    pub(super) by_group: Mutex<BTreeMap<(String, String), Given>>,
+    total: AtomicU64,
+}
 
 #[derive(Debug)]
 pub(super) struct Given {
@@ -27,7 +31,8 @@ pub(super) struct Given {
 impl Reads {
     /// A group was given so many messages of a topic, for which it waited so long.
     pub fn add(&self, topic: &str, group: &str, messages: usize, took: Duration) {
-        let mut all = self.0.lock();
+        self.total.fetch_add(messages as u64, Ordering::Relaxed);
+        let mut all = self.by_group.lock();
         let key = (topic.to_owned(), group.to_owned());
         // More would not be shown anyway.
         if all.len() >= SERIES_MAX && !all.contains_key(&key) {
@@ -37,6 +42,11 @@ impl Reads {
         let given = all.entry(key).or_insert_with(new);
         given.messages += messages as u64;
         given.times.observe(ms(took));
+    }
+
+    /// Messages that all groups were given.
+    pub fn total(&self) -> u64 {
+        self.total.load(Ordering::Relaxed)
     }
 }
 

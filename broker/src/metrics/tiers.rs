@@ -39,7 +39,7 @@ pub(super) fn write(broker: &Broker, counts: &Counts, page: &mut Page, now_ms: i
         let labels = [("operation", operation), (labels::TOPIC, topic), TIERED[0], TIERED[1]];
         page.metric(&names::TIER_CALL_TIME).add_histogram(&labels, times);
     }
-    for ((topic, group), given) in &*broker.stats.tiered.0.lock() {
+    for ((topic, group), given) in &*broker.stats.tiered.by_group.lock() {
         let [storage, medium] = TIERED;
         let labels = [(labels::TOPIC, topic.as_str()), ("group", group), storage, medium];
         page.metric(&names::TIER_OUT).add(&labels, given.messages.cast_signed());

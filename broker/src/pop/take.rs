@@ -513,7 +513,7 @@ impl Pop {
         let read = loop {
             let span = usize::try_from(run.last() - run.first + 1).unwrap_or(64);
             let limits = Limits { messages: span, bytes: usize::MAX, scan: span };
-            let read = self.read(basket, pop_queue, run.first, limits, store::All)?;
+            let read = self.read(basket, pop_queue, run.first, limits, store::All, Some(run))?;
             match read.status {
                 Status::Found => break read,
                 Status::Cold => {
@@ -574,13 +574,16 @@ impl Pop {
         // A second and a third time when retention was here.
         for _ in 0..3 {
             let read = match pop_queue.kind {
-                Kind::Topic => self.read(basket, pop_queue, ledger.next(), limits, &self.wanted)?,
+                Kind::Topic => {
+                    self.read(basket, pop_queue, ledger.next(), limits, &self.wanted, None)?
+                }
                 Kind::Retry => self.read(
                     basket,
                     pop_queue,
                     ledger.next(),
                     limits,
                     OfTopic(&self.subscription.topic),
+                    None,
                 )?,
             };
             match read.status {
@@ -624,6 +627,7 @@ impl Pop {
         offset: i64,
         limits: Limits,
         filter: impl Filter,
+        again: Option<Run>,
     ) -> Result<Read, Refusal> {
         let begun = tiered::begin(basket.access == Access::Blocking);
         let read = self.readable(pop_queue.kind, pop_queue.queue).read(
@@ -635,7 +639,10 @@ impl Pop {
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PopSubscription { group, topic, .. } = &*self.subscription;
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
-            self.broker.stats.tiered.add(topic, group, entries.len(), took);
+            // Between messages that are delivered again lie others that were acknowledged.
+            let is_given = |offset| again.is_none_or(|run| run.offsets().any(|it| it == offset));
+            let given = entries.iter().filter(|entry| is_given(entry.queue_offset)).count();
+            self.broker.stats.tiered.add(topic, group, given, took);
         }
         read.map_err(unreadable)
     }

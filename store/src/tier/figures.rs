@@ -25,7 +25,6 @@ pub struct Figures {
     pub uploaded_bytes: u64,
     pub downloads: u64,
     pub downloaded_bytes: u64,
-    pub messages_out: u64,
     pub cache_bytes: u64,
     pub cache_chunks: u64,
     pub cache_messages: u64,
@@ -65,7 +64,7 @@ impl Store {
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let Counts { uploaded_files, uploaded_bytes, downloads, downloaded_bytes, .. } =
             &tier.counts;
-        let Counts { messages_out, cache_reads, cache_hits, failures, .. } = &tier.counts;
+        let Counts { cache_reads, cache_hits, failures, .. } = &tier.counts;
         Some(Figures {
             location: tier.settings.remote.location(),
             end,
@@ -77,7 +76,6 @@ impl Store {
             uploaded_bytes: count(uploaded_bytes),
             downloads: count(downloads),
             downloaded_bytes: count(downloaded_bytes),
-            messages_out: count(messages_out),
             cache_bytes,
             cache_chunks,
             cache_messages,

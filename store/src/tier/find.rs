@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use protocol::record::Record;
@@ -241,7 +240,6 @@ impl Core {
             }
         }
         found.truncate(max);
-        tier.counts.messages_out.fetch_add(found.len() as u64, Ordering::Relaxed);
         Ok(found)
     }
 

@@ -49,7 +49,6 @@ impl Tier {
     /// Counts a read, and says in it what is worth reading ahead.
     fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read) {
         self.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
-        self.counts.messages_out.fetch_add(read.entries.len() as u64, Ordering::Relaxed);
         if self.settings.reads_ahead && self.chunks.lock().claim_next(queue, chunk, &self.settings)
         {
             read.ahead = Some(chunk.end);

@@ -83,7 +83,6 @@ pub(crate) struct Counts {
     pub(crate) verified_bytes: AtomicU64,
     pub(crate) downloads: AtomicU64,
     pub(crate) downloaded_bytes: AtomicU64,
-    pub(crate) messages_out: AtomicU64,
     pub(crate) cache_reads: AtomicU64,
     pub(crate) cache_hits: AtomicU64,
     pub(crate) failures: AtomicU64,

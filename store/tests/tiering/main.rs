@@ -610,7 +610,7 @@ fn everything_is_read_from_there_when_it_is_told_to() {
     upload(&store);
     assert_all_there(&store, &sent);
     let figures = store.tier_figures().unwrap();
-    assert!(figures.messages_out > 1000, "{figures:?}");
+    assert!(figures.cache_reads >= 6 * figures.objects, "{figures:?}");
     // One request serves all queues of a topic, and then memory does.
     assert!(figures.downloads - figures.objects < 4 * figures.objects, "{figures:?}");
 }
