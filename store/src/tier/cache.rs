@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::queue::QueueRef;
+use crate::tier::cursors::{Cursors, PIECES_CACHED};
 use crate::tier::manifest::Entry;
 use crate::tier::object::Index;
 use crate::tier::settings::Settings;
@@ -102,6 +103,7 @@ pub(crate) struct Chunks {
     readers: HashMap<QueueRef, i64>,
     /// Pieces whose successor was read ahead, or is being read.
     continued: HashSet<(QueueRef, i64)>,
+    pub(crate) cursors: Cursors,
 }
 
 impl Chunks {
@@ -136,10 +138,9 @@ impl Chunks {
             && self.continued.insert(key)
     }
 
-    /// Each reader has a piece that it has finished, one that it reads, and the next. Larger ones than this would
-    /// push each other out unread.
+    /// Larger pieces than this would push each other out unread.
     fn share(&self, settings: &Settings) -> u64 {
-        settings.cache_bytes / (3 * self.readers.len().max(1) as u64)
+        settings.cache_bytes / (PIECES_CACHED * self.readers.len().max(1) as u64)
     }
 
     pub(crate) fn put(&mut self, queue: QueueRef, chunk: Arc<Chunk>, now_ms: i64, bytes_max: u64) {
@@ -187,10 +188,7 @@ impl Chunks {
 
     /// How much to read for who wants this offset.
     pub(crate) fn window(&self, queue: QueueRef, offset: i64, settings: &Settings) -> u64 {
-        let bytes_max = settings
-            .read_ahead_bytes_max
-            .min(self.share(settings).max(FIRST_BYTES))
-            .min(settings.remote.piece_bytes());
+        let bytes_max = settings.request_bytes_max().min(self.share(settings).max(FIRST_BYTES));
         match self.ahead.get(&queue) {
             Some((next, bytes)) if *next == offset => (bytes * 4).min(bytes_max),
             _ => FIRST_BYTES.min(bytes_max),

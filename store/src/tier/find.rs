@@ -17,6 +17,7 @@ use crate::tier::catalog::{Span, is_own};
 use crate::tier::manifest::Entry;
 use crate::tier::object::ROW_BYTES;
 use crate::tier::parallel::{AT_ONCE, ask_all};
+use crate::tier::read::Purpose;
 use crate::tier::settings::{Level, Search};
 use crate::tier::state::Tier;
 use crate::tier::table::Table;
@@ -69,7 +70,7 @@ impl Core {
         let queue = self.queues.queue(queue_ref);
         let Some((tier, span)) = self.remote_before(queue, offset) else { return Ok(None) };
         let from = offset.max(span.first);
-        Ok(Some((from, self.load_chunk(tier, queue_ref, &span, from)?)))
+        Ok(Some((from, self.load_chunk(tier, queue_ref, &span, from, Purpose::Search)?)))
     }
 
     /// The units of messages that lie in the object store, from an offset on.
@@ -156,7 +157,7 @@ impl Core {
         let next = run.blocks.get(later).map_or(run.end, |block| block.offset);
         let mut offset = run.blocks[before].offset;
         while offset < next {
-            let chunk = self.load_chunk(tier, queue_ref, &span, offset)?;
+            let chunk = self.load_chunk(tier, queue_ref, &span, offset, Purpose::Search)?;
             for cached in chunk.from(offset) {
                 if store_timestamp(&chunk.record(cached)).is_some_and(is_new) {
                     return Ok(Some(cached.offset));
@@ -178,7 +179,7 @@ impl Core {
         let (mut low, mut high) = (span.first, span.end);
         while low < high {
             let middle = low + (high - low) / 2;
-            let chunk = self.load_chunk(tier, queue_ref, span, middle)?;
+            let chunk = self.load_chunk(tier, queue_ref, span, middle, Purpose::Search)?;
             let time = chunk
                 .from(middle)
                 .first()
@@ -204,7 +205,7 @@ impl Core {
         let search = if offset == i64::MIN { Search::EarliestTime } else { Search::TimeByOffset };
         let _timed = self.timed(tier, search, &self.queues.topic(queue).name);
         let from = offset.max(span.first);
-        let chunk = self.load_chunk(tier, queue_ref, &span, from)?;
+        let chunk = self.load_chunk(tier, queue_ref, &span, from, Purpose::Search)?;
         let Some(cached) = chunk.from(from).first() else { return Ok(None) };
         let time = store_timestamp(&chunk.record(cached));
         Ok(time.map(|time| (cached.offset.max(from), time)))

@@ -15,9 +15,11 @@ use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
 use crate::shared::{Core, Store};
 use crate::tier::cache::{CachedRecord, Chunk};
 use crate::tier::catalog::{Span, is_own};
+use crate::tier::cursors::Share;
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::{Index, Run};
+use crate::tier::piece::Piece;
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
 
@@ -25,6 +27,14 @@ use crate::tier::state::{Failure, Tier};
 const READERS_MAX: usize = 64;
 /// A topic that takes no more than this in an object is read at once, with all of its queues.
 const WHOLE_TOPIC_BYTES: u64 = 1 << 20;
+
+/// Why records are fetched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// The next ones will be wanted, too.
+    Consume,
+    Search,
+}
 
 impl Store {
     /// Brings old messages into memory before they are asked for; see [`Read::ahead`]. Waits for the object store.
@@ -40,7 +50,7 @@ impl Store {
         let topic = &self.core.queues.topic(queue).name;
         let span = tier.catalog.read().find(topic, queue.queue_id, offset);
         if let Some(span) = span.filter(|span| span.first <= offset) {
-            let _ = self.core.load_chunk(tier, queue_ref, &span, offset);
+            let _ = self.core.load_chunk(tier, queue_ref, &span, offset, Purpose::Consume);
         }
     }
 }
@@ -117,7 +127,11 @@ impl Core {
             return Ok(Some(read));
         };
         let from = offset.max(span.first);
-        let cached = tier.chunks.lock().get(queue_ref, from, self.config.clock.now_ms());
+        let cached = {
+            let (mut chunks, now_ms) = (tier.chunks.lock(), self.config.clock.now_ms());
+            chunks.cursors.note_read(queue_ref, from, now_ms);
+            chunks.get(queue_ref, from, now_ms)
+        };
         let chunk = match cached {
             Some(chunk) => {
                 tier.counts.cache_hits.fetch_add(1, Ordering::Relaxed);
@@ -126,7 +140,7 @@ impl Core {
             None if access == Access::Cached => {
                 return Ok(Some(Read { status: Status::Cold, ..read }));
             }
-            None => self.load_chunk(tier, queue_ref, &span, from)?,
+            None => self.load_chunk(tier, queue_ref, &span, from, Purpose::Consume)?,
         };
         choose(&chunk, from, limits, filter, &mut read);
         tier.note_read(queue_ref, &chunk, &mut read);
@@ -140,6 +154,7 @@ impl Core {
         queue_ref: QueueRef,
         span: &Span,
         offset: i64,
+        purpose: Purpose,
     ) -> io::Result<Arc<Chunk>> {
         let queue = self.queues.queue(queue_ref);
         let topic = &self.queues.topic(queue).name;
@@ -147,7 +162,6 @@ impl Core {
         let expired = || io::Error::new(io::ErrorKind::NotFound, "the messages have just expired");
         let entry = entry.ok_or_else(expired)?;
         let index = tier.index(&entry)?;
-        let runs = index.of_topic(topic);
         let Some(number) = index.run_at(topic, queue.queue_id, span.position) else {
             // The object was written anew without them.
             let (data, records) = Default::default();
@@ -155,14 +169,25 @@ impl Core {
         };
         let run = &index.runs[number];
         let window = tier.chunks.lock().window(queue_ref, offset, &tier.settings);
-        let topic_bytes: u64 = index.runs[runs.clone()].iter().map(Run::bytes).sum();
-        let whole = !light::is_light(topic) && topic_bytes <= window.max(WHOLE_TOPIC_BYTES);
-        let runs = if whole { runs } else { number..number + 1 };
-        let key = (entry.position, runs.start);
-        let reader = self.queues.find(topic, index.runs[runs.start].queue_id).unwrap_or(queue_ref);
+        let runs = &index.runs[index.of_topic(topic)];
+        let piece = if run.is_light() {
+            Piece::whole(std::slice::from_ref(run))
+        } else if runs.iter().map(Run::bytes).sum::<u64>() <= WHOLE_TOPIC_BYTES {
+            Piece::whole(runs)
+        } else {
+            let shared = || self.shared_piece(tier, queue_ref, &index, run, offset);
+            let shared = (purpose == Purpose::Consume).then(shared).flatten();
+            shared.unwrap_or_else(|| Piece::of_queue(run, offset, window))
+        };
+        let first = piece.parts.first().map_or(run, |part| part.run);
+
+        let reader = self.queues.find(topic, first.queue_id).unwrap_or(queue_ref);
+        let key = (entry.position, reader);
         let mut others = Failure::default();
         let own = loop {
             let now_ms = self.config.clock.now_ms();
+            // Locked first: a request that ends in between has filled the cache.
+            let mut loading = tier.loading.lock();
             if let Some(chunk) = tier.chunks.lock().get(queue_ref, offset, now_ms) {
                 return Ok(chunk);
             }
@@ -170,7 +195,6 @@ impl Core {
             if let Some(why) = others.get() {
                 return Err(io::Error::other(why.clone()));
             }
-            let mut loading = tier.loading.lock();
             let Some(failure) = loading.get(&key) else {
                 let own = Failure::default();
                 loading.insert(key, own.clone());
@@ -188,10 +212,27 @@ impl Core {
             self.load_light(tier, &entry, &index, run, offset)
                 .map(|chunk| vec![(run.queue_id, chunk)])
         } else {
-            self.load_runs(tier, &entry, &index, runs, whole, offset, window)
+            self.load_piece(tier, &entry, &piece)
         };
         let loaded = loaded.inspect_err(|error| drop(own.set(error.to_string())))?;
-        let mut wanted = None;
+        let mut cached = self.cache_chunks(tier, reader, loaded, window, purpose).into_iter();
+        let wanted = cached.find(|(owner, chunk)| {
+            *owner == queue_ref && (chunk.first..chunk.end).contains(&offset)
+        });
+        Ok(wanted.ok_or(Damaged("a queue lacks the offset its index names"))?.1)
+    }
+
+    /// Puts what one request has brought into the cache, by queue. `reader` is the first of these queues.
+    fn cache_chunks(
+        &self,
+        tier: &Tier,
+        reader: QueueRef,
+        loaded: Vec<(i32, Chunk)>,
+        window: u64,
+        purpose: Purpose,
+    ) -> Vec<(QueueRef, Arc<Chunk>)> {
+        let mut cached = Vec::new();
+        let topic = &self.queues.topic(self.queues.queue(reader)).name;
         let deleted_at = tier.catalog.read().manifest.deleted.get(topic).copied().unwrap_or(0);
         let now_ms = self.config.clock.now_ms();
         let mut chunks = tier.chunks.lock();
@@ -205,59 +246,56 @@ impl Core {
             }
             let chunk = Arc::new(chunk);
             let bytes = chunk.data.len() as u64;
-            chunks.ahead.insert(owner, (chunk.end, bytes.max(window)));
-            if owner == queue_ref && (chunk.first..chunk.end).contains(&offset) {
-                wanted = Some(chunk.clone());
+            if purpose == Purpose::Consume {
+                chunks.cursors.note_fetched(owner, bytes, now_ms);
             }
+            chunks.ahead.insert(owner, (chunk.end, bytes.max(window)));
+            cached.push((owner, chunk.clone()));
             chunks.put(owner, chunk, now_ms, tier.settings.cache_bytes);
         }
-        wanted.ok_or_else(|| Damaged("a queue lacks the offset its index names").into())
+        cached
     }
 
-    #[expect(clippy::too_many_arguments, reason = "one request, described once")]
-    fn load_runs(
+    /// The largest request around an offset, whatever queues of the topic lie there; none if it would be in vain.
+    fn shared_piece<'a>(
+        &self,
+        tier: &Tier,
+        queue_ref: QueueRef,
+        index: &'a Index,
+        run: &Run,
+        offset: i64,
+    ) -> Option<Piece<'a>> {
+        let bytes_max = tier.settings.request_bytes_max();
+        if bytes_max <= WHOLE_TOPIC_BYTES {
+            return None;
+        }
+        let piece = Piece::of_topic(index, run, offset, bytes_max);
+        let shares = piece.parts.iter().filter_map(|part| {
+            let queue = self.queues.find(&run.topic, part.run.queue_id)?;
+            Some(Share { queue, offsets: part.offsets(), bytes: part.bytes() })
+        });
+        let (shares, now_ms) = (Vec::from_iter(shares), self.config.clock.now_ms());
+        let is_worth =
+            tier.chunks.lock().cursors.reserve(queue_ref, &shares, &tier.settings, now_ms);
+        is_worth.then_some(piece)
+    }
+
+    fn load_piece(
         &self,
         tier: &Tier,
         entry: &Entry,
-        index: &Index,
-        runs: Range<usize>,
-        whole: bool,
-        offset: i64,
-        window: u64,
+        piece: &Piece<'_>,
     ) -> io::Result<Vec<(i32, Chunk)>> {
-        let mut parts = Vec::new();
-        let mut start = None;
-        let mut end = 0;
-        for run in &index.runs[runs] {
-            let blocks = if whole { 0..run.blocks.len() } else { blocks(run, offset, window) };
-            let skipped: u64 = run.blocks[..blocks.start].iter().map(|b| u64::from(b.bytes)).sum();
-            let from = u64::from(run.start) + skipped;
-            start.get_or_insert(from);
-            end = from + run.blocks[blocks.clone()].iter().map(|b| u64::from(b.bytes)).sum::<u64>();
-            parts.push((run, blocks));
-        }
-        let start = start.unwrap_or(end);
-        let checked = |bytes: &Bytes| {
-            let mut rest = &bytes[..];
-            let blocks = parts.iter().flat_map(|(run, blocks)| &run.blocks[blocks.clone()]);
-            let mut all = blocks.map(|block| {
-                let (now, later) = rest.split_at_checked(block.bytes as usize)?;
-                rest = later;
-                (crc32fast::hash(now) == block.crc).then_some(())
-            });
-            all.all(|block| block.is_some())
-        };
-        let data = tier.fetch(entry, start..end, checked)?;
-        let mut at = 0;
+        let mut rest = tier.fetch(entry, piece.range(), |bytes| piece.is_intact(bytes))?;
         let mut chunks = Vec::new();
-        for (run, blocks) in parts {
-            let bytes: usize = run.blocks[blocks.clone()].iter().map(|b| b.bytes as usize).sum();
-            let data = data.slice(at..at + bytes);
-            at += bytes;
-            if run.end > run.first {
-                let first = run.blocks[blocks.start].offset;
-                let end = run.blocks.get(blocks.end).map_or(run.end, |next| next.offset);
-                chunks.push((run.queue_id, self.chunk(data, first, end)?));
+        for part in &piece.parts {
+            let (mut data, offsets) = (rest.split_to(part.bytes() as usize), part.offsets());
+            if piece.parts.len() > 1 {
+                // The cache drops them one by one, and the last would keep the memory of all.
+                data = Bytes::copy_from_slice(&data);
+            }
+            if !offsets.is_empty() {
+                chunks.push((part.run.queue_id, self.chunk(data, offsets.start, offsets.end)?));
             }
         }
         Ok(chunks)
@@ -291,7 +329,7 @@ impl Core {
 /// Those who want the same wait as long as this exists.
 struct Loading<'a> {
     tier: &'a Tier,
-    key: (u64, usize),
+    key: (u64, QueueRef),
 }
 
 impl Drop for Loading<'_> {
@@ -299,23 +337,6 @@ impl Drop for Loading<'_> {
         self.tier.loading.lock().remove(&self.key);
         self.tier.loaded.notify_all();
     }
-}
-
-/// The blocks of a run to read for an offset.
-fn blocks(run: &Run, offset: i64, window: u64) -> Range<usize> {
-    let first = run.blocks.partition_point(|block| block.offset <= offset).saturating_sub(1);
-    let left: u64 = run.blocks[first..].iter().map(|block| u64::from(block.bytes)).sum();
-    if left <= window + window / 4 {
-        // A small rest is not worth a request of its own.
-        return first..run.blocks.len();
-    }
-    let mut bytes = 0;
-    let more = run.blocks[first..].iter().take_while(|block| {
-        let fits = bytes == 0 || bytes + u64::from(block.bytes) <= window;
-        bytes += u64::from(block.bytes);
-        fits
-    });
-    first..first + more.count()
 }
 
 /// Decides what to return of a chunk, by the same rules as for the local log.

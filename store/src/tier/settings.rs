@@ -69,6 +69,11 @@ impl Settings {
             drop_when_full: false,
         }
     }
+
+    /// What one request for a consumer reads at most.
+    pub(crate) fn request_bytes_max(&self) -> u64 {
+        self.read_ahead_bytes_max.min(self.remote.piece_bytes())
+    }
 }
 
 /// Who moves the log files of this log, as far as a broker knows.

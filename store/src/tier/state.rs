@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::config::Clock;
 use crate::hold::Hold;
+use crate::queue::QueueRef;
 use crate::sleep::Sleep;
 use crate::tier::cache::{Chunks, Indexes};
 use crate::tier::catalog::Catalog;
@@ -39,8 +40,8 @@ pub(crate) struct Tier {
     pub(crate) known: AtomicBool,
     pub(crate) indexes: Mutex<Indexes>,
     pub(crate) chunks: Mutex<Chunks>,
-    /// What is being read, so that nobody else reads it too.
-    pub(crate) loading: Mutex<HashMap<(u64, usize), Failure>>,
+    /// What is being read, by log file and first queue, so that nobody else reads it too.
+    pub(crate) loading: Mutex<HashMap<(u64, QueueRef), Failure>>,
     pub(crate) loaded: Condvar,
     pub(crate) hold: Mutex<Option<Hold>>,
     /// Of the thread that uploads.

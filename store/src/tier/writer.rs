@@ -54,6 +54,7 @@ impl Core {
             };
             let now_ms = self.config.clock.now_ms();
             tier.chunks.lock().expire(now_ms.saturating_sub(tier.settings.cache_expiry_ms));
+            tier.chunks.lock().cursors.expire(now_ms);
             if !tier.sleep.wait(wait) {
                 return;
             }

@@ -177,3 +177,61 @@ fn a_read_that_fails_is_trouble_for_a_while_although_nothing_waits_for_an_upload
     hands.set(NOW + 60_000);
     assert_eq!(store.tier_figures().unwrap().trouble, None);
 }
+
+/// Three objects of 12 MiB with one topic, behind requests of up to 8 MiB; the messages of each queue there.
+fn topic_in_a_cloud(root: &Path, remote: &Path, queues: i32) -> (Arc<Store>, Vec<i64>) {
+    let remote = Arc::new(Faulty::new(remote, 0, 0));
+    let tier = Some(Settings { cache_bytes: 76 << 20, ..Settings::new(remote, Arc::new(Alone)) });
+    let (segment_bytes, unsynced_bytes_max) = (12 << 20, u64::MAX);
+    let store =
+        Store::open(Config { tier, segment_bytes, unsynced_bytes_max, ..config(root) }).unwrap();
+    for number in 0..9400 {
+        send(&store, "t", number % queues, &[b'x'; 4000]);
+    }
+    upload(&store);
+    assert_eq!(delete_local(&store), 3);
+    let ends = (0..queues).map(|id| store.local_min_offset(store.queue("t", id).unwrap()));
+    let ends = ends.collect();
+    (store, ends)
+}
+
+/// Pulls from the first queues in turn, as a consumer does, up to these offsets; the bytes.
+fn consume(store: &Store, ends: &[i64]) -> u64 {
+    let (mut offsets, mut bytes) = (vec![0; ends.len()], 0);
+    while offsets != ends {
+        for (id, offset) in offsets.iter_mut().enumerate().filter(|(id, at)| **at < ends[*id]) {
+            let queue = store.queue("t", id as i32).unwrap();
+            let read = store.read(queue, *offset, PULL, Access::Blocking, All).unwrap();
+            for (record, _) in records(&read.slices) {
+                assert_eq!((record.queue_id, record.queue_offset), (id as i32, *offset));
+                *offset += 1;
+            }
+            assert_eq!(*offset, read.next_offset);
+            read.ahead.into_iter().for_each(|ahead| store.read_ahead(queue, ahead));
+            bytes += read.bytes as u64;
+        }
+    }
+    bytes
+}
+
+#[test]
+fn the_queues_of_a_large_topic_share_requests() {
+    for queues in [1, 8, 64, 256] {
+        let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (store, ends) = topic_in_a_cloud(dir.path(), remote.path(), queues);
+        let mut read = 0;
+        let (requests, bytes) = cost(&store, || read = consume(&store, &ends));
+        println!("{queues} queues: {requests} requests, {bytes} bytes for {read}");
+        assert!(requests <= 4 + 3 * 2 * 11 / 10, "{queues}: {requests}");
+        assert!(bytes <= read * 11 / 10, "{queues}: {bytes} for {read}");
+    }
+}
+
+#[test]
+fn a_reader_of_one_queue_pays_for_its_neighbours_once() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (store, ends) = topic_in_a_cloud(dir.path(), remote.path(), 8);
+    let mut read = 0;
+    let (_, bytes) = cost(&store, || read = consume(&store, &ends[..1]));
+    assert!(bytes <= read + (8 << 20), "{bytes} for {read}");
+}

@@ -1,0 +1,103 @@
+//! Where consumers read each queue in the object store. It tells whether a request for one queue is to bring its
+//! neighbours along: a group reads the queues of a topic side by side, a consumer of one queue does not.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+
+use crate::queue::QueueRef;
+use crate::tier::settings::Settings;
+
+/// How long it is remembered that a queue had no reader.
+const KEPT_MS: i64 = 600_000;
+/// A queue has a piece that was read to its end, one that is read, and the next.
+pub(crate) const PIECES_CACHED: u64 = 3;
+
+#[derive(Debug, Default)]
+pub(crate) struct Cursors(HashMap<QueueRef, Cursor>);
+
+#[derive(Debug, Default)]
+struct Cursor {
+    reader: Reader,
+    /// Of the last part that was fetched for it.
+    bytes: u64,
+    used_ms: i64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Reader {
+    #[default]
+    Unknown,
+    /// Messages were fetched for it, and nobody has asked for any.
+    None,
+    At(i64),
+}
+
+/// What a request would bring for a queue.
+#[derive(Debug)]
+pub(crate) struct Share {
+    pub(crate) queue: QueueRef,
+    pub(crate) offsets: Range<i64>,
+    pub(crate) bytes: u64,
+}
+
+impl Cursors {
+    pub(crate) fn note_read(&mut self, queue: QueueRef, offset: i64, now_ms: i64) {
+        let cursor = self.0.entry(queue).or_default();
+        (cursor.reader, cursor.used_ms) = (Reader::At(offset), now_ms);
+    }
+
+    pub(crate) fn note_fetched(&mut self, queue: QueueRef, bytes: u64, now_ms: i64) {
+        let cursor = self.0.entry(queue).or_default();
+        (cursor.bytes, cursor.used_ms) = (bytes, now_ms);
+        if cursor.reader == Reader::Unknown {
+            cursor.reader = Reader::None;
+        }
+    }
+
+    /// Takes memory for a request, if three quarters of it will be read soon and the cache can keep it until then
+    /// beside the pieces of other readers.
+    pub(crate) fn reserve(
+        &mut self,
+        own: QueueRef,
+        shares: &[Share],
+        settings: &Settings,
+        now_ms: i64,
+    ) -> bool {
+        let bytes: u64 = shares.iter().map(|share| share.bytes).sum();
+        let wanted = shares.iter().filter(|share| share.queue == own || self.is_wanted(share));
+        if wanted.map(|share| share.bytes).sum::<u64>() < bytes - bytes / 4 {
+            return false;
+        }
+        let queues: HashSet<_> = shares.iter().map(|share| share.queue).collect();
+        let others = self.0.iter().filter(|(queue, cursor)| {
+            now_ms.saturating_sub(cursor.used_ms) <= settings.cache_expiry_ms
+                && cursor.reader != Reader::None
+                && !queues.contains(queue)
+        });
+        let others: u64 = others.map(|(_, cursor)| cursor.bytes).sum();
+        if (others + bytes) * PIECES_CACHED > settings.cache_bytes {
+            return false;
+        }
+        for share in shares {
+            let cursor = self.0.entry(share.queue).or_default();
+            (cursor.bytes, cursor.used_ms) = (share.bytes, now_ms);
+        }
+        true
+    }
+
+    /// Whether the reader of a queue is at most a few such parts away. One that is not known yet gets a chance.
+    fn is_wanted(&self, Share { queue, offsets, .. }: &Share) -> bool {
+        let reach = (offsets.end - offsets.start).saturating_mul(PIECES_CACHED.cast_signed());
+        match self.0.get(queue).map_or(Reader::Unknown, |cursor| cursor.reader) {
+            Reader::Unknown => true,
+            Reader::None => false,
+            Reader::At(offset) => {
+                (offsets.start.saturating_sub(reach)..offsets.end).contains(&offset)
+            }
+        }
+    }
+
+    pub(crate) fn expire(&mut self, now_ms: i64) {
+        self.0.retain(|_, cursor| now_ms.saturating_sub(cursor.used_ms) < KEPT_MS);
+    }
+}

@@ -1,0 +1,103 @@
+//! Which blocks of an object one request reads.
+
+use std::ops::Range;
+
+use crate::tier::object::{Block, Index, Run};
+
+/// Blocks that lie one behind the other, of one queue or of neighbours in a topic.
+#[derive(Debug)]
+pub(crate) struct Piece<'a> {
+    pub(crate) parts: Vec<Part<'a>>,
+}
+
+/// Some blocks of a run.
+#[derive(Debug)]
+pub(crate) struct Part<'a> {
+    pub(crate) run: &'a Run,
+    pub(crate) blocks: Range<usize>,
+}
+
+impl<'a> Piece<'a> {
+    /// All blocks of these runs.
+    pub(crate) fn whole(runs: &'a [Run]) -> Self {
+        Piece { parts: runs.iter().map(|run| Part { run, blocks: 0..run.blocks.len() }).collect() }
+    }
+
+    /// About `window` bytes of one run, from an offset on.
+    pub(crate) fn of_queue(run: &'a Run, offset: i64, window: u64) -> Self {
+        let first = block_of(run, offset);
+        let mut end = run.blocks.len();
+        // A small rest is not worth a request of its own.
+        if bytes(&run.blocks[first..]) > window + window / 4 {
+            let mut taken = 0;
+            let more = run.blocks[first..].iter().take_while(|block| {
+                let fits = taken == 0 || taken + u64::from(block.bytes) <= window;
+                taken += u64::from(block.bytes);
+                fits
+            });
+            end = first + more.count();
+        }
+        Piece { parts: vec![Part { run, blocks: first..end }] }
+    }
+
+    /// Cuts the topic of a run into as few equal pieces as `bytes_max` allows, and returns the one with this offset.
+    /// The readers of all its queues cut alike, so they ask for the same pieces.
+    pub(crate) fn of_topic(index: &'a Index, run: &Run, offset: i64, bytes_max: u64) -> Self {
+        let runs = &index.runs[index.of_topic(&run.topic)];
+        let total: u64 = runs.iter().map(Run::bytes).sum();
+        let size = total.div_ceil(total.div_ceil(bytes_max).max(1)).max(1);
+        let start = u64::from(runs.first().map_or(0, |first| first.start));
+        let at = u64::from(run.start) + bytes(&run.blocks[..block_of(run, offset)]);
+        let from = start + (at - start) / size * size;
+        let parts = runs.iter().map(|run| {
+            let blocks_before = |end: u64| {
+                let mut at = u64::from(run.start);
+                let begins_before = |block: &&Block| {
+                    at += u64::from(block.bytes);
+                    at - u64::from(block.bytes) < end
+                };
+                run.blocks.iter().take_while(begins_before).count()
+            };
+            Part { run, blocks: blocks_before(from)..blocks_before(from + size) }
+        });
+        Piece { parts: parts.filter(|part| !part.blocks.is_empty()).collect() }
+    }
+
+    /// Where it lies in the object.
+    pub(crate) fn range(&self) -> Range<u64> {
+        let start = self.parts.first().map_or(0, |Part { run, blocks }| {
+            u64::from(run.start) + bytes(&run.blocks[..blocks.start])
+        });
+        start..start + self.parts.iter().map(Part::bytes).sum::<u64>()
+    }
+
+    /// Whether these are its bytes, by the checksums of the blocks.
+    pub(crate) fn is_intact(&self, mut rest: &[u8]) -> bool {
+        let mut blocks = self.parts.iter().flat_map(|part| &part.run.blocks[part.blocks.clone()]);
+        blocks.all(|block| {
+            rest.split_off(..block.bytes as usize)
+                .is_some_and(|it| crc32fast::hash(it) == block.crc)
+        })
+    }
+}
+
+impl Part<'_> {
+    pub(crate) fn bytes(&self) -> u64 {
+        bytes(&self.run.blocks[self.blocks.clone()])
+    }
+
+    /// Empty for records that belong to no queue.
+    pub(crate) fn offsets(&self) -> Range<i64> {
+        let Run { first, end, blocks, .. } = self.run;
+        let offset = |block: usize| blocks.get(block).map_or(*end, |block| block.offset);
+        if end > first { offset(self.blocks.start)..offset(self.blocks.end) } else { 0..0 }
+    }
+}
+
+fn block_of(run: &Run, offset: i64) -> usize {
+    run.blocks.partition_point(|block| block.offset <= offset).saturating_sub(1)
+}
+
+fn bytes(blocks: &[Block]) -> u64 {
+    blocks.iter().map(|block| u64::from(block.bytes)).sum()
+}
