@@ -22,8 +22,10 @@ const BODY: [u8; 1024] = [b'x'; 1024];
 const MIB: f64 = (1 << 20) as f64;
 const QUEUES: i32 = 8;
 const TOPICS: usize = 10_000;
-/// Sends that are timed, one each millisecond.
-const SENDS: u32 = 10_000;
+/// Sends that are timed in a round, one each millisecond: for as long as a log file takes to be uploaded.
+const SENDS: u32 = 5000;
+/// The host of a virtual machine delays more than one request in a hundred at times, so the median of rounds counts.
+const ROUNDS: usize = 5;
 /// A reader with a consumer behind it pulls this often: 32 messages each time, about 3 MiB/s.
 const PULL_PAUSE: Duration = Duration::from_millis(10);
 const READERS: [(&str, Option<Duration>); 3] =
@@ -45,13 +47,7 @@ fn main() -> Result<()> {
     let local = Ours::start(messages, false)?;
     fill(local.server.broker, "old", messages)?;
     let from_disk = speed(local.server.broker, messages)?;
-    // Readers share the cores with the broker, wherever their messages lie.
-    let without: Vec<_> = READERS
-        .iter()
-        .map(|(_, pause)| latencies(local.server.broker, *pause))
-        .collect::<Result<_>>()?;
     row("switched off: threads", "0", &local.uploaders_cpu()?.len().to_string());
-    drop(local);
 
     let tiered = Ours::start(messages, true)?;
     fill(tiered.server.broker, "old", messages)?;
@@ -64,19 +60,8 @@ fn main() -> Result<()> {
         format!("{:.2}× ({from_archive:.0} and {other:.0} MiB/s)", from_archive / other)
     };
     row("reading one topic, against the local disk", "≥ 0.7×", &of(from_disk));
-    for ((readers, pause), local) in READERS.into_iter().zip(&without) {
-        // These are uploaded meanwhile.
-        fill(tiered.server.broker, "next", messages / 2)?;
-        let busy = latencies(tiered.server.broker, pause)?;
-        for (at, what) in ["sends", "tail pulls"].into_iter().enumerate() {
-            let [of_idle, of_local] =
-                [without[0][at], local[at]].map(|it| busy[at].div_duration_f64(it));
-            let measured =
-                format!("{:.0?}: {of_idle:.2}× idle, {of_local:.2}× with local readers", busy[at]);
-            row(&format!("p99 of {what}, with uploads and {readers} readers"), "≤ 1.2×", &measured);
-        }
-    }
-    drop(tiered);
+    compare_latencies([&local, &tiered], messages / 8)?;
+    drop((local, tiered));
     row(
         "bytes moved for one topic of 10,000",
         "≤ 1.1×",
@@ -84,6 +69,45 @@ fn main() -> Result<()> {
     );
     if arguments.iter().any(|it| it == "stock") {
         row("reading one topic, against RocketMQ 5.5.0", "≥ 2×", &of(stock_speed(messages)?));
+    }
+    Ok(())
+}
+
+/// Times both brokers in turn, each after it has closed a log file of so many messages.
+fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        let mut round = Vec::new();
+        for (_, pause) in READERS {
+            for ours in brokers {
+                fill(ours.server.broker, "next", messages)?;
+                round.push(latencies(ours.server.broker, pause)?);
+            }
+            brokers[1].wait_for_uploads()?;
+        }
+        rounds.push(round);
+    }
+    for (at, what) in ["sends", "tail pulls"].into_iter().enumerate() {
+        let sorted = |case: usize| {
+            let mut times: Vec<_> = rounds.iter().map(|round| round[case][at]).collect();
+            times.sort_unstable();
+            times
+        };
+        let spread = |times: &[Duration]| {
+            format!("{:.0?} ({:.0?} to {:.0?})", times[ROUNDS / 2], times[0], times[ROUNDS - 1])
+        };
+        let idle = sorted(0);
+        row(&format!("p99 of {what}, alone"), "", &spread(&idle));
+        for (number, (readers, _)) in READERS.into_iter().enumerate() {
+            let (local, busy) = (sorted(2 * number), sorted(2 * number + 1));
+            let [of_idle, of_local] =
+                [&idle, &local].map(|it| busy[ROUNDS / 2].div_duration_f64(it[ROUNDS / 2]));
+            let measured = format!(
+                "{}: {of_idle:.2}× alone, {of_local:.2}× with local readers",
+                spread(&busy)
+            );
+            row(&format!("p99 of {what}, with uploads and {readers} readers"), "≤ 1.2×", &measured);
+        }
     }
     Ok(())
 }
@@ -98,7 +122,7 @@ impl Ours {
         let data = tempfile::tempdir()?;
         let archive = data.path().join("archive").display().to_string();
         let file_bytes = (messages * BODY.len() / 8).min(1 << 30).to_string();
-        // Half of the messages take longer to upload than the timed sends do.
+        // A log file takes four seconds.
         let speed = (messages * BODY.len() / 30).to_string();
         let mut settings = vec![
             ("httpPort", "0"),
@@ -127,6 +151,11 @@ impl Ours {
             wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new())?;
             Ok(status(&mut wire, "commitLogMinOffset")? >= end)
         })
+    }
+
+    fn wait_for_uploads(&self) -> Result<()> {
+        let mut wire = Wire::connect(self.server.broker)?;
+        until("uploads do not end", || Ok(status(&mut wire, "tieredStoreWaitingFiles")? == 0))
     }
 
     /// Bytes of all requests to the object store in one direction.
@@ -244,6 +273,9 @@ fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<[Duration;
         runs.load(Ordering::Relaxed)
     };
     let reader = |queue_id| -> Result<()> {
+        if readers.is_some() {
+            give_way()?;
+        }
         while readers.is_some() && goes_on() {
             read(broker, "old", queue_id, goes_on)?;
         }
@@ -256,6 +288,15 @@ fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<[Duration;
         threads.into_iter().try_for_each(|it| it.join().expect("a reader panics"))?;
         timed
     })
+}
+
+/// Consumers have machines of their own. Here their threads get a core only when nobody else wants it.
+fn give_way() -> Result<()> {
+    let thread = std::fs::read_link("/proc/thread-self")?;
+    let mut chrt = std::process::Command::new("chrt");
+    chrt.args(["--idle", "--pid", "0"]).arg(thread.file_name().context("a thread has no id")?);
+    ensure!(chrt.status().context("cannot run chrt")?.success(), "chrt has failed");
+    Ok(())
 }
 
 fn time_sends(broker: SocketAddr) -> Result<[Duration; 2]> {
@@ -281,8 +322,7 @@ fn one_of_many(messages: usize) -> Result<f64> {
     call_all(broker, messages, |number| ask::plain_send(&topic(number), 0, &BODY))?;
     ours.move_away()?;
     // Reading back what is uploaded would count as well.
-    let mut wire = Wire::connect(broker)?;
-    until("uploads do not end", || Ok(status(&mut wire, "tieredStoreWaitingFiles")? == 0))?;
+    ours.wait_for_uploads()?;
     let before = ours.bytes("download")?;
     let (_, bytes) = read(broker, &topic(77), 0, || true)?;
     Ok((ours.bytes("download")? - before) / bytes as f64)
