@@ -3,6 +3,8 @@
 pub mod atomic_file;
 mod descriptors;
 mod memory;
+mod priority;
 
 pub use descriptors::descriptors_max;
 pub use memory::memory_bytes;
+pub use priority::run_in_background;

@@ -35,8 +35,7 @@ impl Core {
     /// The thread of the object store.
     pub(crate) fn run_tier(&self) {
         let Some(tier) = &self.tier else { return };
-        // What clients wait for comes first. Where that is not allowed, it is only slower.
-        let _ = rustix::process::nice(10);
+        machine::run_in_background();
         let mut uploader = Uploader::new();
         loop {
             let wait = match self.tier_step(tier, &mut uploader) {
