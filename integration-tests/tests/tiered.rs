@@ -477,3 +477,42 @@ fn each_popped_message_counts_once_as_read_from_the_archive() {
         Some(100.0)
     );
 }
+
+#[test]
+fn pulls_and_pops_get_each_message_once_and_in_order_while_files_move() {
+    let data = tempfile::tempdir().unwrap();
+    let settings = [("flushDiskType", "ASYNC_FLUSH"), ("tieredStoreMaxBytesPerSecond", "1000000")];
+    let server = start_with(data.path(), &settings);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    send(&mut wire, 0..2 * MESSAGES);
+    let mut admin = Wire::connect(server.broker).unwrap();
+    std::thread::scope(|scope| {
+        let mover = scope.spawn(|| {
+            let log = data.path().join("data/store/commitlog");
+            until("log files stay", || {
+                admin.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+                std::fs::read_dir(&log).unwrap().count() <= 2
+            });
+        });
+        for round in 0.. {
+            let is_last = mover.is_finished();
+            assert!(pulled(&mut wire, 0).into_iter().eq((0..2 * MESSAGES).map(|it| (it, it))));
+            let plain = PopMessage::plain(format!("poppers-{round}"), TOPIC);
+            let pop =
+                PopMessage { max_msg_nums: 32, init_mode: 0, invisible_time: 3_600_000, ..plain };
+            let mut next = 0;
+            while next < 2 * MESSAGES {
+                let records = wire.ask(&pop).unwrap().1;
+                let mut rest = &records[..];
+                while let Ok((record, size)) = Record::decode(rest) {
+                    assert_eq!(record.body, body(next));
+                    (rest, next) = (&rest[size..], next + 1);
+                }
+            }
+            if is_last {
+                break;
+            }
+        }
+    });
+}
