@@ -88,7 +88,14 @@ impl Core {
         let remote = &tier.settings.remote;
         while let Some(at) = uploader.waste.iter().position(|waste| is_due(waste, now_ms)) {
             let (name, _) = &uploader.waste[at];
-            remote.delete(name)?;
+            if let Err(error) = remote.delete(name) {
+                // Uploads have to go on where nothing may be deleted.
+                uploader
+                    .waste
+                    .iter_mut()
+                    .for_each(|(_, since_ms)| *since_ms = now_ms.max(*since_ms));
+                return Err(error.into());
+            }
             debug!(object = name, "deleted an object");
             uploader.waste.remove(at);
         }

@@ -399,6 +399,7 @@ struct Faulty {
     flips_first: bool,
     uploads: AtomicU64,
     lists: AtomicU64,
+    refuses_deletes: bool,
     seen: Mutex<Vec<&'static str>>,
 }
 
@@ -412,6 +413,7 @@ impl Faulty {
             flips_first: false,
             uploads: AtomicU64::new(0),
             lists: AtomicU64::new(0),
+            refuses_deletes: false,
             seen: Mutex::default(),
         }
     }
@@ -494,6 +496,9 @@ impl Remote for Faulty {
 
     fn delete(&self, name: &str) -> Result<(), RemoteError> {
         self.before()?;
+        if self.refuses_deletes {
+            return Err(RemoteError::Failed("403 Access Denied".into()));
+        }
         self.inner.delete(name)
     }
 

@@ -101,3 +101,20 @@ fn a_light_queue_that_was_made_again_within_one_object_keeps_its_new_messages() 
     within_a_day(&store, &hands, remote.path(), "smallsmall", || ());
     assert_eq!(bodies(&store, "%LMQ%again", 0, 0), ["new"]);
 }
+
+#[test]
+fn uploads_go_on_where_nothing_may_be_deleted() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let faulty =
+        Faulty { refuses_deletes: true, flips_first: true, ..Faulty::new(remote.path(), 0, 0) };
+    let (hands, tier) = (Hands::new(), Some(Settings::new(Arc::new(faulty), Arc::new(Alone))));
+    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    for round in 0..3 {
+        // The spoilt upload of the round before is due for deletion.
+        hands.set(NOW + round * 2 * HOUR_MS);
+        for _ in 0..2 {
+            send(&store, "t", 0, &[0; 40_000]);
+        }
+        upload(&store);
+    }
+}
