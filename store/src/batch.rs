@@ -208,7 +208,7 @@ impl Batch {
         let inner_base = (message.sys_flag & sys_flag::INNER_BATCH != 0)
             .then(|| inner_base(stored_properties))
             .flatten()
-            .map_or(0, |place| size - properties_length + place);
+            .map_or(0, |at| size - properties_length + at);
         let keys = self.keys.len();
         let meaning = core.meaning(topic, message.sys_flag, stored_properties, &mut self.keys);
         if meaning.lights.is_some() && lights.is_none() {

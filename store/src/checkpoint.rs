@@ -118,8 +118,8 @@ impl Core {
             part
         });
         file.append(keys.chain([frame]))?;
-        changes.into_iter().for_each(|change| self.settle(change));
-        self.settle_keys(run);
+        changes.into_iter().for_each(|change| self.apply_change(change));
+        self.apply_keys(run);
         Ok(())
     }
 
@@ -191,7 +191,7 @@ impl Core {
         Ok(change)
     }
 
-    fn settle(&self, change: Change) {
+    fn apply_change(&self, change: Change) {
         let queue = self.queues.queue(change.queue);
         let mut state = queue.state.lock();
         if state.life != change.life {
@@ -235,7 +235,7 @@ impl Core {
         Ok((Some(run), 0..0))
     }
 
-    fn settle_keys(&self, run: Option<RunInfo>) {
+    fn apply_keys(&self, run: Option<RunInfo>) {
         match run {
             Some(run) if self.keys.attach(run) => self.keys.have_left(),
             Some(_) => self.keys.take_back(),
@@ -437,7 +437,7 @@ mod tests {
             scope.spawn(|| {
                 // A disk that takes no time.
                 while !stop.load(Ordering::Relaxed) {
-                    store.core.durable.settle(store.appended_position());
+                    store.core.durable.advance_to(store.appended_position());
                 }
             });
             let missed = (0..25).map(|_| {

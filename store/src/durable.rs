@@ -159,7 +159,7 @@ impl Durable {
             return Poll::Ready(outcome);
         }
         let mut waiters = self.waiters.lock();
-        // Looked at again under the lock: what settles later finds us in the list.
+        // Looked at again under the lock: what becomes durable later finds us in the list.
         if let Some(outcome) = self.outcome(position) {
             return Poll::Ready(outcome);
         }
@@ -205,7 +205,7 @@ impl Durable {
         self.recent_flush_ns.store(recent - recent / 8 + ns / 8, Ordering::Relaxed);
     }
 
-    pub(crate) fn settle(&self, position: u64) {
+    pub(crate) fn advance_to(&self, position: u64) {
         self.position.fetch_max(position, Ordering::AcqRel);
         let done = {
             let mut waiters = self.waiters.lock();
@@ -260,10 +260,10 @@ mod tests {
             waiters.by_position.insert((position, id), Waker::noop().clone());
         }
         drop(waiters);
-        durable.settle(150);
+        durable.advance_to(150);
         let left: Vec<_> = durable.waiters.lock().by_position.keys().copied().collect();
         assert_eq!((left, durable.position()), (vec![(200, 3)], 150));
-        durable.settle(140);
+        durable.advance_to(140);
         assert_eq!(durable.position(), 150, "what is durable stays durable");
     }
 }

@@ -100,7 +100,7 @@ impl Core {
             info!("there is room again, and the log is durable");
         }
         self.durable.took(self.config.clock.ticks_ns().saturating_sub(started));
-        self.durable.settle(to);
+        self.durable.advance_to(to);
         true
     }
 

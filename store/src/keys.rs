@@ -88,8 +88,8 @@ impl RunInfo {
     pub(crate) fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         let words = [self.number, self.items, self.min_seconds, self.max_seconds];
-        for (place, word) in bytes.as_chunks_mut::<4>().0.iter_mut().zip(words) {
-            *place = word.to_be_bytes();
+        for (slot, word) in bytes.as_chunks_mut::<4>().0.iter_mut().zip(words) {
+            *slot = word.to_be_bytes();
         }
         bytes[16..].copy_from_slice(&self.end.to_be_bytes());
         bytes
