@@ -1,5 +1,5 @@
 //! Measures tiered storage over a directory on real brokers: ours, and beside it RocketMQ's if wanted.
-//! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock]`
+//! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock] [no-latency]`
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -46,7 +46,6 @@ fn main() -> Result<()> {
     row("---", "---", "---");
     let local = Ours::start(messages, false)?;
     fill(local.server.broker, "old", messages)?;
-    let from_disk = speed(local.server.broker, messages)?;
     row("switched off: threads", "0", &local.uploaders_cpu()?.len().to_string());
 
     let tiered = Ours::start(messages, true)?;
@@ -55,12 +54,14 @@ fn main() -> Result<()> {
     let gib = tiered.bytes("upload")? / MIB / 1024.0;
     let cpu = tiered.uploaders_cpu()?.iter().sum::<f64>() / gib;
     row("CPU of moving 1 GiB, read back included", "≤ 2.5 s", &format!("{cpu:.2} s"));
-    let from_archive = speed(tiered.server.broker, messages)?;
+    let [from_disk, from_archive] = speeds([local.server.broker, tiered.server.broker], messages)?;
     let of = |other: f64| {
         format!("{:.2}× ({from_archive:.0} and {other:.0} MiB/s)", from_archive / other)
     };
     row("reading one topic, against the local disk", "≥ 0.7×", &of(from_disk));
-    compare_latencies([&local, &tiered], messages / 8)?;
+    if !arguments.iter().any(|it| it == "no-latency") {
+        compare_latencies([&local, &tiered], messages / 8)?;
+    }
     drop((local, tiered));
     row(
         "bytes moved for one topic of 10,000",
@@ -251,9 +252,9 @@ fn read(
     Ok((next as usize, bytes))
 }
 
-/// MiB a second of one reader, in the better of two passes.
-fn speed(broker: SocketAddr, messages: usize) -> Result<f64> {
-    let pass = || {
+/// MiB a second of one reader of each broker, in the best of three passes in turn.
+fn speeds<const N: usize>(brokers: [SocketAddr; N], messages: usize) -> Result<[f64; N]> {
+    let pass = |broker| -> Result<f64> {
         let (started, mut bytes) = (clock::instant(), 0);
         for queue_id in 0..QUEUES {
             let (found, more) = read(broker, "old", queue_id, || true)?;
@@ -262,7 +263,13 @@ fn speed(broker: SocketAddr, messages: usize) -> Result<f64> {
         }
         Ok(bytes as f64 / MIB / started.elapsed().as_secs_f64())
     };
-    Ok(pass()?.max(pass()?))
+    let mut best = [0.0; N];
+    for _ in 0..3 {
+        for (best, broker) in best.iter_mut().zip(brokers) {
+            *best = pass(broker)?.max(*best);
+        }
+    }
+    Ok(best)
 }
 
 /// The 99th percentile of sends and of pulls of the message just sent; beside readers that pause so long.
@@ -345,7 +352,7 @@ fn stock_speed(messages: usize) -> Result<f64> {
     fill(broker, "old", messages)?;
     let sent = status(&mut Wire::connect(broker)?, "commitLogMaxOffset")?;
     until("the stock broker does not upload", || Ok(bytes_below(&archive) >= sent))?;
-    speed(broker, messages)
+    Ok(speeds([broker], messages)?[0])
 }
 
 fn bytes_below(path: &Path) -> u64 {
