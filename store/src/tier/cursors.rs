@@ -38,6 +38,7 @@ pub(crate) struct Share {
     pub(crate) queue: QueueRef,
     pub(crate) offsets: Range<i64>,
     pub(crate) bytes: u64,
+    pub(crate) is_cached: bool,
 }
 
 impl Cursors {
@@ -54,20 +55,28 @@ impl Cursors {
         }
     }
 
-    /// Takes memory for a request, if three quarters of it will be read soon and the cache can keep it until then
-    /// beside the pieces of other readers.
+    /// Which of these neighbours one request is to bring: all, if three quarters of the bytes will be read soon, else
+    /// those next to the reader's own that will. None if that is no gain, or if the cache cannot keep them beside the
+    /// pieces of other readers.
     pub(crate) fn reserve(
         &mut self,
-        own: QueueRef,
         shares: &[Share],
+        own: usize,
         settings: &Settings,
         now_ms: i64,
-    ) -> bool {
-        let bytes: u64 = shares.iter().map(|share| share.bytes).sum();
-        let wanted = shares.iter().filter(|share| share.queue == own || self.is_wanted(share));
-        if wanted.map(|share| share.bytes).sum::<u64>() < bytes - bytes / 4 {
-            return false;
+    ) -> Option<Range<usize>> {
+        let mut wanted: Vec<bool> = shares.iter().map(|share| self.is_wanted(share)).collect();
+        wanted[own] = true;
+        let unwanted = shares.iter().zip(&wanted).filter(|(_, is_wanted)| !**is_wanted);
+        let mut chosen = 0..shares.len();
+        if unwanted.map(|(share, _)| share.bytes).sum::<u64>() > bytes(shares) / 4 {
+            let before = wanted[..own].iter().rev().take_while(|it| **it).count();
+            chosen = own - before..own + wanted[own..].iter().take_while(|it| **it).count();
+            if chosen.len() == 1 {
+                return None;
+            }
         }
+        let shares = &shares[chosen.clone()];
         let queues: HashSet<_> = shares.iter().map(|share| share.queue).collect();
         let others = self.0.iter().filter(|(queue, cursor)| {
             now_ms.saturating_sub(cursor.used_ms) <= settings.cache_expiry_ms
@@ -75,18 +84,21 @@ impl Cursors {
                 && !queues.contains(queue)
         });
         let others: u64 = others.map(|(_, cursor)| cursor.bytes).sum();
-        if (others + bytes) * PIECES_CACHED > settings.cache_bytes {
-            return false;
+        if (others + bytes(shares)) * PIECES_CACHED > settings.cache_bytes {
+            return None;
         }
         for share in shares {
             let cursor = self.0.entry(share.queue).or_default();
             (cursor.bytes, cursor.used_ms) = (share.bytes, now_ms);
         }
-        true
+        Some(chosen)
     }
 
     /// Whether the reader of a queue is at most a few such parts away. One that is not known yet gets a chance.
-    fn is_wanted(&self, Share { queue, offsets, .. }: &Share) -> bool {
+    fn is_wanted(&self, Share { queue, offsets, is_cached, .. }: &Share) -> bool {
+        if *is_cached {
+            return false;
+        }
         let reach = (offsets.end - offsets.start).saturating_mul(PIECES_CACHED.cast_signed());
         match self.0.get(queue).map_or(Reader::Unknown, |cursor| cursor.reader) {
             Reader::Unknown => true,
@@ -100,4 +112,8 @@ impl Cursors {
     pub(crate) fn expire(&mut self, now_ms: i64) {
         self.0.retain(|_, cursor| now_ms.saturating_sub(cursor.used_ms) < KEPT_MS);
     }
+}
+
+fn bytes(shares: &[Share]) -> u64 {
+    shares.iter().map(|share| share.bytes).sum()
 }

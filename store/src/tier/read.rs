@@ -175,7 +175,7 @@ impl Core {
         } else if runs.iter().map(Run::bytes).sum::<u64>() <= WHOLE_TOPIC_BYTES {
             Piece::whole(runs)
         } else {
-            let shared = || self.shared_piece(tier, queue_ref, &index, run, offset);
+            let shared = || self.shared_piece(tier, &index, run, offset);
             let shared = (purpose == Purpose::Consume).then(shared).flatten();
             shared.unwrap_or_else(|| Piece::of_queue(run, offset, window))
         };
@@ -260,7 +260,6 @@ impl Core {
     fn shared_piece<'a>(
         &self,
         tier: &Tier,
-        queue_ref: QueueRef,
         index: &'a Index,
         run: &Run,
         offset: i64,
@@ -269,15 +268,18 @@ impl Core {
         if bytes_max <= WHOLE_TOPIC_BYTES {
             return None;
         }
-        let piece = Piece::of_topic(index, run, offset, bytes_max);
-        let shares = piece.parts.iter().filter_map(|part| {
-            let queue = self.queues.find(&run.topic, part.run.queue_id)?;
-            Some(Share { queue, offsets: part.offsets(), bytes: part.bytes() })
+        let mut piece = Piece::of_topic(index, run, offset, bytes_max);
+        let own = piece.parts.iter().position(|part| std::ptr::eq(part.run, run))?;
+        let queues = piece.parts.iter().map(|part| self.queues.find(&run.topic, part.run.queue_id));
+        let queues: Vec<_> = queues.collect::<Option<_>>()?;
+        let mut chunks = tier.chunks.lock();
+        let shares = piece.parts.iter().zip(queues).map(|(part, queue)| {
+            let is_cached = chunks.by_offset.contains_key(&(queue, part.offsets().start));
+            Share { queue, offsets: part.offsets(), bytes: part.bytes(), is_cached }
         });
         let (shares, now_ms) = (Vec::from_iter(shares), self.config.clock.now_ms());
-        let is_worth =
-            tier.chunks.lock().cursors.reserve(queue_ref, &shares, &tier.settings, now_ms);
-        is_worth.then_some(piece)
+        let chosen = chunks.cursors.reserve(&shares, own, &tier.settings, now_ms)?;
+        Some(Piece { parts: piece.parts.drain(chosen).collect() })
     }
 
     fn load_piece(

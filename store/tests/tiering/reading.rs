@@ -195,7 +195,7 @@ fn topic_in_a_cloud(root: &Path, remote: &Path, queues: i32) -> (Arc<Store>, Vec
     (store, ends)
 }
 
-/// Pulls from the first queues in turn, as a consumer does, up to these offsets; the bytes.
+/// Pulls from the queues in turn, as a consumer does, up to these offsets; the bytes.
 fn consume(store: &Store, ends: &[i64]) -> u64 {
     let (mut offsets, mut bytes) = (vec![0; ends.len()], 0);
     while offsets != ends {
@@ -225,6 +225,21 @@ fn the_queues_of_a_large_topic_share_requests() {
         assert!(requests <= 4 + 3 * 2 * 11 / 10, "{queues}: {requests}");
         assert!(bytes <= read * 11 / 10, "{queues}: {bytes} for {read}");
     }
+}
+
+#[test]
+fn consumers_that_are_far_apart_share_requests_among_their_own_queues() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (store, ends) = topic_in_a_cloud(dir.path(), remote.path(), 64);
+    let mut read = 0;
+    let (requests, bytes) = cost(&store, || {
+        for consumer in 0..4 {
+            let own = ends.iter().enumerate().map(|(id, end)| end * i64::from(id / 16 == consumer));
+            read += consume(&store, &Vec::from_iter(own));
+        }
+    });
+    assert!(requests <= 4 * 3 * 2, "{requests}");
+    assert!(bytes <= read * 11 / 10, "{bytes} for {read}");
 }
 
 #[test]
