@@ -15,6 +15,7 @@ use integration_tests::scrape;
 use integration_tests::wire::Wire;
 use protocol::body::ConsumeStats;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
+use protocol::header::pop::PopMessage;
 use protocol::header::send::Send;
 use protocol::header::stats::GetConsumeStats;
 use protocol::json;
@@ -180,14 +181,28 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert_eq!(found, all[..found.len()]);
     // Queues go on further up, and nobody has to consume what lies between.
     assert_eq!(lags(&server, &mut wire, "idle"), (Some(0.0), 0));
-    assert_eq!(lags(&server, &mut wire, "late").0, Some((kept - 100) as f64));
+    assert_eq!(lags(&server, &mut wire, "late"), (Some((kept - 100) as f64), kept - 100));
     send(&mut wire, 1000..1010);
+    assert_eq!(lags(&server, &mut wire, "late").1, kept - 90);
+    a_new_group_gets_the_first_message_of_a_new_topic(&mut wire);
     let max = GetMaxOffset { topic: TOPIC.to_owned(), queue_id: 0, committed: true };
     assert!(wire.ask(&max).unwrap().0.offset > MESSAGES + 10, "no offset is given twice");
     let new: Vec<_> = pulled(&mut wire, MESSAGES).into_iter().map(|(_, number)| number).collect();
     assert_eq!(new, (1000..1010).collect::<Vec<_>>());
     drop(server);
     an_idle_group_has_no_lag_when_the_archive_expires(data.path());
+}
+
+/// Although it has a high offset after a restore.
+fn a_new_group_gets_the_first_message_of_a_new_topic(wire: &mut Wire) {
+    wire.ask(&ask::topic("young", 1)).unwrap();
+    let offset = ask::send_one(wire, "young", 0).unwrap().queue_offset;
+    assert!(offset > MESSAGES);
+    let consumed = ("new".to_owned(), "young".to_owned(), 0);
+    let start = wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset;
+    let reply = wire.call(ask::request(&ask::pull(&consumed, start))).unwrap();
+    assert_eq!(reply.code, ReplyCode::PullRetryImmediately.to_wire());
+    assert_eq!(reply.fields.get("nextBeginOffset").unwrap(), offset.to_string());
 }
 
 fn lose_the_disk_and_restore(data: &Path) {
@@ -438,4 +453,66 @@ fn sends_that_come_together_may_be_more_than_a_log_file_takes() {
         let reply = wire.receive().unwrap();
         assert_eq!(reply.code, 0, "{reply:?}");
     }
+}
+
+#[test]
+fn each_popped_message_counts_once_as_read_from_the_archive() {
+    let data = tempfile::tempdir().unwrap();
+    let server = start(data.path());
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    send(&mut wire, 0..MESSAGES);
+    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    let plain = PopMessage::plain("poppers", TOPIC);
+    let pop = PopMessage { max_msg_nums: 10, init_mode: 0, invisible_time: 3_600_000, ..plain };
+    for _ in 0..10 {
+        wire.ask(&pop).unwrap();
+    }
+    let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).unwrap();
+    let status: serde_json::Value = serde_json::from_slice(&status).unwrap();
+    assert_eq!(status["table"]["tieredStoreMessagesOut"], "100");
+    let metrics = scrape::get(scrape::port(&server.process).unwrap(), "/metrics").unwrap();
+    assert_eq!(
+        scrape::value(&metrics, &["rocketmq_tiered_store_messages_out_total{"]),
+        Some(100.0)
+    );
+}
+
+#[test]
+fn pulls_and_pops_get_each_message_once_and_in_order_while_files_move() {
+    let data = tempfile::tempdir().unwrap();
+    let settings = [("flushDiskType", "ASYNC_FLUSH"), ("tieredStoreMaxBytesPerSecond", "1000000")];
+    let server = start_with(data.path(), &settings);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    send(&mut wire, 0..2 * MESSAGES);
+    let mut admin = Wire::connect(server.broker).unwrap();
+    std::thread::scope(|scope| {
+        let mover = scope.spawn(|| {
+            let log = data.path().join("data/store/commitlog");
+            until("log files stay", || {
+                admin.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+                std::fs::read_dir(&log).unwrap().count() <= 2
+            });
+        });
+        for round in 0.. {
+            let is_last = mover.is_finished();
+            assert!(pulled(&mut wire, 0).into_iter().eq((0..2 * MESSAGES).map(|it| (it, it))));
+            let plain = PopMessage::plain(format!("poppers-{round}"), TOPIC);
+            let pop =
+                PopMessage { max_msg_nums: 32, init_mode: 0, invisible_time: 3_600_000, ..plain };
+            let mut next = 0;
+            while next < 2 * MESSAGES {
+                let records = wire.ask(&pop).unwrap().1;
+                let mut rest = &records[..];
+                while let Ok((record, size)) = Record::decode(rest) {
+                    assert_eq!(record.body, body(next));
+                    (rest, next) = (&rest[size..], next + 1);
+                }
+            }
+            if is_last {
+                break;
+            }
+        }
+    });
 }

@@ -2,7 +2,9 @@
 
 pub(crate) mod cache;
 pub(crate) mod catalog;
+pub(crate) mod cleanup;
 pub(crate) mod copies;
+pub(crate) mod cursors;
 pub(crate) mod damaged;
 pub(crate) mod ends;
 pub(crate) mod figures;
@@ -12,14 +14,18 @@ pub(crate) mod light;
 pub(crate) mod manifest;
 pub(crate) mod object;
 pub(crate) mod parallel;
+pub(crate) mod piece;
 pub(crate) mod read;
 pub(crate) mod remote;
 pub(crate) mod restore;
+pub(crate) mod restored;
 pub(crate) mod settings;
 pub(crate) mod state;
+pub(crate) mod steps;
 pub(crate) mod table;
 pub(crate) mod takeover;
 pub(crate) mod upload;
+pub(crate) mod writer;
 
 pub use figures::{Figures, QueueFigures};
 pub use remote::{Directory, Listed, PIECE_BYTES, Remote, RemoteError, Upload, folder_name};

@@ -13,7 +13,7 @@ use crate::tier::state::Counts;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Where it is.
-    pub place: String,
+    pub location: String,
     /// Everything before this position of the log was uploaded and verified.
     pub end: u64,
     /// Closed log files that wait for it, and when the newest message of the oldest was stored.
@@ -25,7 +25,6 @@ pub struct Figures {
     pub uploaded_bytes: u64,
     pub downloads: u64,
     pub downloaded_bytes: u64,
-    pub messages_out: u64,
     pub cache_bytes: u64,
     pub cache_chunks: u64,
     pub cache_messages: u64,
@@ -65,9 +64,9 @@ impl Store {
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let Counts { uploaded_files, uploaded_bytes, downloads, downloaded_bytes, .. } =
             &tier.counts;
-        let Counts { messages_out, cache_reads, cache_hits, failures, .. } = &tier.counts;
+        let Counts { cache_reads, cache_hits, failures, .. } = &tier.counts;
         Some(Figures {
-            place: tier.settings.remote.place(),
+            location: tier.settings.remote.location(),
             end,
             waiting_files: waiting.clone().count() as u64,
             waiting_bytes: waiting.map(|segment| segment.bytes).sum(),
@@ -77,7 +76,6 @@ impl Store {
             uploaded_bytes: count(uploaded_bytes),
             downloads: count(downloads),
             downloaded_bytes: count(downloaded_bytes),
-            messages_out: count(messages_out),
             cache_bytes,
             cache_chunks,
             cache_messages,
@@ -123,11 +121,12 @@ impl Core {
         if files == 0 {
             return None;
         }
-        let place = tier.settings.remote.place();
+        let location = tier.settings.remote.location();
         let why = tier.trouble.lock().as_ref().map(|trouble| trouble.why.clone());
         let why = why.map_or(String::new(), |why| format!(", which fails: {why}"));
         Some(
-            format!("; {files} log files wait to be moved to the object store {place}{why}").into(),
+            format!("; {files} log files wait to be moved to the object store {location}{why}")
+                .into(),
         )
     }
 }

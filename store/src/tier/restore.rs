@@ -9,12 +9,12 @@ use bytes::Bytes;
 use protocol::light;
 use protocol::record::OVERHEAD;
 
-use machine::atomic_file::write_atomically;
+use machine::atomic_file::{replace_with, write_atomically};
 
 use crate::segment::{file_name, sync_dir};
 use crate::state::{Fact, StateFile, Witness};
 use crate::tier::catalog::is_own;
-use crate::tier::copies::{Copies, Known};
+use crate::tier::copies::{Copies, Known, Restored};
 use crate::tier::damaged::Damaged;
 use crate::tier::ends::{self, Ends};
 use crate::tier::learn::{LOG_ID, newest_of};
@@ -68,7 +68,7 @@ pub fn restore(
         std::fs::create_dir_all(folder)?;
     }
     make_empty(root, commit_log)?;
-    let nothing = || RestoreError::Nothing(remote.place());
+    let nothing = || RestoreError::Nothing(remote.location());
     let (version, manifest) = newest_of(remote)?.ok_or_else(nothing)?;
     let last = *manifest.entries.last().ok_or_else(nothing)?;
     write_atomically(
@@ -122,6 +122,9 @@ pub fn restore(
     }
     let jump = FILES_LOST_MAX * u64::from(last.file_bytes) / OVERHEAD as u64;
     write_ends(ours, &manifest, ends, jump as i64)?;
+    // Each start takes an epoch, so this lies behind what an earlier restore has given out.
+    let first_offset = jump.saturating_mul(version.epoch).min(1 << 61).cast_signed();
+    copies.keep_restored(Restored { position: manifest.end, first_offset, until_ms: 0 })?;
     write_atomically(&root.join(LOG_ID), format!("{:032x}\n", manifest.log).as_bytes())?;
     copies.keep_manifest(&Known { version, safe_end: manifest.end, manifest })?;
     std::fs::remove_file(root.join(RESTORING))?;
@@ -180,7 +183,7 @@ pub fn unpack_file(object: &Path, log_file: &Path) -> io::Result<()> {
         Ok(Bytes::from(bytes))
     };
     let footer = bytes.checked_sub(FOOTER as u64).ok_or(Damaged("it is too short"))?;
-    let index_at = Index::place(&read(footer..bytes)?)?;
+    let index_at = Index::start(&read(footer..bytes)?)?;
     if index_at > footer {
         return Err(Damaged("its index lies behind its end").into());
     }
@@ -210,7 +213,5 @@ fn make_file(
             Damaged("the file made of it has another checksum than the log file had").into()
         );
     }
-    file.sync_all()?;
-    std::fs::rename(&part, path)?;
-    sync_dir(path.parent().unwrap_or_else(|| Path::new(".")))
+    replace_with(&file, &part, path)
 }

@@ -14,10 +14,11 @@ use tracing::warn;
 
 use crate::config::Clock;
 use crate::hold::Hold;
+use crate::queue::QueueRef;
 use crate::sleep::Sleep;
 use crate::tier::cache::{Chunks, Indexes};
 use crate::tier::catalog::Catalog;
-use crate::tier::copies::Copies;
+use crate::tier::copies::{Copies, Restored};
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::Index;
@@ -33,13 +34,14 @@ const FAILED_READ_MS: u64 = 60_000;
 pub(crate) struct Tier {
     pub(crate) settings: Settings,
     pub(crate) copies: Copies,
+    pub(crate) restored: Option<Restored>,
     pub(crate) catalog: RwLock<Catalog>,
     /// Whether the catalog says what there is. Until then nobody is told that old messages are gone.
     pub(crate) known: AtomicBool,
     pub(crate) indexes: Mutex<Indexes>,
     pub(crate) chunks: Mutex<Chunks>,
-    /// What is being read, so that nobody else reads it too.
-    pub(crate) loading: Mutex<HashMap<(u64, usize), Failure>>,
+    /// What is being read, by log file and first queue, so that nobody else reads it too.
+    pub(crate) loading: Mutex<HashMap<(u64, QueueRef), Failure>>,
     pub(crate) loaded: Condvar,
     pub(crate) hold: Mutex<Option<Hold>>,
     /// Of the thread that uploads.
@@ -82,7 +84,6 @@ pub(crate) struct Counts {
     pub(crate) verified_bytes: AtomicU64,
     pub(crate) downloads: AtomicU64,
     pub(crate) downloaded_bytes: AtomicU64,
-    pub(crate) messages_out: AtomicU64,
     pub(crate) cache_reads: AtomicU64,
     pub(crate) cache_hits: AtomicU64,
     pub(crate) failures: AtomicU64,
@@ -94,8 +95,10 @@ impl Tier {
         ours: &std::path::Path,
         clock: Clock,
     ) -> io::Result<Tier> {
+        let copies = Copies::open(ours.join("remote"))?;
         Ok(Tier {
-            copies: Copies::open(ours.join("remote"))?,
+            restored: copies.restored(clock.now_ms())?,
+            copies,
             settings,
             catalog: RwLock::default(),
             known: AtomicBool::new(true),
@@ -188,8 +191,9 @@ impl Tier {
         self.counts.downloads.fetch_add(1, Ordering::Relaxed);
         let bytes = bytes.map_err(|error| {
             self.counts.failures.fetch_add(1, Ordering::Relaxed);
-            let place = self.settings.remote.place();
-            let why = format!("the object store {place} does not give {}: {error}", entry.name());
+            let location = self.settings.remote.location();
+            let why =
+                format!("the object store {location} does not give {}: {error}", entry.name());
             self.note_failed_read(io::Error::other(why))
         })?;
         self.counts.downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);

@@ -9,6 +9,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod light;
+mod purge;
 mod reading;
 mod recovery;
 mod replicas;
@@ -163,8 +164,8 @@ fn old_messages_are_read_as_if_they_were_local() {
 #[test]
 fn a_start_without_the_object_store_still_knows_what_is_there() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let place = remote.path().join("objects");
-    let store = open_with(dir.path(), settings(&place));
+    let archive = remote.path().join("objects");
+    let store = open_with(dir.path(), settings(&archive));
     let sent = fill(&store, 300, NOW);
     upload(&store);
     assert!(delete_local(&store) > 2);
@@ -172,21 +173,21 @@ fn a_start_without_the_object_store_still_knows_what_is_there() {
     drop(store);
 
     let away = remote.path().join("away");
-    std::fs::rename(&place, &away).unwrap();
-    let store = open_with(dir.path(), settings(&place));
+    std::fs::rename(&archive, &away).unwrap();
+    let store = open_with(dir.path(), settings(&archive));
     let queue = store.queue("apples", 0).unwrap();
     assert_eq!((store.min_offset(queue), store.max_offset(queue)), (0, 300));
     let limits = Limits { messages: 9, bytes: 1 << 20, scan: 9 };
     assert!(store.read(queue, 0, limits, Access::Blocking, All).is_err(), "not an empty answer");
     assert_eq!(store.read(queue, 299, limits, Access::Blocking, All).unwrap().entries.len(), 1);
-    std::fs::remove_dir_all(&place).ok();
-    std::fs::rename(&away, &place).unwrap();
+    std::fs::remove_dir_all(&archive).ok();
+    std::fs::rename(&away, &archive).unwrap();
     assert_all_there(&store, &sent);
     drop(store);
 
     // What is derived may be lost: then the object store says it.
     std::fs::remove_dir_all(dir.path().join("ferromq")).unwrap();
-    let store = open_with(dir.path(), settings(&place));
+    let store = open_with(dir.path(), settings(&archive));
     assert_all_there(&store, &sent);
     let next = send(&store, "apples", 0, b"next");
     assert_eq!(next, 300);
@@ -259,6 +260,7 @@ fn what_is_mostly_deleted_is_written_anew_without_it() {
     let before = store.tier_figures().unwrap().object_bytes;
     store.delete_topic("pears", NOW).unwrap();
     store.delete_topic("plums", NOW).unwrap();
+    store.flush().unwrap();
     hands.set(NOW + 1000);
     wait_for(|| store.tier_figures().unwrap().object_bytes < before / 2, &store);
     let apples = ("apples".to_owned(), 0);
@@ -396,18 +398,22 @@ struct Faulty {
     /// The first upload of each file has a wrong bit.
     flips_first: bool,
     uploads: AtomicU64,
+    lists: AtomicU64,
+    refuses_deletes: bool,
     seen: Mutex<Vec<&'static str>>,
 }
 
 impl Faulty {
-    fn new(place: &Path, seed: u64, faults: u64) -> Faulty {
+    fn new(archive: &Path, seed: u64, faults: u64) -> Faulty {
         Faulty {
-            inner: Directory::new(place),
+            inner: Directory::new(archive),
             random: Mutex::new(StdRng::seed_from_u64(seed)),
             faults: AtomicU64::new(faults),
             away: AtomicBool::new(false),
             flips_first: false,
             uploads: AtomicU64::new(0),
+            lists: AtomicU64::new(0),
+            refuses_deletes: false,
             seen: Mutex::default(),
         }
     }
@@ -484,15 +490,19 @@ impl Remote for Faulty {
 
     fn list(&self, folder: &str) -> Result<Vec<Listed>, RemoteError> {
         self.before()?;
+        self.lists.fetch_add(1, Ordering::SeqCst);
         self.inner.list(folder)
     }
 
     fn delete(&self, name: &str) -> Result<(), RemoteError> {
         self.before()?;
+        if self.refuses_deletes {
+            return Err(RemoteError::Failed("403 Access Denied".into()));
+        }
         self.inner.delete(name)
     }
 
-    fn place(&self) -> String {
+    fn location(&self) -> String {
         "a faulty store".into()
     }
 }
@@ -605,7 +615,7 @@ fn everything_is_read_from_there_when_it_is_told_to() {
     upload(&store);
     assert_all_there(&store, &sent);
     let figures = store.tier_figures().unwrap();
-    assert!(figures.messages_out > 1000, "{figures:?}");
+    assert!(figures.cache_reads >= 6 * figures.objects, "{figures:?}");
     // One request serves all queues of a topic, and then memory does.
     assert!(figures.downloads - figures.objects < 4 * figures.objects, "{figures:?}");
 }

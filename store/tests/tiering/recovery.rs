@@ -47,14 +47,14 @@ fn a_restore_that_was_interrupted_is_no_store_and_can_be_run_again() {
 
 #[test]
 fn a_directory_loses_what_a_killed_process_left_there() {
-    let place = tempfile::tempdir().unwrap();
-    let remote = Directory::new(place.path());
+    let archive = tempfile::tempdir().unwrap();
+    let remote = Directory::new(archive.path());
     let running = remote.upload("segments/2").unwrap();
-    let left = std::fs::File::create(place.path().join("segments/1.7.0.part")).unwrap();
+    let left = std::fs::File::create(archive.path().join("segments/1.7.0.part")).unwrap();
     left.set_modified(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(remote.list("segments").unwrap(), []);
     running.finish().unwrap();
-    assert_eq!(files(&place.path().join("segments")), 1);
+    assert_eq!(files(&archive.path().join("segments")), 1);
 }
 
 #[test]
@@ -78,18 +78,18 @@ fn after_a_restore_a_queue_whose_messages_had_all_expired_gives_no_offset_twice(
 #[test]
 fn nothing_is_moved_to_a_directory_while_it_is_unmounted() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (place, away) = (remote.path().join("objects"), remote.path().join("away"));
-    let store = open_with(dir.path(), settings(&place));
+    let (archive, away) = (remote.path().join("objects"), remote.path().join("away"));
+    let store = open_with(dir.path(), settings(&archive));
     let sent: Vec<_> = (0..3).map(|file| format!("{file:40000}")).collect();
     send(&store, "t", 0, sent[0].as_bytes());
     send(&store, "t", 0, sent[1].as_bytes());
     upload(&store);
-    std::fs::rename(&place, &away).unwrap();
+    std::fs::rename(&archive, &away).unwrap();
     send(&store, "t", 0, sent[2].as_bytes());
     store.flush().unwrap();
     wait_for(|| store.tier_figures().unwrap().trouble.is_some(), &store);
-    assert!(!place.exists());
-    std::fs::rename(&away, &place).unwrap();
+    assert!(!archive.exists());
+    std::fs::rename(&away, &archive).unwrap();
     upload(&store);
     assert_eq!(delete_local(&store), 2);
     assert!(bodies(&store, "t", 0, 0) == sent);
@@ -127,4 +127,69 @@ fn no_restore_gives_an_offset_again_that_was_only_in_lost_files() {
         assert!(next.iter().zip(given).all(|(next, given)| *next > given), "{next:?} {given:?}");
         given = next;
     }
+}
+
+#[test]
+fn a_deletion_that_was_lost_with_the_disk_does_not_hit_new_messages() {
+    let [dir, remote, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let (store, role) = replicas::member(dir.path(), remote.path(), Role::Starting);
+    for _ in 0..2 {
+        send(&store, "t", 0, &[b'x'; 40_000]);
+    }
+    store.delete_topic("t", NOW).unwrap();
+    *role.0.lock() = Role::Writer { term: 0 };
+    upload(&store);
+    drop(store);
+    let root = restored.path();
+    restore(root, &root.join("commitlog"), &Directory::new(remote.path()), None, |_| ()).unwrap();
+    let store = open_with(root, settings(remote.path()));
+    let offset = send(&store, "t", 0, b"new");
+    fill(&store, 100, NOW);
+    upload(&store);
+    assert!(delete_local(&store) > 1);
+    assert_eq!(bodies(&store, "t", 0, offset), ["new"]);
+}
+
+#[test]
+fn no_restore_gives_an_offset_again_of_a_queue_that_the_object_store_never_heard_of() {
+    let [first, second, third, remote] = [(); 4].map(|()| tempfile::tempdir().unwrap());
+    let (hands, archive) = (Hands::new(), Directory::new(remote.path()));
+    let open = |root: &Path| {
+        let tier = Some(settings(remote.path()));
+        let config = Config { clock: hands.clock(), tier, light_queues: true, ..config(root) };
+        Store::open(config).unwrap()
+    };
+    let send_all = |store: &Store| {
+        for _ in 0..2 {
+            send(store, "busy", 0, &[0; 40_000]);
+        }
+        upload(store);
+        // The clock stands still, so no list of ends follows.
+        ["unknown", "%LMQ%unknown"].map(|topic| send(store, topic, 0, b"x"))
+    };
+    let mut store = open(first.path());
+    let mut given = send_all(&store);
+    for root in [second.path(), third.path()] {
+        drop(store);
+        restore(root, &root.join("commitlog"), &archive, None, |_| ()).unwrap();
+        store = open(root);
+        let next = send_all(&store);
+        assert!(next.iter().zip(given).all(|(next, given)| *next > given), "{next:?} {given:?}");
+        assert!(store.is_first_offset(next[0]));
+        for old_offset in [0, given[0] + 1] {
+            assert_eq!(bodies(&store, "unknown", 0, old_offset), ["x"]);
+        }
+        given = next;
+    }
+    for is_checkpointed in [false, true] {
+        if is_checkpointed {
+            checkpoint(&store);
+        }
+        drop(store);
+        store = open(third.path());
+        assert_eq!(read(&store, "unknown", 0, given[0]).next_offset, given[0] + 1);
+    }
+    store.delete_topic("unknown", NOW).unwrap();
+    assert_eq!(send(&store, "unknown", 0, b"made again"), 0);
+    assert_eq!(send_at(&store, "later", 0, b"x", NOW + 72 * HOUR_MS).0, 0);
 }
