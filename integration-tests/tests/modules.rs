@@ -102,7 +102,7 @@ fn modules(root: &Path) -> Modules {
 
 /// The modules that a file names outside its tests.
 fn named(name: &str, text: &str, names: &BTreeSet<String>) -> BTreeSet<String> {
-    let text = text.replace("#[cfg(test)]\nmod tests;", "");
+    let text = text.replace("#[cfg(test)]\nmod tests;", "").replace("(in crate::", "(in ");
     let text = text.split("#[cfg(test)]").next().unwrap();
     let lines = text.lines().map(|line| line.split("//").next().unwrap());
     let text: String = lines.flat_map(|line| [line, " "]).collect();
