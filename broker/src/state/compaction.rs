@@ -228,7 +228,9 @@ fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> i
         // Another life of the topic.
         Status::Empty if keys.next() > 0 => *keys = Keys::default(),
         Status::BeyondEnd => *keys = Keys::default(),
-        Status::Cold | Status::Empty | Status::AtEnd => {}
+        Status::Cold | Status::Empty => {}
+        // The queue may have no message on the local disk, and then ends behind what was read.
+        Status::AtEnd => keys.skip_to(next),
         Status::Found | Status::NoMatch | Status::BelowMin => {
             for (offset, bytes) in read.records() {
                 if let Ok((record, _)) = Record::decode(bytes) {
@@ -409,6 +411,25 @@ mod tests {
         let config = broker.topic("t").unwrap().config.clone();
         make_static(&broker, config, &[0, 2]);
         step(&broker).unwrap();
+    }
+
+    #[test]
+    fn a_conditional_write_is_taken_after_a_restart_when_the_queue_has_no_local_message() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let (queue, filler) = (topic(&broker), broker.queue("filler", 0).unwrap());
+        write(&broker, queue, "k", b"1");
+        while broker.store.local_min_offset(queue) == 0 {
+            (0..80).for_each(|_| write(&broker, filler, "x", &[0; 30_000]));
+            delete_expired(&broker);
+        }
+        drop(broker);
+        let broker = blank(dir.path());
+        let queue = broker.queue("t", 0).unwrap();
+        step(&broker).unwrap();
+        assert_eq!(broker.state.compaction.keys(queue).lock().next(), 1);
+        assert_eq!(write_if(&broker, queue, Expected::Nothing), Err(ReplyCode::PreconditionFailed));
+        assert_eq!(write_if(&broker, queue, Expected::Offset(0)), Ok(()));
     }
 
     /// Stores a message of the key `k` if its last one is as expected.
