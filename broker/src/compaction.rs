@@ -76,7 +76,7 @@ pub(crate) fn step(broker: &Broker) -> Result<(), Refusal> {
 }
 
 /// Writes the messages of a queue again that lie before this position and are the last of their keys.
-fn keep(broker: &Broker, queue: QueueRef, to: u64) -> Result<(), Refusal> {
+pub(crate) fn keep(broker: &Broker, queue: QueueRef, to: u64) -> Result<(), Refusal> {
     let (store, compaction) = (&broker.store, &broker.state.compaction);
     let keys = compaction.keys(queue);
     catch_up(store, queue, &keys, || true).map_err(unreadable)?;
@@ -87,7 +87,10 @@ fn keep(broker: &Broker, queue: QueueRef, to: u64) -> Result<(), Refusal> {
             keep_one(broker, &mut keys.lock(), offset, outer.body, to)?;
         }
     }
+    // Not up to `to`: tiered storage moves the hold over log files that stay, and readers see their tombstones.
+    let min_position = store.min_position();
     let mut next = store.local_min_offset(queue);
+    keys.lock().forget_deleted(next, min_position);
     loop {
         let read = store.read(queue, next, LIMITS, Access::Blocking, store::All);
         let read = read.map_err(unreadable)?;
@@ -95,7 +98,6 @@ fn keep(broker: &Broker, queue: QueueRef, to: u64) -> Result<(), Refusal> {
         let mut keys = keys.lock();
         for (at, (offset, bytes)) in read.entries.iter().zip(read.records()) {
             if at.position >= to {
-                keys.forget_deleted(offset, to);
                 return Ok(());
             }
             // What lies before the hold was kept already, if its file is still there.
@@ -105,7 +107,6 @@ fn keep(broker: &Broker, queue: QueueRef, to: u64) -> Result<(), Refusal> {
             keep_one(broker, &mut keys, offset, bytes, to)?;
         }
         if read.next_offset <= next {
-            keys.forget_deleted(next, to);
             return Ok(());
         }
         next = read.next_offset;

@@ -404,6 +404,17 @@ mod tests {
     }
 
     #[test]
+    fn a_tombstone_is_read_for_as_long_as_its_log_file_is_there() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let queue = topic(&broker);
+        write(&broker, queue, "k", b"1");
+        write(&broker, queue, "k", b"");
+        crate::compaction::keep(&broker, queue, broker.store.appended_position()).unwrap();
+        assert_eq!(read(&broker, queue), [(1, String::new())]);
+    }
+
+    #[test]
     fn queues_of_a_static_topic_that_are_elsewhere_do_not_stop_compaction() {
         let dir = tempfile::tempdir().unwrap();
         let broker = blank(dir.path());
