@@ -80,11 +80,18 @@ fn queue_of(broker: &Broker, topic: &str, queue_id: i32) -> MessageQueue {
 
 /// The offsets of a group in a queue, for tools that take their differences for lag and messages in flight. Offsets in
 /// a gap lower the end and never raise the committed offset over a message, because tools copy that one.
-fn without_gaps(broker: &Broker, queue: QueueRef, committed: i64, pulled: i64) -> OffsetWrapper {
+fn without_gaps(
+    broker: &Broker,
+    topic: &Topic,
+    queue: QueueRef,
+    committed: i64,
+    pulled: i64,
+) -> OffsetWrapper {
     let [rest, not_pulled] = broker.store.rest(queue, [committed, pulled]);
     // Messages that were deleted unread count, as they do in a stock broker. With an object store they cannot be told
-    // from the offsets that a restore has left out.
-    let skips = broker.store.is_tiered() || committed > broker.store.min_offset(queue);
+    // from the offsets that a restore has left out. A compacted topic has messages that the store does not count.
+    let skips = (broker.store.is_tiered() && !topic.is_compacted)
+        || committed > broker.store.min_offset(queue);
     let consumer_offset = if skips { rest.first.max(committed) } else { committed };
     let mut broker_offset = broker.store.max_offset(queue);
     let mut pull_offset = pulled.max(consumer_offset);
@@ -111,7 +118,7 @@ fn add(
         let mut entry = OffsetWrapper { consumer_offset: committed, ..OffsetWrapper::default() };
         entry.pull_offset = committed.max(pulled).max(popped);
         if let Some(queue) = broker.store.find_queue(&topic.name, queue_id) {
-            entry = without_gaps(broker, queue, committed, entry.pull_offset);
+            entry = without_gaps(broker, topic, queue, committed, entry.pull_offset);
             entry.last_timestamp = stored_at(broker, queue, committed - 1)?;
         }
         stats.offset_table.insert(queue_of(broker, &topic.name, told), entry);
