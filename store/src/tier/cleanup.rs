@@ -87,8 +87,10 @@ impl Core {
     ) -> Result<(), StepError> {
         let remote = &tier.settings.remote;
         while let Some(at) = uploader.waste.iter().position(|waste| is_due(waste, now_ms)) {
-            let (name, _) = &uploader.waste[at];
-            if let Err(error) = remote.delete(name) {
+            let waste = uploader.waste.remove(at);
+            if let Err(error) = remote.delete(&waste.0) {
+                // It may be the only one that is locked, so the others come first next time.
+                uploader.waste.push(waste);
                 // Uploads have to go on where nothing may be deleted.
                 uploader
                     .waste
@@ -96,16 +98,17 @@ impl Core {
                     .for_each(|(_, since_ms)| *since_ms = now_ms.max(*since_ms));
                 return Err(error.into());
             }
-            debug!(object = name, "deleted an object");
-            uploader.waste.remove(at);
+            debug!(object = waste.0, "deleted an object");
         }
         if now_ms.saturating_sub(uploader.listed_ms) < DAY_MS {
             return Ok(());
         }
         uploader.listed_ms = now_ms;
         let epoch = uploader.fence.version.epoch;
-        let known: HashSet<String> =
+        let mut known: HashSet<String> =
             tier.catalog.read().manifest.entries.iter().map(Entry::name).collect();
+        // These have their time already; some have only just left the manifest.
+        known.extend(uploader.waste.iter().map(|(name, _)| name.clone()));
         for object in remote.list(SEGMENTS)? {
             let older = manifest::epoch_of_segment(&object.name).is_some_and(|other| other < epoch);
             if !older || known.contains(&object.name) {
@@ -115,7 +118,7 @@ impl Core {
             let waste = (object.name, object.modified_ms.saturating_add(DAY_MS - DELETE_AFTER_MS));
             if is_due(&waste, now_ms) {
                 remote.delete(&waste.0)?;
-            } else if !uploader.waste.contains(&waste) {
+            } else {
                 uploader.waste.push(waste);
             }
         }
