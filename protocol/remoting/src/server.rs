@@ -246,6 +246,8 @@ async fn run_session<S: Service>(
     service: &Arc<S>,
     shutdown: Shutdown,
 ) -> Option<HandedOver> {
+    // Asked now: the last turn of a connection may be on another worker than its socket.
+    let runtime = Handle::current();
     let (mut peer, commands) = Peer::new(remote, local);
     peer.certified.clone_from(&certified);
     let peer = Arc::new(peer);
@@ -261,13 +263,7 @@ async fn run_session<S: Service>(
             (Stream::Tls(open.0), open.1)
         }
     };
-    Some(HandedOver {
-        stream,
-        unserved,
-        addresses: (remote, local),
-        certified,
-        runtime: Handle::current(),
-    })
+    Some(HandedOver { stream, unserved, addresses: (remote, local), certified, runtime })
 }
 
 /// How long one address of a name may take while there are others.
