@@ -136,7 +136,7 @@ pub fn settings(
             return Err(bad("tieredStorageLevel", other, expected).into());
         }
     };
-    let share = given.read("readAheadCacheSizeThresholdRate", 0.3, "a share up to 1", |share| {
+    let share = given.read("readAheadCacheSizeThresholdRate", 1.0, "a share up to 1", |share| {
         (0.0..=1.0).contains(share)
     })?;
     let defaults = Settings::new(remote, owner);

@@ -56,11 +56,7 @@ impl Store {
         let waiting = closed.iter().filter(|segment| segment.base >= end);
         let catalog = tier.catalog.read();
         let entries = &catalog.manifest.entries;
-        let (cache_bytes, cache_chunks, cache_messages) = {
-            let chunks = tier.chunks.lock();
-            let messages = chunks.by_offset.values().map(|(chunk, _)| chunk.records.len() as u64);
-            (chunks.bytes, chunks.by_offset.len() as u64, messages.sum())
-        };
+        let (cache_bytes, cache_chunks, cache_messages) = tier.chunks.lock().sizes();
         let count = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let Counts { uploaded_files, uploaded_bytes, downloads, downloaded_bytes, .. } =
             &tier.counts;

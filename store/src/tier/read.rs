@@ -57,11 +57,14 @@ impl Store {
 
 impl Tier {
     /// Counts a read, and says in it what is worth reading ahead.
-    fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read) {
+    fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read, now_ms: i64) {
         self.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
-        if self.settings.reads_ahead && self.chunks.lock().claim_next(queue, chunk, &self.settings)
-        {
+        let mut chunks = self.chunks.lock();
+        if self.settings.reads_ahead && chunks.claim_next(queue, chunk, &self.settings) {
             read.ahead = Some(chunk.end);
+        }
+        if read.next_offset >= chunk.end {
+            chunks.finish(queue, chunk, now_ms);
         }
     }
 }
@@ -143,7 +146,7 @@ impl Core {
             None => self.load_chunk(tier, queue_ref, &span, from, Purpose::Consume)?,
         };
         choose(&chunk, from, limits, filter, &mut read);
-        tier.note_read(queue_ref, &chunk, &mut read);
+        tier.note_read(queue_ref, &chunk, &mut read, self.config.clock.now_ms());
         Ok(Some(read))
     }
 
@@ -274,7 +277,7 @@ impl Core {
         let queues: Vec<_> = queues.collect::<Option<_>>()?;
         let mut chunks = tier.chunks.lock();
         let shares = piece.parts.iter().zip(queues).map(|(part, queue)| {
-            let is_cached = chunks.by_offset.contains_key(&(queue, part.offsets().start));
+            let is_cached = chunks.contains(queue, part.offsets().start);
             Share { queue, offsets: part.offsets(), bytes: part.bytes(), is_cached }
         });
         let (shares, now_ms) = (Vec::from_iter(shares), self.config.clock.now_ms());
@@ -288,7 +291,12 @@ impl Core {
         entry: &Entry,
         piece: &Piece<'_>,
     ) -> io::Result<Vec<(i32, Chunk)>> {
-        let mut rest = tier.fetch(entry, piece.range(), |bytes| piece.is_intact(bytes))?;
+        let range = piece.range();
+        let bytes = range.end - range.start;
+        tier.chunks.lock().expect(bytes, tier.settings.cache_bytes);
+        let fetched = tier.fetch(entry, range, |bytes| piece.is_intact(bytes));
+        tier.chunks.lock().arrived(bytes);
+        let mut rest = fetched?;
         let mut chunks = Vec::new();
         for part in &piece.parts {
             let (mut data, offsets) = (rest.split_to(part.bytes() as usize), part.offsets());
