@@ -10,7 +10,8 @@ use store::tier::{RemoteError, Upload};
 
 use crate::{Answer, Inner, WRITE_LIMIT, wait};
 
-const PARTS_AT_ONCE: usize = 4;
+/// Each takes 8 MiB of memory.
+const PARTS_AT_ONCE: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Parts {
@@ -28,15 +29,11 @@ impl Parts {
         Parts { cloud, path, first: None, upload: None, flying: VecDeque::new() }
     }
 
-    fn send(&mut self, part: Bytes) -> Result<(), RemoteError> {
-        while self.flying.len() >= PARTS_AT_ONCE {
-            self.land()?;
-        }
+    fn send(&mut self, part: Bytes) {
         if let Some(upload) = &mut self.upload {
             let part = upload.put_part(part.into());
             self.flying.push_back(self.cloud.begin(part));
         }
-        Ok(())
     }
 
     /// Waits for the oldest part.
@@ -47,6 +44,9 @@ impl Parts {
 
 impl Upload for Parts {
     fn write(&mut self, bytes: &[u8]) -> Result<(), RemoteError> {
+        while self.flying.len() >= PARTS_AT_ONCE {
+            self.land()?;
+        }
         let part = Bytes::copy_from_slice(bytes);
         if self.upload.is_none() {
             let Some(first) = self.first.take() else {
@@ -56,9 +56,10 @@ impl Upload for Parts {
             let (store, path) = (self.cloud.writes.clone(), self.path.clone());
             let begun = self.cloud.begin(async move { store.put_multipart(&path).await });
             self.upload = Some(wait(&begun, WRITE_LIMIT)?);
-            self.send(first)?;
+            self.send(first);
         }
-        self.send(part)
+        self.send(part);
+        Ok(())
     }
 
     fn finish(mut self: Box<Self>) -> Result<(), RemoteError> {

@@ -69,7 +69,7 @@ pub(crate) fn pack(
     }
     let keys_at = out.at;
     out.pages = Some(Pages::default());
-    write_keys(log, &scanned, meaning, &mut out)?;
+    write_keys(log, &mut scanned, meaning, &mut out)?;
     let rows_at = out.at;
     let rows = scanned.rows.iter();
     let rows = rows.map(|row| (u64::from(row.at) << 32 | u64::from(row.to)).to_be_bytes());
@@ -351,10 +351,11 @@ pub(crate) fn size_of_record(head: &[u8]) -> usize {
 /// Writes the keys sorted, with the byte offsets of their records.
 fn write_keys(
     log: &[u8],
-    scanned: &Scanned,
+    scanned: &mut Scanned,
     meaning: &mut Meaning<'_>,
     out: &mut Summed<'_, '_>,
 ) -> io::Result<()> {
+    let mut keys = std::mem::take(&mut scanned.keys);
     let mut write = |items: &mut Vec<KeyItem>| {
         for item in items.iter_mut() {
             item.position = u64::from(scanned.rows[item.position as usize].to);
@@ -363,27 +364,27 @@ fn write_keys(
         write_items(items.iter().map(KeyItem::encode), out)
     };
     if scanned.keys_total <= KEYS_AT_ONCE {
-        return write(&mut scanned.keys.clone());
+        return write(&mut keys);
     }
     let parts = (scanned.keys_total / KEYS_AT_ONCE + 1) as u64;
     let mut hashes = Vec::new();
     for part in 0..parts {
         // Hashes are evenly spread.
         let mine = |hash: &&u32| (u64::from(**hash) * parts) >> 32 == part;
-        let mut items = Vec::new();
+        keys.clear();
         for (number, row) in scanned.rows.iter().enumerate() {
             let Ok((record, _)) = Record::decode(&log[row.at as usize..]) else { continue };
             hashes.clear();
             meaning(&record, &mut hashes);
             let found = hashes.iter().filter(mine);
-            items.extend(
+            keys.extend(
                 found.map(|hash| KeyItem::new(*hash, number as u64, record.store_timestamp)),
             );
             let lights = light::offsets(&record)
                 .map(|(name, offset)| light::item(name, offset, number as u64));
-            items.extend(lights.filter(|item| mine(&&item.hash)));
+            keys.extend(lights.filter(|item| mine(&&item.hash)));
         }
-        write(&mut items)?;
+        write(&mut keys)?;
     }
     Ok(())
 }
