@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
+use rustix::fs::Advice;
 use rustix::io::{pread, retry_on_intr};
 
 use crate::segment::sync_dir;
@@ -82,6 +84,9 @@ pub trait Remote: Debug + Send + Sync {
     fn piece_bytes(&self) -> u64 {
         PIECE_BYTES
     }
+
+    /// The bytes of an object before `end` were read only to check them. This machine need not keep them in memory.
+    fn uncache(&self, _name: &str, _end: u64) {}
 }
 
 /// A large object on its way. Dropped before it is finished, nothing of it stays.
@@ -118,7 +123,7 @@ impl Directory {
         let part = PathBuf::from(format!("{}.{process}.{number}{TEMPORARY}", path.display()));
         // What a process of this number left behind is of no use to anybody.
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(&part)?;
-        Ok(Part { file, part, path, folder })
+        Ok(Part { file, written: 0, part, path, folder })
     }
 }
 
@@ -203,12 +208,26 @@ impl Remote for Directory {
     fn piece_bytes(&self) -> u64 {
         256 << 10
     }
+
+    fn uncache(&self, name: &str, end: u64) {
+        if let Ok(file) = File::open(self.root.join(name)) {
+            uncache(&file, end);
+        }
+    }
+}
+
+/// Drops the pages before `end` from the page cache; of those that are not on disk yet, it begins the write instead.
+/// An object would otherwise take the memory of new messages, and go to the disk all at once.
+fn uncache(file: &File, end: u64) {
+    // It is advice: memory that stays taken harms nobody.
+    let _ = rustix::fs::fadvise(file, 0, NonZeroU64::new(end), Advice::DontNeed);
 }
 
 /// A file that gets its name when all of it is on disk.
 #[derive(Debug)]
 struct Part {
     file: File,
+    written: u64,
     part: PathBuf,
     path: PathBuf,
     folder: PathBuf,
@@ -226,11 +245,20 @@ impl Part {
 
 impl Upload for Part {
     fn write(&mut self, bytes: &[u8]) -> Result<(), RemoteError> {
-        Ok(self.file.write_all(bytes)?)
+        self.file.write_all(bytes)?;
+        let before = self.written;
+        self.written += bytes.len() as u64;
+        if before / PIECE_BYTES < self.written / PIECE_BYTES {
+            uncache(&self.file, self.written);
+        }
+        Ok(())
     }
 
     fn finish(self: Box<Self>) -> Result<(), RemoteError> {
-        self.publish()
+        self.publish()?;
+        // Whoever reads it back is to see what the disk has.
+        uncache(&self.file, self.written.next_multiple_of(PIECE_BYTES));
+        Ok(())
     }
 }
 

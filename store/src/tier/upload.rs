@@ -14,6 +14,7 @@ use crate::segment::Segment;
 use crate::shared::Core;
 use crate::tier::manifest::Entry;
 use crate::tier::object::{self, Index, Run, Sink, Written};
+use crate::tier::remote::PIECE_BYTES;
 use crate::tier::state::Tier;
 use crate::tier::steps::{StepError, Uploader, has_epoch};
 
@@ -166,6 +167,9 @@ impl Core {
             }
             crc.update(&bytes);
             from = to;
+            if to.is_multiple_of(PIECE_BYTES) || to == entry.bytes {
+                remote.uncache(&name, to);
+            }
             tier.counts.verified_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
             if tier.sleep.is_over() {
                 return Err(StepError::Refused("the store closes".into()));

@@ -162,6 +162,10 @@ impl Remote for Measured {
     fn piece_bytes(&self) -> u64 {
         self.remote.piece_bytes()
     }
+
+    fn uncache(&self, name: &str, end: u64) {
+        self.remote.uncache(name, end);
+    }
 }
 
 #[derive(Debug)]
