@@ -15,6 +15,8 @@ use crate::histogram::Histogram;
 pub(crate) struct Durable {
     flush: Flush,
     appended: AtomicU64,
+    /// How many appends were left to the flusher. Counted with `Flush::Sync` only.
+    pub(crate) appends: AtomicU64,
     position: AtomicU64,
     failed: OnceLock<Arc<std::io::Error>>,
     /// The last flush found no room, which network file systems and thin volumes say that late. It may pass.
@@ -61,6 +63,7 @@ impl Durable {
         Durable {
             flush,
             appended: AtomicU64::new(position),
+            appends: AtomicU64::new(0),
             position: AtomicU64::new(position),
             failed: OnceLock::new(),
             lacks_room: AtomicBool::new(false),
@@ -113,7 +116,10 @@ impl Durable {
     /// Called after an append, outside of the log lock.
     pub(crate) fn appended_more(&self, end: u64) {
         let due = match self.flush {
-            Flush::Sync => true,
+            Flush::Sync => {
+                self.appends.fetch_add(1, Ordering::Relaxed);
+                true
+            }
             Flush::Async { bytes, .. } => end.saturating_sub(self.position()) >= bytes,
         };
         match self.sleep.load(Ordering::SeqCst) {

@@ -13,6 +13,7 @@ use protocol::record::{BLANK_BYTES, MAGIC_BLANK, Record};
 use tracing::{error, info, warn};
 
 use crate::error::FlushError;
+use crate::gathering::{Count, Gathering};
 use crate::segment::Segment;
 use crate::shared::{Core, Store};
 
@@ -35,8 +36,16 @@ impl Store {
 impl Core {
     /// The flusher thread.
     pub(crate) fn run_flusher(&self) {
+        let mut gathering = Gathering::default();
+        let count = || Count {
+            appends: self.durable.appends.load(Ordering::Relaxed),
+            ticks_ns: self.config.clock.ticks_ns(),
+        };
         loop {
             let go_on = self.durable.wait_for_work();
+            if self.durable.is_sync() {
+                gathering.before_flush(count, std::thread::yield_now);
+            }
             let flushed = self.flush_once();
             let lacks_room = self.durable.lacks_room.load(Ordering::Relaxed);
             if !(flushed || lacks_room) || !go_on {

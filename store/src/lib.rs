@@ -15,6 +15,7 @@ mod epochs;
 mod error;
 mod figures;
 mod flush;
+mod gathering;
 mod histogram;
 mod hold;
 mod keys;
