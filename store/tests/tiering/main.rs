@@ -17,8 +17,8 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -400,6 +400,8 @@ struct Faulty {
     uploads: AtomicU64,
     lists: AtomicU64,
     refuses_deletes: bool,
+    /// The first object that was to be deleted, if that one never may be.
+    locked: Option<OnceLock<String>>,
     seen: Mutex<Vec<&'static str>>,
 }
 
@@ -414,6 +416,7 @@ impl Faulty {
             uploads: AtomicU64::new(0),
             lists: AtomicU64::new(0),
             refuses_deletes: false,
+            locked: None,
             seen: Mutex::default(),
         }
     }
@@ -496,7 +499,8 @@ impl Remote for Faulty {
 
     fn delete(&self, name: &str) -> Result<(), RemoteError> {
         self.before()?;
-        if self.refuses_deletes {
+        let is_locked = |locked: &OnceLock<String>| locked.get_or_init(|| name.into()) == name;
+        if self.refuses_deletes || self.locked.as_ref().is_some_and(is_locked) {
             return Err(RemoteError::Failed("403 Access Denied".into()));
         }
         self.inner.delete(name)

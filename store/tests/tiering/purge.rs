@@ -118,3 +118,52 @@ fn uploads_go_on_where_nothing_may_be_deleted() {
         upload(&store);
     }
 }
+
+#[test]
+fn an_object_that_is_locked_keeps_no_other_from_being_deleted() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let locked = Some(OnceLock::new());
+    let faulty = Faulty { locked, flips_first: true, ..Faulty::new(remote.path(), 0, 0) };
+    let settings = Settings::new(Arc::new(faulty), Arc::new(Alone));
+    let (hands, tier) = (Hands::new(), Some(Settings { reserved_ms: i64::MAX, ..settings }));
+    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    for _ in 0..3 {
+        send(&store, "t", 0, &[0; 40_000]);
+    }
+    upload(&store);
+    let spoilt =
+        || files(&remote.path().join("segments")) as u64 - store.tier_figures().unwrap().objects;
+    assert_eq!(spoilt(), 2);
+    let is_alone = || {
+        hands.set(hands.0.load(Ordering::SeqCst) + HOUR_MS / 10);
+        spoilt() == 1
+    };
+    wait_for(is_alone, &store);
+}
+
+/// A replica may still be reading it.
+#[test]
+fn an_old_object_stays_for_an_hour_after_it_has_left_the_manifest() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let hands = Hands::new();
+    let store = open_hourly(dir.path(), remote.path(), &hands);
+    fill(&store, 100, NOW);
+    upload(&store);
+    delete_local(&store);
+    drop(store);
+    // The daily listing looks for the objects of earlier writers.
+    let store = open_hourly(dir.path(), remote.path(), &hands);
+    let objects = Directory::new(remote.path()).list("segments").unwrap();
+    let first = objects.iter().min_by_key(|object| &object.name).unwrap();
+    let (path, expired_ms) = (remote.path().join(&first.name), first.modified_ms + 2000 * HOUR_MS);
+    hands.set(expired_ms);
+    let queue = store.queue("apples", 0).unwrap();
+    wait_for(|| store.min_offset(queue) > 0, &store);
+    std::thread::sleep(Duration::from_millis(1500));
+    assert!(path.exists());
+    let is_gone = || {
+        hands.set(hands.0.load(Ordering::SeqCst) + HOUR_MS / 10);
+        !path.exists()
+    };
+    wait_for(is_gone, &store);
+}
