@@ -6,7 +6,6 @@ use protocol::body::{LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail
 use protocol::fields::Fields;
 use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
-use protocol::name;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -15,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::call::{Call, plain};
 use super::clients::write_new;
+use super::topics::header_of;
 use crate::cluster::{Cluster, body};
 use crate::failure::Failure;
 
@@ -222,19 +222,7 @@ async fn load(
 }
 
 async fn store(cluster: &Cluster, address: &str, part: &Part) -> Result<(), Failure> {
-    let config = &part.config;
-    let header = CreateTopic {
-        topic: config.topic_name.clone(),
-        default_topic: name::DEFAULT_TOPIC.to_owned(),
-        read_queue_nums: config.read_queue_nums,
-        write_queue_nums: config.write_queue_nums,
-        perm: config.perm,
-        topic_filter_type: config.topic_filter_type.name().to_owned(),
-        topic_sys_flag: Some(config.topic_sys_flag),
-        order: config.order,
-        attributes: None,
-        force: Some(false),
-    };
+    let header = CreateTopic { force: Some(false), ..header_of(&part.config) };
     let text = json::write(&part.mapping, Dialect::Fastjson);
     cluster
         .with_fields(address, RequestCode::UpdateStaticTopic, Fields::of(&header), text)

@@ -88,7 +88,13 @@ pub(crate) async fn create(
     let attributes = attributes
         .map(|(key, value)| if value.is_empty() { key.clone() } else { format!("{key}={value}") });
     let attributes: Vec<_> = attributes.collect();
-    let request = CreateTopic {
+    let request = CreateTopic { attributes: Some(attributes.join(",")), ..header_of(config) };
+    cluster.ask(address, &request).await.map(drop)
+}
+
+/// The request for a topic like this one, without its attributes.
+pub(super) fn header_of(config: &TopicConfig) -> CreateTopic {
+    CreateTopic {
         topic: config.topic_name.clone(),
         default_topic: name::DEFAULT_TOPIC.to_owned(),
         read_queue_nums: config.read_queue_nums,
@@ -97,10 +103,9 @@ pub(crate) async fn create(
         topic_filter_type: config.topic_filter_type.name().to_owned(),
         topic_sys_flag: Some(config.topic_sys_flag),
         order: config.order,
-        attributes: Some(attributes.join(",")),
+        attributes: None,
         force: None,
-    };
-    cluster.ask(address, &request).await.map(drop)
+    }
 }
 
 /// Says which queues an ordered topic has: on all brokers, or on one beside the others.
