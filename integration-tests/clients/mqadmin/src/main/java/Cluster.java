@@ -44,6 +44,11 @@ final class Cluster {
         this.namesrv = namesrv;
         DefaultMQAdminExt admin = admin();
         ClusterInfo info = admin.examineBrokerClusterInfo();
+        // A stock broker starts although its first registration timed out, and registers again within 30 s.
+        for (int second = 0; second < 90 && info.getBrokerAddrTable().isEmpty(); second++) {
+            Thread.sleep(1000);
+            info = admin.examineBrokerClusterInfo();
+        }
         admin.shutdown();
         if (info.getBrokerAddrTable().size() != 1) {
             throw new IllegalStateException(side + " must have one broker, it has " + info.getBrokerAddrTable().keySet());
