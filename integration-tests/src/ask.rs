@@ -1,6 +1,6 @@
 //! Requests that tests make again and again.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use protocol::body::SubscriptionGroupConfig;
 use protocol::fields::Fields;
 use protocol::frame::Command;
@@ -90,4 +90,13 @@ pub fn query_offset((group, topic, queue_id): &Consumed) -> QueryConsumerOffset 
 /// A header as a request under its own code.
 pub fn request<R: Request>(header: &R) -> Command<'static> {
     Command::request(R::CODE.to_wire(), header)
+}
+
+/// A number of what `mqadmin brokerStatus` shows.
+pub fn status(wire: &mut Wire, key: &str) -> Result<u64> {
+    let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new())?;
+    let status: serde_json::Value = serde_json::from_slice(&status)?;
+    let number =
+        status["table"][key].as_str().with_context(|| format!("the status lacks {key}"))?;
+    Ok(number.parse()?)
 }

@@ -5,6 +5,7 @@ pub mod ask;
 pub mod cluster;
 pub mod demo;
 pub mod pods;
+pub mod s3;
 pub mod scrape;
 pub mod stock;
 pub mod suites;

@@ -12,9 +12,7 @@ use integration_tests::cluster::{self, PATIENCE, Process, a_moment};
 use integration_tests::demo::{GROUP, Sent, Way, failures, produce};
 use integration_tests::wire::Wire;
 use integration_tests::{ask, stock};
-use protocol::body::KVTable;
 use protocol::fields::Sink as _;
-use protocol::json;
 use protocol::request::RequestCode;
 use remoting::clock;
 
@@ -35,10 +33,8 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// Where a broker's log ends.
-fn end_of_log(wire: &mut Wire) -> String {
-    let figures = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).unwrap();
-    let figures: KVTable = json::read(&figures).unwrap();
-    figures.table["commitLogMaxOffset"].clone()
+fn end_of_log(wire: &mut Wire) -> u64 {
+    ask::status(wire, "commitLogMaxOffset").unwrap()
 }
 
 /// Sends a message that is delivered in so many seconds.

@@ -5,10 +5,13 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+mod clients;
+mod writers;
+
 use std::path::Path;
 use std::time::Duration;
 
-use integration_tests::ask;
+use integration_tests::ask::{self, status};
 use integration_tests::cluster::{self, PATIENCE, Process, Standalone};
 use integration_tests::demo::Demo;
 use integration_tests::scrape;
@@ -71,6 +74,10 @@ fn wait_until_moved(server: &Standalone, wire: &mut Wire, log: &Path) {
         assert!(started.elapsed() < 4 * PATIENCE, "{}", server.process.said());
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+fn wait_for_uploads(wire: &mut Wire) {
+    until("uploads do not end", || status(wire, "tieredStoreWaitingFiles").unwrap() == 0);
 }
 
 /// Offsets and numbers of the messages from an offset on, as a 4.x consumer reads them.
@@ -281,9 +288,7 @@ fn each_new_master_goes_on_where_the_last_one_stopped() {
             .map(|at| {
                 let mut wire = Wire::connect(demo.broker(at)).ok()?;
                 wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).ok()?;
-                let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).ok()?;
-                let status: serde_json::Value = serde_json::from_slice(&status).ok()?;
-                status["table"]["commitLogMinOffset"].as_str()?.parse::<i64>().ok()
+                status(&mut wire, "commitLogMinOffset").ok().map(u64::cast_signed)
             })
             .min()
             .flatten()
@@ -468,9 +473,7 @@ fn each_popped_message_counts_once_as_read_from_the_archive() {
     for _ in 0..10 {
         wire.ask(&pop).unwrap();
     }
-    let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new()).unwrap();
-    let status: serde_json::Value = serde_json::from_slice(&status).unwrap();
-    assert_eq!(status["table"]["tieredStoreMessagesOut"], "100");
+    assert_eq!(status(&mut wire, "tieredStoreMessagesOut").unwrap(), 100);
     let metrics = scrape::get(scrape::port(&server.process).unwrap(), "/metrics").unwrap();
     assert_eq!(
         scrape::value(&metrics, &["rocketmq_tiered_store_messages_out_total{"]),
@@ -515,4 +518,34 @@ fn pulls_and_pops_get_each_message_once_and_in_order_while_files_move() {
             }
         }
     });
+}
+
+/// `cloneGroupOffset` copies the offset that is reported, and the clone would pass over the keys before it.
+#[test]
+fn a_group_is_still_before_the_keys_of_a_compacted_topic_when_their_records_have_expired() {
+    let data = tempfile::tempdir().unwrap();
+    let server =
+        start_with(data.path(), &[("httpPort", "0"), ("tieredStoreFileReservedTime", "0")]);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    let mut prices = ask::topic("prices", 1);
+    prices.attributes = Some("+cleanup.policy=COMPACTION".to_owned());
+    for topic in [prices, ask::topic(TOPIC, 1)] {
+        wire.ask(&topic).unwrap();
+    }
+    ask::make_group(&mut wire, "late").unwrap();
+    let consumed = ("late".to_owned(), "prices".to_owned(), 0);
+    wire.ask(&ask::update_offset(&consumed, 0)).unwrap();
+    let header =
+        Send { properties: Some("KEYS\u{1}tea\u{2}"), ..Send::plain("tests", "prices", 0) };
+    let request = ask::send(RequestCode::SendMessageV2, &header, b"3".to_vec());
+    assert_eq!(wire.call(request).unwrap().code, 0);
+    send(&mut wire, 0..MESSAGES);
+    let min = GetMinOffset { topic: TOPIC.to_owned(), queue_id: 0 };
+    until("the first log file has not expired", || {
+        wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+        wire.ask(&min).unwrap().0.offset > 0
+    });
+    assert_eq!(lags(&server, &mut wire, "late").1, 1);
+    let (_, records) = wire.ask(&ask::pull(&consumed, 0)).unwrap();
+    assert_eq!(Record::decode(&records).unwrap().0.body, b"3");
 }

@@ -1,5 +1,8 @@
 //! Measures tiered storage over a directory on real brokers: ours, and beside it RocketMQ's if wanted.
-//! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock] [no-latency]`
+//! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock] [no-latency]`;
+//! with an S3 server instead, `… -- [MIB] s3` or `… -- MINUTES soak`.
+
+mod cloud;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use integration_tests::ask::status;
 use integration_tests::cluster::{self, PATIENCE, Standalone};
 use integration_tests::wire::Wire;
 use integration_tests::{ask, scrape, stock};
@@ -31,7 +35,7 @@ const PULL_PAUSE: Duration = Duration::from_millis(10);
 const READERS: [(&str, Option<Duration>); 3] =
     [("no", None), ("8 paced", Some(PULL_PAUSE)), ("8 unpaced", Some(Duration::ZERO))];
 
-/// One of our brokers, with log files of an eighth of what is sent.
+/// One of our brokers.
 struct Ours {
     server: Standalone,
     data: TempDir,
@@ -40,10 +44,17 @@ struct Ours {
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let mib: usize = arguments.iter().find_map(|it| it.parse().ok()).unwrap_or(1024);
-    ensure!(mib >= 16, "at least 16 MiB are needed");
-    let messages = mib << 10;
+    let has = |word: &str| arguments.iter().any(|it| it == word);
     row("workload", "goal", "measured");
     row("---", "---", "---");
+    if has("soak") {
+        return cloud::soak(Duration::from_secs(60 * mib as u64));
+    }
+    ensure!(mib >= 16, "at least 16 MiB are needed");
+    let messages = mib << 10;
+    if has("s3") {
+        return cloud::measure(messages);
+    }
     let local = Ours::start(messages, false)?;
     fill(local.server.broker, "old", messages)?;
     row("switched off: threads", "0", &local.uploaders_cpu()?.len().to_string());
@@ -59,7 +70,7 @@ fn main() -> Result<()> {
         format!("{:.2}× ({from_archive:.0} and {other:.0} MiB/s)", from_archive / other)
     };
     row("reading one topic, against the local disk", "≥ 0.7×", &of(from_disk));
-    if !arguments.iter().any(|it| it == "no-latency") {
+    if !has("no-latency") {
         compare_latencies([&local, &tiered], messages / 8)?;
     }
     drop((local, tiered));
@@ -68,7 +79,7 @@ fn main() -> Result<()> {
         "≤ 1.1×",
         &format!("{:.2}×", one_of_many(messages)?),
     );
-    if arguments.iter().any(|it| it == "stock") {
+    if has("stock") {
         row("reading one topic, against RocketMQ 5.5.0", "≥ 2×", &of(stock_speed(messages)?));
     }
     Ok(())
@@ -119,22 +130,29 @@ fn row(workload: &str, goal: &str, measured: &str) {
 }
 
 impl Ours {
+    /// With log files of an eighth of what is sent.
     fn start(messages: usize, is_tiered: bool) -> Result<Self> {
         let data = tempfile::tempdir()?;
         let archive = data.path().join("archive").display().to_string();
-        let file_bytes = (messages * BODY.len() / 8).min(1 << 30).to_string();
+        let file_bytes = (messages * BODY.len() / 8).min(1 << 30);
         // A log file takes four seconds.
         let speed = (messages * BODY.len() / 30).to_string();
-        let mut settings = vec![
+        let tiered = [
+            ("tieredStoreFilePath", &*archive),
+            ("fileReservedTime", "0"),
+            ("tieredStoreMaxBytesPerSecond", &speed),
+        ];
+        Self::start_with(data, file_bytes, if is_tiered { &tiered } else { &[] })
+    }
+
+    fn start_with(data: TempDir, file_bytes: usize, more: &[(&str, &str)]) -> Result<Self> {
+        let file_bytes = file_bytes.to_string();
+        let settings = [
             ("httpPort", "0"),
             ("flushDiskType", "ASYNC_FLUSH"),
             ("mappedFileSizeCommitLog", &file_bytes),
         ];
-        if is_tiered {
-            settings.extend([("tieredStoreFilePath", &*archive), ("fileReservedTime", "0")]);
-            settings.push(("tieredStoreMaxBytesPerSecond", &speed));
-        }
-        Ok(Self { server: Standalone::start(data.path(), &settings)?, data })
+        Ok(Self { server: Standalone::start(data.path(), &[&settings, more].concat())?, data })
     }
 
     /// Waits until every message is in the object store alone.
@@ -178,12 +196,6 @@ impl Ours {
         });
         Ok(seconds.collect())
     }
-}
-
-fn status(wire: &mut Wire, key: &str) -> Result<u64> {
-    let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new())?;
-    let status: serde_json::Value = serde_json::from_slice(&status)?;
-    Ok(status["table"][key].as_str().context("the status lacks a number")?.parse()?)
 }
 
 fn until(otherwise: &str, mut is_so: impl FnMut() -> Result<bool>) -> Result<()> {

@@ -1,0 +1,120 @@
+//! Requests, latency and memory with an S3 server to which each request takes 30 ms.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use integration_tests::cluster::{Process, status_bytes};
+use integration_tests::s3::S3;
+use integration_tests::wire::Wire;
+use protocol::header::pull::PullMessage;
+use remoting::clock;
+
+use crate::{BODY, MIB, Ours, QUEUES, fill, read, row, status};
+
+const REQUEST: Duration = Duration::from_millis(30);
+const PIECE_MIB: f64 = 8.0;
+/// The default of the cache, and what a broker may take beside it.
+const CACHE_MIB: u64 = 256;
+const BESIDE_MIB: u64 = 64;
+
+/// One topic, in one log file if it has up to 1 GiB, whose queues are read side by side.
+pub(crate) fn measure(messages: usize) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let s3 = S3::start(home.path())?;
+    s3.delay(REQUEST);
+    let file_bytes = (messages * BODY.len()).min(1 << 30);
+    let ours = start(&s3, file_bytes, &[])?;
+    let (broker, process) = (ours.server.broker, &ours.server.process);
+    let idle = anonymous_mib(process)?;
+    // A record is up to a third larger than its body.
+    let messages = messages * 3 / 4;
+    fill(broker, "old", messages)?;
+    let (grown, ()) = growth(process, || ours.move_away())?;
+    row("memory while uploading", &format!("≤ +{BESIDE_MIB} MiB"), &format!("+{grown} MiB"));
+    let objects = status(&mut Wire::connect(broker)?, "tieredStoreObjects")?;
+    let per_gib = s3.requests().puts as f64 / (ours.bytes("upload")? / MIB / 1024.0);
+    row("PUTs and POSTs a GiB", "≤ 135", &format!("{per_gib:.0}"));
+
+    let (mut wire, started) = (Wire::connect(broker)?, clock::instant());
+    wire.ask(&PullMessage::everything("readers", "old", 0, 0, 1))?;
+    let first = format!("{:.0?}, {} requests", started.elapsed(), s3.requests().gets);
+    row("the first old message", "≤ 250 ms, ≤ 4 requests", &first);
+
+    let started = clock::instant();
+    let before = anonymous_mib(process)?;
+    let (grown, bytes) = growth(process, || side_by_side(&ours, "old", messages))?;
+    let mib = bytes as f64 / MIB;
+    let speed = mib / started.elapsed().as_secs_f64();
+    row("reading 8 queues side by side", "≥ 50 MiB/s", &format!("{speed:.0} MiB/s"));
+    let bound = 4.0 + 1.1 * objects as f64 * (mib / objects as f64 / PIECE_MIB).ceil();
+    row("GETs of that", &format!("≤ {bound:.0}"), &s3.requests().gets.to_string());
+    let (limit, grown) = (CACHE_MIB + BESIDE_MIB, (before + grown).saturating_sub(idle));
+    row("memory of that, above idle", &format!("≤ +{limit} MiB"), &format!("+{grown} MiB"));
+    Ok(())
+}
+
+/// Sends, moves and reads back one small log file after the other, and tells the memory of each sixth of the time.
+pub(crate) fn soak(time: Duration) -> Result<()> {
+    const FILE_BYTES: usize = 4 << 20;
+    const MESSAGES: usize = FILE_BYTES * 3 / 4 / BODY.len();
+    let home = tempfile::tempdir()?;
+    let s3 = S3::start(home.path())?;
+    let ours = start(&s3, FILE_BYTES, &[("readAheadCacheSizeThresholdRate", "0.125")])?;
+    let (broker, started) = (ours.server.broker, clock::instant());
+    let (mut peaks, mut files) = ([0; 6], 0);
+    for (sixth, peak) in (1..).zip(&mut peaks) {
+        while started.elapsed() < time * sixth / 6 {
+            let topic = format!("old-{files}");
+            fill(broker, &topic, MESSAGES)?;
+            ours.move_away()?;
+            side_by_side(&ours, &topic, MESSAGES)?;
+            *peak = anonymous_mib(&ours.server.process)?.max(*peak);
+            files += 1;
+        }
+    }
+    row(&format!("MiB of memory over {time:?}, {files} log files"), "flat", &format!("{peaks:?}"));
+    Ok(())
+}
+
+fn start(s3: &S3, file_bytes: usize, more: &[(&str, &str)]) -> Result<Ours> {
+    let settings = [&s3.settings()[..], &[("fileReservedTime", "0")], more].concat();
+    Ours::start_with(tempfile::tempdir()?, file_bytes, &settings)
+}
+
+/// Reads all queues of a topic, each on a thread; the bytes.
+fn side_by_side(ours: &Ours, topic: &str, messages: usize) -> Result<usize> {
+    let broker = ours.server.broker;
+    let (found, bytes) = std::thread::scope(|scope| -> Result<_> {
+        let reader = |id| scope.spawn(move || read(broker, topic, id, || true));
+        let readers: Vec<_> = (0..QUEUES).map(reader).collect();
+        readers.into_iter().try_fold((0, 0), |(found, bytes), reader| {
+            let more = reader.join().expect("a reader panics")?;
+            Ok((found + more.0, bytes + more.1))
+        })
+    })?;
+    ensure!(found == messages, "only {found} messages were read");
+    Ok(bytes)
+}
+
+/// By how many MiB the anonymous memory of a process grows at most during some work.
+fn growth<T>(process: &Process, work: impl FnOnce() -> Result<T>) -> Result<(u64, T)> {
+    let (before, id, runs) = (anonymous_mib(process)?, process.id(), AtomicBool::new(true));
+    std::thread::scope(|scope| {
+        let sampler = scope.spawn(|| -> Result<u64> {
+            let mut peak = before;
+            while runs.load(Ordering::Relaxed) {
+                peak = peak.max(status_bytes(id, "RssAnon:")? >> 20);
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            Ok(peak)
+        });
+        let done = work();
+        runs.store(false, Ordering::Relaxed);
+        Ok((sampler.join().expect("the sampler panics")? - before, done?))
+    })
+}
+
+fn anonymous_mib(process: &Process) -> Result<u64> {
+    Ok(status_bytes(process.id(), "RssAnon:")? >> 20)
+}
