@@ -14,12 +14,9 @@ use crate::tier::settings::Settings;
 /// What is read for somebody who has just come; who goes on gets four times as much each time.
 const FIRST_BYTES: u64 = 256 << 10;
 
-/// Indexes of objects that were used lately.
+/// Indexes of objects, and when each was used last. One of 80,000 queues takes ten megabytes.
 #[derive(Debug, Default)]
-pub(crate) struct Indexes {
-    by_object: HashMap<ObjectId, (Arc<Index>, u64)>,
-    uses: u64,
-}
+pub(crate) struct Indexes(HashMap<ObjectId, (Arc<Index>, i64)>);
 
 const INDEXES_MAX: usize = 64;
 
@@ -27,22 +24,24 @@ const INDEXES_MAX: usize = 64;
 type ObjectId = (u64, u64, u64);
 
 impl Indexes {
-    pub(crate) fn get(&mut self, entry: &Entry) -> Option<Arc<Index>> {
-        self.uses += 1;
-        let (index, used) = self.by_object.get_mut(&id(entry))?;
-        *used = self.uses;
-        Some(index.clone())
+    pub(crate) fn get(&self, entry: &Entry) -> Option<Arc<Index>> {
+        Some(self.0.get(&id(entry))?.0.clone())
     }
 
-    pub(crate) fn put(&mut self, entry: &Entry, index: Arc<Index>) {
-        if self.by_object.len() >= INDEXES_MAX {
-            let oldest = self.by_object.iter().min_by_key(|(_, (_, used))| *used);
+    /// Keeps an index that is used now.
+    pub(crate) fn put(&mut self, entry: &Entry, index: Arc<Index>, now_ms: i64) {
+        if self.0.len() >= INDEXES_MAX && !self.0.contains_key(&id(entry)) {
+            let oldest = self.0.iter().min_by_key(|(_, (_, used_ms))| *used_ms);
             if let Some(oldest) = oldest.map(|(id, _)| *id) {
-                self.by_object.remove(&oldest);
+                self.0.remove(&oldest);
             }
         }
-        self.uses += 1;
-        self.by_object.insert(id(entry), (index, self.uses));
+        self.0.insert(id(entry), (index, now_ms));
+    }
+
+    /// Lets go of what nobody has used since.
+    pub(crate) fn expire(&mut self, before_ms: i64) {
+        self.0.retain(|_, (_, used_ms)| *used_ms >= before_ms);
     }
 }
 
@@ -103,7 +102,7 @@ pub(crate) struct Chunks {
     by_rank: BTreeMap<Rank, Key>,
     uses: u64,
     bytes: u64,
-    /// Of those that were read to their end.
+    /// Of those that their reader has left.
     finished_bytes: u64,
     /// Of the requests that are on their way.
     expected_bytes: u64,
@@ -119,11 +118,11 @@ struct Cached {
     chunk: Arc<Chunk>,
     used_ms: i64,
     rank: Rank,
-    /// It continues a chunk that was read, and nobody has asked for its successor yet.
-    wants_next: bool,
+    /// A reader has come to it from the chunk before.
+    is_entered: bool,
 }
 
-/// Chunks that were read to their end go before all others, and of each kind the one that was used longest ago.
+/// Chunks that their reader has left go before all others, and of each kind the one that was used longest ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Finished(u64),
@@ -148,11 +147,6 @@ impl Chunks {
         self.by_offset.contains_key(&(queue, first))
     }
 
-    /// Its reader has come to the end of this chunk. It stays for a while, as another group may follow.
-    pub(crate) fn finish(&mut self, queue: QueueRef, chunk: &Chunk, now_ms: i64) {
-        self.rank((queue, chunk.first), Rank::Finished, now_ms);
-    }
-
     fn rank(&mut self, key: Key, kind: fn(u64) -> Rank, now_ms: i64) {
         let Some(cached) = self.by_offset.get_mut(&key) else { return };
         self.uses += 1;
@@ -163,18 +157,26 @@ impl Chunks {
         self.by_rank.insert(cached.rank, key);
     }
 
-    /// Whether the caller is to read the piece behind this one ahead. That is for a reader who came from the piece
-    /// before, while there is room for the pieces of all readers.
-    pub(crate) fn claim_next(
-        &mut self,
-        queue: QueueRef,
-        chunk: &Chunk,
-        settings: &Settings,
-    ) -> bool {
-        self.share(settings) >= FIRST_BYTES
-            && !self.contains(queue, chunk.end)
-            && (self.by_offset.get_mut(&(queue, chunk.first)))
-                .is_some_and(|cached| std::mem::take(&mut cached.wants_next))
+    /// Notes a read of a chunk; whether it is the first by a reader who comes from the chunk before. That one stays only
+    /// for another group that may follow.
+    pub(crate) fn enter(&mut self, queue: QueueRef, chunk: &Chunk, now_ms: i64) -> bool {
+        let key = (queue, chunk.first);
+        let mut up_to_it = self.by_offset.range_mut((queue, i64::MIN)..=key).rev();
+        let (Some((at, cached)), Some((left, before))) = (up_to_it.next(), up_to_it.next()) else {
+            return false;
+        };
+        if *at != key || before.chunk.end != chunk.first || cached.is_entered {
+            return false;
+        }
+        cached.is_entered = true;
+        let left = *left;
+        self.rank(left, Rank::Finished, now_ms);
+        true
+    }
+
+    /// Whether the piece behind this one is missing, and there is room to read ahead for all readers.
+    pub(crate) fn lacks_next(&self, queue: QueueRef, chunk: &Chunk, settings: &Settings) -> bool {
+        self.share(settings) >= FIRST_BYTES && !self.contains(queue, chunk.end)
     }
 
     /// Larger pieces than this would push each other out unread.
@@ -196,13 +198,11 @@ impl Chunks {
     pub(crate) fn put(&mut self, queue: QueueRef, chunk: Arc<Chunk>, now_ms: i64, bytes_max: u64) {
         let key = (queue, chunk.first);
         self.remove(key);
-        let before = self.by_offset.range((queue, i64::MIN)..key).next_back();
-        let wants_next = before.is_some_and(|(_, before)| before.chunk.end == chunk.first);
         self.uses += 1;
         self.bytes += chunk.bytes();
         let rank = Rank::Wanted(self.uses);
         self.by_rank.insert(rank, key);
-        self.by_offset.insert(key, Cached { chunk, used_ms: now_ms, rank, wants_next });
+        self.by_offset.insert(key, Cached { chunk, used_ms: now_ms, rank, is_entered: false });
         self.make_room(bytes_max);
     }
 
@@ -275,6 +275,7 @@ impl Cached {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tier::object::pack;
 
     const QUEUE: QueueRef = QueueRef(0);
     /// Room for nine chunks.
@@ -295,9 +296,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_to_its_end_goes_before_what_waits_for_its_reader() {
+    fn what_a_reader_has_left_goes_before_what_waits_for_its_reader() {
         let mut chunks = filled(9);
-        chunks.finish(QUEUE, &chunk(5), 0);
+        assert_eq!([6, 6, 0].map(|at| chunks.enter(QUEUE, &chunk(at), 0)), [true, false, false]);
         chunks.put(QUEUE, chunk(9), 0, BYTES_MAX);
         assert_eq!(kept(&chunks), [0, 1, 2, 3, 4, 6, 7, 8, 9]);
         chunks.get(QUEUE, 0, 0).unwrap();
@@ -306,15 +307,29 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_reader_leaves_two_thirds_of_the_cache_unused() {
+    fn what_a_reader_has_left_takes_about_a_third_of_the_cache() {
         let mut chunks = Chunks::default();
         for first in 0..20 {
             chunks.put(QUEUE, chunk(first), 0, BYTES_MAX);
-            chunks.finish(QUEUE, &chunk(first), 0);
+            assert_eq!(chunks.enter(QUEUE, &chunk(first), 0), first > 0);
         }
-        assert_eq!(kept(&chunks), [16, 17, 18, 19]);
+        assert_eq!(kept(&chunks), [15, 16, 17, 18, 19]);
         chunks.forget(QUEUE);
         assert_eq!((chunks.bytes, chunks.finished_bytes, chunks.by_rank.len()), (0, 0, 0));
+    }
+
+    #[test]
+    fn an_index_stays_while_it_is_used_and_few_others_are() {
+        let mut nothing = |_: &[u8]| Ok(());
+        let index = Arc::new(pack(&[], 0, &mut |_, _| 1, &mut nothing).unwrap().index);
+        let entry = |position| Entry { position, ..Entry::default() };
+        let mut indexes = Indexes::default();
+        for (now_ms, position) in (0..).zip((0..64).chain([0, 64])) {
+            indexes.put(&entry(position), index.clone(), now_ms);
+        }
+        assert_eq!([0, 1, 2].map(|at| indexes.get(&entry(at)).is_some()), [true, false, true]);
+        indexes.expire(64);
+        assert_eq!(indexes.0.len(), 2);
     }
 
     #[test]

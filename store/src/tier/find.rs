@@ -105,7 +105,7 @@ impl Core {
         let Some(entry) = tier.catalog.read().manifest.entry_at(position).copied() else {
             return Ok(None);
         };
-        let index = tier.index(&entry)?;
+        let index = tier.cached_index(&entry)?;
         let at = position - entry.position;
         let mut rows = Table::new(tier, &entry, &index, index.rows_at..index.rest_at, ROW_BYTES);
         let long = |row: &[u8]| row.first_chunk().map_or(0, |row| u64::from_be_bytes(*row));
@@ -146,7 +146,7 @@ impl Core {
         let _timed = self.timed(tier, Search::OffsetByTime, topic);
         let entry = tier.catalog.read().manifest.entry_at(span.position).copied();
         let Some(entry) = entry else { return Ok(None) };
-        let index = tier.index(&entry)?;
+        let index = tier.cached_index(&entry)?;
         let run = index.run_at(topic, queue.queue_id, span.position).map(|run| &index.runs[run]);
         let Some(run) = run else { return Ok(None) };
         if run.is_light() {
@@ -253,7 +253,7 @@ impl Core {
         before: u64,
         max: usize,
     ) -> io::Result<Vec<Bytes>> {
-        let index = tier.index(entry)?;
+        let index = tier.cached_index(entry)?;
         if index.first_ms > query.end_ms {
             return Ok(Vec::new());
         }

@@ -60,11 +60,10 @@ impl Tier {
     fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read, now_ms: i64) {
         self.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
         let mut chunks = self.chunks.lock();
-        if self.settings.reads_ahead && chunks.claim_next(queue, chunk, &self.settings) {
+        let reads_on = chunks.enter(queue, chunk, now_ms);
+        if reads_on && self.settings.reads_ahead && chunks.lacks_next(queue, chunk, &self.settings)
+        {
             read.ahead = Some(chunk.end);
-        }
-        if read.next_offset >= chunk.end {
-            chunks.finish(queue, chunk, now_ms);
         }
     }
 }
@@ -164,7 +163,7 @@ impl Core {
         let entry = tier.catalog.read().manifest.entry_at(span.position).copied();
         let expired = || io::Error::new(io::ErrorKind::NotFound, "the messages have just expired");
         let entry = entry.ok_or_else(expired)?;
-        let index = tier.index(&entry)?;
+        let index = tier.cached_index(&entry)?;
         let Some(number) = index.run_at(topic, queue.queue_id, span.position) else {
             // The object was written anew without them.
             let (data, records) = Default::default();

@@ -147,6 +147,13 @@ impl Tier {
         span.is_some_and(|span| span.first <= record.queue_offset && span.position <= position)
     }
 
+    /// The index of an object for a reader, who will want it again soon.
+    pub(crate) fn cached_index(&self, entry: &Entry) -> io::Result<Arc<Index>> {
+        let index = self.index(entry)?;
+        self.indexes.lock().put(entry, index.clone(), self.clock.now_ms());
+        Ok(index)
+    }
+
     /// The index of an object: from memory, from the local disk, or from the object itself.
     pub(crate) fn index(&self, entry: &Entry) -> io::Result<Arc<Index>> {
         if let Some(index) = self.indexes.lock().get(entry) {
@@ -163,9 +170,7 @@ impl Tier {
                 index
             }
         };
-        let index = Arc::new(index);
-        self.indexes.lock().put(entry, index.clone());
-        Ok(index)
+        Ok(Arc::new(index))
     }
 
     /// Reads a part of an object and does not believe it unless the check does; a second time if not.

@@ -52,7 +52,9 @@ impl Core {
                 }
             };
             let now_ms = self.config.clock.now_ms();
-            tier.chunks.lock().expire(now_ms.saturating_sub(tier.settings.cache_expiry_ms));
+            let unused_since_ms = now_ms.saturating_sub(tier.settings.cache_expiry_ms);
+            tier.indexes.lock().expire(unused_since_ms);
+            tier.chunks.lock().expire(unused_since_ms);
             tier.chunks.lock().cursors.expire(now_ms);
             if !tier.sleep.wait(wait) {
                 return;
@@ -303,7 +305,7 @@ impl Core {
         if let Some(Next { manifest, new }) = uploader.next.take() {
             if let Some((entry, index)) = &new {
                 tell_of_copy(tier.copies.keep_index(entry, index));
-                tier.indexes.lock().put(entry, index.clone());
+                tier.indexes.lock().put(entry, index.clone(), now_ms);
             }
             let waste = uploader.waste.len();
             {
