@@ -26,6 +26,8 @@ fn reads_everything(client: impl Fn(&Standalone) -> String, number: fn(&str) -> 
     // It may be built first.
     client.line_within(10 * PATIENCE, number).unwrap();
     wait_until_moved(&server, &mut wire, &log);
+    let is_last = |line: &str| number(line).filter(|it| *it == COUNT - 1);
+    client.line_within(4 * PATIENCE, is_last).unwrap();
     assert!(client.ended().unwrap().success(), "{}", client.condition());
     let got: Vec<_> = client.said().lines().filter_map(number).collect();
     assert!(got.iter().copied().eq(0..COUNT), "{got:?}");
@@ -35,7 +37,9 @@ fn reads_everything(client: impl Fn(&Standalone) -> String, number: fn(&str) -> 
 #[test]
 fn the_official_remoting_client_gets_each_message_once_and_in_order() {
     if stock::wanted() {
-        let client = |server: &Standalone| format!("java-consume 4.9.8 {}", server.nameserver);
+        let client = |server: &Standalone| {
+            format!("java-consume 4.9.8 {} --idle-ms 25000", server.nameserver)
+        };
         reads_everything(client, |line| line.split(' ').nth(4)?.parse().ok());
     }
 }

@@ -19,6 +19,13 @@ fn objects(root: &Path) -> BTreeMap<PathBuf, (u64, u64, i64, i64)> {
     described.map(|(path, it)| (path, (it.ino(), it.len(), it.mtime(), it.mtime_nsec()))).collect()
 }
 
+fn is_stopped(process: &Process) -> bool {
+    let mut threads = std::fs::read_dir(format!("/proc/{}/task", process.id())).unwrap().flatten();
+    threads.all(|it| {
+        std::fs::read_to_string(it.path().join("stat")).is_ok_and(|it| it.contains(") T "))
+    })
+}
+
 /// With an S3 server if the environment names one, and with a directory otherwise.
 #[test]
 fn a_writer_that_was_stopped_and_replaced_changes_no_object() {
@@ -39,31 +46,36 @@ fn a_writer_that_was_stopped_and_replaced_changes_no_object() {
     };
     let (mut wire, mut server) = start(0);
     wire.ask(&ask::topic(TOPIC, 1)).unwrap();
-    let (mut known, mut noticed) = (BTreeMap::new(), 0);
-    for round in 0..kills() {
+    // When a log file has moved, it is the writer.
+    send(&mut wire, 0..ROUND);
+    wait_for_uploads(&mut wire);
+    let mut known = BTreeMap::new();
+    for round in 1..=kills() {
         send(&mut wire, round * ROUND..(round + 1) * ROUND);
         std::thread::sleep(Duration::from_millis(round.unsigned_abs() * 577 % 1300));
         let old = Pid::from_raw(server.process.id().cast_signed()).unwrap();
         kill_process(old, Signal::STOP).unwrap();
-        let stat = format!("/proc/{}/stat", server.process.id());
-        until("it does not stop", || std::fs::read_to_string(&stat).unwrap().contains(") T "));
+        until("it does not stop", || is_stopped(&server.process));
         let mut copy = std::process::Command::new("cp");
-        assert!(copy.arg("-a").args([data(round), data(round + 1)]).status().unwrap().success());
-        let (mut next_wire, next) = start(round + 1);
-        wait_until_moved(&next, &mut next_wire, &data(round + 1).join("store/commitlog"));
+        assert!(copy.arg("-a").args([data(round - 1), data(round)]).status().unwrap().success());
+        let epochs =
+            || objects(&archive).into_keys().filter(|it| it.iter().any(|it| it == "epochs"));
+        let last = epochs().max();
+        let (mut next_wire, next) = start(round);
+        until("the next one takes no epoch", || epochs().max() > last);
         wait_for_uploads(&mut next_wire);
+        wait_until_moved(&next, &mut next_wire, &data(round).join("store/commitlog"));
         known.extend(objects(&archive));
 
+        // Its log goes another way from here.
         kill_process(old, Signal::CONT).unwrap();
-        wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
-        std::thread::sleep(Duration::from_millis(400));
-        noticed += i64::from(server.process.said().contains("another broker has taken"));
+        send(&mut wire, -ROUND..0);
+        until("the old one goes on", || server.process.said().contains("another broker has taken"));
         (wire, server) = (next_wire, next);
-        std::fs::remove_dir_all(data(round)).unwrap();
+        std::fs::remove_dir_all(data(round - 1)).unwrap();
         let now = objects(&archive);
         let changed = known.iter().find(|(path, object)| now.get(*path) != Some(object));
         assert_eq!(changed, None, "in round {round}");
     }
-    println!("{noticed} of {} writers went on, and found their place taken", kills());
-    assert!(pulled(&mut wire, 0).into_iter().eq((0..kills() * ROUND).map(|it| (it, it))));
+    assert!(pulled(&mut wire, 0).into_iter().eq((0..(kills() + 1) * ROUND).map(|it| (it, it))));
 }

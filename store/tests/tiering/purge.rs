@@ -157,8 +157,8 @@ fn an_old_object_stays_for_an_hour_after_it_has_left_the_manifest() {
     let first = objects.iter().min_by_key(|object| &object.name).unwrap();
     let (path, expired_ms) = (remote.path().join(&first.name), first.modified_ms + 2000 * HOUR_MS);
     hands.set(expired_ms);
-    let queue = store.queue("apples", 0).unwrap();
-    wait_for(|| store.min_offset(queue) > 0, &store);
+    wait_for(|| store.tier_figures().unwrap().objects < objects.len() as u64, &store);
+    hands.set(expired_ms + HOUR_MS - 60_000);
     std::thread::sleep(Duration::from_millis(1500));
     assert!(path.exists());
     let is_gone = || {

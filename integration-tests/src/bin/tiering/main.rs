@@ -1,6 +1,6 @@
 //! Measures tiered storage over a directory on real brokers: ours, and beside it RocketMQ's if wanted.
 //! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock] [no-latency]`;
-//! with an S3 server instead, `… -- [MIB] s3` or `… -- MINUTES soak`.
+//! with an S3 server instead, `… -- [MIB] s3` or `… -- [MINUTES] soak`.
 
 mod cloud;
 
@@ -43,13 +43,14 @@ struct Ours {
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let mib: usize = arguments.iter().find_map(|it| it.parse().ok()).unwrap_or(1024);
+    let number: Option<usize> = arguments.iter().find_map(|it| it.parse().ok());
     let has = |word: &str| arguments.iter().any(|it| it == word);
     row("workload", "goal", "measured");
     row("---", "---", "---");
     if has("soak") {
-        return cloud::soak(Duration::from_secs(60 * mib as u64));
+        return cloud::soak(Duration::from_secs(60 * number.unwrap_or(6) as u64));
     }
+    let mib = number.unwrap_or(1024);
     ensure!(mib >= 16, "at least 16 MiB are needed");
     let messages = mib << 10;
     if has("s3") {

@@ -23,6 +23,7 @@ public final class Consume {
                 return ConsumeConcurrentlyStatus.CONSUME_SUCCESS;
             });
             consumer.start();
+            last.set(System.currentTimeMillis());
             long idle = Long.parseLong(flags.get("idle-ms", "10000"));
             while (System.currentTimeMillis() - last.get() < idle) {
                 Thread.sleep(50);
