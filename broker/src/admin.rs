@@ -22,7 +22,7 @@ use store::QueueRef;
 
 use crate::answer::Outcome;
 use crate::broker::Broker;
-use crate::error::unreadable;
+use crate::error::{failed, unreadable};
 
 /// Success, and nothing else to say.
 pub(crate) fn done() -> Command<'static> {
@@ -45,10 +45,6 @@ fn reply(head: Command<'static>, value: &impl Serialize) -> Outcome {
         )));
     }
     Ok(head.with_body(body))
-}
-
-fn failed(remark: impl std::fmt::Display) -> Refusal {
-    Refusal::new(ReplyCode::SystemError, remark.to_string())
 }
 
 /// When the message at an offset of a queue was stored; 0 where there is none. Reads the disk.

@@ -30,7 +30,7 @@ use crate::commit::flush_waiters::AllFlushWaiters;
 use crate::config::Config;
 use crate::consume::long_polling::WaitingPulls;
 use crate::delay::Timers;
-use crate::error::{invalid, refused, topic_missing, unwritten};
+use crate::error::{failed, invalid, refused, topic_missing, unwritten};
 use crate::lite::{Lite, light_queues};
 use crate::monitoring::stats::Stats;
 use crate::replica::forward::in_flight::InFlight;
@@ -231,7 +231,7 @@ impl Broker {
 
     pub fn queue(&self, topic: &str, queue_id: i32) -> Result<QueueRef, Refusal> {
         let queue = self.store.queue(topic, queue_id);
-        queue.map_err(|error| Refusal::new(ReplyCode::SystemError, error.to_string()))
+        queue.map_err(failed)
     }
 
     /// A topic that has to be there.

@@ -39,7 +39,12 @@ pub fn not_pushed(error: PushError) -> Refusal {
     }
 }
 
-/// The journal of the state or of pops takes nothing.
+/// A failure of the broker for which RocketMQ has no code of its own.
+pub fn failed(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(ReplyCode::SystemError, error.to_string())
+}
+
+/// A change of the state, of pops or of the store's topics cannot be written.
 pub fn unwritten(error: impl std::fmt::Display) -> Refusal {
     Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())
 }

@@ -18,7 +18,7 @@ use tracing::warn;
 
 use crate::admin::once::once;
 use crate::answer::{Context, Outcome};
-use crate::error::invalid;
+use crate::error::{failed, invalid};
 use crate::replica::forward::is_forwarded;
 use crate::state::events::Event;
 
@@ -104,7 +104,7 @@ pub fn takes_super(context: &Context<'_>, remark: &'static str) -> Result<(), Re
 fn put(context: &Context<'_>, user: &User) -> Outcome {
     let users = &context.broker.state.users;
     let stored = users.stored(user);
-    let stored = stored.map_err(|error| Refusal::new(ReplyCode::SystemError, error.to_string()))?;
+    let stored = stored.map_err(failed)?;
     context.broker.record(&[Event::User(stored)])?;
     Ok(done())
 }

@@ -1,12 +1,13 @@
 //! Admin requests that delete expired log files and unused topics.
 
-use protocol::reply::{Refusal, ReplyCode};
+use protocol::reply::Refusal;
 use remoting::clock;
 use store::Cleaning;
 use tracing::info;
 
-use super::{done, failed};
+use super::done;
 use crate::answer::{Context, Outcome};
+use crate::error::{failed, unwritten};
 use crate::state::topics;
 
 /// Rounds of deletion one request starts, as many as stock makes of it.
@@ -41,10 +42,7 @@ pub fn unused_topics(context: &Context<'_>) -> Outcome {
         {
             continue;
         }
-        broker
-            .store
-            .delete_topic(&topic, clock::now_ms())
-            .map_err(|error| Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string()))?;
+        broker.store.delete_topic(&topic, clock::now_ms()).map_err(unwritten)?;
         info!(topic = &*topic, "deleted the messages of a topic that no longer exists");
     }
     Ok(done())

@@ -28,12 +28,12 @@ use store::Access;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use super::{body, failed};
+use super::body;
 use crate::access::permit::Permit;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::invalid;
 use crate::error::unreadable;
+use crate::error::{failed, invalid};
 use crate::state::clients::Member;
 
 /// How long a client may think about what an operator asks.

@@ -8,12 +8,12 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use tracing::info;
 
-use super::{done, failed};
+use super::done;
 use crate::access::requests;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::config::{Config, ConfigError};
-use crate::error::invalid;
+use crate::error::{failed, invalid};
 
 /// Code 26.
 pub fn get(context: &Context<'_>) -> Outcome {

@@ -17,10 +17,10 @@ use tracing::info;
 
 use super::once::once;
 use super::topics::page_of;
-use super::{body, done, failed, reply};
+use super::{body, done, reply};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::invalid;
+use crate::error::{failed, invalid};
 use crate::lite::Rules;
 use crate::state::attributes;
 use crate::state::events::Event;

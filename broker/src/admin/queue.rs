@@ -3,9 +3,9 @@
 use protocol::body::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use protocol::header::query::QueryConsumeQueue;
 
-use super::{body, failed};
+use super::body;
 use crate::answer::{Context, Outcome};
-use crate::error::unreadable;
+use crate::error::{failed, unreadable};
 
 /// Entries in one answer.
 const ENTRIES_MAX: usize = 10_000;

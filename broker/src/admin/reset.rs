@@ -13,13 +13,13 @@ use protocol::request::RequestCode;
 use store::Boundary;
 use tracing::{info, warn};
 
+use super::body;
 use super::clients::too_old;
-use super::{body, failed};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
-use crate::error::invalid;
 use crate::error::unreadable;
+use crate::error::{failed, invalid};
 use crate::state::events::Event;
 use crate::state::topics::Topic;
 

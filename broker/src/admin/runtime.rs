@@ -17,10 +17,10 @@ use protocol::name;
 use remoting::clock;
 use store::{Durations, Figures};
 
-use super::{body, failed};
+use super::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::unreadable;
+use crate::error::{failed, unreadable};
 use crate::monitoring::stats::Sums;
 
 type Table = BTreeMap<String, String>;

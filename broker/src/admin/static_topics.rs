@@ -12,8 +12,9 @@ use protocol::reply::{Refusal, ReplyCode};
 use serde::Serialize;
 use tracing::info;
 
-use super::{body, done, failed, topics};
+use super::{body, done, topics};
 use crate::answer::{Context, Outcome};
+use crate::error::failed;
 use crate::state::events::Event;
 use crate::state::topics::QUEUES_MAX;
 

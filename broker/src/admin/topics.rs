@@ -19,11 +19,11 @@ use remoting::clock;
 use tracing::info;
 
 use super::once::once;
-use super::{body, done, failed, reply};
+use super::{body, done, reply};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
-use crate::error::invalid;
+use crate::error::{failed, invalid, unwritten};
 use crate::lite::expiry;
 use crate::state::attributes;
 use crate::state::events::Event;
@@ -166,7 +166,7 @@ fn delete_with_retries(broker: &Broker, topic: &str) -> Outcome {
         // First nobody can send to it any more, then the messages go.
         broker.record(&[Event::TopicDeleted(topic.clone())])?;
         if let Err(error) = broker.store.delete_topic(&topic, clock::now_ms()) {
-            return Err(Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string()));
+            return Err(unwritten(error));
         }
         info!(topic, "topic deleted");
     }

@@ -17,7 +17,7 @@ use tracing::debug;
 use crate::answer::{Context, Outcome, blocking};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
-use crate::error::unreadable;
+use crate::error::{unreadable, unwritten};
 use crate::state::events::Event;
 use crate::state::topics::QUEUES_MAX;
 
@@ -96,7 +96,7 @@ pub fn write_pending(broker: &Broker) -> Result<(), Refusal> {
     let written = broker.state.journal.catch_up(&broker.store, clock::now_ms(), take);
     written.map_err(|error| {
         broker.state.offsets.put_unwritten_back(taken.into_inner().unwrap_or_default());
-        Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())
+        unwritten(error)
     })
 }
 

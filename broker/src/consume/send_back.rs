@@ -19,11 +19,11 @@ use store::{Access, Batch, NewMessage};
 use crate::access::permit::Permit;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
-use crate::error::not_pushed;
-use crate::error::unreadable;
+use crate::error::{not_pushed, unreadable};
 use crate::monitoring::stats::kind;
 use crate::produce::destination::delayed;
 use crate::state::topics::Topic;
+use crate::transaction::copy;
 
 /// Code 36. Reads the message from the log, which may have to wait for the disk.
 pub fn send_back(context: &Context<'_>, out: &mut Outbox) {
@@ -109,17 +109,8 @@ fn store_copy(
     reconsume_times: i32,
 ) -> Result<(), Refusal> {
     let mut batch = Batch::new();
-    let message = NewMessage {
-        flag: message.flag,
-        sys_flag: message.sys_flag,
-        born_timestamp: message.born_timestamp,
-        born_host: message.born_host,
-        store_host: broker.store_host,
-        reconsume_times,
-        prepared_transaction_offset: 0,
-        body: message.body,
-        properties: &[properties],
-    };
+    let message =
+        NewMessage { reconsume_times, properties: &[properties], ..copy(broker, message) };
     let queue = topic.queue(&broker.store, queue_id)?;
     broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;
     broker.append(&mut batch)?;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use protocol::light;
-use protocol::reply::{Refusal, ReplyCode};
+use protocol::reply::Refusal;
 use remoting::clock;
 use store::QueueRef;
 use tracing::{error, info, warn};
 
 use crate::broker::Broker;
-use crate::error::unreadable;
+use crate::error::{unreadable, unwritten};
 use crate::state::events::Event;
 use crate::state::topics::Topic;
 
@@ -87,8 +87,7 @@ pub fn delete(broker: &Broker, queue: &str, end: Option<i64>) -> Result<bool, Re
         Some(end) => broker.store.delete_light_queue(queue, end, clock::now_ms()),
         None => broker.store.delete_topic(queue, clock::now_ms()).map(|_| true),
     };
-    let deleted =
-        deleted.map_err(|error| Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string()))?;
+    let deleted = deleted.map_err(unwritten)?;
     if deleted && !broker.state.offsets.groups_of(queue).is_empty() {
         // Somebody looked at it in between.
         broker.record(&forgotten())?;

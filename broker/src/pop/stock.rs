@@ -21,7 +21,7 @@ use tracing::{info, warn};
 
 use crate::broker::Broker;
 use crate::delay::{self, wait_until};
-use crate::error::{not_pushed, unreadable};
+use crate::error::{failed, not_pushed, unreadable};
 use crate::state::events::Event;
 use crate::transaction::copy;
 use checkpoints::{ACK_TAGS, CHECKPOINT_TAG, Checkpoint, Unacknowledged};
@@ -131,10 +131,7 @@ impl Retries<'_> {
             self.batch.clear();
             broker.timers.arrived();
             // No faster than the disk, or producers would be refused meanwhile.
-            broker
-                .store
-                .flush()
-                .map_err(|error| Refusal::new(ReplyCode::SystemError, error.to_string()))?;
+            broker.store.flush().map_err(failed)?;
         }
         if !done.is_empty() {
             broker.record(done)?;

@@ -14,6 +14,7 @@ use store::{Batch, NewMessage};
 
 use crate::answer::{self, Context};
 use crate::error::not_pushed;
+use crate::produce::send::blank_message;
 
 /// How long the client that waits may take to say that it has the reply.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -90,15 +91,9 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
         let mut batch = Batch::new();
         let parts = [text.as_bytes()];
         let message = NewMessage {
-            flag: send.flag,
-            sys_flag: send.sys_flag,
-            born_timestamp: send.born_timestamp,
-            born_host: context.peer.remote,
-            store_host: broker.store_host,
             reconsume_times: send.reconsume_times.unwrap_or(0),
-            prepared_transaction_offset: 0,
-            body: &request.body,
             properties: &parts,
+            ..blank_message(broker, context.peer, &send, &request.body)
         };
         let queue = topic.queue(&broker.store, queue_id)?;
         broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;

@@ -27,7 +27,7 @@ use crate::broker::Broker;
 use crate::commit;
 use crate::commit::flush_waiters::FlushWaiters;
 use crate::config::Config;
-use crate::error::{illegal, invalid, not_pushed, refused};
+use crate::error::{illegal, invalid, not_durable, not_pushed, refused};
 use crate::monitoring::metrics::traffic::{MessageType, Uncounted};
 use crate::monitoring::traces::{self, Steps};
 use crate::process::registration::caught_up;
@@ -563,7 +563,7 @@ impl SendBatch {
             let code = match outcome {
                 Ok(code) => code,
                 Err(error) => {
-                    let refusal = Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string());
+                    let refusal = not_durable(error);
                     waiting.iter().for_each(|answer| chunk.refuse(answer.pending.to, &refusal));
                     return chunk;
                 }
@@ -675,7 +675,8 @@ fn recall_handle(config: &Config, topic: &Topic, due_ms: i64, key: &[u8]) -> Str
     handle.encode()
 }
 
-fn blank_message<'a>(
+/// A message as it was sent, without its properties and its number of retries.
+pub(super) fn blank_message<'a>(
     broker: &Broker,
     peer: &Peer,
     send: &Send<'_>,

@@ -12,6 +12,7 @@ use protocol::{light, name};
 use store::{QueueRef, Store};
 
 use crate::config::Config;
+use crate::error::failed;
 use crate::monitoring::metrics::traffic::Traffic;
 use crate::monitoring::stats::{Counter, Stats, kind};
 use crate::state::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, QUEUE_TYPE};
@@ -142,8 +143,7 @@ impl Topic {
         }
         self.check_holds(queue_id)?;
         let queue = store.queue(&self.name, queue_id);
-        let queue =
-            queue.map_err(|error| Refusal::new(ReplyCode::SystemError, error.to_string()))?;
+        let queue = queue.map_err(failed)?;
         Ok(*slot.get_or_init(|| queue))
     }
 }
@@ -401,7 +401,7 @@ pub fn check_config(config: &TopicConfig) -> Result<(), String> {
             return Err(format!("{what} of {queues} is not within 0 and {QUEUES_MAX}"));
         }
     }
-    if config.perm & !7 != 0 {
+    if config.perm & !(READ_WRITE | perm::INHERIT) != 0 {
         return Err(format!(
             "perm {} is not made of 4 (read), 2 (write), 1 (inherit)",
             config.perm
