@@ -188,7 +188,7 @@ async fn lead(
         }
     };
     let leader = Leader::new(store.clone(), &config.store_root, settings, seen)
-        .context("cannot write down that this master begins")?;
+        .context("cannot record the start of this master")?;
     let end = Shutdown::new();
     let (served, tls, ends) = (leader.clone(), tls.clone(), end.clone());
     let serving = tokio::spawn(async move {

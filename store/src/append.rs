@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::batch::Batch;
 use crate::error::{AppendError, is_full};
 use crate::keys::KeyItem;
-use crate::log::{Log, STORE_TIME_LEAD_MAX_MS};
+use crate::log_end::{Log, STORE_TIME_LEAD_MAX_MS};
 use crate::queue::{QueueRef, State, Unit};
 use crate::shared::{Core, Store};
 

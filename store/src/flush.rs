@@ -91,7 +91,7 @@ impl Core {
                 Ok(()) => {}
                 Err(error) if is_full(&error) => {
                     if !self.durable.lacks_room.swap(true, Ordering::Relaxed) {
-                        warn!(path = %segment.path.display(), %error, "no room to make the log durable; trying again");
+                        warn!(path = %segment.path.display(), %error, "cannot flush the log, as the disk is full; retrying");
                     }
                     self.watch.mark_full();
                     return false;
@@ -106,7 +106,7 @@ impl Core {
         }
         if was_full {
             self.durable.lacks_room.store(false, Ordering::Relaxed);
-            info!("there is room again, and the log is durable");
+            info!("the disk has free space again; the log is flushed");
         }
         self.durable.took(self.config.clock.ticks_ns().saturating_sub(started));
         self.durable.advance_to(to);

@@ -15,7 +15,7 @@ use crate::error::OpenError;
 use crate::histogram::Histogram;
 use crate::hold::Holds;
 use crate::keys::Keys;
-use crate::log::Log;
+use crate::log_end::Log;
 use crate::queue::files::Files;
 use crate::repairs::Repairs;
 use crate::segment::allocator::Allocator;

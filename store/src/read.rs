@@ -27,7 +27,7 @@ const PREFETCH_RUNS: usize = 4;
 /// Of so much at the end of the log nobody asks whether it is in memory: consumers that keep up pay nothing.
 const SURELY_CACHED_BYTES: u64 = 1 << 20;
 
-/// A stretch of the log that is returned as one slice.
+/// A range of the log that is returned as one slice.
 #[derive(Clone, Copy, Debug)]
 struct Run {
     position: u64,

@@ -119,7 +119,7 @@ impl Core {
                         }
                         walked.end = next_head(segment, end + 1).map_err(io())?;
                         let to = walked.end;
-                        error!(from = end, to, %error, "a stretch of the log is damaged and left out");
+                        error!(from = end, to, %error, "skipping a damaged range of the log");
                     }
                 }
             }
@@ -175,7 +175,7 @@ impl Core {
         let mut state = self.state.lock();
         if let Err(error) = self.checkpoint_at(&mut state, walked.end, walked.store_timestamp) {
             // Where there is no room for it, memory has to do; the log is read all the same.
-            warn!(%error, "cannot write down what was read of the log so far");
+            warn!(%error, "cannot write a checkpoint during recovery");
             *from = walked.end + CHECKPOINT_AGAIN_BYTES;
         }
         Ok(())
@@ -211,7 +211,7 @@ impl Core {
                 Ok(None) => {}
                 // Nothing whole follows in later files; the broker is not kept from starting for this.
                 Err(error) if is_full(&error) => {
-                    warn!(end, %error, "no room to put aside what follows the end of the log");
+                    warn!(end, %error, "cannot save the truncated end of the log, as the disk is full");
                 }
                 Err(error) => return Err(io("put aside the rest of")(error)),
             }

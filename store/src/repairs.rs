@@ -72,7 +72,7 @@ pub struct Damaged {
     pub end: Option<u64>,
 }
 
-/// The damaged records of a stretch of the log that begins at `base`, up to the first whose end is not known.
+/// The damaged records of a range of the log that begins at `base`, up to the first whose end is not known.
 pub fn damaged_in(log: &[u8], base: u64) -> Vec<Damaged> {
     let (mut damaged, mut from) = (Vec::new(), 0);
     while log.len() - from >= BLANK_BYTES {

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use crate::config::{DiskSpace, Retention};
 use crate::hold::Hold;
 use crate::keys::KeyItem;
-use crate::log::STORE_TIME_LEAD_MAX_MS;
+use crate::log_end::STORE_TIME_LEAD_MAX_MS;
 use crate::queue::files::Extent;
 use crate::queue::{Queue, UNIT, units};
 use crate::segment::Segment;

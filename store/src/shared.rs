@@ -13,7 +13,7 @@ use crate::error::TooManyQueues;
 use crate::histogram::Histogram;
 use crate::hold::Holds;
 use crate::keys::Keys;
-use crate::log::Log;
+use crate::log_end::Log;
 use crate::queue::files::Files;
 use crate::queue::{self, Queue, QueueRef};
 use crate::repairs::Repairs;

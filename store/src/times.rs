@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use protocol::record::at;
 
-use crate::log::STORE_TIME_LEAD_MAX_MS;
+use crate::log_end::STORE_TIME_LEAD_MAX_MS;
 use crate::queue::{Queue, QueueRef, Unit};
 use crate::read::types::Boundary;
 use crate::segment::store_timestamp;

@@ -166,7 +166,7 @@ impl Core {
     pub(crate) fn end_of_cut(&self, end: u64) -> Result<(), OpenError> {
         let path = self.config.root.join(FILE);
         std::fs::remove_file(&path).map_err(OpenError::io("remove", &path))?;
-        info!(end, "the log was cut, since another one goes on from here");
+        info!(end, "log truncated to match the master");
         Ok(())
     }
 }

@@ -58,9 +58,9 @@ impl Watch {
         *self.seen.lock() = Seen { log: Some(log), least: Some(least), unwritten_bytes };
         if self.full.swap(full, Ordering::AcqRel) != full {
             if full {
-                warn!(?log, ?root, ?unwritten_bytes, "there is no room: appends are refused");
+                warn!(?log, ?root, ?unwritten_bytes, "disk full; appends are refused");
             } else {
-                info!(?log, ?root, "there is room again: appends go on");
+                info!(?log, ?root, "the disk has free space again; appends resume");
             }
         }
         Some(log)
@@ -74,7 +74,7 @@ impl Watch {
     /// The file system itself said so; appends stop until the next check of the disk.
     pub(crate) fn mark_full(&self) -> AppendError {
         if !self.full.swap(true, Ordering::AcqRel) {
-            warn!("the file system has no room for the log: appends are refused");
+            warn!("a write to the log found the disk full; appends are refused");
         }
         self.refusal()
     }

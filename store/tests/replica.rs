@@ -187,10 +187,10 @@ fn the_log_is_not_cut_before_its_first_byte() {
 /// Copies what there is from one store to another, in small pieces.
 fn copy_log(from: &Store, to: &Store, random: &mut StdRng) {
     let mut position = to.appended_position();
-    while let Some(stretch) =
+    while let Some(range) =
         from.log(position, random.random_range(100..5000), Access::Blocking).unwrap()
     {
-        position = to.append_copied(&stretch).unwrap();
+        position = to.append_copied(&range).unwrap();
     }
 }
 
@@ -240,18 +240,18 @@ fn what_does_not_fit_is_not_appended_to_a_copy() {
         put(&leader, "t", 0, b"one");
         put(&leader, "t", 0, b"two")
     };
-    let stretch = leader.log(0, 1 << 20, Access::Blocking).unwrap().unwrap();
-    assert!(matches!(copy.append_copied(&stretch), Err(CopyError::NotACopy)));
+    let range = leader.log(0, 1 << 20, Access::Blocking).unwrap().unwrap();
+    assert!(matches!(copy.append_copied(&range), Err(CopyError::NotACopy)));
     copy.follow();
     let later = leader.log(second, 1 << 20, Access::Blocking).unwrap().unwrap();
     assert!(matches!(copy.append_copied(&later), Err(CopyError::NotAtEnd { .. })));
-    let mut bad = stretch.clone();
+    let mut bad = range.clone();
     let mut bytes = bad.bytes.to_vec();
     bytes[90] ^= 1;
     bad.bytes = bytes.into();
     assert!(matches!(copy.append_copied(&bad), Err(CopyError::Damaged { .. })));
     assert_eq!(copy.appended_position(), 0);
-    assert_eq!(copy.append_copied(&stretch).unwrap(), leader.appended_position());
+    assert_eq!(copy.append_copied(&range).unwrap(), leader.appended_position());
     assert!(leader.log(leader.appended_position(), 100, Access::Cached).unwrap().is_none());
 }
 

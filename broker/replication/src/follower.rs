@@ -265,9 +265,9 @@ impl<T: FnMut(News)> Copy<'_, T> {
 
     fn take(&mut self, frame: Frame) -> Result<(), Ended> {
         match frame {
-            Frame::Data { confirmed, held_from, stretch } => {
-                self.begin_epochs(stretch.position)?;
-                self.end = self.store.append_copied(&stretch)?;
+            Frame::Data { confirmed, held_from, range } => {
+                self.begin_epochs(range.position)?;
+                self.end = self.store.append_copied(&range)?;
                 self.hold.move_to(held_from);
                 self.confirm(confirmed);
             }

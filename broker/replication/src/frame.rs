@@ -4,7 +4,7 @@
 //! learns whom it has reached. Then both sides send frames: length (4), kind (1), fields.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use store::{Epoch, Epochs, LogFile, QueueEnd, Stretch};
+use store::{Epoch, Epochs, LogFile, LogRange, QueueEnd};
 
 /// The first bytes of a follower. A stock slave begins with the position it wants, which is never negative.
 pub const PROBE: [u8; 8] = [0xFF; 8];
@@ -63,7 +63,7 @@ pub enum Frame {
     Data {
         confirmed: u64,
         held_from: u64,
-        stretch: Stretch,
+        range: LogRange,
     },
     /// A sign of life of a master that has nothing to send.
     Beat {
@@ -137,15 +137,15 @@ impl Frame {
                     out.put_i64(*end);
                 }
             }
-            Self::Data { confirmed, held_from, stretch } => {
+            Self::Data { confirmed, held_from, range } => {
                 out.put_u8(5);
                 out.put_u64(*confirmed);
                 out.put_u64(*held_from);
-                out.put_u64(stretch.position);
-                out.put_u64(stretch.file.base);
-                out.put_u64(stretch.file.bytes);
-                out.put_u32(crc32fast::hash(&stretch.bytes));
-                tail = stretch.bytes.clone();
+                out.put_u64(range.position);
+                out.put_u64(range.file.base);
+                out.put_u64(range.file.bytes);
+                out.put_u32(crc32fast::hash(&range.bytes));
+                tail = range.bytes.clone();
             }
             Self::Beat { confirmed, held_from, end } => {
                 out.put_u8(6);
@@ -233,7 +233,7 @@ impl Frame {
                 if crc32fast::hash(&bytes) != crc {
                     return Err(FrameError::Checksum);
                 }
-                Self::Data { confirmed, held_from, stretch: Stretch { position, file, bytes } }
+                Self::Data { confirmed, held_from, range: LogRange { position, file, bytes } }
             }
             6 => Self::Beat { confirmed: next(input)?, held_from: next(input)?, end: next(input)? },
             7 => Self::Ack { received: next(input)?, synced: next(input)? },
@@ -289,7 +289,7 @@ mod tests {
     fn all() -> Vec<Frame> {
         let epochs = Epochs::new([Epoch { number: 1, start: 0 }, Epoch { number: 4, start: 90 }]);
         let file = LogFile { base: 1024, bytes: 2048 };
-        let stretch = Stretch { position: 1100, file, bytes: Bytes::from_static(b"records") };
+        let range = LogRange { position: 1100, file, bytes: Bytes::from_static(b"records") };
         let hello = Hello {
             group: "broker-a".into(),
             id: 2,
@@ -306,7 +306,7 @@ mod tests {
             Frame::Welcome { epochs, start: Start::Anew, synced: true },
             Frame::Refused("of another group".into()),
             Frame::QueueEnds(vec![QueueEnd { topic: "t".into(), queue_id: 3, end: 17 }]),
-            Frame::Data { confirmed: 1, held_from: 2, stretch },
+            Frame::Data { confirmed: 1, held_from: 2, range },
             Frame::Beat { confirmed: 1, held_from: 2, end: 3 },
             Frame::Ack { received: 5, synced: 4 },
             Frame::Question("who?".into()),

@@ -13,7 +13,7 @@ use remoting::clock;
 use remoting::opening::{self, Prefixed, Refused, Stream};
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
-use store::{Access, CopyError, Epoch, Epochs, QueueRef, Store, Stretch};
+use store::{Access, CopyError, Epoch, Epochs, LogRange, QueueRef, Store};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -627,14 +627,14 @@ impl Leader {
         loop {
             let end = self.store.appended_position();
             if end > from {
-                let Some(stretch) = read_log(&self.store, from, DATA_BYTES_MAX).await? else {
+                let Some(range) = read_log(&self.store, from, DATA_BYTES_MAX).await? else {
                     // The rest of a file is blank, and the next one empty.
                     from = end;
                     continue;
                 };
-                from = stretch.end();
+                from = range.end();
                 let (confirmed, held_from) = (self.confirmed(), self.store.held_from());
-                send(writer, &Frame::Data { confirmed, held_from, stretch }).await?;
+                send(writer, &Frame::Data { confirmed, held_from, range }).await?;
                 continue;
             }
             tokio::select! {
@@ -738,7 +738,7 @@ async fn read_log(
     store: &Arc<Store>,
     from: u64,
     bytes_max: usize,
-) -> Result<Option<Stretch>, LeaderError> {
+) -> Result<Option<LogRange>, LeaderError> {
     match store.log(from, bytes_max, Access::Cached) {
         Err(CopyError::Cold) => {
             let store = store.clone();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, BytesMut};
 use protocol::record::{self, BLANK_BYTES, RecordError};
-use store::{LogFile, Store, Stretch};
+use store::{LogFile, LogRange, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -120,8 +120,8 @@ async fn take(
             pieces.log.put(input.split_to(length));
             next += length as u64;
         }
-        while let Some(stretch) = pieces.next()? {
-            store.append_copied(&stretch)?;
+        while let Some(range) = pieces.next()? {
+            store.append_copied(&range)?;
         }
         heard();
         // Also a sign of life.
@@ -146,7 +146,7 @@ struct Pieces {
 
 impl Pieces {
     /// The whole records there are, as far as they lie in one file.
-    fn next(&mut self) -> Result<Option<Stretch>, Ended> {
+    fn next(&mut self) -> Result<Option<LogRange>, Ended> {
         loop {
             let skipped = usize::try_from(self.skip).unwrap_or(usize::MAX).min(self.log.len());
             self.log.advance(skipped);
@@ -172,7 +172,7 @@ impl Pieces {
             if length > 0 {
                 let (position, bytes) = (self.at, self.log.split_to(length).freeze());
                 self.at += length as u64;
-                return Ok(Some(Stretch { position, file, bytes }));
+                return Ok(Some(LogRange { position, file, bytes }));
             }
             match stopped {
                 RecordError::Truncated { .. } => return Ok(None),
@@ -225,8 +225,8 @@ mod tests {
             at += bytes.len() as u64;
             size = size % 5000 + 37;
             pieces.log.put(bytes);
-            while let Some(stretch) = pieces.next().unwrap() {
-                copy.append_copied(&stretch).unwrap();
+            while let Some(range) = pieces.next().unwrap() {
+                copy.append_copied(&range).unwrap();
             }
         }
         assert_eq!(copy.appended_position(), master.appended_position());

@@ -87,16 +87,16 @@ fn without_gaps(
     committed: i64,
     pulled: i64,
 ) -> OffsetWrapper {
-    let [rest, not_pulled] = broker.store.rest(queue, [committed, pulled]);
+    let [backlog, not_pulled] = broker.store.backlog(queue, [committed, pulled]);
     // Messages that were deleted unread count, as they do in a stock broker. With an object store they cannot be told
     // from the offsets that a restore has left out. A compacted topic has messages that the store does not count.
     let skips = (broker.store.is_tiered() && !topic.is_compacted)
         || committed > broker.store.min_offset(queue);
-    let consumer_offset = if skips { rest.first.max(committed) } else { committed };
+    let consumer_offset = if skips { backlog.first.max(committed) } else { committed };
     let mut broker_offset = broker.store.max_offset(queue);
     let mut pull_offset = pulled.max(consumer_offset);
-    if broker.store.is_tiered() && rest.first + rest.messages < broker_offset {
-        broker_offset = rest.first + rest.messages;
+    if broker.store.is_tiered() && backlog.first + backlog.messages < broker_offset {
+        broker_offset = backlog.first + backlog.messages;
         pull_offset = (broker_offset - not_pulled.messages).max(consumer_offset);
     }
     OffsetWrapper { consumer_offset, broker_offset, pull_offset, ..OffsetWrapper::default() }
@@ -188,9 +188,9 @@ pub fn time_span(context: &Context<'_>) -> Outcome {
             span.max_time_stamp = time(max - 1)?;
             span.consume_time_stamp =
                 if committed > 0 { time(committed - 1)? } else { span.min_time_stamp };
-            let [rest] = broker.store.rest(queue, [committed]);
-            if rest.messages > 0 {
-                span.delay_time = now_ms - time(rest.first)?;
+            let [backlog] = broker.store.backlog(queue, [committed]);
+            if backlog.messages > 0 {
+                span.delay_time = now_ms - time(backlog.first)?;
             }
         }
         spans.consume_time_span_set.push(span);

@@ -1,4 +1,4 @@
-//! Code 321: a stretch of a consume queue, entry by entry.
+//! Code 321: a range of a consume queue, entry by entry.
 
 use protocol::body::{ConsumeQueueData, QueryConsumeQueueResponseBody};
 use protocol::header::query::QueryConsumeQueue;

@@ -61,11 +61,11 @@ fn check(given: &TopicQueueMappingDetail, topic: &str, broker: &str) -> Result<(
         return Err(format!("totalQueues of {total} is not within 0 and {QUEUES_MAX}"));
     }
     let mut numbers = BTreeSet::new();
-    for (queue, stretches) in &given.hosted_queues {
+    for (queue, ranges) in &given.hosted_queues {
         if !(0..given.total_queues).contains(queue) {
             return Err(format!("queue {queue} is not one of {}", given.total_queues));
         }
-        match stretches.as_slice() {
+        match ranges.as_slice() {
             [LogicQueueMappingItem { bname, queue_id, logic_offset: 0, start_offset: 0, .. }]
                 if bname == broker =>
             {

@@ -153,14 +153,14 @@ fn behind(name: &str, found: &[SocketAddr], encrypted: bool) -> Vec<String> {
 
 async fn keep_registered(broker: Arc<Broker>, address: String) {
     let mut changes = broker.state.topic_changes.subscribe();
-    let mut ledger = Ledger::default();
+    let mut registered = Registered::default();
     let (mut known, mut again) = (false, AGAIN);
     loop {
         changes.mark_unchanged();
         let mut connection = None;
         let telling = async {
             connection = broker.pool.peer(&address).await.ok();
-            tell(&broker, &address, &mut ledger).await
+            tell(&broker, &address, &mut registered).await
         };
         let outcome = tokio::select! {
             outcome = telling => outcome,
@@ -171,12 +171,12 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
             Ok(()) if !known => info!(nameserver = address, "registered"),
             Ok(()) => {}
             Err(error) => {
-                ledger = Ledger::default();
+                registered = Registered::default();
                 warn!(nameserver = address, %error, "cannot register");
             }
         }
         broker.registered.send_modify(|all| {
-            all.insert(address.clone(), ledger.has);
+            all.insert(address.clone(), registered.has);
         });
         known = reached;
         let period = broker.config.load().register_period;
@@ -185,9 +185,9 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
         let wait = if reached && !is_lost { period } else { again.min(period) };
         again = if reached { AGAIN } else { again.saturating_mul(2).min(period) };
         tokio::select! {
-            () = tokio::time::sleep(wait) => ledger.due = true,
+            () = tokio::time::sleep(wait) => registered.due = true,
             // One that has started anew knows no broker.
-            () = closed(connection), if reached => ledger = Ledger::default(),
+            () = closed(connection), if reached => registered = Registered::default(),
             _ = changes.changed(), if reached => tokio::time::sleep(GATHER).await,
             () = broker.shutdown.cancelled() => break,
         }
@@ -205,7 +205,7 @@ async fn closed(connection: Option<Arc<Peer>>) {
 
 /// What one nameserver was told.
 #[derive(Debug, Default)]
-struct Ledger {
+struct Registered {
     /// The generation of the topic table that it has.
     has: Option<u64>,
     /// A period has passed: it is time for a sign of life.
@@ -215,9 +215,13 @@ struct Ledger {
 }
 
 /// Tells a nameserver what is new to it, and at times everything.
-async fn tell(broker: &Arc<Broker>, address: &str, ledger: &mut Ledger) -> Result<(), Failed> {
-    let News { generation, version, topics } = broker.state.topics.news(ledger.has);
-    let due = std::mem::take(&mut ledger.due);
+async fn tell(
+    broker: &Arc<Broker>,
+    address: &str,
+    registered: &mut Registered,
+) -> Result<(), Failed> {
+    let News { generation, version, topics } = broker.state.topics.news(registered.has);
+    let due = std::mem::take(&mut registered.due);
     let config = broker.config.load_full();
     let version =
         DataVersion { state_version: version.state_version.max(config.state_version), ..version };
@@ -243,16 +247,16 @@ async fn tell(broker: &Arc<Broker>, address: &str, ledger: &mut Ledger) -> Resul
         }
         Some(changed) if changed.is_empty() && !due => {}
         Some(changed) if changed.is_empty() && !(config.force_register && small) => {
-            ledger.signs += 1;
-            let whole = config.force_register && ledger.signs >= WHOLE_AFTER_SIGNS;
+            registered.signs += 1;
+            let whole = config.force_register && registered.signs >= WHOLE_AFTER_SIGNS;
             if whole || lacks(broker, address, version).await? {
                 register_all(broker, address, version).await?;
-                ledger.signs = 0;
+                registered.signs = 0;
             }
         }
         _ => register_all(broker, address, version).await?,
     }
-    ledger.has = Some(generation);
+    registered.has = Some(generation);
     Ok(())
 }
 

@@ -137,8 +137,8 @@ struct Checked {
 
 fn check(store: &Store, from: u64) -> Checked {
     let next_file = |position: u64| (position + 1).next_multiple_of(store.file_bytes());
-    let stretch = match store.log(from, STEP_BYTES, Access::Blocking) {
-        Ok(Some(stretch)) => stretch,
+    let range = match store.log(from, STEP_BYTES, Access::Blocking) {
+        Ok(Some(range)) => range,
         Ok(None) => return Checked { damaged: None, next: u64::MAX },
         Err(CopyError::Gone { min, .. }) if min > from => {
             return Checked { damaged: None, next: min };
@@ -151,11 +151,11 @@ fn check(store: &Store, from: u64) -> Checked {
             return Checked { damaged: None, next: next_file(from) };
         }
     };
-    match damaged_in(&stretch.bytes, stretch.position).first() {
+    match damaged_in(&range.bytes, range.position).first() {
         Some(&Damaged { position, end }) => {
             Checked { damaged: Some(position), next: end.unwrap_or_else(|| next_file(position)) }
         }
-        None => Checked { damaged: None, next: stretch.position + stretch.bytes.len() as u64 },
+        None => Checked { damaged: None, next: range.position + range.bytes.len() as u64 },
     }
 }
 

@@ -8,12 +8,12 @@ use store::{Hold, QueueRef, Store, Stored};
 
 use super::journal::JournalError;
 
-/// How old the account may be before another one is written; well below what retention leaves.
+/// How old the snapshot may be before another one is written; well below what retention leaves.
 pub(crate) const AFTER_MS: i64 = 6 * 3_600_000;
 /// After one that failed, another is not tried for so long.
 pub(crate) const REST_MS: u64 = 10_000;
 
-/// The newest whole account of what a journal says, and whether it is time for another.
+/// The newest whole snapshot of what a journal says, and whether it is time for another.
 #[derive(Debug)]
 pub struct Checkpoint {
     queue: QueueRef,
@@ -26,12 +26,12 @@ pub struct Checkpoint {
     age: Mutex<Age>,
 }
 
-/// What came since the account.
+/// What came since the snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Age {
     /// Bytes of events.
     pub since: u64,
-    /// What the account itself took.
+    /// What the snapshot itself took.
     pub bytes: u64,
     /// When the oldest record was written that a start reads, or this process asked for the first time.
     pub written_ms: Option<i64>,
@@ -56,7 +56,7 @@ impl Checkpoint {
         self.age.lock().since += bytes as u64;
     }
 
-    /// Whether enough was written since, or the account is old or in the way, for another one.
+    /// Whether enough was written since, or the snapshot is old or in the way, for another one.
     pub fn is_due(&self, store: &Store, now_ms: i64) -> bool {
         let mut age = self.age.lock();
         if age.rests_since_ms.is_some_and(|since| now_ms.abs_diff(since) < REST_MS) {
@@ -71,7 +71,7 @@ impl Checkpoint {
             || store.is_wanted(&self.hold)
     }
 
-    /// Another account begins: what is written from now on comes after it, or belongs to it.
+    /// Another snapshot begins: what is written from now on comes after it, or belongs to it.
     pub fn begin(&self, now_ms: i64) {
         let mut age = self.age.lock();
         (age.since, age.written_ms) = (0, Some(now_ms));
@@ -99,13 +99,13 @@ impl Checkpoint {
         age.rests_since_ms = Some(now_ms);
     }
 
-    /// What was written since its beginning is the account itself, and does not ask for the next one.
+    /// What was written since its beginning is the snapshot itself, and does not ask for the next one.
     pub fn own(&self) {
         let mut age = self.age.lock();
         age.bytes = std::mem::take(&mut age.since);
     }
 
-    /// The offset a start reads from: where the newest account begins, if it `is_whole`, or everything there is.
+    /// The offset a start reads from: where the newest snapshot begins, if it `is_whole`, or everything there is.
     pub fn start(
         &self,
         store: &Store,

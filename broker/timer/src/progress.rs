@@ -10,7 +10,7 @@ use crate::Entry;
 pub enum Change {
     /// Everything up to this message is delivered, of what lies before `end` in the log.
     Delivered { due_ms: i64, position: u64, end: u64 },
-    /// What waits in this stretch of the log was written again further on.
+    /// What waits in this range of the log was written again further on.
     Rolled { from: u64, to: u64 },
 }
 

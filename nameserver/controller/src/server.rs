@@ -254,7 +254,7 @@ impl Controller {
             elected.group = group.ok_or_else(|| Refused::UnknownGroup(name.to_owned()))?;
             match changed {
                 Ok(()) => {
-                    info!(group = name, in_sync = ?elected.group.in_sync, left = id, "a replica is about to end");
+                    info!(group = name, in_sync = ?elected.group.in_sync, left = id, "a replica is shutting down");
                     self.notify(name, &elected.group);
                 }
                 // The master has changed the set itself, or is another one: look again.

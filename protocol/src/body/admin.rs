@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::SubscriptionData;
 
-/// A stretch of a consume queue (321).
+/// A range of a consume queue (321).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct QueryConsumeQueueResponseBody {

@@ -41,7 +41,7 @@ impl From<&TopicQueueMappingDetail> for TopicQueueMappingInfo {
             curr_id_map: detail
                 .hosted_queues
                 .iter()
-                .filter_map(|(queue, stretches)| Some((*queue, stretches.last()?.queue_id)))
+                .filter_map(|(queue, ranges)| Some((*queue, ranges.last()?.queue_id)))
                 .collect(),
             dirty: detail.dirty,
             epoch: detail.epoch,
@@ -81,7 +81,7 @@ impl Default for TopicQueueMappingDetail {
     }
 }
 
-/// A stretch of a logical queue that lies in one physical queue.
+/// A range of a logical queue that lies in one physical queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct LogicQueueMappingItem {

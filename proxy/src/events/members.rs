@@ -19,7 +19,7 @@ pub(super) const MARK: &str = "@pulse";
 /// The group whose members are proxies.
 pub(super) const GROUP: &str = "EVENTBRIDGE";
 
-/// Tells a broker that this proxy is here.
+/// Registers this proxy with a broker.
 pub(super) async fn join(backend: &Backend, broker: &str, me: &str) -> Result<(), Failed> {
     let member = ConsumerData {
         group_name: GROUP.to_owned(),

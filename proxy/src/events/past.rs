@@ -36,7 +36,7 @@ const TYPES_MAX: usize = 10_000;
 /// Who reads what was stored, without positions.
 pub(super) const GROUP: &str = "EVENTBRIDGE";
 
-/// A stretch of time.
+/// A period.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Span {
     pub(super) from_ms: i64,
@@ -78,7 +78,7 @@ fn found(record: &Record<'_>, broker: &str, event: &Event) -> Found {
 }
 
 impl Bridge {
-    /// Reads what a topic holds of a stretch of time, queue by queue. False if it was too much for one request.
+    /// Reads what a topic holds of a period, queue by queue. False if it was too much for one request.
     async fn scan(
         &self,
         queues: &[Queue],
@@ -310,7 +310,7 @@ impl Bridge {
         Ok(json!({"events": sample.events(), "passedOver": passed_over, "schema": sample.schema()}))
     }
 
-    /// The oldest dead letters of a bus in a stretch of time, with the reasons.
+    /// The oldest dead letters of a bus in a period, with the reasons.
     pub(super) async fn dead_letters(
         &self,
         bus: &str,

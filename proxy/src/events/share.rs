@@ -1,4 +1,4 @@
-//! Which queues this proxy reads: as many as every other proxy that is here.
+//! Which queues this proxy reads: as many as every other registered proxy.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
@@ -18,7 +18,7 @@ use super::positions::Reader;
 use super::topics::{self, QUEUES, Queue, RETRY_TOPIC};
 use super::{members, reader, schedules};
 
-/// How often it is looked who is here.
+/// How often the members of the group are fetched.
 const REBALANCE_PERIOD: Duration = Duration::from_secs(1);
 /// How often brokers are told that we are.
 const BEAT_EVERY: Duration = Duration::from_secs(10);
@@ -176,7 +176,7 @@ impl Share<'_> {
         }
     }
 
-    /// Learns from a broker who is here, after telling it that we are. Says whether it answered.
+    /// Registers with a broker, and fetches the members of the group. Says whether it answered.
     async fn meet(&mut self, broker: &str) -> bool {
         let (backend, me) = (&self.bridge.proxy.backend, &self.bridge.me);
         let now = clock::instant();
@@ -188,7 +188,7 @@ impl Share<'_> {
         let mut found = match members::of(backend, broker).await {
             Ok(found) => found,
             Err(failed) => {
-                debug!(broker, %failed, "a broker does not say who is here");
+                debug!(broker, %failed, "cannot get the group's members from a broker");
                 return false;
             }
         };

@@ -185,7 +185,11 @@ impl Tier {
             if checked(&bytes) {
                 return Ok(bytes);
             }
-            warn!(object = entry.name(), ?range, "what was read has another checksum");
+            warn!(
+                object = entry.name(),
+                ?range,
+                "checksum mismatch in a read from the object store"
+            );
         }
         Err(self
             .note_failed_read(Damaged("a checksum is another one, also when read again").into()))

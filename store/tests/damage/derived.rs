@@ -6,11 +6,11 @@ use super::*;
 fn a_state_of_another_log_is_not_believed() {
     // Also when every unit went to a queue file.
     for count in [50, 300] {
-        check_foreign_state(count);
+        check_state_of_another_log(count);
     }
 }
 
-fn check_foreign_state(count: usize) {
+fn check_state_of_another_log(count: usize) {
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     for (dir, length) in [(&one, 10), (&other, 20)] {
         let store = open(dir.path());

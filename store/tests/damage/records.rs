@@ -201,7 +201,7 @@ fn offsets_of_damaged_messages_at_the_end_of_a_queue_are_not_given_again() {
 }
 
 #[test]
-fn a_large_damaged_stretch_takes_nothing_with_it_that_came_before() {
+fn a_large_damaged_range_takes_nothing_with_it_that_came_before() {
     let dir = tempfile::tempdir().unwrap();
     let config = |root: &Path| Config { segment_bytes: 1 << 20, ..config(root) };
     let store = Store::open(config(dir.path())).unwrap();

@@ -21,8 +21,8 @@ pub(crate) fn member(root: &Path, remote: &Path, role: Role) -> (Arc<Store>, Arc
 fn replicate(master: &Store, replica: &Store) {
     replica.follow();
     let mut position = master.min_position();
-    while let Some(stretch) = master.log(position, 1 << 20, Access::Blocking).unwrap() {
-        position = replica.append_copied(&stretch).unwrap();
+    while let Some(range) = master.log(position, 1 << 20, Access::Blocking).unwrap() {
+        position = replica.append_copied(&range).unwrap();
     }
     replica.flush().unwrap();
 }
@@ -173,10 +173,10 @@ fn after_their_start_neither_a_master_nor_a_replica_lists_objects() {
             send(&master, "t", round, &[0; 40_000]);
         }
         upload(&master);
-        while let Some(stretch) =
+        while let Some(range) =
             master.log(replica.appended_position(), 1 << 20, Access::Blocking).unwrap()
         {
-            replica.append_copied(&stretch).unwrap();
+            replica.append_copied(&range).unwrap();
         }
         hands.set(NOW + i64::from(round + 1) * 60_000);
         upload(&replica);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::name;
 use remoting::clock;
-use store::{QueueRef, Rest};
+use store::{Backlog, QueueRef};
 use telemetry::Page;
 
 use super::flag;
@@ -59,8 +59,8 @@ impl Oldest {
 /// How far a group is with one queue: the messages behind what is acknowledged, and behind what was given.
 #[derive(Debug, Clone, Copy)]
 struct Reached {
-    committed: Rest,
-    given: Rest,
+    committed: Backlog,
+    given: Backlog,
     /// Of those given, that somebody still works on; all of them where a group pulls.
     held: Option<i64>,
     /// Given before and to be given again.
@@ -173,7 +173,7 @@ fn of_topic(
         let queue = known[at].1;
         let committed = standing.committed;
         let given = standing.pulled.unwrap_or(committed).max(committed);
-        let [committed, given] = broker.store.rest(queue, [committed, given]);
+        let [committed, given] = broker.store.backlog(queue, [committed, given]);
         let reached = Reached { committed, given, held: None, again: 0 };
         all.add(with_times(broker, times, queue, reached));
     }
@@ -201,7 +201,7 @@ fn popped(
                     (ledger.committed(), ledger.next(), ledger.in_flight(), ledger.ready(now_ms))
                 };
                 // The end last: what was committed before cannot be behind it.
-                let [committed, given] = broker.store.rest(pop_queue.queue, [committed, given]);
+                let [committed, given] = broker.store.backlog(pop_queue.queue, [committed, given]);
                 let (held, again) = (Some(super::count(held)), super::count(again));
                 let reached = Reached { committed, given, held, again };
                 all.add(with_times(broker, times, pop_queue.queue, reached));
@@ -243,19 +243,24 @@ mod tests {
 
     #[test]
     fn no_figure_is_ever_negative_and_they_fit_together() {
-        let rest = |first| Rest { first, messages: 10 - first };
-        let pull = |committed, given| (rest(committed), rest(given), None, 0);
+        let backlog = |first| Backlog { first, messages: 10 - first };
+        let pull = |committed, given| (backlog(committed), backlog(given), None, 0);
         for (what, (committed, given, held, again), counts, oldest) in [
             ("all consumed", pull(10, 10), [0, 0, 0], (None, None)),
             ("some given", pull(4, 7), [6, 3, 3], (Some(4), Some(7))),
             ("only committed", pull(4, 4), [6, 0, 6], (Some(4), Some(4))),
             (
                 "popped, one due again",
-                (rest(4), rest(8), Some(2), 1),
+                (backlog(4), backlog(8), Some(2), 1),
                 [4, 1, 3],
                 (Some(4), Some(8)),
             ),
-            ("deleted while held", (rest(8), rest(8), Some(2), 9), [4, 0, 4], (Some(8), Some(8))),
+            (
+                "deleted while held",
+                (backlog(8), backlog(8), Some(2), 9),
+                [4, 0, 4],
+                (Some(8), Some(8)),
+            ),
         ] {
             let (standing, not_consumed, not_given) =
                 Reached { committed, given, held, again }.standing();

@@ -83,7 +83,7 @@ fn queues(broker: &Broker, counts: &Counts, page: &mut Page, now_ms: i64) {
             page.metric(&names::RESERVE_TIME).add(&of_queue, (now_ms - first_ms).max(0));
         }
         if let Some(queue) = broker.store.find_queue(&there.topic, there.queue_id) {
-            let [behind] = broker.store.rest(queue, [there.end]);
+            let [behind] = broker.store.backlog(queue, [there.end]);
             let labels = [&[("file_type", "consume_queue")][..], &of_queue].concat();
             page.metric(&names::TIER_BEHIND).add(&labels, behind.messages);
         }

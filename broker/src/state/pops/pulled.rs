@@ -1,4 +1,4 @@
-//! Members that pull in a group where others pop, as during every upgrade of its clients: one account of what is
+//! Members that pull in a group where others pop, as during every upgrade of its clients: one ledger of what is
 //! delivered, so that each message goes to one of them.
 
 use smallvec::SmallVec;

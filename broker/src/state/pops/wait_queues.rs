@@ -194,8 +194,8 @@ mod tests {
                 })
             });
             all.wake(kind, queue_id);
-            waiters.each_mut().map(|of_room| {
-                of_room
+            waiters.each_mut().map(|of_queue| {
+                of_queue
                     .iter_mut()
                     .map(|waiter| usize::from(waiter.as_mut().enable()))
                     .sum::<usize>()

@@ -112,7 +112,7 @@ pub(super) fn number(request: &Request, name: &str) -> Result<Option<i64>, Probl
     request.query(name).map(read).transpose()
 }
 
-/// The stretch of time that a request names; the last day by itself.
+/// The period that a request names; the last day by itself.
 pub(super) fn span(request: &Request) -> Result<Span, Problem> {
     let until_ms = number(request, "untilMs")?.unwrap_or_else(|| clock::now_ms() + 1000);
     let from_ms = number(request, "fromMs")?.unwrap_or_else(|| until_ms.saturating_sub(DAY_MS));

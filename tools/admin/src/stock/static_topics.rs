@@ -57,14 +57,14 @@ impl Part {
     }
 }
 
-/// Where each logical queue is: on the broker of its last stretch.
+/// Where each logical queue is: on the broker of its last range.
 fn homes(parts: &Parts) -> Result<BTreeMap<i32, String>, String> {
     let mut homes = BTreeMap::new();
     let mut totals = BTreeSet::new();
     for (broker, part) in parts {
         totals.insert((part.mapping.total_queues, part.mapping.epoch));
-        for (queue, stretches) in &part.mapping.hosted_queues {
-            let Some(last) = stretches.last() else { continue };
+        for (queue, ranges) in &part.mapping.hosted_queues {
+            let Some(last) = ranges.last() else { continue };
             if last.bname == *broker && homes.insert(*queue, broker.clone()).is_some() {
                 return Err(format!("two brokers have queue {queue}"));
             }
@@ -118,12 +118,12 @@ fn grow(
         *count += 1;
         let part = parts.entry((*broker).clone()).or_insert_with(|| Part::empty(topic, broker));
         let queue_id = part.add_queue();
-        let stretch = LogicQueueMappingItem {
+        let range = LogicQueueMappingItem {
             bname: (*broker).clone(),
             queue_id,
             ..LogicQueueMappingItem::default()
         };
-        part.mapping.hosted_queues.insert(queue, vec![stretch]);
+        part.mapping.hosted_queues.insert(queue, vec![range]);
     }
     finish(parts, queues, epoch);
     Ok(())
@@ -159,21 +159,21 @@ fn spread(
     for (broker, left) in room {
         for _ in 0..left {
             let Some((queue, home)) = moving.pop_front() else { break };
-            let mut stretches = parts[&home].mapping.hosted_queues[&queue].clone();
-            let r#gen = stretches.last().map_or(0, |last| last.r#gen + 1);
+            let mut ranges = parts[&home].mapping.hosted_queues[&queue].clone();
+            let r#gen = ranges.last().map_or(0, |last| last.r#gen + 1);
             let part = parts.entry(broker.clone()).or_insert_with(|| Part::empty(topic, broker));
             let queue_id = part.add_queue();
             // Where it begins is known once the old broker takes no more messages.
-            stretches.push(LogicQueueMappingItem {
+            ranges.push(LogicQueueMappingItem {
                 bname: broker.clone(),
                 r#gen,
                 logic_offset: -1,
                 queue_id,
                 ..LogicQueueMappingItem::default()
             });
-            part.mapping.hosted_queues.insert(queue, stretches.clone());
+            part.mapping.hosted_queues.insert(queue, ranges.clone());
             if let Some(old) = parts.get_mut(&home) {
-                old.mapping.hosted_queues.insert(queue, stretches);
+                old.mapping.hosted_queues.insert(queue, ranges);
             }
             takers.insert(broker.clone());
             givers.insert(home);
@@ -335,8 +335,8 @@ pub(super) async fn remap(call: &mut Call<'_>) -> Result<(), Failure> {
     }
     for giver in &givers {
         let reach = call.cluster.topic_stats_at(&masters[giver], &topic).await?.offset_table;
-        for (queue, mut stretches) in parts[giver].mapping.hosted_queues.clone() {
-            let [.., old, new] = stretches.as_mut_slice() else { continue };
+        for (queue, mut ranges) in parts[giver].mapping.hosted_queues.clone() {
+            let [.., old, new] = ranges.as_mut_slice() else { continue };
             if new.logic_offset > 0 {
                 continue;
             }
@@ -351,7 +351,7 @@ pub(super) async fn remap(call: &mut Call<'_>) -> Result<(), Failure> {
             let home = new.bname.clone();
             for broker in [&home, giver] {
                 if let Some(part) = parts.get_mut(broker) {
-                    part.mapping.hosted_queues.insert(queue, stretches.clone());
+                    part.mapping.hosted_queues.insert(queue, ranges.clone());
                 }
             }
         }

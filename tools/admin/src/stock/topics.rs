@@ -395,7 +395,7 @@ pub(super) async fn allocate(call: &mut Call<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The queues of consumer `at` of `count`, as clients share them: evenly, in one stretch.
+/// The queues of consumer `at` of `count`, as clients share them: evenly, in one range.
 fn share(queues: &[MessageQueue], at: usize, count: usize) -> &[MessageQueue] {
     let (each, more) = (queues.len() / count, queues.len() % count);
     let start = at * each + at.min(more);
@@ -407,7 +407,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_are_shared_evenly_in_one_stretch() {
+    fn queues_are_shared_evenly_in_one_range() {
         let queues: Vec<_> = (0..5).map(|id| MessageQueue::new("T", "b", id)).collect();
         let of =
             |at, count| share(&queues, at, count).iter().map(|it| it.queue_id).collect::<Vec<_>>();

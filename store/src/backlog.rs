@@ -8,7 +8,7 @@ use crate::shared::Store;
 
 /// The messages of a queue from an offset on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rest {
+pub struct Backlog {
     /// The offset of the first; the end of the queue if there is none.
     pub first: i64,
     pub messages: i64,
@@ -17,13 +17,13 @@ pub struct Rest {
 impl Store {
     /// The messages that can be read from each of some offsets on, here or from the object store, at one moment. Reads
     /// no disk.
-    pub fn rest<const N: usize>(&self, queue: QueueRef, offsets: [i64; N]) -> [Rest; N] {
+    pub fn backlog<const N: usize>(&self, queue: QueueRef, offsets: [i64; N]) -> [Backlog; N] {
         let core = &self.core;
         let queue = core.queues.queue(queue);
         let (mut rests, min, remote_min) = {
             let state = queue.state.lock();
             let max = queue.max.load(Ordering::Acquire);
-            (offsets.map(|offset| state.rest(offset, max)), state.min, state.remote_min)
+            (offsets.map(|offset| state.backlog(offset, max)), state.min, state.remote_min)
         };
         if remote_min < min
             && offsets.iter().any(|offset| *offset < min)
@@ -31,11 +31,11 @@ impl Store {
         {
             let catalog = tier.catalog.read();
             let spans = catalog.spans(&core.queues.topic(queue).name, queue.queue_id);
-            for (rest, offset) in rests.iter_mut().zip(offsets) {
+            for (backlog, offset) in rests.iter_mut().zip(offsets) {
                 let after = spans.partition_point(|span| span.end <= offset);
                 for span in spans[after..].iter().rev().filter(|span| span.first < min) {
-                    rest.first = span.first.max(offset);
-                    rest.messages += span.end.min(min) - rest.first;
+                    backlog.first = span.first.max(offset);
+                    backlog.messages += span.end.min(min) - backlog.first;
                 }
             }
         }
@@ -45,20 +45,20 @@ impl Store {
 
 impl State {
     /// What is on the local disk, up to `max`.
-    fn rest(&self, offset: i64, max: i64) -> Rest {
+    fn backlog(&self, offset: i64, max: i64) -> Backlog {
         let offset = offset.max(self.min);
         let after = self.extents.partition_point(|extent| extent.end() <= offset);
         let extents = self.extents[after..].iter().map(|extent| (extent.base, extent.end()));
         let pieces = extents.chain([(self.tail_base, max)]);
-        let mut rest = Rest { first: max, messages: 0 };
+        let mut backlog = Backlog { first: max, messages: 0 };
         for (first, end) in pieces {
             let (first, end) = (first.max(offset), end.min(max));
             if first < end {
-                rest.first = rest.first.min(first);
-                rest.messages += end - first;
+                backlog.first = backlog.first.min(first);
+                backlog.messages += end - first;
             }
         }
-        rest
+        backlog
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
             ("nothing behind the gap", 110, 1000, 1000, 0),
             ("what is not confirmed is not seen", 18, 22, 18, 4),
         ] {
-            assert_eq!(state.rest(offset, max), Rest { first, messages }, "{what}");
+            assert_eq!(state.backlog(offset, max), Backlog { first, messages }, "{what}");
         }
     }
 }
