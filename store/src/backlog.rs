@@ -20,7 +20,7 @@ impl Store {
     pub fn backlog<const N: usize>(&self, queue: QueueRef, offsets: [i64; N]) -> [Backlog; N] {
         let core = &self.core;
         let queue = core.queues.queue(queue);
-        let (mut rests, min, remote_min) = {
+        let (mut backlogs, min, remote_min) = {
             let state = queue.state.lock();
             let max = queue.max.load(Ordering::Acquire);
             (offsets.map(|offset| state.backlog(offset, max)), state.min, state.remote_min)
@@ -31,7 +31,7 @@ impl Store {
         {
             let catalog = tier.catalog.read();
             let spans = catalog.spans(&core.queues.topic(queue).name, queue.queue_id);
-            for (backlog, offset) in rests.iter_mut().zip(offsets) {
+            for (backlog, offset) in backlogs.iter_mut().zip(offsets) {
                 let after = spans.partition_point(|span| span.end <= offset);
                 for span in spans[after..].iter().rev().filter(|span| span.first < min) {
                     backlog.first = span.first.max(offset);
@@ -39,7 +39,7 @@ impl Store {
                 }
             }
         }
-        rests
+        backlogs
     }
 }
 

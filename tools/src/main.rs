@@ -30,15 +30,15 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Everything there is in one process (the default).
+    /// Run a nameserver, a broker and a proxy in one process (the default).
     Standalone(Standalone),
-    /// Route discovery.
+    /// Run a nameserver, which tells clients the routes.
     Nameserver(Role),
-    /// Who is master of which broker group; also runs inside nameservers.
+    /// Run a controller, which elects masters; nameservers can include one.
     Controller(ControllerRole),
-    /// The store and what clients ask of it; or a command on brokers that run.
+    /// Run a broker, or manage running brokers.
     Broker(BrokerRole),
-    /// A stateless proxy for gRPC, remoting and HTTP clients.
+    /// Run a stateless proxy for gRPC, remoting and HTTP clients.
     Proxy(ProxyRole),
     #[command(flatten)]
     Clusters(admin::Command),
@@ -56,9 +56,9 @@ enum Command {
     Demo(demo::Args),
     /// Measure a server.
     Bench(bench::Args),
-    /// Look after a store that no broker has open.
+    /// Maintain a store that no broker has open.
     Store(store::Args),
-    /// See which messages wait for their time, and take them back.
+    /// List and cancel pending delayed messages.
     Timer(timer::Args),
 }
 

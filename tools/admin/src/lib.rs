@@ -53,7 +53,7 @@ pub enum Command {
     User(manage::user::Args),
     /// Clusters by name, with credentials
     Context(context::Args),
-    /// Look a cluster over as its clients do, and say what is wrong and what to do
+    /// Check a cluster as its clients see it, and say what is wrong and what to do
     Doctor(doctor::Args),
     /// Collect what helps to find a cause, without secrets
     Debug(bundle::Args),

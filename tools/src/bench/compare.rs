@@ -42,7 +42,7 @@ pub(crate) struct Args {
     /// Another build of FerroMQ, for `--servers ferromq,before`
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Only these rows: pipelined, pipelined-json, one, … or disk, start, idle, memory, …
+    /// Only these rows, such as pipelined, sync-128 or memory; the error for an unknown one lists them all
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<String>,
     /// A smaller table in about three minutes, with a JVM that is hardly warm
