@@ -16,7 +16,7 @@ pub mod topics;
 use protocol::frame::{Command, FRAME_BYTES_MAX};
 use protocol::header::Empty;
 use protocol::json::{self, Dialect};
-use protocol::reply::{Refusal, ReplyCode};
+use protocol::reply::Refusal;
 use serde::Serialize;
 use store::QueueRef;
 

@@ -1,6 +1,5 @@
 //! Admin requests that delete expired log files and unused topics.
 
-use protocol::reply::Refusal;
 use remoting::clock;
 use store::Cleaning;
 use tracing::info;
