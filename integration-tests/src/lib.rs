@@ -7,6 +7,7 @@ pub mod demo;
 pub mod pods;
 pub mod s3;
 pub mod scrape;
+pub mod sources;
 pub mod stock;
 pub mod suites;
 pub mod wire;

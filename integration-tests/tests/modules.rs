@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use integration_tests::cluster::{crate_folders, workspace};
+use integration_tests::sources::outside_tests;
 
 /// Files of a crate that may import each other.
 const CIRCLE_MAX: usize = 3;
@@ -102,9 +103,8 @@ fn modules(root: &Path) -> Modules {
 
 /// The modules that a file names outside its tests.
 fn named(name: &str, text: &str, names: &BTreeSet<String>) -> BTreeSet<String> {
-    let text = text.replace("#[cfg(test)]\nmod tests;", "").replace("(in crate::", "(in ");
-    let text = text.split("#[cfg(test)]").next().unwrap();
-    let lines = text.lines().map(|line| line.split("//").next().unwrap());
+    let text = text.replace("(in crate::", "(in ");
+    let lines = outside_tests(&text).map(|line| line.split("//").next().unwrap());
     let text: String = lines.flat_map(|line| [line, " "]).collect();
     let own: Vec<_> = name.split("::").filter(|part| !part.is_empty()).collect();
     let mut found = BTreeSet::new();

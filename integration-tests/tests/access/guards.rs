@@ -8,6 +8,7 @@ use client::{Message, Options, Producer};
 use integration_tests::access::members;
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Standalone, workspace};
+use integration_tests::sources::outside_tests;
 use integration_tests::wire::Wire;
 use protocol::header::route::GetRouteInfo;
 use protocol::header::send::Send;
@@ -66,7 +67,7 @@ fn no_server_code_starts_a_program() {
     assert!(found.len() > 100);
     for path in found {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
-        let code = text.split("#[cfg(test)]").next().unwrap();
+        let code: String = outside_tests(&text).collect();
         assert!(
             !code.contains("process::Command") && !code.contains(" Command::new("),
             "{}",
