@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use broker::config::OUR_DEFAULTS;
 use integration_tests::cluster::{crate_folders, workspace};
+use nameserver::config::{KEYS, PROTECTED, START_ONLY};
+use remoting::settings::{Kind, Setting};
 
 /// What follows it in `docs/configuration.md` is written by this test.
 const GENERATED: &str =
@@ -20,7 +22,8 @@ fn the_tables_of_keys_are_those_the_servers_read() {
         let keys = workspace().join(folder).join("src/config/keys.tsv");
         table(title, &std::fs::read_to_string(keys).unwrap(), ours)
     });
-    let wanted = format!("{written_by_hand}{GENERATED}{}", tables.concat());
+    let nameserver = table("Nameserver", &keys_of_nameserver(), &[]);
+    let wanted = format!("{written_by_hand}{GENERATED}{nameserver}{}", tables.concat());
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &wanted).unwrap();
     }
@@ -29,6 +32,27 @@ fn the_tables_of_keys_are_those_the_servers_read() {
         now == wanted,
         "docs/configuration.md is out of date; run this test with UPDATE_DOCS=1"
     );
+}
+
+/// In the form of a `keys.tsv`.
+fn keys_of_nameserver() -> String {
+    let row = |Setting { key, kind, default, honoured }: &Setting| {
+        let kind = match kind {
+            Kind::Text => "String",
+            Kind::Flag => "boolean",
+            Kind::Int => "int",
+            Kind::Long => "long",
+            Kind::Decimal => "double",
+        };
+        let at_start = START_ONLY.contains(key) || PROTECTED.contains(key);
+        let effect = match (honoured, at_start) {
+            (false, _) => "jvm",
+            (true, true) => "start",
+            (true, false) => "live",
+        };
+        format!("{key}\t{kind}\t{}\t{effect}\n", default.unwrap_or_default())
+    };
+    KEYS.iter().map(row).collect()
 }
 
 fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {

@@ -82,10 +82,11 @@ pub static KEYS: &[Setting] = &[
 ];
 
 /// Keys that nobody may change over the network, whatever `configBlackList` says.
-const PROTECTED: &[&str] = &["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
+pub const PROTECTED: &[&str] =
+    &["configBlackList", "configStorePath", "kvConfigPath", "rocketmqHome"];
 
 /// Keys that are looked at once, when the process starts.
-const START_ONLY: &[&str] = &[
+pub const START_ONLY: &[&str] = &[
     Whitelist::AUTHENTICATION,
     "bindAddress",
     "enableControllerInNamesrv",
