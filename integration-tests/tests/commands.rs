@@ -30,7 +30,8 @@ const NOT_RUN: [(&str, &str); 5] = [
 ];
 
 /// What a page takes for granted, made before its first command.
-const GIVEN: [(&str, &str); 4] = [
+const GIVEN: [(&str, &str); 5] = [
+    ("timers.md", "ferromq pub reminders --key order-7 --delay 30m pay"),
     ("command-line.md", "echo 'GET /' > access.log"),
     ("events.md", r#"echo '{"total": 7}' > order.json"#),
     (

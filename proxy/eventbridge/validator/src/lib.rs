@@ -1,7 +1,4 @@
-//! Whether JSON fits a JSON Schema, and where it does not.
-//!
-//! `jsonschema` is generic throughout. This crate is optimized for size as that one is, so the two share its code.
-//! A crate that is optimized for speed would compile all of it a second time.
+#![doc = include_str!("../README.md")]
 
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::paths::LocationSegment;
