@@ -1,4 +1,4 @@
-//! libFuzzer behind the target that the binary is named after.
+//! The libFuzzer entry point: runs the target that the binary is named after.
 #![no_main]
 
 mod targets;

@@ -1,5 +1,5 @@
-//! What must hold for any bytes whatsoever: no panic, and what was read once is written and read
-//! again without change. Each target is a plain function, so that any driver can feed it.
+//! Fuzz targets: no input may cause a panic, and decoded data must be encoded and decoded again without change. Each target
+//! is a plain function, so that any driver can feed it.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! How long `/metrics` takes: `cargo run --release -p broker --example metrics_bench -- [TOPICS] [GROUPS] [TOPICS OF A GROUP]`
+//! Benchmarks `/metrics`: `cargo run --release -p broker --example metrics_bench -- [TOPICS] [GROUPS] [TOPICS OF A GROUP]`
 
 #![expect(clippy::print_stdout, reason = "this is what it says")]
 

@@ -1,4 +1,4 @@
-//! A request on its way to its answer: at once, when it is durable, from a thread, or later.
+//! The request context and the ways to respond: at once, when the change is durable, from a thread, or later.
 
 use std::sync::Arc;
 

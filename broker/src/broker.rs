@@ -1,4 +1,4 @@
-//! The finished parts of a broker, and the few steps that every kind of work shares.
+//! The `Broker` struct: its components, and the few operations that all kinds of work share.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! What a `broker.conf` may say: every key of the stock broker, and the few of them we act on.
+//! The broker's configuration (`broker.conf`): every key of the stock broker, and the few of them that take effect.
 
 mod error;
 mod leader;

@@ -1,4 +1,4 @@
-//! How errors of the log, and wrong requests, are told to clients.
+//! Converts log errors and invalid requests into error responses for clients.
 
 use protocol::reply::{Refusal, ReplyCode};
 use store::PushError;

@@ -1,4 +1,4 @@
-//! Lite topics: many small topics below one, made by their first message and gone when none comes any more.
+//! Lite topics: many small topics under a parent topic, created by their first message and deleted when idle.
 //!
 //! Each is a light queue of the parent's name and its own. What a group has taken of it is in a ledger like that of any
 //! queue that is popped in order; here is who subscribes to which, and how long lite topics last.

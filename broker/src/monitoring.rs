@@ -1,4 +1,4 @@
-//! What operators watch: statistics for tools, metrics, traces and readiness.
+//! Monitoring: statistics for tools, metrics, traces and readiness.
 
 pub mod metrics;
 pub mod readiness;

@@ -1,4 +1,4 @@
-//! From a SEND to a record of the log.
+//! The send path: turns a SEND request into a record of the log.
 
 pub mod destination;
 pub mod properties;

@@ -1,5 +1,5 @@
-//! A broker whose role changes: master, follower, or waiting for an election. The store stays open through it all, but
-//! where the log has to be cut or begun anew.
+//! Runs a broker whose role changes: master, follower, or waiting for an election. The store stays open across role changes,
+//! unless the log has to be truncated or reset.
 
 pub(crate) mod epochs;
 mod find_master;

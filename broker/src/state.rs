@@ -1,4 +1,4 @@
-//! What a broker remembers: tables that are replayed from events of the log, and from RocketMQ's files.
+//! The broker's state: tables that are restored from events of the log, and from RocketMQ's files.
 //!
 //! It imports nothing that serves requests, so a replica keeps it up to date without clients.
 

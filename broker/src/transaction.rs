@@ -1,4 +1,4 @@
-//! Transactions: half messages wait in a queue of their own until their producer says how they end.
+//! Transactions: half messages wait in a queue of their own until their producer commits or rolls back.
 //!
 //! Three kinds of records are all there is, in the topics where a stock broker looks for them: the half
 //! message, the end that names its offset, and the message itself when it was committed. An end and what

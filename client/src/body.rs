@@ -1,4 +1,4 @@
-//! Bodies on the wire: compressed and unpacked within a bound, and checked against their digest.
+//! Message bodies on the wire: compression, decompression with a size limit, and digest checks.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! What producers and consumers share: sessions with proxies, routes, heartbeats, calls that find another proxy.
+//! The shared core of producers and consumers: sessions with proxies, routes, heartbeats, and failover of calls.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

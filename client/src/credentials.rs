@@ -1,4 +1,4 @@
-//! Who calls: access key and secret, and the signature made of them for each request.
+//! Client credentials: access key and secret, and the signature computed from them for each request.
 
 use std::fmt;
 

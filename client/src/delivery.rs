@@ -1,4 +1,4 @@
-//! A message that was received, with what is needed to acknowledge it.
+//! A received message, with the data needed to acknowledge it.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;

@@ -1,4 +1,4 @@
-//! Connections to a proxy: plaintext, or TLS with or without a look at the certificate.
+//! Connects to a proxy: plaintext, or TLS with or without certificate verification.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Where proxies listen: one or several addresses, any of which serves every request.
+//! Proxy endpoints: one or several addresses, any of which serves every request.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -1,4 +1,4 @@
-//! What can go wrong for a user of the SDK, and what to do about it.
+//! The errors of the SDK, and what a user can do about each.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Ids of messages, as 5.x clients make them: 34 digits, unique without asking anyone.
+//! Message ids in the format of 5.x clients: 34 digits, unique without coordination.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -1,4 +1,4 @@
-//! How to reach the servers, the same for producers and consumers.
+//! Connection options, the same for producers and consumers.
 
 use std::time::Duration;
 

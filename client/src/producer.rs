@@ -1,4 +1,4 @@
-//! Sending: one message or many, in order, later, or when a transaction commits.
+//! The producer: sends single messages and batches, and ordered, delayed and transactional messages.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

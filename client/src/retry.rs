@@ -1,4 +1,4 @@
-//! How often to try, and how long to wait before trying again: as the server says.
+//! The retry policy, as set by the server: the number of attempts and the backoff between them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which queue a message goes to, and which brokers a consumer asks: choices, made without asking anyone.
+//! Selects the queue for a message and the brokers for a consumer, without any request.
 
 use std::hash::Hasher;
 

@@ -1,4 +1,4 @@
-//! One proxy, as a client sees it: a connection, the telemetry stream on it, and whether it answers.
+//! The client's session with one proxy: a connection, its telemetry stream, and whether the proxy responds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

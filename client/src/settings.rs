@@ -1,4 +1,4 @@
-//! What a client tells of itself, and what the server tells it to do.
+//! The settings that a client reports to the server, and those that it receives.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A consumer that asks for messages and acknowledges each when it likes.
+//! The simple consumer: the application receives messages and chooses when to acknowledge each.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! How fast routes are answered, also while a large broker registers: `load ADDRESS SECONDS [TOPICS]`.
+//! Benchmarks route queries, also while a large broker registers: `load ADDRESS SECONDS [TOPICS]`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

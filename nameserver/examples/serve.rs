@@ -1,4 +1,4 @@
-//! A nameserver alone: `serve FOLDER PORT [namesrv.conf]`. For trying it with other software.
+//! Runs a standalone nameserver: `serve FOLDER PORT [namesrv.conf]`. For trying it with other software.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;

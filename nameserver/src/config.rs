@@ -1,4 +1,4 @@
-//! What a `namesrv.conf` may say, what it says, and how a running nameserver is told otherwise.
+//! The nameserver's configuration (`namesrv.conf`): its keys, their values, and updates at runtime.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! What a nameserver answers to: a table of contents.
+//! The nameserver's dispatch table of requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! One function a request: check, do, answer.
+//! The request handlers, one function for each request: check, do, answer.
 
 use protocol::frame::Command;
 use protocol::header::Empty;

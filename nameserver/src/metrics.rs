@@ -1,4 +1,4 @@
-//! What a nameserver tells Prometheus and collectors.
+//! The nameserver's metrics for Prometheus and collectors.
 
 use std::sync::Arc;
 

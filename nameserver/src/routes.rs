@@ -1,4 +1,4 @@
-//! Which broker serves which topic, and which brokers are alive. Pure: takes `now`, returns what to do.
+//! The route table: the brokers of each topic, and their liveness. Pure: takes `now`, returns what to do.
 //!
 //! A group is the brokers of one name: a master (id 0) and its replicas. A member that leaves, falls
 //! silent or loses its connection is gone from every answer at once.

@@ -1,4 +1,4 @@
-//! A running nameserver: its state, its start and its end.
+//! The nameserver server: its state, startup and shutdown.
 
 use std::collections::BTreeMap;
 use std::io;

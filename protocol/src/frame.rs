@@ -1,4 +1,4 @@
-//! A command, as bytes: a length word, a header in JSON or binary form, a body.
+//! The frame of a command: a length word, a header in JSON or binary form, and a body.
 //!
 //! Decoding borrows the frame (escapes are undone in place); encoding appends to a buffer.
 

@@ -1,4 +1,4 @@
-//! What each request and reply says, by subject. One plain struct a header, in Java's field names.
+//! The headers of requests and responses, by subject. One plain struct for each header, with Java's field names.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! The two ids a message has: where it lies (offset id) and which client made it (unique id).
+//! The two ids of a message: the offset id (its location) and the unique id (from the client that made it).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

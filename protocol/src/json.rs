@@ -1,4 +1,4 @@
-//! JSON as RocketMQ speaks it: whatever fastjson 1 or fastjson2 sends is read, what stock sends is written.
+//! RocketMQ's JSON dialect: reads whatever fastjson 1 or fastjson2 sends, and writes what stock sends.
 //!
 //! Two habits of fastjson are not JSON: integer map keys stand without quotes (`{0:"a"}`), and a map
 //! keyed by a bean has that bean's object as its key (`{{"queueId":0,"topic":"T"}:1}`). Stock 5.5.0

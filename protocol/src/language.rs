@@ -1,4 +1,4 @@
-//! Which client speaks, and which release it says it is.
+//! The language and the release that a client reports.
 
 macro_rules! languages {
     ($($code:literal $name:ident $text:literal;)*) => {

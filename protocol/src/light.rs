@@ -1,4 +1,4 @@
-//! Light queues (LMQ): a stored message may also stand in queues that it names in its properties.
+//! Light queues (LMQ): a stored message may also appear in queues that it names in its properties.
 //!
 //! Such a queue needs no topic. A lite topic is the light queue of a name below a parent topic.
 

@@ -1,4 +1,4 @@
-//! Messages on their way to the broker: the body of a batch send (code 320).
+//! The encoding of messages in the body of a batch send (code 320).
 //!
 //! On the way back there is nothing to describe: a consumer receives the stored [`crate::record`] bytes.
 

@@ -1,4 +1,4 @@
-//! Names of topics and groups: what they may be, which ones the system keeps, how retry topics are called.
+//! Names of topics and groups: validation, reserved system names, and the names of retry topics.
 
 /// The topic whose settings automatically created topics take.
 pub const DEFAULT_TOPIC: &str = "TBW102";

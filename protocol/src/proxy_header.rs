@@ -1,4 +1,4 @@
-//! The header that a load balancer puts before a client's bytes to say whose they are (PROXY protocol 1 and 2).
+//! The PROXY protocol header (versions 1 and 2), in which a load balancer passes on the client's address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

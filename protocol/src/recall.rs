@@ -1,4 +1,4 @@
-//! The handle by which a producer takes back a message that waits for its time.
+//! The recall handle, with which a producer cancels a pending delayed message.
 //!
 //! URL-safe base64 of `v1 TOPIC BROKER TIME ID`: who holds it knows which broker to ask.
 

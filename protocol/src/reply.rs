@@ -1,4 +1,4 @@
-//! The table of reply codes, and [`Refusal`]: a code with a sentence.
+//! The table of reply codes, and [`Refusal`]: a code with a remark.
 
 use std::borrow::Cow;
 

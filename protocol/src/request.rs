@@ -1,4 +1,4 @@
-//! The table of requests: every code, what it carries, what answers it, who serves it.
+//! The table of requests: every code with its contents, its response, and the server that handles it.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! What operators ask for over gRPC. What is not served says so; a test names it.
+//! The gRPC admin service. A call that is not supported returns an error that says so; a test lists these calls.
 
 #![allow(clippy::needless_update, reason = "some answers have nothing but a status")]
 

@@ -1,4 +1,4 @@
-//! What the proxy asks of brokers: one contract, served by a cluster behind sockets or by a broker in this process.
+//! The proxy's interface to brokers, implemented by a remote cluster or by a broker in this process.
 
 mod calls;
 pub mod cluster;

@@ -1,6 +1,6 @@
-//! What brokers have to say to clients that are connected here: questions about transactions to producers, and to
-//! consumers that they have lost a lite topic. Also what makes brokers ask us: the producers of each topic, reported as
-//! a group of that name.
+//! Handles requests from brokers to the clients of this proxy: transaction checks for producers, and notices to consumers
+//! that they have lost a lite topic. Also reports the producers of each topic as a group of that name, so that brokers send
+//! their checks here.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

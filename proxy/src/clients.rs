@@ -1,4 +1,4 @@
-//! Who is connected: what each client said of itself, and the stream on which it can be told something.
+//! The connected clients: the settings that each reported, and the stream for commands to it.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! How messages become bytes: as protobuf, in buffers that begin small. What makes more of its bytes than it
-//! should is refused before it is read.
+//! The protobuf codec, with buffers that start small. A message that would take too much memory for its size is rejected
+//! before it is decoded.
 //!
 //! Each stream has a buffer for either way from its first moment on, and most streams are polls that wait. A
 //! buffer grows with what it has to hold.

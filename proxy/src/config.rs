@@ -1,4 +1,4 @@
-//! How a proxy is set up: what a stock `rmq-proxy.json` says, and a few keys of ours.
+//! The proxy's configuration: the keys of a stock `rmq-proxy.json`, and a few of ours.
 //!
 //! The table `config/keys.tsv` has a row for each stock key: name, type, stock's default, and what it does
 //! here: `start` (read once), `jvm` (only tunes a JVM) or `none` (belongs to something not served).

@@ -1,5 +1,5 @@
-//! The event bridge: events are put on a bus, rules say who gets them, and this proxy delivers them. What must survive
-//! it lives in brokers: rules in a topic, positions as consumer offsets, deliveries to be tried later as messages.
+//! The event bridge: events are put on a bus, rules select their targets, and this proxy delivers them. Persistent state is
+//! kept in brokers: rules in a topic, positions as consumer offsets, pending retries as messages.
 
 mod api;
 pub(crate) mod bridge;

@@ -1,4 +1,4 @@
-//! What a connection says in one turn goes out with one write.
+//! Coalesces the writes of a gRPC connection: one per turn of its task.
 //!
 //! `h2` flushes behind every frame with more than a few bytes of data, so that the end of an answer would be a write,
 //! and a wake-up of the client, of its own.

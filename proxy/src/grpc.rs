@@ -1,4 +1,4 @@
-//! The service of the gRPC protocol: what is asked, and which file answers it.
+//! The gRPC service: maps each call to the file that handles it.
 
 pub(crate) mod access;
 pub mod check;

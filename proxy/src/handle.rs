@@ -1,4 +1,4 @@
-//! The receipt handle: what a consumer shows to acknowledge a message. Where it lies, who hid it and until when.
+//! The receipt handle, with which a consumer acknowledges a message: its broker, location and invisible time.
 //!
 //! Eight words as the broker made them (the *extra info*), a ninth: where the message lies in the log, and for messages
 //! of lite topics a tenth: which one it is.

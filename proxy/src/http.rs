@@ -1,4 +1,4 @@
-//! What a proxy answers over HTTP, at every port where its clients come in.
+//! The proxy's HTTP routes, served on every client port.
 
 mod access;
 

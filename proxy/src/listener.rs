@@ -1,4 +1,4 @@
-//! Takes connections: encrypted or plain, gRPC, remoting or HTTP, as their first bytes say.
+//! Accepts connections, and detects from their first bytes TLS or plaintext, and gRPC, remoting or HTTP.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! Lite topics: what the rules of a group say of them, and how often clients may change what they want.
+//! Lite topics: a group's settings for them, and the rate limit on subscription changes by clients.
 
 use std::time::{Duration, Instant};
 

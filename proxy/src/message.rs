@@ -1,4 +1,4 @@
-//! A message as clients of the gRPC protocol see it, and as it is stored.
+//! Converts between the gRPC form of a message and its stored form.
 
 use bytes::Bytes;
 use md5::{Digest as _, Md5};

@@ -1,4 +1,4 @@
-//! What a proxy tells Prometheus and collectors.
+//! The proxy's metrics for Prometheus and collectors.
 
 pub mod requests;
 

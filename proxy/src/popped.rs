@@ -1,4 +1,4 @@
-//! What a pop brought, message by message, each with its receipt handle.
+//! The messages that a pop returned, each with its receipt handle.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! The start and the end of a proxy.
+//! Startup and shutdown of a proxy.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The finished parts of a proxy, and the few steps that several requests share.
+//! The `Proxy` struct: its components, and the few operations that several requests share.
 
 use std::collections::HashMap;
 use std::pin::pin;

@@ -1,5 +1,5 @@
-//! How many bytes of requests are in memory at a time, over all connections: what is on its way in, and what
-//! is being served. HTTP/2 bounds only what nobody has read.
+//! Limits the bytes of requests in memory over all connections: those being received and those being served. HTTP/2 limits
+//! only unread data.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which receipts a consumer wants renewed, and when. Pure: the driver asks brokers.
+//! Tracks the receipt handles to renew for each consumer, and when. Pure: the driver calls the brokers.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! The remoting service: what a 4.x client asks is forwarded to the broker it is meant for.
+//! The remoting service: forwards each request of a 4.x client to the broker it is meant for.
 //!
 //! Every client has connections of its own to brokers, so that a broker sees each client as if it had come
 //! straight to it: rebalancing, notices, transaction checks and replies need no state here. Routes name the

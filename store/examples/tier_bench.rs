@@ -1,4 +1,4 @@
-//! Prints what tiered storage costs: moving log files to a directory, reading old messages back, and what sends notice of it.
+//! Benchmarks tiered storage: moving log files to a directory, reading old messages back, and the effect on sends.
 //!
 //! `cargo run --release -p store --example tier_bench [DIRECTORY] [MIB]`
 #![allow(clippy::print_stdout, reason = "a program that prints")]

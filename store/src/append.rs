@@ -1,4 +1,4 @@
-//! The one way into the log: one short lock, one write.
+//! The only append path of the log: one short lock, one write.
 
 use std::io;
 use std::os::unix::fs::FileExt;

@@ -1,4 +1,4 @@
-//! What lies behind the damage at which a log ends is kept beside the log, for people to look at.
+//! Saves the data after the damage at which a log ends in files beside the log, for inspection.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -1,5 +1,5 @@
-//! How many messages of a queue follow an offset. Offsets rise over gaps where log files were lost, so the
-//! distance to the end says too much.
+//! Counts the messages of a queue after an offset. Offsets skip gaps where log files were lost, so the distance to the end
+//! would be too high.
 
 use std::sync::atomic::Ordering;
 

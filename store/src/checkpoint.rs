@@ -1,4 +1,4 @@
-//! Writing down what is derived, so that the next start begins where the last checkpoint ended.
+//! Checkpoints: saves the derived state, so that the next start begins where the last checkpoint ended.
 
 use std::io;
 use std::ops::Range;

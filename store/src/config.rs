@@ -1,4 +1,4 @@
-//! What a store is told when it opens: places, sizes, promises and limits.
+//! The configuration of a store: paths, sizes, guarantees and limits.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,4 @@
-//! Showing messages to readers, at once or when the replicas have them.
+//! Makes messages visible to readers, at once or when the replicas have them.
 
 use std::sync::atomic::Ordering;
 

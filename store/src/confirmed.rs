@@ -1,4 +1,4 @@
-//! What readers may see: with replicas, a message that the others do not have yet could still be taken back.
+//! The confirmed position, which limits what readers see: a message that other replicas lack could still be truncated.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64};

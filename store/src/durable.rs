@@ -1,4 +1,4 @@
-//! How far the log is appended and durable, and those who wait for more, ordered by position.
+//! The appended and durable positions of the log, and their waiters, ordered by position.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Which master wrote which part of the log, and up to where two logs are the same.
+//! The epochs of the log: which master wrote which part, and up to where two logs are the same.
 
 use std::fmt::Write as _;
 use std::io;

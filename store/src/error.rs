@@ -1,4 +1,4 @@
-//! What can go wrong between the store and its owner.
+//! The errors of the store.
 
 use std::io;
 use std::path::PathBuf;

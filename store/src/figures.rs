@@ -1,4 +1,4 @@
-//! Figures a broker reports about its store.
+//! The statistics that a broker reports about its store.
 
 use std::sync::atomic::Ordering;
 

@@ -1,4 +1,4 @@
-//! Whether the flusher gives its core to the workers before it flushes again.
+//! Decides whether the flusher yields its core to the workers before it flushes again.
 //!
 //! It would otherwise take the core from them at each answer of the disk, for flushes that each serve few of many
 //! producers. Where a core is free, giving way takes no time.

@@ -1,4 +1,4 @@
-//! Light queues: a message stands in others besides its own, which it names in its properties.
+//! Light queues: a message also appears in the queues that it names in its properties.
 //!
 //! Its record says which offset it has in each, so that recovery and replicas find the same.
 

@@ -1,4 +1,4 @@
-//! Reading the state file back, and not believing it more than it deserves.
+//! Loads and validates the state file.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! What happens by itself: checkpoints, watching the disk, deleting what has expired.
+//! Background maintenance: checkpoints, disk monitoring, and deletion of expired data.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the properties of a message mean for queues and keys.
+//! Interprets the properties of a message for the consume queues and the key index.
 
 use protocol::properties::{self, KEY_SEPARATOR, name};
 use protocol::record::{self, sys_flag};

@@ -1,4 +1,4 @@
-//! Opening a store: its parts are made, brought into line with the log, and its threads started.
+//! Opens a store: creates its components, makes them consistent with the log, and starts its threads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

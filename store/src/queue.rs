@@ -1,4 +1,4 @@
-//! Consume queues: which message stands at which offset. Dense ids, tails in memory, the rest in shared files.
+//! Consume queues, which map offsets to messages. Dense ids, tails in memory, the rest in shared files.
 
 pub(crate) mod files;
 mod tail;

@@ -1,4 +1,4 @@
-//! From files on disk to a consistent store: find the end of the log, cut what is torn, rebuild what is derived.
+//! Recovery at startup: finds the end of the log, truncates torn writes, and rebuilds derived data.
 
 use std::collections::VecDeque;
 use std::io;

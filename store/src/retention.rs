@@ -1,4 +1,4 @@
-//! Which log files go, and what queues and keys forget with them.
+//! Retention: selects the log files to delete, and removes their entries from the queues and the key index.
 
 use std::io;
 use std::sync::Arc;

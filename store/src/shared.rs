@@ -1,4 +1,4 @@
-//! The parts of an open store, put together. Operations on them are in the files that import this one.
+//! The components of an open store. Operations on them are in the files that import this one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Closed log files in an object store: moved there, read from there, and deleted here only when they are safe there.
+//! Tiered storage: closed log files are uploaded to an object store, read from there, and deleted locally only when they are
+//! safe there.
 
 pub(crate) mod cache;
 pub(crate) mod catalog;

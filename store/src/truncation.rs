@@ -1,4 +1,4 @@
-//! Ending the log earlier than it does, with everything that was derived from what lies behind.
+//! Truncates the log, together with everything that was derived from the removed part.
 //!
 //! A replica does this when another log became the valid one. The order makes it safe against a crash at any step:
 //! the wish is on disk first, then the state that knows nothing of the rest, then the log without it; last the wish

@@ -1,5 +1,5 @@
-//! Keeps an eye on what may run out: appends stop when a disk is full, or the memory of what could not be written
-//! there, and go on by themselves when there is room again.
+//! Monitors disk space and memory: appends stop when a disk is full, or the memory for data that could not be written to it,
+//! and resume automatically when there is room again.
 
 use std::path::PathBuf;
 

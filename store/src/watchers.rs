@@ -1,4 +1,4 @@
-//! Those who wait for the log to grow.
+//! The wakers of tasks that wait for the log to grow.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;

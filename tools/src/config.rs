@@ -1,5 +1,5 @@
-//! Where settings come from: one TOML file with a section for each role, or the stock file of a role; the environment
-//! over it; flags on top.
+//! Loads the configuration: one TOML file with a section for each role, or the stock file of a role. The environment
+//! overrides the file, and flags override both.
 
 pub(crate) mod command;
 

@@ -1,4 +1,4 @@
-//! A whole cluster on this machine, for trying what happens when a part of it is gone.
+//! Runs a whole cluster on this machine, for trying what happens when a part of it fails.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

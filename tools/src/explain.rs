@@ -1,4 +1,4 @@
-//! `ferromq explain`, and what shells and readers of manuals get: completions, man pages.
+//! `ferromq explain`, shell completions and man pages.
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What this process logs, on standard error: text or JSON, with repeated lines limited.
+//! Logging of this process to standard error: text or JSON, with repeated lines limited.
 
 use std::collections::HashMap;
 use std::fmt;

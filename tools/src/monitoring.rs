@@ -1,4 +1,4 @@
-//! How this process is watched, whatever roles it has: probes, metrics and traces.
+//! Monitoring of this process, whatever roles it has: probes, metrics and traces.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The configuration file of a broker that runs, read again on SIGHUP.
+//! Reloads the configuration file of a running broker on SIGHUP.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Starting the roles: configuration from files and flags, then the process until it is told to stop.
+//! Starts the roles: loads the configuration from files and flags, then runs the process until it is told to stop.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};

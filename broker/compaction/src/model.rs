@@ -1,4 +1,4 @@
-//! The keys of a queue against a map of last values, driven by seeds: files go, and the process dies.
+//! Model test of a queue's keys against a map of last values, with seeded file deletions and crashes.
 
 use std::collections::BTreeMap;
 

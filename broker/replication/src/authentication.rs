@@ -1,4 +1,4 @@
-//! Mutual authentication of master and follower, before either tells of its log.
+//! Mutual authentication of master and follower, before either sends anything about its log.
 //!
 //! Each seals what the other has just thought of, with the credentials that both were given.
 

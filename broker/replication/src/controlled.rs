@@ -1,5 +1,5 @@
-//! The part of a broker that listens to the controllers: it registers, says that it is alive and how far its log is,
-//! becomes what it is told to, and as a master reports who is in sync.
+//! The broker's side of controller mode: it registers, sends heartbeats with its log position, takes the role it is
+//! assigned, and as a master reports the in-sync set.
 
 mod identity;
 mod leaving;

@@ -1,4 +1,4 @@
-//! A replica's side: takes the log of its master as it is, and says what it has.
+//! The follower's side of replication: copies the master's log unchanged, and acknowledges its position.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a master and its followers say to each other on the replication port.
+//! The frames that a master and its followers exchange on the replication port.
 //!
 //! A follower begins with eight bytes that a stock master passes over and ours answers with [`GREETING`], so that it
 //! learns whom it has reached. Then both sides send frames: length (4), kind (1), fields.

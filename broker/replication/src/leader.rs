@@ -1,4 +1,4 @@
-//! The master's side: gives its log to every follower and knows what they have.
+//! The master's side of replication: sends the log to every follower and tracks their positions.
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;

@@ -1,5 +1,5 @@
-//! The one handle on what a broker is to its group: whoever decides (the configuration, or a controller) tells it,
-//! and asks it what the others need to know.
+//! The single handle on a broker's role in its group: the configuration or a controller sets the role, and reads the status
+//! that other members need.
 //!
 //! ```text
 //! controller task                     Replica                     broker

@@ -1,4 +1,4 @@
-//! Who has how much of a master's log, and what follows from it: which messages are safe, and who is in sync.
+//! Tracks each replica's position in the master's log, and from that the replicated messages and the in-sync set.
 //!
 //! Pure: times are told in milliseconds of a clock that never goes back.
 

@@ -1,4 +1,4 @@
-//! Whether a follower keeps senders waiting for what enough other replicas have. Pure.
+//! Detects a slow follower, which keeps producers waiting for data that enough other replicas have. Pure.
 
 /// A follower that has something so much later than the others is late with it.
 const LATE_MS: u64 = 200;

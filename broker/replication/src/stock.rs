@@ -1,4 +1,4 @@
-//! The protocol of stock brokers with fixed roles: a slave says where its log ends, a master sends bytes from there.
+//! The replication protocol of stock brokers with fixed roles: a slave reports its log end, the master sends from there.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! How fast the log goes from a master to a follower. Pure: it is told the time.
+//! Measures the replication rate from a master to a follower. Pure: the caller passes the time.
 
 /// What has passed over a connection lately.
 #[derive(Clone, Copy, Debug, Default)]

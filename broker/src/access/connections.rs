@@ -1,4 +1,4 @@
-//! How many connections each user has, within their quotas.
+//! Counts the connections of each user, and limits them to the user's quota.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Users of a RocketMQ 4.x broker, taken over from its files at the start.
+//! Imports the users of a RocketMQ 4.x broker from its files at startup.
 
 use std::io;
 use std::path::{Path, PathBuf};

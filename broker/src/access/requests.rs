@@ -1,4 +1,4 @@
-//! Codes 3001 to 3010: users and what they may do. Secrets come in and never go out.
+//! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
 
 use auth::{
     Acl, NAME_BYTES_MAX, PolicyType, Principal, Secret, User, UserInfo, UserStatus, UserType,

@@ -1,4 +1,4 @@
-//! Every request of the table, asked by everybody there may be: what is served is what the table says.
+//! Tests every request of the table with every kind of caller: access must be as the table says.
 
 use auth::{Acl, Credentials, Decision, Entry, Policy, PolicyType, Secret};
 use auth::{Kind, User, UserStatus, UserType};

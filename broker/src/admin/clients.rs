@@ -1,4 +1,4 @@
-//! Clients: who is connected, and what they say of themselves when asked.
+//! Admin requests about clients: their connections, and the status they report on request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Makes a change once that tools ask of each member of a group in turn.
+//! Applies an admin change only once, although tools send it to each member of a group in turn.
 
 use super::done;
 use super::repeats::Asked;

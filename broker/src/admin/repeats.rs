@@ -1,4 +1,4 @@
-//! Changes that tools ask of each member of a group in turn, and that are to be made once.
+//! Detects repeated admin changes: tools send one to each member of a group in turn, and it must be applied once.
 
 use std::collections::VecDeque;
 use std::time::Duration;

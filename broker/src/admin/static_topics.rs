@@ -1,4 +1,4 @@
-//! Static topics: queues that have one number on all brokers, and which of them this broker holds.
+//! Admin requests for static topics: queue ids that hold across brokers, and which of these queues this broker has.
 //!
 //! Tools also give each queue a number on its broker. The store knows queues by their own numbers, so that
 //! requests need no translation; only what tools are told of queues has the others.

@@ -1,4 +1,4 @@
-//! Waiting for the disk: the flusher wakes one waiter of each thread, and that one wakes the others.
+//! Requests that wait for a flush: the flusher wakes one waiter of each thread, and that one wakes the others.
 //!
 //! To wake a task of another thread takes a microsecond or more, and a flusher that did so for every connection
 //! would flush the less often the more of them wait.

@@ -1,4 +1,4 @@
-//! What the configuration says of a master and its followers.
+//! The settings for a master and its followers.
 
 use auth::Mode;
 use replication::InSync;

@@ -1,4 +1,4 @@
-//! The text of a value as a number, flag, name or address.
+//! Parses a configuration value as a number, flag, name or address.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};

@@ -1,4 +1,4 @@
-//! What the configuration says of replicas.
+//! The settings for replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

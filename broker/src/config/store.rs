@@ -1,4 +1,4 @@
-//! What the configuration says of the store.
+//! The settings for the store.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! Which keys there are, their defaults, and which of them are special.
+//! The table of configuration keys: their defaults, and which of them are special.
 //!
 //! The table `keys.tsv` has a row for each key: name, type, stock's default, and what we do with
 //! it: `start` (read once), `live` (may be changed while running), `jvm` (only tunes a JVM, named once in

@@ -1,4 +1,4 @@
-//! What a configuration takes and refuses.
+//! Tests of valid and invalid configurations.
 
 use super::*;
 

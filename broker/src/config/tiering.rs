@@ -1,4 +1,4 @@
-//! Tiered storage as `broker.conf` describes it: stock's keys, as what the store and the object store are told.
+//! Maps stock's tiered storage keys in `broker.conf` to the settings of the store and the object store.
 
 use std::fmt::Debug;
 use std::path::Path;

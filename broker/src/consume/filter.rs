@@ -1,4 +1,4 @@
-//! Which messages a subscription wants. Tags are compared by hash here; consumers compare the text.
+//! Filters messages by subscription. Tags are compared by hash here; consumers compare the text.
 
 use protocol::record::{Record, tags_code};
 use protocol::reply::{Refusal, ReplyCode};

@@ -1,4 +1,4 @@
-//! Long polling: who waits for which queue, woken by the append that feeds it.
+//! Long polling: the waiting requests of each queue, woken by an append to that queue.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};

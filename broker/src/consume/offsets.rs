@@ -1,4 +1,4 @@
-//! What clients ask about positions: committed offsets, ends of queues, offsets by time.
+//! Offset requests of clients: committed offsets, ends of queues, offsets by time.
 
 use protocol::frame::Command;
 use protocol::header::Empty;

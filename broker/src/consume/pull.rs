@@ -1,4 +1,4 @@
-//! PULL: what a consumer may read, from which offset, and what it is told when there is nothing.
+//! Handles PULL: the messages a consumer may read, from which offset, and the response when there are none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

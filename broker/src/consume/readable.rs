@@ -1,4 +1,4 @@
-//! A queue as consumers and tools see it: as the store has it, or, of a compacted topic, the last message of each key.
+//! The view of a queue for consumers and tools: as stored, or, for a compacted topic, the last message of each key.
 
 use std::io;
 

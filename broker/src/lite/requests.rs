@@ -1,4 +1,4 @@
-//! What clients, and proxies for them, ask about lite topics.
+//! Lite topic requests from clients, and from proxies on their behalf.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Which client subscribes to which lite topics. Does no I/O and reads no clock.
+//! The lite topic subscriptions of each client. Does no I/O and reads no clock.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What a broker tells Prometheus and collectors, under the names of RocketMQ 5. It is read from the tables and
-//! counters that serving needs anyway, when somebody asks.
+//! The broker's metrics for Prometheus and collectors, under the names of RocketMQ 5. They are read on demand from the
+//! tables and counters that serving needs anyway.
 
 mod groups;
 pub mod names;

@@ -1,5 +1,5 @@
-//! Spans of messages whose producer traces them: when they entered the log, were given to a consumer, and were
-//! acknowledged. Nothing is looked at unless a collector is configured.
+//! Trace spans of messages that their producer traces: append to the log, delivery to a consumer, and acknowledgement.
+//! Messages are inspected only if a collector is configured.
 
 use bytes::Bytes;
 use protocol::properties::{self, name as property};

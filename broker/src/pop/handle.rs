@@ -1,4 +1,4 @@
-//! Receipt handles: RocketMQ's text of eight words, which clients put together from a reply and send back.
+//! Receipt handles: RocketMQ's string of eight fields, which clients build from a response and send back.
 //!
 //! What makes a handle good is the pair of its pop time, which is that of one delivery of its message, and its
 //! revive queue, in which we send a number drawn when the group first popped this life of the topic.

@@ -1,4 +1,4 @@
-//! Popping by client: from the lite topics that it subscribes to, in order within each.
+//! Pops for one client from the lite topics that it subscribes to, in order within each.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Takes over what groups popped at a stock broker and did not acknowledge.
+//! Imports the messages that groups popped at a stock broker and did not acknowledge.
 //!
 //! A stock broker commits a group's offset when it pops, and records the pop as a checkpoint. Checkpoints and
 //! acknowledgements wait among its timers until the invisible time ends, and meet in the revive topic. What lacks an

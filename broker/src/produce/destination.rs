@@ -1,4 +1,4 @@
-//! Where a message goes: to the topic it was sent to, or to another one where it waits or ends.
+//! Chooses the destination of a message: the topic it was sent to, or one for waiting messages or dead letters.
 //!
 //! Retries that failed too often go to the dead letters, delayed messages to the topic of their level, half
 //! messages to that of transactions. The topic they are meant for stands in their properties.

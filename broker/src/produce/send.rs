@@ -1,4 +1,4 @@
-//! SEND: check, encode outside of any lock, and commit what one read of a connection brought as a group.
+//! Handles SEND: validates, encodes outside of any lock, and commits the sends of one socket read as a group.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

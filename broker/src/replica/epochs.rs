@@ -1,4 +1,4 @@
-//! The epochs of a log, as a broker tells them to tools and to other replicas.
+//! Reports the epochs of the log to tools and to other replicas.
 
 use protocol::body::{EpochEntry, EpochEntryCache};
 use protocol::frame::Command;

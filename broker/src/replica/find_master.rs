@@ -1,4 +1,4 @@
-//! How a slave finds its master, and finds it again.
+//! Master discovery: a slave looks up its master, and repeats the lookup when needed.
 
 use std::sync::Arc;
 use std::time::Duration;

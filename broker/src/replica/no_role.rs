@@ -1,4 +1,4 @@
-//! A broker between two roles: it serves nobody, but forwards requests to the master once that is known.
+//! A broker between two roles: it serves no requests, but forwards them to the master once that is known.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Attributes of topics and groups: which there are, what they may be, how a request changes them.
+//! Attributes of topics and groups: their names, their valid values, and updates by requests.
 //!
 //! On the wire an attribute to set is `+name=value`, one to take away `-name`; what is kept has no sign.
 

@@ -1,4 +1,4 @@
-//! When a journal writes a snapshot, so that a start need not read older events.
+//! Decides when a journal writes a snapshot, so that a start need not read older events.
 
 use std::path::PathBuf;
 

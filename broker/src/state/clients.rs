@@ -1,4 +1,4 @@
-//! Who is connected: producers and consumers by group, what they subscribe to, when they were last heard.
+//! The connected clients: producers and consumers by group, their subscriptions, and when they were last seen.
 //!
 //! Does no I/O and reads no clock; what it returns says who has to be told of a change.
 

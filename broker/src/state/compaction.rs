@@ -1,4 +1,4 @@
-//! The keys of compacted topics: of each key only the last message counts, and that one is kept for ever.
+//! The keys of compacted topics: only the last message of each key is valid, and it is kept forever.
 //!
 //! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
 //! of one is deleted, it is written again, as it was, into a queue of the broker's own.

@@ -1,4 +1,4 @@
-//! What a broker must remember, as events: one line of text each, batched into records of the log.
+//! The events that persist the broker's state: one line of text each, batched into records of the log.
 //!
 //! The tables of topics, groups and offsets are built by replaying these events; see [`journal`](crate::state::journal).
 

@@ -1,4 +1,4 @@
-//! Which consumer groups this broker knows, and what they may do.
+//! The consumer groups of this broker, and their permissions.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What groups have popped: one [`ledger::Ledger`] for each group, topic and queue, and the journal that keeps them.
+//! The pop state: one [`ledger::Ledger`] for each group, topic and queue, and the journal that persists them.
 
 pub mod event;
 pub mod journal;

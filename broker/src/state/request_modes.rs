@@ -1,4 +1,4 @@
-//! Whether a group pulls or pops a topic, where an operator has said it.
+//! The request mode (pull or pop) of a group for a topic, where an operator has set one.
 
 use std::collections::BTreeMap;
 

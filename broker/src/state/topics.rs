@@ -1,4 +1,4 @@
-//! Which topics this broker has, how they are laid out, and where their queues are in the store.
+//! The topics of this broker: their configuration, and the location of their queues in the store.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};

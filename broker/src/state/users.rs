@@ -1,4 +1,4 @@
-//! Users and policies. Secrets are in the log and in memory's files only sealed, with a key of this store.
+//! Users and policies. Secrets are stored in the log and in files only encrypted, with a key of this store.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

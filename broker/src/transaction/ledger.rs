@@ -1,4 +1,4 @@
-//! Every half message is committed, rolled back, given up or due for a question to its producer.
+//! Tracks the state of every half message: committed, rolled back, discarded, or due for a transaction check.
 //!
 //! A half message lies in the queue of halves. It is written again there when its producer is asked, so that
 //! the old ones may be forgotten; the offset of its first copy names the transaction. Ends are records too,

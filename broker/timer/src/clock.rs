@@ -1,4 +1,4 @@
-//! The time by which messages are due: the clock of the machine as long as that goes as it should.
+//! The clock for due times: it follows the system clock unless that jumps.
 //!
 //! A clock that leaps is wrong before or after. Until it has stood by the new time for a while, time goes on as it did:
 //! so a leap that is taken back delays nothing and brings nothing early.

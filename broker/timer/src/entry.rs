@@ -1,4 +1,4 @@
-//! What is remembered of a pending message: when it is due and where it lies.
+//! The index entry of a pending message: its due time and its location.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Runs as files of entries, and a manifest that says which of them count.
+//! The files of the timer index: runs of entries, and a manifest that lists the valid runs.
 //!
 //! All of it is derived from the log and may be lost: then the log is read for what is pending.
 

@@ -1,4 +1,4 @@
-//! The index of what is pending: a queue by due time of which only the newest entries and the next ones are in memory.
+//! The index of pending messages: a queue by due time, with only the newest and the next due entries in memory.
 //!
 //! New entries are gathered; when they are many they are written as one sorted run. The next due entry is the first
 //! of all runs and of what was gathered. Many runs are merged into one, a step at a time, so that nothing due has to

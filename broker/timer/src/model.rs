@@ -1,4 +1,4 @@
-//! The index against a log that is too simple to be wrong, driven by seeds, with crashes at any moment.
+//! Model test of the index against a simple reference log, driven by seeds, with crashes at any moment.
 //!
 //! `SEED=n` runs one seed, `STEPS=n` as many transitions in all.
 

@@ -1,4 +1,4 @@
-//! Which messages are done with: a few numbers, however many messages there are.
+//! Tracks which delayed messages are finished, in a few numbers regardless of the message count.
 //!
 //! Messages are delivered in their order, so one that was delivered says that all before it were, of those that were
 //! known then. What comes late, or when the clock was set back, is not among those.

@@ -1,4 +1,4 @@
-//! How much a push consumer may hold that is not yet consumed: a share of the limits for each queue.
+//! The limits on a push consumer's cache of unconsumed messages: each queue gets a share.
 
 use std::sync::Arc;
 

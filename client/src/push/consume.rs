@@ -1,4 +1,4 @@
-//! What becomes of received messages: the listener is called, and what it says is done.
+//! Calls the listener with received messages, and acts on its result.
 
 use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;

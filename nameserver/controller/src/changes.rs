@@ -1,4 +1,4 @@
-//! Counts and times the changes that the controllers were to agree on.
+//! Counts and times the changes that are proposed to the controllers.
 
 use std::time::Duration;
 

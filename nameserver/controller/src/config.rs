@@ -1,4 +1,4 @@
-//! What a stock controller's configuration file may say, and what it says.
+//! The controller's configuration: the keys of a stock controller's file, and their values.
 
 use std::collections::BTreeMap;
 use std::io;

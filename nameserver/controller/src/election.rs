@@ -1,4 +1,4 @@
-//! Who becomes master. Pure: looks at what the controllers agree on and who is alive.
+//! Master election. Pure: it uses the controllers' replicated state and the liveness of brokers.
 
 use std::collections::BTreeSet;
 

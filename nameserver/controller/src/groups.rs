@@ -1,4 +1,4 @@
-//! Which broker groups there are, who belongs to them and who is their master: what the controllers agree on.
+//! The controllers' replicated state: the broker groups, their members and their masters.
 //!
 //! Pure. The same changes in the same order give the same table, so nothing here asks the time or who is alive.
 

@@ -1,4 +1,4 @@
-//! A file of records: each is on the disk before it counts, and one that a crash cut off never does.
+//! A file of records: each is valid only once it is on disk, and one that a crash cut off is never valid.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! Which brokers are alive, and how far their logs are: what a controller knows from heartbeats alone. Pure, takes `now`.
+//! Tracks the liveness and log positions of brokers, from heartbeats alone. Pure, takes `now`.
 
 use std::collections::HashMap;
 

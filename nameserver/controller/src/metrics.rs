@@ -1,5 +1,5 @@
-//! What a controller tells Prometheus and collectors: under the names of RocketMQ's controller, which have no prefix, and
-//! what it knows of broker groups.
+//! The controller's metrics for Prometheus and collectors: those of RocketMQ's controller, whose names have no prefix, and
+//! the state of broker groups.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! How the controllers agree. Only this module and those below it name openraft.
+//! Raft consensus between the controllers. Only this module and those below it use openraft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};

@@ -1,4 +1,4 @@
-//! What a controller answers to, in the codes and sentences stock brokers and tools know.
+//! The controller's request handlers, with the codes and remarks that stock brokers and tools know.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

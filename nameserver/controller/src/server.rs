@@ -1,4 +1,4 @@
-//! A running controller: hears who is alive, and sees to it that every broker group has a master.
+//! The controller server: receives heartbeats, and makes sure that every broker group has a master.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;

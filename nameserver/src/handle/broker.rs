@@ -1,4 +1,4 @@
-//! Brokers: who they are, whether they live, whether they may be written to.
+//! Requests about brokers: registration, liveness and write permission.
 
 use std::sync::atomic::Ordering;
 

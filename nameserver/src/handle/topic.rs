@@ -1,4 +1,4 @@
-//! Topics: where they are, and which there are.
+//! Requests about topics: routes and topic lists.
 
 use protocol::body::{TopicList, TopicRouteData};
 use protocol::frame::Command;

@@ -1,4 +1,4 @@
-//! Where one topic is: taken from the table in a moment, made into an answer afterwards.
+//! The route of one topic: copied quickly from the table, and turned into a response afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The rules of the table.
+//! Tests of the route table.
 
 use std::collections::BTreeMap;
 

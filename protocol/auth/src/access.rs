@@ -1,4 +1,4 @@
-//! All users and policies of a cluster, and the two questions that are asked of them.
+//! All users and policies of a cluster, with authentication and authorization against them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

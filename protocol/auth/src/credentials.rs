@@ -1,4 +1,4 @@
-//! Who a process is to others: an access key with its secret, and requests signed by them.
+//! The credentials of a process: an access key with its secret, and the signing of requests with them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

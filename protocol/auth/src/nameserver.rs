@@ -1,4 +1,4 @@
-//! What the requests to a nameserver need: asked by nameservers, and by proxies that forward them.
+//! The permissions that nameserver requests need: checked by nameservers, and by proxies that forward them.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What a request needs, in the words of RocketMQ's ACL 2.0.
+//! The permission that a request needs, in the terms of RocketMQ's ACL 2.0.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! The file of RocketMQ 4.x that says who may do what, `plain_acl.yml`, in today's terms.
+//! Converts the ACL file of RocketMQ 4.x, `plain_acl.yml`, to ACL 2.0 users and policies.
 
 use std::collections::HashSet;
 

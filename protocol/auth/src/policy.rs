@@ -1,4 +1,4 @@
-//! What a user may do: entries by resource, of which the most exact one counts.
+//! The access policy of a user: entries by resource, of which the most specific one applies.
 
 use std::cmp::Reverse;
 use std::net::IpAddr;

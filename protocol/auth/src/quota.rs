@@ -1,4 +1,4 @@
-//! How much users, topics and groups may do in a second. `now` is the time since any fixed moment.
+//! Per-second rate quotas of users, topics and groups. `now` is the time since any fixed moment.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

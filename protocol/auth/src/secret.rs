@@ -1,4 +1,4 @@
-//! Secrets. HMAC needs them as they are, so they are kept sealed instead of hashed.
+//! Secrets. HMAC needs their plain text, so they are stored encrypted instead of hashed.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

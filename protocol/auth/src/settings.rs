@@ -1,4 +1,4 @@
-//! What nameservers and proxies are told of access control, in the keys that brokers have.
+//! The access control settings of nameservers and proxies, with the same keys as for brokers.
 
 use std::collections::BTreeMap;
 

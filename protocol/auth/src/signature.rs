@@ -1,4 +1,4 @@
-//! Signatures of requests: a message authentication code over what is asked, made with the user's secret.
+//! Request signatures: a message authentication code over the request, computed with the user's secret.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! How many files and connections this process may have open.
+//! The limit on open files and connections of this process.
 
 use std::sync::LazyLock;
 

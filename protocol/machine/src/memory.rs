@@ -1,4 +1,4 @@
-//! How much memory there is for this process.
+//! The amount of memory available to this process.
 
 use std::path::Path;
 

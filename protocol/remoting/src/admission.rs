@@ -1,4 +1,4 @@
-//! What a listener decides by the address of a connection, before anybody is known.
+//! Admission of connections by their address, before authentication.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

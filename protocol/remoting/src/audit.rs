@@ -1,4 +1,4 @@
-//! The audit trail: a log line for each change, with who asked, from where, for what, and how it ended.
+//! The audit log: a line for each change, with its user, source address, operation and result.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};

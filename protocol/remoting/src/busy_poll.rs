@@ -1,4 +1,4 @@
-//! Whether to busy-poll for the next request before the thread sleeps.
+//! Decides whether to busy-poll for the next request before the thread sleeps.
 
 use std::time::{Duration, Instant};
 

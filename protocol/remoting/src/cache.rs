@@ -1,4 +1,4 @@
-//! Answers kept for a while: asked for again when old, of use all the same as long as nobody knows better.
+//! A cache of responses: an old entry is refreshed, and stays in use until a newer answer arrives.
 
 use std::collections::HashMap;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! One connection, one task: read, decode every whole frame, act, write all answers at once.
+//! The task of one connection: reads, decodes every complete frame, handles it, and writes all responses at once.
 
 use std::future::poll_fn;
 use std::io::IoSlice;

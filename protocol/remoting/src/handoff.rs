@@ -1,4 +1,4 @@
-//! A quiet worker runs the task that it wakes, instead of waking the thread of that task.
+//! Task handoff: a lightly loaded worker runs the task that it wakes, instead of waking the thread of that task.
 //!
 //! On an idle machine, waking a thread costs more than answering a long poll. Under load nobody sleeps for long,
 //! and every task stays on its own thread.

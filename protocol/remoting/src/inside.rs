@@ -1,5 +1,5 @@
-//! A connection within one process: requests go straight to a session, without a socket and without frames;
-//! only what the session writes as frames, its answers, is read as such.
+//! An in-process connection: requests go straight to a session, without a socket and without frames; only the responses,
+//! which the session writes as frames, are decoded.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};

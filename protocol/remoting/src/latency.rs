@@ -1,5 +1,5 @@
-//! How long requests took, by what was asked and how it ended. Answers are counted once they are written, all of one kind
-//! together, in counters of the thread that serves the connection.
+//! Request latencies, by request type and result. Responses are counted once they are written, all of one kind together, in
+//! counters of the thread that serves the connection.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};

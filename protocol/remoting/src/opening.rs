@@ -1,4 +1,4 @@
-//! The first bytes of a connection: whose it is, whether it is encrypted, and what is spoken on it.
+//! Inspects the first bytes of a connection to detect the client's address, TLS and the protocol.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Frames on their way out. Heads share one buffer; large bodies stay where they are.
+//! The buffer of outgoing frames. Headers share one buffer; large bodies are not copied.
 
 use std::future::Future;
 use std::io::IoSlice;

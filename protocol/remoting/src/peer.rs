@@ -1,4 +1,4 @@
-//! The other side of a connection: whom to push to or to call, as long as it is there.
+//! A handle on the remote side of a connection, for pushes and calls while it is connected.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

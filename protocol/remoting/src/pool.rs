@@ -1,4 +1,4 @@
-//! Connections by address, made when first needed and again when lost; typed calls over them.
+//! A connection pool by address, with typed calls. It connects on first use, and again after a connection is lost.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

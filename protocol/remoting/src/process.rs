@@ -1,4 +1,4 @@
-//! How a process ends: one token that everything listens to, and the signals that set it off.
+//! Process shutdown: one token that all tasks watch, and the signals that trigger it.
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;

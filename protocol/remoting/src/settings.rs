@@ -1,5 +1,5 @@
-//! What a stock configuration file may say: the keys we honour, the keys that change nothing here,
-//! and for every other key the one that was probably meant.
+//! Checks the keys of a stock configuration file: supported keys, keys without effect here, and for every other key the one
+//! that was probably meant.
 
 pub mod file;
 

@@ -1,4 +1,4 @@
-//! Encryption on the wire: what a stock configuration says of it, and both ends of a handshake.
+//! TLS: the stock configuration keys for it, and both sides of the handshake.
 //!
 //! The keys are those of the stock programs (`tls.server.mode` and its kin). They may stand in a role's own
 //! configuration file or in the file that `tls.config.file` names, which wins. The keys `listener.*` are ours; they are

@@ -1,4 +1,4 @@
-//! Connections beyond the limit of a listener.
+//! Rejects connections beyond the limit of a listener.
 //!
 //! A remoting client whose connection is closed dials again at once, and its user never learns why. So it is kept for a
 //! while and told, slowly, that the server is busy. Clients of gRPC wait by themselves before they dial again.

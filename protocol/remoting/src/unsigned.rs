@@ -1,4 +1,4 @@
-//! Callers that do not sign yet, where `auth.mode=permissive` serves them: counted and named until there are none.
+//! Counts and reports callers that do not sign their requests yet and are served under `auth.mode=permissive`.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Users of brokers, for processes that keep none: asked for by name, and kept for some seconds.
+//! A cache of the brokers' users, for processes that store none: fetched by name, and kept for some seconds.
 
 use std::sync::Arc;
 use std::time::Duration;

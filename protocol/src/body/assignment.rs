@@ -1,4 +1,4 @@
-//! Queues shared out by the broker, and whether a group pulls or pops.
+//! Bodies for queue assignment by the broker, and for a group's request mode (pull or pop).
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a client tells of itself when asked.
+//! Bodies in which a client reports its status on request.
 
 use std::collections::BTreeMap;
 

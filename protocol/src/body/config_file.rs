@@ -1,4 +1,4 @@
-//! The `config/*.json` files that are no body as well, and the nameserver's `kvConfig.json`.
+//! The `config/*.json` files that are not also used as bodies, and the nameserver's `kvConfig.json`.
 //!
 //! `topics.json` is a [`TopicConfigSerializeWrapper`](super::TopicConfigSerializeWrapper),
 //! `subscriptionGroup.json` a [`SubscriptionGroupWrapper`](super::SubscriptionGroupWrapper).

@@ -1,4 +1,4 @@
-//! Who is connected.
+//! Bodies that list client connections.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What controllers say of broker groups.
+//! Bodies in which controllers describe broker groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Consumer groups and what they may do.
+//! Bodies for consumer groups and their permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

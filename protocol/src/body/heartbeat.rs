@@ -1,4 +1,4 @@
-//! What a client says about itself every 30 seconds (34).
+//! The body of the heartbeat that a client sends every 30 seconds (34).
 
 use std::collections::BTreeSet;
 

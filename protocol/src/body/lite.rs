@@ -1,4 +1,4 @@
-//! Lite topics: who subscribes to which, and what tools are told of them.
+//! Bodies for lite topics: subscriptions, and information for tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 

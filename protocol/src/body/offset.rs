@@ -1,4 +1,4 @@
-//! Offsets in bulk: reset, asked for, corrected.
+//! Bodies with the offsets of many queues: reset, query and correction.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Acknowledging many messages at once.
+//! The body of a batch acknowledgement.
 
 use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};

@@ -1,4 +1,4 @@
-//! A queue, named.
+//! The identifier of a message queue.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! What a broker tells the nameserver about its topics (103), plain or compressed.
+//! The body with which a broker registers its topics at the nameserver (103), plain or compressed.
 
 use std::io::{self, Read, Write};
 

@@ -1,4 +1,4 @@
-//! Where a topic lives, and which brokers there are.
+//! Bodies for topic routes and the brokers of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Figures: how far topics, groups and brokers are.
+//! Bodies with statistics: the progress of topics, groups and brokers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which state of a table one has.
+//! The data version of a table.
 
 use std::cmp::Ordering;
 

@@ -1,4 +1,4 @@
-//! Producers and consumers that are connected.
+//! Headers of requests about connected producers and consumers.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! Who is master of which group.
+//! Headers of controller requests, about the master of each broker group.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! Positions in queues, and of groups in queues.
+//! Headers of requests about queue offsets and consumer offsets.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! Reading a queue from an offset.
+//! Headers of pull requests, which read a queue from an offset.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! Finding single messages.
+//! Headers of requests that look up single messages.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! Between the brokers of a group, and containers of brokers.
+//! Headers of requests between the brokers of a group, and for broker containers.
 
 use crate::header;
 

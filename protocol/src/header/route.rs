@@ -1,4 +1,4 @@
-//! What a nameserver keeps: brokers, topics, key-value configuration.
+//! Headers of nameserver requests: brokers, topics, key-value configuration.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! One message to store, to give back, to answer or to recall.
+//! Headers of requests that send, send back, reply to or recall a message.
 
 use crate::fields::{FieldError, Fields, Header, Sink, Value};
 use crate::header;

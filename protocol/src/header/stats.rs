@@ -1,4 +1,4 @@
-//! Figures for operators.
+//! Headers of requests for statistics.
 
 use crate::header;
 

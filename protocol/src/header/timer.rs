@@ -1,4 +1,4 @@
-//! What operators ask about messages that wait for their time. These requests are ours.
+//! Headers of admin requests about pending delayed messages. These requests are FerroMQ extensions.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! Topics and who reads them.
+//! Headers of requests about topics and their consumers.
 
 use crate::{header, name};
 

@@ -1,4 +1,4 @@
-//! End and check of half messages.
+//! Headers of requests that end or check a transaction.
 
 use crate::header;
 

@@ -1,4 +1,4 @@
-//! The reader: a serde deserializer over bytes that forgives what fastjson forgives.
+//! The JSON reader: a serde deserializer over bytes that is as lenient as fastjson.
 
 mod scalar;
 mod scan;

@@ -1,4 +1,4 @@
-//! What fastjson forgives is forgiven, what would hurt is refused.
+//! Tests that the reader is as lenient as fastjson, and rejects harmful input.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

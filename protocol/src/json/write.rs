@@ -1,4 +1,4 @@
-//! The writer: a serde serializer that puts down exactly what stock puts down.
+//! The JSON writer: a serde serializer whose output is exactly that of stock.
 
 use std::fmt;
 

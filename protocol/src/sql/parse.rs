@@ -1,4 +1,5 @@
-//! The grammar, from the weakest operator to the strongest; what cannot mean anything is refused with its place.
+//! The SQL92 parser, from the lowest operator precedence to the highest. An invalid expression is rejected with the position
+//! of the error.
 
 use super::{Anchor, Constant, Expr, Order, compare};
 

@@ -1,4 +1,4 @@
-//! What expressions mean, as the stock broker takes them.
+//! Tests that expressions are evaluated as by the stock broker.
 
 use crate::properties;
 

@@ -1,4 +1,4 @@
-//! What is counted while requests are served: an atomic add each, no lock, no allocation.
+//! Metrics that are updated while requests are served: one atomic add each, no lock, no allocation.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 

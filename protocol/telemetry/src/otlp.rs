@@ -1,4 +1,4 @@
-//! What collectors of OpenTelemetry take: the messages of OTLP 1 that we send, by their field numbers.
+//! The OTLP 1 messages that we send to OpenTelemetry collectors, by their field numbers.
 //!
 //! The crates of OpenTelemetry would bring a second way to count and their own exporters; these few messages
 //! are stable and all that is needed.

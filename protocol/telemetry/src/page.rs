@@ -1,4 +1,4 @@
-//! All metrics of one moment, as text for Prometheus or as messages of OTLP.
+//! A snapshot of all metrics, as Prometheus text or as OTLP messages.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! What the system knows of this process, under the names that every exporter uses.
+//! Process metrics from the operating system, under the names that every exporter uses.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Who has metrics: sources, asked whenever somebody reads.
+//! The registry of metric sources, which are queried on every read.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Measures the matcher on one core: events a second, memory for a rule, time to add one.
+//! Benchmarks the matcher on one core: events per second, memory per rule, time to add a rule.
 //!
 //! `cargo run --release -p eventbridge --example matching [RULES [FOLDER]]`
 //!

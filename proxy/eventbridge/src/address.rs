@@ -1,5 +1,5 @@
-//! Which addresses a target may be at. The answer is the address that is dialled, so that a name cannot mean one
-//! address when it is checked and another when it is used.
+//! Checks which addresses a target may have. It returns the address to connect to, so that a name cannot resolve to one
+//! address when it is checked and to another when it is used.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! When a delivery is tried, again or no more: decisions that take the time and say what to do.
+//! The retry rules of deliveries: pure functions that take the time and decide whether and when to try.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 

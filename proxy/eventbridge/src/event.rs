@@ -1,4 +1,4 @@
-//! A CloudEvent 1.0: what happened, said by whom, with data that nobody on the way changes.
+//! A CloudEvent 1.0: its type, its source, and data that is passed on unchanged.
 
 mod data;
 pub mod http;

@@ -1,4 +1,4 @@
-//! What a rule wants, in any of the languages that a bus understands.
+//! The filter of a rule, in any of the languages that a bus supports.
 
 use std::cell::OnceCell;
 use std::str::FromStr;

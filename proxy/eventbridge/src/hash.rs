@@ -1,4 +1,4 @@
-//! A quick hash for keys of the index. Who finds two texts with one hash makes a candidate more, no wrong match.
+//! A fast hash for keys of the index. A collision only adds a candidate; it cannot cause a wrong match.
 
 const K: u64 = 0x9e37_79b9_7f4a_7c15;
 

@@ -1,5 +1,5 @@
-//! JSON read in place: text is borrowed where it can be, numbers stay as they were written, a key given twice
-//! stays twice, and everything knows its place.
+//! A JSON parser that reads in place: it borrows text where it can, keeps numbers as written, keeps duplicate keys, and
+//! records the position of everything.
 
 mod check;
 

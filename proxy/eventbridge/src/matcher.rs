@@ -1,4 +1,4 @@
-//! Many rules at once: which of them does an event match?
+//! Matches an event against many rules at once.
 //!
 //! A pattern's combinations are found by one value each and then judged whole, so that the time for an event
 //! grows with the rules that nearly match it, not with all there are. Adding or removing a rule changes a few

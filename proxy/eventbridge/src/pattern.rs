@@ -1,4 +1,4 @@
-//! Patterns: which events a rule wants. `docs/event-patterns.md` describes the grammar.
+//! Event patterns, which select the events of a rule. `docs/event-patterns.md` describes the grammar.
 
 mod exact;
 mod explain;

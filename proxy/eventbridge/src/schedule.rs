@@ -1,4 +1,4 @@
-//! Rules that fire by time: when a schedule is due, and what a proxy has to do for it.
+//! Scheduled rules: when a schedule is due, and what a proxy has to do for it.
 //!
 //! A time is claimed first, in a record that only one proxy can write, and then its deliveries are written down. So each
 //! time fires once, whoever looks, and a proxy that takes over knows what the one before it may have left undone.

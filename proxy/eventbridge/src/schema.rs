@@ -1,4 +1,4 @@
-//! Schemas: what the data of events of one type must look like. As users save them and as brokers keep them.
+//! Schemas for the data of events of one type, as users save them and as brokers store them.
 
 mod check;
 mod compatible;

@@ -1,4 +1,4 @@
-//! What a target gets: the event, a part of it, a constant, or a template with values from the event.
+//! Transforms an event for a target: the whole event, a part of it, a constant, or a template with values from the event.
 
 pub mod edit;
 mod path;

@@ -1,4 +1,4 @@
-//! The event as patterns, paths and templates see it: its JSON form, with the data in place.
+//! The view of an event for patterns, paths and templates: its JSON form, with the data in place.
 
 use crate::event::{DataForm, Event};
 use crate::json::{self, Json, Member, Value};

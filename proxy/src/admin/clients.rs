@@ -1,4 +1,4 @@
-//! Who is connected, what they subscribe to, and questions to one of them.
+//! Admin calls about clients: connections, subscriptions, and requests to one client.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

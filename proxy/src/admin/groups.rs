@@ -1,4 +1,4 @@
-//! Consumer groups: how far they are, and putting them elsewhere.
+//! Admin calls about consumer groups: their progress, and offset resets.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Topics: what they take, where they are, single messages of them.
+//! Admin calls about topics: their message type, their routes, and single messages.
 
 use protocol::body::{BrokerData, QueueData, TopicRouteData};
 use protocol::frame::Command;

@@ -1,4 +1,4 @@
-//! What calls to a broker take and give, wherever that broker is.
+//! The arguments and results of calls to a broker, local or remote.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Brokers behind sockets, found through nameservers.
+//! The backend for remote brokers, found through nameservers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;

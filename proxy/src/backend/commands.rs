@@ -1,4 +1,4 @@
-//! Sends, pops and pulls as commands, and what their answers mean.
+//! Encodes sends, pops and pulls as commands, and interprets their responses.
 
 use bytes::Bytes;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};

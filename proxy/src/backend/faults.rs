@@ -1,4 +1,4 @@
-//! Which brokers to leave alone for a while: those that failed, and those that answer slowly.
+//! Tracks the brokers to avoid for a while: those that failed, and those that respond slowly.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Noticing a master that hangs: it refuses nothing, and clients give up before the call to it does.
+//! Detects a master that hangs: it returns no error, and clients time out before the call to it does.
 
 use std::pin::Pin;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Where a topic's queues are, as the proxy uses it.
+//! The route of a topic, in the form that the proxy uses.
 
 use protocol::body::TopicRouteData;
 use protocol::perm;

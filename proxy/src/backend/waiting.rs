@@ -1,4 +1,4 @@
-//! Requests that brokers let wait: on connections of their own, several for those who wait in great numbers.
+//! Separate connections for long polling requests to brokers; several are used when many requests wait.
 //!
 //! A broker reads no more from a connection on which too many wait. Acknowledgements, sends and renewals must
 //! not be behind them, or nobody who holds a message could acknowledge it.

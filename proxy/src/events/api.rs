@@ -1,4 +1,4 @@
-//! What the event bridge answers over HTTP: events in, and everything that manages them. `openapi` describes it.
+//! The HTTP API of the event bridge: publishing events, and all management. `openapi` describes it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

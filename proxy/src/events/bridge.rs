@@ -1,4 +1,4 @@
-//! The parts of the event bridge of one proxy. Other files add what it does with them.
+//! The components of one proxy's event bridge. Its operations are in other files.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

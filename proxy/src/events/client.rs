@@ -1,5 +1,5 @@
-//! Requests to the targets' own servers: the address that was checked is the one that is dialled, redirects are not
-//! followed, and of an answer only the beginning is read.
+//! The HTTP client for targets: it connects to the address that was checked, follows no redirects, and reads only the
+//! beginning of a response.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! How many events each bus has had.
+//! Event counters for each bus.
 
 use std::collections::BTreeMap;
 

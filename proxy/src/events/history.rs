@@ -1,4 +1,4 @@
-//! What became of events: a line for each attempt, kept in a topic and found by the event's id.
+//! The delivery history: an entry for each attempt, stored in a topic and looked up by event id.
 
 use std::collections::HashSet;
 use std::time::Duration;

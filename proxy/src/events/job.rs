@@ -1,4 +1,4 @@
-//! One event for one target, and how its reader learns that it is finished.
+//! The delivery job of one event for one target, and the notice to its reader when it is finished.
 
 use std::sync::Arc;
 

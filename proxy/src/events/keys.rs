@@ -1,4 +1,4 @@
-//! The keys of records.
+//! The keys of the event bridge's configuration records.
 
 /// What the key of a schedule's last time begins with.
 pub(super) const CLAIM: &str = "claim";

@@ -1,4 +1,4 @@
-//! What is on its way to one target, and how that target has done.
+//! The delivery queue of one target, with the target's state and counters.
 
 mod delivery;
 

@@ -1,4 +1,4 @@
-//! Finds proxies that are gone although their connections stand: frozen, cut off, or on a machine without power.
+//! Detects dead proxies whose connections are still open: frozen, cut off, or on a machine without power.
 //!
 //! A broker keeps such a member for minutes. So proxies that share a broker each write a message a second to it, and
 //! read those of the others. Only the broker's clock counts, and while nobody can write, nobody is taken for gone.

@@ -1,4 +1,4 @@
-//! Changes of buses, rules, connections and replays: checked, kept in the records, with the positions that belong to them.
+//! Validates changes of buses, rules, connections and replays, and stores them in the records, with their consumer offsets.
 
 use std::sync::Arc;
 

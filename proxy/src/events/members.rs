@@ -1,5 +1,5 @@
-//! Which proxies share the work: those that brokers know as members of a consumer group. A connection that ends takes
-//! its member with it, so that the others hear at once of one that died.
+//! Tracks the proxies that share the work, as members of a consumer group on the brokers. A closed connection removes its
+//! member, so that the others learn at once of a proxy that died.
 
 use std::collections::HashMap;
 

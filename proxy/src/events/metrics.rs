@@ -1,4 +1,4 @@
-//! What became of events, for Prometheus and collectors: by bus, and by target.
+//! The event bridge's metrics for Prometheus and collectors, by bus and by target.
 
 use telemetry::{Metric, Page};
 

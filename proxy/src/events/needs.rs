@@ -1,4 +1,4 @@
-//! What a user has to be allowed for a request to the event bridge.
+//! The permissions that requests to the event bridge need.
 
 use auth::{Action, Kind};
 use remoting::http::{Method, Request};

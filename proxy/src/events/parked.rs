@@ -1,5 +1,5 @@
-//! Deliveries that are written down: to be tried later, or because nobody took them. The event stays as it was, and
-//! properties beside it say what is to be done.
+//! Stored deliveries: pending retries and dead letters. The event is unchanged, and additional properties say what is to be
+//! done.
 
 use eventbridge::event::Event;
 use protocol::properties::{self, name};

@@ -1,4 +1,4 @@
-//! Queries: the events of a bus, what became of one, what a rule would have matched, and dead letters.
+//! Queries: the events of a bus, the history of one event, the events a rule would have matched, and dead letters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

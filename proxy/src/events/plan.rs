@@ -1,4 +1,4 @@
-//! What is to be done, as the records say: rules by bus, ready for use, and who reads which topic for them.
+//! The delivery plan, built from the records: the prepared rules of each bus, and the readers of each topic.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! How far each reader has come: the offsets of its consumer group.
+//! The progress of each reader: the offsets of its consumer group.
 
 use protocol::header::offset::{
     GetMaxOffset, GetMinOffset, QueryConsumerOffset, SearchOffset, UpdateConsumerOffset,

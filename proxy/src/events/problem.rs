@@ -1,4 +1,4 @@
-//! Why a request to the event bridge was refused.
+//! The errors of requests to the event bridge.
 
 use eventbridge::rule::Invalid;
 use http::StatusCode;

@@ -1,4 +1,4 @@
-//! Reads one queue for everybody whom its events may concern, and remembers with the broker how far all is finished.
+//! Reads one queue for all recipients of its events, and commits to the broker the offset up to which all are finished.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Rules ready for use: with their filters, schedules and parameters read.
+//! Prepared rules, with their filters, schedules and parameters parsed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

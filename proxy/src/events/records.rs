@@ -1,4 +1,4 @@
-//! What users configure, kept in a topic of one queue: of the records of a key the last one counts.
+//! Stores the users' configuration as records in a topic with one queue. The last record of a key is the valid one.
 //!
 //! A change names the revision it replaces. Our brokers store none that names another than the newest, and keep the last
 //! record of each key for ever (`docs/compacted-topics.md`). Others store it, and then it counts for nothing: every proxy

@@ -1,4 +1,4 @@
-//! Dead letters, tried once more.
+//! Redelivers dead letters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Fires rules by time. One proxy does it for all, and another goes on when it dies.
+//! Fires scheduled rules. One proxy does it for all, and another takes over when it dies.
 //!
 //! What is claimed stands beside the rules, in records that compare revisions. The deliveries of a time are written down
 //! like those that are to be tried again, and any proxy makes them.

@@ -1,4 +1,4 @@
-//! Which queues this proxy reads: as many as every other registered proxy.
+//! Selects the queues that this proxy reads: as many as every other registered proxy.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;

@@ -1,4 +1,4 @@
-//! Credentials as they lie in the records: sealed with a key that is in a file of each proxy and in no broker.
+//! Encrypts the credentials in the records, with a key that is in a file of each proxy and in no broker.
 
 use std::path::Path;
 

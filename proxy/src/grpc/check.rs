@@ -1,4 +1,4 @@
-//! What a request may say: every limit of the protocol, checked before anything is done.
+//! Validates requests against every limit of the protocol, before anything is done.
 
 use protocol::grpc::{
     Code, Encoding, FilterExpression, FilterType, Message, MessageType, Resource,

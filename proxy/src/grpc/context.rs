@@ -1,4 +1,4 @@
-//! Who asks, from where, and until when an answer is of use: what stands in a request's metadata.
+//! The context of a request, from its metadata: the caller, its address, and the deadline.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

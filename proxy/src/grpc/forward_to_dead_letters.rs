@@ -1,4 +1,4 @@
-//! The message is given up: it goes to the group's dead letters, and is acknowledged when it is there.
+//! Forwards a message to the group's dead-letter queue, and acknowledges it once it is there.
 
 use std::sync::Arc;
 

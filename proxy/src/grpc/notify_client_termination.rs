@@ -1,4 +1,4 @@
-//! The client leaves: what it held comes back soon, and nothing more is kept for it.
+//! `NotifyClientTermination`: the client's messages become visible again soon, and its state is removed.
 
 use std::sync::Arc;
 

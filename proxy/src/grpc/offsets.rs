@@ -1,4 +1,4 @@
-//! How far a group has read a queue, and where a queue begins and ends.
+//! Offset calls: a group's offset in a queue, and the start and end of a queue.
 
 use protocol::grpc::{
     Code, GetOffsetRequest, GetOffsetResponse, MessageQueue, QueryOffsetPolicy, QueryOffsetRequest,

@@ -1,4 +1,4 @@
-//! Reads a queue from an offset; nothing is hidden from anybody.
+//! `PullMessage`: reads a queue from an offset, without making messages invisible.
 
 use std::time::Duration;
 

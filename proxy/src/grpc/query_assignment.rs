@@ -1,4 +1,4 @@
-//! Which queues a push consumer is to read: in order, each of them; else one stand-in for all of a broker's.
+//! `QueryAssignment`: the queues of a push consumer. Each queue for ordered consumption, else one placeholder per broker.
 
 use protocol::grpc::{
     Assignment, Code, Permission, QueryAssignmentRequest, QueryAssignmentResponse,

@@ -1,4 +1,4 @@
-//! Which queues a topic has. Their address is where the client reached us.
+//! `QueryRoute`: the queues of a topic. Their address is the one at which the client reached this proxy.
 
 use protocol::grpc::{
     Address, AddressScheme, Broker, Code, Endpoints, MessageQueue, Permission, QueryRouteRequest,

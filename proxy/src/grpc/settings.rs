@@ -1,4 +1,4 @@
-//! What a client is told to do, from what it says of itself, the rules of its group, and our configuration.
+//! Computes the settings for a client from those it reports, its group's configuration, and the proxy's.
 
 use protocol::body::{ExponentialRetryPolicy, GroupRetryPolicyType, SubscriptionGroupConfig};
 use protocol::grpc::retry_policy::Strategy;

@@ -1,4 +1,4 @@
-//! How a request went, in the codes of the protocol.
+//! The status of a response, in the codes of the gRPC protocol.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Which lite topics a client wants, told to the brokers of the topic that they are below.
+//! `SyncLiteSubscription`: passes a client's lite topic subscriptions to the brokers of the parent topic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The stream that lives as long as its client: settings one way and back, commands to the client.
+//! The telemetry stream, open as long as its client runs: settings in both directions, and commands to the client.
 
 use std::sync::Arc;
 use std::time::Duration;

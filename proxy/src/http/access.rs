@@ -1,4 +1,4 @@
-//! Who may ask the event bridge something: users with their secret, as curl's `-u` sends it, or with Amazon's signature.
+//! Authenticates callers of the event bridge: by HTTP Basic authentication (curl's `-u`), or by Amazon's signature.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! How long gRPC requests take.
+//! Latency metrics of gRPC requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

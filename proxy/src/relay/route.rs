@@ -1,4 +1,4 @@
-//! Routes, with the address that a client dialled where the brokers' would be.
+//! Rewrites routes: the address that the client dialled replaces the brokers' addresses.
 
 use protocol::body::TopicRouteData;
 use protocol::frame::Command;

@@ -1,4 +1,4 @@
-//! What all remoting clients of a proxy share.
+//! The state that all remoting clients of a proxy share.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Which broker a request is meant for, and how long it may wait there.
+//! Determines the target broker of a request, and how long the request may wait there.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

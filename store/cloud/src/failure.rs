@@ -1,4 +1,4 @@
-//! Why a request failed, in one line.
+//! Describes a failed request in one line.
 
 use std::error::Error;
 

@@ -1,4 +1,4 @@
-//! A large object in parts, several of them on their way at once.
+//! Multipart upload of a large object, with several parts in flight at once.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The light queues in which a record stands.
+//! The light queues that refer to a record.
 
 use protocol::light;
 use protocol::properties::{self, name};

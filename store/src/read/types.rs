@@ -1,4 +1,4 @@
-//! What a read asks for and what it returns, wherever the messages lie.
+//! The request and result types of a read, wherever the messages are stored.
 
 use std::io;
 

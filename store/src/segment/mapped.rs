@@ -1,4 +1,4 @@
-//! Log files as memory: the one place of the store that needs `unsafe`.
+//! Memory-mapped log files: the only place in the store that needs `unsafe`.
 //!
 //! Where the disk cannot read a page of a mapping, the kernel ends the process (SIGBUS). Here the page is replaced by
 //! zeros instead, and from then on the whole log is read with calls that return errors.

@@ -1,4 +1,4 @@
-//! Stock index files, read only: ours are of another form, but tools look into old ones.
+//! Reads stock index files. Ours have another format, but tools inspect old ones.
 
 use std::fs::File;
 use std::io;

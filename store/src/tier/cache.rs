@@ -1,4 +1,4 @@
-//! Indexes and records of objects that were read lately.
+//! A cache of recently read indexes and records of objects.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

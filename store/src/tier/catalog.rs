@@ -1,4 +1,4 @@
-//! Which offsets of which queue lie in which object, and which of them have expired.
+//! The catalog, which maps the offsets of each queue to objects, and tracks which of them have expired.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the writer removes from the object store: expired messages, deleted topics, and objects that no manifest names.
+//! The writer's cleanup of the object store: removes expired messages, deleted topics, and objects that no manifest lists.
 
 use std::collections::HashSet;
 use std::io;

@@ -1,5 +1,5 @@
-//! What is kept on the local disk of the object store: the newest manifest and the index of each object, so that a
-//! start without the store knows which messages there are.
+//! Local copies of the newest manifest and of each object's index, so that a start without the object store knows which
+//! messages exist.
 
 use std::io;
 use std::path::PathBuf;

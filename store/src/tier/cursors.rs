@@ -1,5 +1,5 @@
-//! Where consumers read each queue in the object store. It tells whether a request for one queue is to bring its
-//! neighbours along: a group reads the queues of a topic side by side, a consumer of one queue does not.
+//! Tracks where consumers read each queue in the object store. This decides whether a request for one queue also fetches the
+//! adjacent queues: a group reads the queues of a topic side by side, a consumer of one queue does not.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The error for bytes of the object store that are not what they should be.
+//! The error for corrupt data in the object store.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Where queues end, kept in the object store for a restore: no index tells it before their first messages are
+//! The end offsets of queues, kept in the object store for a restore: no index has them before a queue's first messages are
 //! uploaded, or once all have expired.
 
 use std::collections::HashMap;

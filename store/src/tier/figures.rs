@@ -1,4 +1,4 @@
-//! Figures a broker reports about its object store.
+//! The statistics that a broker reports about its object store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! What there is in the object store, learnt from its newest manifest.
+//! Loads the list of the object store's contents from its newest manifest.
 
 use std::io;
 use std::sync::atomic::Ordering;

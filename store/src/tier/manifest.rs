@@ -1,4 +1,4 @@
-//! What says which objects count, and who may write it.
+//! The manifest, which lists the valid objects, and the fencing of its writer.
 //!
 //! Each writer first takes an epoch of its own, by creating an object that is never deleted, and only then looks for
 //! the newest manifest. Manifests are numbered within an epoch; the newest is that of the highest epoch. After each of

@@ -1,5 +1,5 @@
-//! A closed log file as an object: its records sorted by topic and queue, and what it takes to find them and to put
-//! the file together again. Layout: `docs/storage-format.md`.
+//! The object format of a closed log file: its records sorted by topic and queue, and the data needed to find them and to
+//! rebuild the file. Layout: `docs/storage-format.md`.
 
 mod index;
 pub(crate) mod light;

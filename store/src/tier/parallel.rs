@@ -1,4 +1,4 @@
-//! Several requests to an object store at once.
+//! Runs several requests to an object store in parallel.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Which blocks of an object one request reads.
+//! Selects the blocks of an object that one request reads.
 
 use std::ops::Range;
 

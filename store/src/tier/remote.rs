@@ -1,4 +1,4 @@
-//! What the store needs of an object store, and the one that is a directory.
+//! The interface to an object store, and its implementation on a directory.
 
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};

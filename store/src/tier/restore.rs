@@ -1,4 +1,4 @@
-//! A store directory made from the object store alone, and a log file from its object.
+//! Restores a store directory from the object store alone, and a log file from its object.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -1,4 +1,4 @@
-//! Where queues begin that a restore knew nothing of.
+//! The first offset of queues that were unknown to a restore.
 //!
 //! All messages of a queue may have been in lost log files, and a consumer may still have an offset there. Such a queue
 //! cannot be told from a new one, so for some days every queue begins behind all offsets that can have been given out.

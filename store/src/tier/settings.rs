@@ -1,4 +1,4 @@
-//! What a store is told about its object store, and what it asks its owner.
+//! The settings of tiered storage, and the interface through which the store queries its owner.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a store knows of its object store, and checked reads of its objects.
+//! The store's state of tiered storage, and verified reads of objects.
 
 use std::collections::HashMap;
 use std::io;

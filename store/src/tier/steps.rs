@@ -1,4 +1,4 @@
-//! What the steps of the writer share: its state, its errors, and the requests that guard its writes.
+//! Shared parts of the writer's steps: its state, its errors, and the requests that guard its writes.
 
 use std::collections::HashSet;
 use std::io;

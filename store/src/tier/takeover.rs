@@ -1,4 +1,4 @@
-//! Whether the files in an object store are of this log, and from where a new writer goes on.
+//! Checks that the files in an object store belong to this log, and finds where a new writer continues.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;

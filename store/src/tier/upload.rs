@@ -1,4 +1,4 @@
-//! Makes an object of a log file, or of an older object, and reads it back.
+//! Uploads an object made from a log file or from an older object, and reads it back.
 
 use std::io;
 use std::sync::Arc;

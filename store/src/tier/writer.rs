@@ -1,4 +1,4 @@
-//! The thread of the object store: it takes an epoch, and publishes a manifest for each change.
+//! The writer thread of the object store: it acquires an epoch, and publishes a manifest for each change.
 
 use std::io;
 use std::sync::atomic::Ordering;

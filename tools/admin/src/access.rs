@@ -1,4 +1,4 @@
-//! Users and what they may do, as brokers keep them.
+//! Users and their permissions, as brokers store them.
 
 use protocol::header::auth::{
     CreateAcl, CreateUser, DeleteAcl, DeleteUser, GetAcl, GetUser, ListAcls, ListUsers, UpdateAcl,

@@ -1,4 +1,4 @@
-//! Questions to a whole cluster, put together from the answers of its parts.
+//! Cluster-wide queries, which combine the responses of the cluster's servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

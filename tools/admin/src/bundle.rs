@@ -1,4 +1,4 @@
-//! `ferromq debug bundle`: what helps to find out what is wrong with a cluster, as one file without secrets.
+//! `ferromq debug bundle`: collects diagnostic data of a cluster into one file without secrets.
 
 use std::collections::BTreeMap;
 use std::io::Write;

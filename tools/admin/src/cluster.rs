@@ -1,4 +1,4 @@
-//! A cluster as whoever administers it sees it: nameservers that know the brokers, and questions to either.
+//! The admin client of a cluster: finds brokers through the nameservers, and sends requests to both.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Names of topics, groups and brokers for shells that complete a command line.
+//! Shell completion for the names of topics, groups and brokers.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

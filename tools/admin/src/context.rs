@@ -1,4 +1,4 @@
-//! Clusters by name, with what is needed to reach them: `contexts.toml` in the user's configuration folder.
+//! Named clusters with their connection settings: `contexts.toml` in the user's configuration folder.
 
 use std::collections::BTreeMap;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! What an answer's code, a metric or a key means, and what to do about it: `explain.tsv`.
+//! Explanations of response codes, metrics and keys, with advice on what to do: `explain.tsv`.
 
 /// One thing that is explained.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

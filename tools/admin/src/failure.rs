@@ -1,4 +1,4 @@
-//! Why a command did not do what it was asked for, and what it tells whoever started it.
+//! The errors of a command, and how they are reported to its caller.
 
 use std::io;
 

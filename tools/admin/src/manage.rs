@@ -1,4 +1,4 @@
-//! The commands by what people manage: topics, groups, messages, clusters, brokers, users.
+//! The management commands, by resource: topics, groups, messages, clusters, brokers, users.
 
 pub mod broker;
 pub mod cluster;

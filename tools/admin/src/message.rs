@@ -1,4 +1,4 @@
-//! Messages as they come out of a queue: decoded, unpacked, with their properties by name.
+//! Messages read from a queue: decoded, decompressed, with their properties by name.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Tables for people and for programs, under the same names.
+//! Prints tables for people and for programs, with the same column names.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! `ferromq sub`: reads a topic and goes on with what arrives, without leaving a trace.
+//! `ferromq sub`: reads a topic and follows new messages, without leaving any state on the broker.
 
 use std::collections::HashSet;
 use std::future::Future;

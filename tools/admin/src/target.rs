@@ -1,4 +1,4 @@
-//! Which cluster is meant, who asks there, and whether that is encrypted.
+//! Selects the target cluster, the credentials for it, and whether to use TLS.
 
 use std::path::PathBuf;
 

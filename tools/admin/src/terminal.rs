@@ -1,4 +1,4 @@
-//! What is said to a person, and asked of one, beside the output of a command.
+//! Notices and prompts for the user, separate from the output of a command.
 
 use std::io::{IsTerminal as _, Write as _};
 

@@ -1,4 +1,4 @@
-//! Times as people type and read them.
+//! Parses and formats human-readable times.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;

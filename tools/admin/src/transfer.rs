@@ -1,4 +1,4 @@
-//! `ferromq export` and `import`: what a cluster is set up with, as one file that can be compared and applied again.
+//! `ferromq export` and `import`: a cluster's configuration as one file that can be compared and applied again.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write};

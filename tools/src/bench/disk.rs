@@ -1,4 +1,4 @@
-//! The bare loop every synchronous send is measured against: append 1.25 KiB, make it durable.
+//! The disk baseline for synchronous sends: a loop that appends 1.25 KiB and makes it durable.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

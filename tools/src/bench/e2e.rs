@@ -1,4 +1,4 @@
-//! End to end: from the moment a message is sent to its arrival at a consumer that waits for it.
+//! Measures end-to-end latency: from the send of a message to its arrival at a waiting consumer.
 //!
 //! The producer keeps its rate whether or not answers come. A message counts from when it was sent;
 //! from when it was due if the producer itself was held up.

@@ -1,4 +1,4 @@
-//! What a run measured, for people and for programs.
+//! The results of a benchmark run, for people and for programs.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The bare relay that latencies are measured against: one thread passes bytes on over loopback, and stores nothing.
+//! The latency baseline: one thread relays bytes over loopback, and stores nothing.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};

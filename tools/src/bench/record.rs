@@ -1,4 +1,4 @@
-//! Stored messages as pull replies carry them, looked at just enough to count and check them.
+//! Minimal parsing of the stored messages in pull responses, enough to count and check them.
 
 use anyhow::{Result, bail, ensure};
 

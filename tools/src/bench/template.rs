@@ -1,4 +1,4 @@
-//! Send requests made once and stamped many times: only opaque, times and ids change.
+//! Templates of send requests, encoded once and reused: only opaque, times and ids change.
 
 use anyhow::{Result, ensure};
 use auth::Credentials;

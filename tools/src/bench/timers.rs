@@ -1,4 +1,4 @@
-//! Deliveries of messages that are all due at one moment: how fast a broker brings them into their topic.
+//! Measures how fast a broker delivers delayed messages to their topic when all are due at the same moment.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One connection to a server: many frames out in one write, frames in with the least reading.
+//! One connection to a server: writes many frames at once, and receives frames with minimal reading.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

@@ -1,4 +1,4 @@
-//! Files and variables as people write them.
+//! Tests of configuration files and environment variables as users write them.
 
 use super::command::{check, convert, role_of};
 use super::*;

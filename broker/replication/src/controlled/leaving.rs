@@ -1,4 +1,4 @@
-//! Graceful shutdown in controller mode: another broker becomes master first, and nobody waits for this one any more.
+//! Graceful shutdown in controller mode: another broker becomes master first, and the group stops waiting for this one.
 
 use std::time::Duration;
 

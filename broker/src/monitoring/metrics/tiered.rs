@@ -1,5 +1,4 @@
-//! Tiered storage is counted: what is asked of the object store and how long that takes, what was moved there and what is
-//! read from there.
+//! Counters of tiered storage: requests to the object store and their latency, data uploaded and data read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Tiered storage as series, under the names of RocketMQ.
+//! Exports tiered storage metrics, under the names of RocketMQ.
 
 use store::tier::{Figures, Search};
 use telemetry::Page;

@@ -1,4 +1,5 @@
-//! When the messages were stored that groups have not consumed: read from disk, so remembered and rationed.
+//! Store timestamps of the messages that groups have not consumed. They are read from disk, so they are cached and the reads
+//! are limited.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! What entered each topic, as series.
+//! Exports the metrics of each topic's incoming messages.
 
 use protocol::name;
 use telemetry::Page;

@@ -1,4 +1,4 @@
-//! What enters each topic, by type and size of message, and how its transactions end.
+//! Counts each topic's incoming messages by type and size, and the outcomes of its transactions.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,4 @@
-//! What passes through the broker: sums, rates over the last seconds and minutes, and where the days began.
+//! The broker's throughput: totals, rates over the last seconds and minutes, and the totals at the start of each day.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A stock broker's records of pops and acknowledgements, and what is left when one is taken from the other.
+//! Matches a stock broker's pop checkpoints with its acknowledgements, to find the unacknowledged messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A store as a stock broker leaves it; `integration-tests/tests/swap.rs` has a real one.
+//! Tests with a simulated store of a stock broker; `integration-tests/tests/swap.rs` has a real one.
 
 use protocol::body::SubscriptionGroupConfig;
 

@@ -1,4 +1,4 @@
-//! The requests that a slave is forwarding, and until when clients took it for the master.
+//! Tracks the requests that a slave is forwarding, and the last time that clients treated it as the master.
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 

@@ -1,4 +1,4 @@
-//! Ledgers in the log: events of many requests share a record of one system topic, and a start replays them.
+//! The pop journal: ledger events of many requests share a record of one system topic, and are replayed at startup.
 //!
 //! What was answered but is not in the log yet is in a tail file, written without waiting for the disk: it
 //! outlives this process, not a loss of power. Its frames are numbered on from the log, and each names the end

@@ -1,4 +1,4 @@
-//! Which messages of one queue are hidden from a group, from when, until when, and how often they were delivered.
+//! The pop ledger: a group's invisible messages in one queue, with start and end of the invisible time and delivery count.
 //!
 //! A ledger does no I/O and reads no clock. Whoever drives it asks what may be delivered or acknowledged, gets an
 //! [`Event`], journals that and applies it; a replay of the journal gives the same ledger.

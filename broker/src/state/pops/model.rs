@@ -1,4 +1,4 @@
-//! The ledger against a model that is too simple to be wrong, driven by seeds.
+//! Model test of the ledger against a simple reference model, driven by seeds.
 //!
 //! `SEED=n` runs one seed, `STEPS=n` as many transitions in all.
 

@@ -1,5 +1,5 @@
-//! Members that pull in a group where others pop, as during every upgrade of its clients: one ledger of what is
-//! delivered, so that each message goes to one of them.
+//! Supports groups in which some members pull and others pop, as during every client upgrade. They share one ledger of
+//! deliveries, so that each message goes to one of them.
 
 use smallvec::SmallVec;
 use tracing::warn;

@@ -1,4 +1,4 @@
-//! The rules one by one, and random histories with crashes against a model that knows how each ended.
+//! Tests of each ledger rule, and of random histories with crashes against a model that knows each outcome.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;

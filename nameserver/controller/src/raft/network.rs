@@ -1,4 +1,4 @@
-//! How controllers talk to each other: one private request, whose body says what is asked and of whom.
+//! The Raft transport between controllers: one private request, whose body names the call and its recipient.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Raft's log in a journal, and the table it leads to with its snapshots.
+//! Raft storage: the log in a journal, and the state machine with its snapshots.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,4 +1,4 @@
-//! Which thread runs a task, and that no wake-up is lost between threads.
+//! Tests which thread runs a task, and that no wake-up is lost between threads.
 
 use std::collections::HashSet;
 use std::sync::mpsc as sync;

@@ -1,4 +1,4 @@
-//! Where the HTTP port of a process is, as its configuration says.
+//! The address of a process's HTTP port, from its configuration.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! The body of an answer: whole, or in pieces as they come.
+//! The body of an HTTP response: complete, or streamed in chunks.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,4 @@
-//! What probes ask: whether a process lives, has started, and can serve now.
+//! Health probes: liveness, startup and readiness of a process.
 
 use std::fmt;
 use std::sync::Arc;

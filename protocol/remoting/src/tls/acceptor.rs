@@ -1,4 +1,4 @@
-//! The server's end: its certificate, made or read, and read again when its files change.
+//! The server side of TLS: its certificate is generated or loaded, and reloaded when its files change.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Whom the certificates of a `trustCertPath` vouch for.
+//! Verifies peer certificates against those of a `trustCertPath`.
 //!
 //! rustls decides, but for two kinds of certificates that Java takes and it does not: those of X.509 version 1, which
 //! `openssl x509 -req` makes up to OpenSSL 3.1, and those that stand in the file themselves, as of `openssl req -x509`.

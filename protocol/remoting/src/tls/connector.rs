@@ -1,4 +1,4 @@
-//! The client's end, for our own connections to other processes.
+//! The client side of TLS, for our own connections to other processes.
 
 use std::path::PathBuf;
 use std::sync::Arc;

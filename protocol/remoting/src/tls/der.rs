@@ -1,4 +1,4 @@
-//! As much of DER as keys and certificates need here.
+//! The subset of DER that keys and certificates need here.
 
 pub(super) const INTEGER: u8 = 0x02;
 

@@ -1,4 +1,4 @@
-//! Private keys out of PEM, also those of PKCS #8 that are encrypted with a password.
+//! Reads private keys from PEM, including password-encrypted PKCS #8 keys.
 
 use std::num::NonZeroU32;
 

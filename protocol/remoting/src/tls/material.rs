@@ -1,4 +1,4 @@
-//! Certificates and keys out of their files, and whom to believe.
+//! Loads certificates, keys and trusted authorities from their files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A value on its own, and how it bends towards the type that is wanted.
+//! Scalar JSON values, and their coercion to the requested type.
 
 use std::borrow::Cow;
 

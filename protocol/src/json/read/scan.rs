@@ -1,4 +1,4 @@
-//! Stepping through the text: blanks, words, quotes, and how deep and how large it may become.
+//! The JSON scanner: whitespace, words, quoted strings, and the limits on depth and size.
 
 use std::borrow::Cow;
 use std::fmt;

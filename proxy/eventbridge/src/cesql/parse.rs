@@ -1,4 +1,4 @@
-//! Reads CESQL.
+//! The CESQL parser.
 
 use std::fmt;
 

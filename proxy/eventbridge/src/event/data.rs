@@ -1,4 +1,4 @@
-//! The data of an event: bytes that nobody changes, and what they were found to be.
+//! The data of an event: immutable bytes, and their detected format.
 
 use std::fmt;
 use std::ops::Deref;

@@ -1,4 +1,4 @@
-//! Whether text is JSON, without keeping any of it: the first look at every event.
+//! Validates JSON text without keeping any of it: the first check of every event.
 
 use super::{DEPTH_MAX, JsonError};
 

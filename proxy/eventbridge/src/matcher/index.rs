@@ -1,5 +1,5 @@
-//! How rules are found by the values of an event. Each combination of a pattern is entered under one of its
-//! fields, the one that few others share; what is found is judged whole by the matcher.
+//! The index that finds candidate rules by the values of an event. Each combination of a pattern is indexed under one of its
+//! fields, the one that few others share; the matcher then evaluates each candidate in full.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;

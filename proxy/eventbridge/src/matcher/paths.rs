@@ -1,4 +1,4 @@
-//! The paths that some rule asks for, as a tree: what the scan of an event follows, and all else it skips.
+//! The tree of paths that rules refer to. The scan of an event follows it and skips everything else.
 
 use crate::hash;
 

@@ -1,4 +1,4 @@
-//! An event as far as it was read, and whether what was found in it stands together.
+//! The values read from an event so far, and the check that the matching ones satisfy a pattern together.
 
 use std::cell::OnceCell;
 

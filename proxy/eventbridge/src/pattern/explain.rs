@@ -1,4 +1,4 @@
-//! Why an event matches a pattern, or does not: each predicate with the values that it saw.
+//! Explains why an event matches a pattern or not: each predicate with the values that it tested.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! A pattern as it was read: conditions on fields, and how they are combined.
+//! The syntax tree of a pattern: conditions on fields, and how they are combined.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Text without regard to case: Unicode's simple folding, one character for one, the same for pattern and event.
+//! Case folding: Unicode's simple folding, one character for one, the same for pattern and event.
 
 /// The character that stands for all that differ from this one by case alone.
 pub(crate) fn fold(c: char) -> char {

@@ -1,4 +1,4 @@
-//! Reads patterns, and says where one is wrong and why.
+//! Parses patterns, and reports the position and the reason of an error.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a pattern asks of one value.
+//! The predicates of a pattern: conditions on one value.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

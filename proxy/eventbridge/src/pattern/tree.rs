@@ -1,4 +1,4 @@
-//! How a pattern is judged: as alternatives, each a tree of what must hold together.
+//! A pattern in the form that is evaluated: alternatives, each a tree of conditions that must hold together.
 //!
 //! An array holds if one of its elements does, and all that is asked below it must hold in that same element.
 //! What asks only for absence holds if it does in every element.

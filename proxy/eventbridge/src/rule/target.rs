@@ -1,4 +1,4 @@
-//! Targets: who gets the events of a rule, and how.
+//! Targets: the receivers of a rule's events, and their delivery settings.
 
 use std::collections::BTreeMap;
 

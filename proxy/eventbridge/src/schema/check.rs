@@ -1,4 +1,4 @@
-//! Whether the data of an event fits a schema, and where it does not.
+//! Validates the data of an event against a schema, and reports where it fails.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Whether data that fits one version of a schema fits another, and where it does not.
+//! Checks whether data that is valid under one version of a schema is valid under another, and reports where not.
 //!
 //! Fields that a version does not name are taken as not sent, unless its `additionalProperties` says that there are any:
 //! otherwise no field could ever be added. What is not understood here is compatible only if it did not change.

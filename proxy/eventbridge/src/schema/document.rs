@@ -1,4 +1,4 @@
-//! A JSON Schema as a document: how large it may be, and where its references lead.
+//! A JSON Schema document: its size limits, and the resolution of its references.
 
 use serde_json::{Map, Value};
 

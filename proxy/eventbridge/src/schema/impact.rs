@@ -1,4 +1,4 @@
-//! What rules ask for that events of a schema do not have: fields it does not name, and comparisons that never hold.
+//! Finds conflicts between rules and a schema: fields that the schema does not name, and comparisons that never hold.
 
 use std::cell::Cell;
 

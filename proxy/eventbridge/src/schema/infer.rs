@@ -1,4 +1,4 @@
-//! A schema made from events that there are: what all of them have is required, and their types are merged.
+//! Infers a schema from existing events: fields that all of them have are required, and their types are merged.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! How much work a schema makes: what would take too much stack or time is refused, or told in fewer words.
+//! Limits the cost of a schema: what would take too much stack or time is rejected, or reported in less detail.
 
 use std::collections::HashMap;
 

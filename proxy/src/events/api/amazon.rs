@@ -1,5 +1,5 @@
-//! Amazon EventBridge's JSON API, for programs that speak it: one path, an operation in a header. Amazon's names stand for
-//! what is here: an event bus is a bus, a queue of SQS a topic, an API destination a URL with a connection.
+//! Amazon EventBridge's JSON API: one path, with the operation in a header. Amazon's terms map to ours: an event bus is a
+//! bus, an SQS queue a topic, an API destination a URL with a connection.
 
 use std::sync::Arc;
 

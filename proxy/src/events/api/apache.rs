@@ -1,4 +1,4 @@
-//! The API of apache/rocketmq-eventbridge: a POST with JSON for everything, and 409 for what cannot be done.
+//! The API of apache/rocketmq-eventbridge: every operation is a POST with JSON, and one that cannot be done returns 409.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A file with buses, connections, schemas and rules, put to use as a whole.
+//! Applies a file of buses, connections, schemas and rules as a whole.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What all handlers of the HTTP API share: limits, the check of the caller, and reading a request.
+//! Shared code of the HTTP API's handlers: limits, the check of the caller, and reading a request.
 
 use std::sync::Arc;
 

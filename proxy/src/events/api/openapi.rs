@@ -1,4 +1,4 @@
-//! The description of this API, in the form that tools read.
+//! The OpenAPI description of this API.
 
 use remoting::http::{Reply, StatusCode};
 

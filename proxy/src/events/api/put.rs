@@ -1,4 +1,4 @@
-//! Events in: CloudEvents in each of their forms, and webhooks.
+//! Accepts events over HTTP: CloudEvents in each of their forms, and webhooks.
 
 use std::sync::Arc;
 

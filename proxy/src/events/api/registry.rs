@@ -1,4 +1,4 @@
-//! Confluent's schema registry, as far as serialisers of JSON Schema ask for it: its subjects are the schemas of a bus.
+//! The part of Confluent's schema registry API that JSON Schema serialisers use. Its subjects are the schemas of a bus.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Schemas over HTTP.
+//! The HTTP API for schemas.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Filters and schedules, tried before they are used.
+//! The HTTP API for testing filters and schedules before they are used.
 
 use std::sync::Arc;
 

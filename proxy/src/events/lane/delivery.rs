@@ -1,4 +1,4 @@
-//! Delivers to one target: who may go, what follows an attempt, and where an event goes that has to wait for long.
+//! Delivers to one target: admits deliveries, handles the result of an attempt, and stores events that must wait long.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

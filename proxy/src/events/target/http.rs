@@ -1,4 +1,4 @@
-//! Events as HTTP requests.
+//! Delivers events as HTTP requests.
 
 use std::sync::Arc;
 

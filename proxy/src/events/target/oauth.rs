@@ -1,4 +1,4 @@
-//! Tokens of OAuth 2 client credentials, asked for when one is needed and used until shortly before they end.
+//! OAuth 2 client credentials tokens: fetched on demand, and used until shortly before they expire.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Text as a part of a URL or a form.
+//! Percent-encoding of text for URLs and forms.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 

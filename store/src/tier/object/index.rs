@@ -1,4 +1,4 @@
-//! The end of an object: which records it has, where, and how they are checked.
+//! The index at the end of an object: its records, their locations, and their checksums.
 
 use std::ops::Range;
 use std::sync::Arc;

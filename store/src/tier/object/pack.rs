@@ -1,4 +1,4 @@
-//! Makes an object of a log file.
+//! Converts a log file into an object.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! Counts and sums up what is written.
+//! Counts and checksums the bytes that are written.
 
 use std::io;
 

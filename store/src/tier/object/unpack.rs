@@ -1,4 +1,4 @@
-//! Makes the log file of an object again.
+//! Rebuilds the log file from an object.
 
 use std::io;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! A file in JSON or YAML with buses, connections, schemas and rules.
+//! Applies a JSON or YAML file of buses, connections, schemas and rules.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Events: putting them, finding them, and what became of them.
+//! Commands that put events, find them, and show their delivery history.
 
 use std::fmt::Write as _;
 use std::io::Write as _;

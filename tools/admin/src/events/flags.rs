@@ -1,4 +1,4 @@
-//! What several commands about events are told.
+//! The flags that several event commands share.
 
 use std::io::Read as _;
 use std::path::Path;

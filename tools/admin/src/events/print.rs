@@ -1,4 +1,4 @@
-//! What a proxy answered, for people and for programs.
+//! Prints a proxy's responses, for people and for programs.
 
 use std::io::Write as _;
 

@@ -1,4 +1,4 @@
-//! The HTTP interface of a proxy.
+//! The client for a proxy's HTTP API.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Read, Write};

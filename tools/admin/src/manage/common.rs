@@ -1,4 +1,4 @@
-//! What these commands share: flags, printing, and the question before something is destroyed.
+//! Shared code of the management commands: flags, printing, and the confirmation before a destructive action.
 
 use std::io::{IsTerminal as _, Write};
 

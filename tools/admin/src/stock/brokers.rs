@@ -1,4 +1,4 @@
-//! Brokers: their settings, figures and cleaning.
+//! `mqadmin` commands for brokers: settings, statistics and cleanup.
 
 use protocol::body::{ConsumeStatsList, MessageQueue, OffsetWrapper};
 use protocol::fields::Fields;

@@ -1,4 +1,4 @@
-//! A command under way: its options, the brokers that they name, and where it prints.
+//! The context of a running command: its options, the brokers that they name, and its output.
 
 use std::io::Write;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! Who is connected, and what they tell of themselves.
+//! `mqadmin` commands for clients: their connections, and the status they report.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Reading cold data: who does, how much each group may, and whether the log is read ahead.
+//! `mqadmin` commands for cold data reads: who reads, the limit of each group, and read-ahead of the log.
 
 use protocol::fields::Fields;
 use protocol::java_properties;

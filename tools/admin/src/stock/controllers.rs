@@ -1,4 +1,4 @@
-//! Controllers: who leads them, and what they decide.
+//! `mqadmin` commands for controllers: their leader, and their decisions.
 
 use protocol::body::BrokerMemberGroup;
 use protocol::header::controller::{CleanControllerBrokerData, ElectMaster, GetMetaDataReply};

@@ -1,4 +1,4 @@
-//! Writing what a cluster is set up with into files, and what concerns a stock broker's RocksDB.
+//! `mqadmin` commands that export a cluster's configuration to files, and those for a stock broker's RocksDB.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

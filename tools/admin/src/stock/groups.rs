@@ -1,4 +1,4 @@
-//! Consumer groups and their rules.
+//! `mqadmin` commands for consumer groups and their configuration.
 
 use protocol::body::{
     GroupRetryPolicy, MessageRequestMode, SetMessageRequestModeRequestBody,

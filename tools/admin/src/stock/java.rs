@@ -1,4 +1,4 @@
-//! Text as Java's programs print it, and scripts read it.
+//! Formats text as Java programs print it, because scripts parse it.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

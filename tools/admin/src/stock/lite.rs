@@ -1,4 +1,4 @@
-//! Lite topics: many small topics below one.
+//! `mqadmin` commands for lite topics: many small topics under a parent topic.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Finding messages, and what became of them.
+//! `mqadmin` commands that find messages and show their consumption status.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Nameservers: their settings, their keys, and which brokers may be written to.
+//! `mqadmin` commands for nameservers: settings, key-value configuration, and the write permission of brokers.
 
 use protocol::header::route::{
     AddWritePermOfBroker, DeleteKvConfig, GetKvConfig, PutKvConfig, WipeWritePermOfBroker,

@@ -1,4 +1,4 @@
-//! How far groups are, and where they go on.
+//! `mqadmin` commands that show the progress of consumer groups and set their offsets.
 
 use std::collections::BTreeMap;
 

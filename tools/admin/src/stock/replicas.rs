@@ -1,4 +1,4 @@
-//! Replicas: how far they are, which are in sync, and the epochs of their log.
+//! `mqadmin` commands for replicas: their progress, the in-sync set, and the epochs of their log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Sending messages, and how long that takes.
+//! `mqadmin` commands that send messages and measure the send latency.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The commands of the stock tool, one a row: name, the class that errors name, options, what it does, who does it.
+//! The table of `mqadmin` commands, one per row: name, class name for errors, options, description, handler.
 //!
 //! `t!topic` is an option that must be given, `c:cluster` one that may, `l-list` one without a value;
 //! `-h` and `-n` belong to every command.

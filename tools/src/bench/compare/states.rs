@@ -1,4 +1,4 @@
-//! What is measured of a server apart from loads: starts, restarts, rest, memory.
+//! Measurements of a server other than workloads: startup, restart, idle state, memory.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;

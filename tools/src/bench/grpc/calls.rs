@@ -1,4 +1,4 @@
-//! The requests of the load as bytes, most of them encoded once; and the few fields of answers that are wanted.
+//! Encodes the benchmark's requests, most of them only once, and decodes the few response fields that it needs.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;

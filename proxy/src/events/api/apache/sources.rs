@@ -1,5 +1,4 @@
-//! Event sources and types, as apache/rocketmq-eventbridge has them: a list of who puts events on a bus, and what is seen
-//! there.
+//! Event sources and types of apache/rocketmq-eventbridge: a list of the publishers of a bus, and the types seen on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The parameters of a connection in a request.
+//! Adds the parameters of a connection to an HTTP request.
 
 use bytes::Bytes;
 use eventbridge::rule::{HttpParameter, Invocation};
