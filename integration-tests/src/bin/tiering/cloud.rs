@@ -43,7 +43,7 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
 
     let started = clock::instant();
     let before = anonymous_mib(process)?;
-    let (grown, bytes) = growth(process, || side_by_side(&ours, "old", messages))?;
+    let (grown, bytes) = growth(process, || side_by_side(&ours, 0, messages))?;
     let mib = bytes as f64 / MIB;
     let speed = mib / started.elapsed().as_secs_f64();
     row("reading 8 queues side by side", "≥ 50 MiB/s", &format!("{speed:.0} MiB/s"));
@@ -54,25 +54,25 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     Ok(())
 }
 
-/// Sends, moves and reads back one small log file after the other, and tells the memory of each sixth of the time.
+/// Sends, moves and reads back a few small log files at a time, and tells the memory of each sixth of the time.
 pub(crate) fn soak(time: Duration) -> Result<()> {
     const FILE_BYTES: usize = 4 << 20;
-    const MESSAGES: usize = FILE_BYTES * 3 / 4 / BODY.len();
+    const MESSAGES: usize = 2 * FILE_BYTES / BODY.len();
     let home = tempfile::tempdir()?;
     let s3 = S3::start(home.path())?;
     let ours = start(&s3, FILE_BYTES, &[("readAheadCacheSizeThresholdRate", "0.125")])?;
     let (broker, started) = (ours.server.broker, clock::instant());
-    let (mut peaks, mut files) = ([0; 6], 0);
+    let (mut peaks, mut from) = ([0; 6], 0);
     for (sixth, peak) in (1..).zip(&mut peaks) {
         while started.elapsed() < time * sixth / 6 {
-            let topic = format!("old-{files}");
-            fill(broker, &topic, MESSAGES)?;
+            fill(broker, "old", MESSAGES)?;
             ours.move_away()?;
-            side_by_side(&ours, &topic, MESSAGES)?;
+            side_by_side(&ours, from, MESSAGES)?;
             *peak = anonymous_mib(&ours.server.process)?.max(*peak);
-            files += 1;
+            from += MESSAGES as i64 / i64::from(QUEUES);
         }
     }
+    let files = status(&mut Wire::connect(broker)?, "tieredStoreObjects")?;
     row(&format!("MiB of memory over {time:?}, {files} log files"), "flat", &format!("{peaks:?}"));
     Ok(())
 }
@@ -82,11 +82,11 @@ fn start(s3: &S3, file_bytes: usize, more: &[(&str, &str)]) -> Result<Ours> {
     Ours::start_with(tempfile::tempdir()?, file_bytes, &settings)
 }
 
-/// Reads all queues of a topic, each on a thread; the bytes.
-fn side_by_side(ours: &Ours, topic: &str, messages: usize) -> Result<usize> {
+/// Reads all queues from an offset on, each on a thread; the bytes.
+fn side_by_side(ours: &Ours, from: i64, messages: usize) -> Result<usize> {
     let broker = ours.server.broker;
     let (found, bytes) = std::thread::scope(|scope| -> Result<_> {
-        let reader = |id| scope.spawn(move || read(broker, topic, id, || true));
+        let reader = |id| scope.spawn(move || read(broker, "old", (id, from), || true));
         let readers: Vec<_> = (0..QUEUES).map(reader).collect();
         readers.into_iter().try_fold((0, 0), |(found, bytes), reader| {
             let more = reader.join().expect("a reader panics")?;

@@ -234,14 +234,14 @@ fn fill(broker: SocketAddr, topic: &str, messages: usize) -> Result<()> {
     call_all(broker, messages, |number| ask::plain_send(topic, number as i32 % QUEUES, &BODY))
 }
 
-/// Reads a queue to its end, or as long as `goes_on`, and checks each message; messages and bytes.
+/// Reads a queue from an offset to its end, or as long as `goes_on`, and checks each message; messages and bytes.
 fn read(
     broker: SocketAddr,
     topic: &str,
-    queue_id: i32,
+    (queue_id, from): (i32, i64),
     goes_on: impl Fn() -> bool,
 ) -> Result<(usize, usize)> {
-    let (mut wire, mut next, mut bytes) = (Wire::connect(broker)?, 0, 0);
+    let (mut wire, mut next, mut bytes) = (Wire::connect(broker)?, from, 0);
     let begun = clock::instant();
     while goes_on() {
         let pull = PullMessage::everything("readers", topic, queue_id, next, 32);
@@ -262,7 +262,7 @@ fn read(
             (rest, next) = (&rest[size..], next + 1);
         }
     }
-    Ok((next as usize, bytes))
+    Ok(((next - from) as usize, bytes))
 }
 
 /// MiB a second of one reader of each broker, in the best of three passes in turn.
@@ -270,7 +270,7 @@ fn speeds<const N: usize>(brokers: [SocketAddr; N], messages: usize) -> Result<[
     let pass = |broker| -> Result<f64> {
         let (started, mut bytes) = (clock::instant(), 0);
         for queue_id in 0..QUEUES {
-            let (found, more) = read(broker, "old", queue_id, || true)?;
+            let (found, more) = read(broker, "old", (queue_id, 0), || true)?;
             ensure!(found == messages / QUEUES as usize, "only {found} messages were read");
             bytes += more;
         }
@@ -297,7 +297,7 @@ fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<[Duration;
             give_way()?;
         }
         while readers.is_some() && goes_on() {
-            read(broker, "old", queue_id, goes_on)?;
+            read(broker, "old", (queue_id, 0), goes_on)?;
         }
         Ok(())
     };
@@ -344,7 +344,7 @@ fn one_of_many(messages: usize) -> Result<f64> {
     // Reading back what is uploaded would count as well.
     ours.wait_for_uploads()?;
     let before = ours.bytes("download")?;
-    let (_, bytes) = read(broker, &topic(77), 0, || true)?;
+    let (_, bytes) = read(broker, &topic(77), (0, 0), || true)?;
     Ok((ours.bytes("download")? - before) / bytes as f64)
 }
 
