@@ -1,4 +1,5 @@
 //! The memory allocator of the program, and how soon it gives free memory back.
+//! `.cargo/config.toml` of the workspace has an option for its build.
 
 #![allow(unsafe_code, reason = "the bindings of mimalloc lack this option")]
 
