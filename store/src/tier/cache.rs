@@ -14,7 +14,7 @@ use crate::tier::settings::Settings;
 /// What is read for somebody who has just come; who goes on gets four times as much each time.
 const FIRST_BYTES: u64 = 256 << 10;
 
-/// Indexes of objects, and when each was used last. One of 80,000 queues takes ten megabytes.
+/// Indexes of objects, and when each was used last. An index grows with the queues of its object.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes(HashMap<ObjectId, (Arc<Index>, i64)>);
 
