@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration_tests::cluster::{Process, status_bytes};
+use integration_tests::cluster::status_bytes;
 use integration_tests::s3::S3;
 use integration_tests::wire::Wire;
 use protocol::header::pull::PullMessage;
@@ -25,12 +25,14 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     s3.delay(REQUEST);
     let file_bytes = (messages * BODY.len()).min(1 << 30);
     let ours = start(&s3, file_bytes, &[])?;
-    let (broker, process) = (ours.server.broker, &ours.server.process);
+    let (broker, process) = (ours.server.broker, ours.server.process.id());
     let idle = anonymous_mib(process)?;
     // A record is up to a third larger than its body.
     let messages = messages * 3 / 4;
     fill(broker, "old", messages)?;
-    let (grown, ()) = growth(process, || ours.move_away())?;
+    let filled = anonymous_mib(process)?;
+    let (peak, ()) = peak_mib(process, || ours.move_away())?;
+    let grown = peak.saturating_sub(filled);
     row("memory while uploading", &format!("≤ +{BESIDE_MIB} MiB"), &format!("+{grown} MiB"));
     let objects = status(&mut Wire::connect(broker)?, "tieredStoreObjects")?;
     let per_gib = s3.requests().puts as f64 / (ours.bytes("upload")? / MIB / 1024.0);
@@ -42,14 +44,13 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     row("the first old message", "≤ 250 ms, ≤ 4 requests", &first);
 
     let started = clock::instant();
-    let before = anonymous_mib(process)?;
-    let (grown, bytes) = growth(process, || side_by_side(&ours, 0, messages))?;
+    let (peak, bytes) = peak_mib(process, || side_by_side(&ours, 0, messages))?;
     let mib = bytes as f64 / MIB;
     let speed = mib / started.elapsed().as_secs_f64();
     row("reading 8 queues side by side", "≥ 50 MiB/s", &format!("{speed:.0} MiB/s"));
     let bound = 4.0 + 1.1 * objects as f64 * (mib / objects as f64 / PIECE_MIB).ceil();
     row("GETs of that", &format!("≤ {bound:.0}"), &s3.requests().gets.to_string());
-    let (limit, grown) = (CACHE_MIB + BESIDE_MIB, (before + grown).saturating_sub(idle));
+    let (limit, grown) = (CACHE_MIB + BESIDE_MIB, peak.saturating_sub(idle));
     row("memory of that, above idle", &format!("≤ +{limit} MiB"), &format!("+{grown} MiB"));
     Ok(())
 }
@@ -68,7 +69,7 @@ pub(crate) fn soak(time: Duration) -> Result<()> {
             fill(broker, "old", MESSAGES)?;
             ours.move_away()?;
             side_by_side(&ours, from, MESSAGES)?;
-            *peak = anonymous_mib(&ours.server.process)?.max(*peak);
+            *peak = anonymous_mib(ours.server.process.id())?.max(*peak);
             from += MESSAGES as i64 / i64::from(QUEUES);
         }
     }
@@ -97,24 +98,24 @@ fn side_by_side(ours: &Ours, from: i64, messages: usize) -> Result<usize> {
     Ok(bytes)
 }
 
-/// By how many MiB the anonymous memory of a process grows at most during some work.
-fn growth<T>(process: &Process, work: impl FnOnce() -> Result<T>) -> Result<(u64, T)> {
-    let (before, id, runs) = (anonymous_mib(process)?, process.id(), AtomicBool::new(true));
+/// The most anonymous memory that a process has during some work.
+fn peak_mib<T>(process: u32, work: impl FnOnce() -> Result<T>) -> Result<(u64, T)> {
+    let runs = AtomicBool::new(true);
     std::thread::scope(|scope| {
         let sampler = scope.spawn(|| -> Result<u64> {
-            let mut peak = before;
+            let mut peak = anonymous_mib(process)?;
             while runs.load(Ordering::Relaxed) {
-                peak = peak.max(status_bytes(id, "RssAnon:")? >> 20);
+                peak = peak.max(anonymous_mib(process)?);
                 std::thread::sleep(Duration::from_millis(10));
             }
             Ok(peak)
         });
         let done = work();
         runs.store(false, Ordering::Relaxed);
-        Ok((sampler.join().expect("the sampler panics")? - before, done?))
+        Ok((sampler.join().expect("the sampler panics")?, done?))
     })
 }
 
-fn anonymous_mib(process: &Process) -> Result<u64> {
-    Ok(status_bytes(process.id(), "RssAnon:")? >> 20)
+fn anonymous_mib(process: u32) -> Result<u64> {
+    Ok(status_bytes(process, "RssAnon:")? >> 20)
 }
