@@ -44,7 +44,7 @@ final class Cluster {
         this.namesrv = namesrv;
         DefaultMQAdminExt admin = admin();
         ClusterInfo info = admin.examineBrokerClusterInfo();
-        // A stock broker starts although its first registration timed out, and registers again within 30 s.
+        // A stock broker that has reported its start may not be registered yet.
         for (int second = 0; second < 90 && info.getBrokerAddrTable().isEmpty(); second++) {
             Thread.sleep(1000);
             info = admin.examineBrokerClusterInfo();
