@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use object_store::path::Path;
 use object_store::{MultipartUpload, ObjectStoreExt, PutMode};
 use store::tier::{RemoteError, Upload};
@@ -20,7 +20,7 @@ pub(crate) struct Parts {
     /// An object of one part is sent as a whole.
     first: Option<Bytes>,
     upload: Option<Box<dyn MultipartUpload>>,
-    flying: VecDeque<Answer<()>>,
+    flying: VecDeque<(Answer<()>, Bytes)>,
 }
 
 impl Parts {
@@ -31,23 +31,27 @@ impl Parts {
 
     fn send(&mut self, part: Bytes) {
         if let Some(upload) = &mut self.upload {
-            let part = upload.put_part(part.into());
-            self.flying.push_back(self.cloud.begin(part));
+            let answer = self.cloud.begin(upload.put_part(part.clone().into()));
+            self.flying.push_back((answer, part));
         }
     }
 
-    /// Waits for the oldest part.
-    fn land(&mut self) -> Result<(), RemoteError> {
-        self.flying.pop_front().map_or(Ok(()), |answer| wait(&answer, WRITE_LIMIT))
+    /// Waits for the oldest part, and returns its memory for the next: the allocator keeps what is freed for a while.
+    fn land(&mut self) -> Result<BytesMut, RemoteError> {
+        let Some((answer, part)) = self.flying.pop_front() else { return Ok(BytesMut::new()) };
+        wait(&answer, WRITE_LIMIT)?;
+        let mut free = part.try_into_mut().unwrap_or_default();
+        free.clear();
+        Ok(free)
     }
 }
 
 impl Upload for Parts {
     fn write(&mut self, bytes: &[u8]) -> Result<(), RemoteError> {
-        while self.flying.len() >= PARTS_AT_ONCE {
-            self.land()?;
-        }
-        let part = Bytes::copy_from_slice(bytes);
+        let mut part =
+            if self.flying.len() < PARTS_AT_ONCE { BytesMut::new() } else { self.land()? };
+        part.extend_from_slice(bytes);
+        let part = part.freeze();
         if self.upload.is_none() {
             let Some(first) = self.first.take() else {
                 self.first = Some(part);

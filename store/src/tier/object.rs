@@ -2,9 +2,12 @@
 //! rebuild the file. Layout: `docs/storage-format.md`.
 
 mod index;
+mod keys;
 pub(crate) mod light;
 mod pack;
 mod rewrite;
+mod rows;
+mod scan;
 mod summed;
 mod unpack;
 
@@ -67,12 +70,16 @@ mod tests {
     }
 
     fn packed(log: &[u8], position: u64) -> (Vec<u8>, Written) {
+        packed_within(1 << 20, log, position)
+    }
+
+    fn packed_within(sorted_max: usize, log: &[u8], position: u64) -> (Vec<u8>, Written) {
         let mut object = Vec::new();
         let mut meaning = |record: &Record<'_>, keys: &mut Vec<u32>| {
             keys.push(Topic::new(record.topic).key_prefix.for_index());
             u16::from(record::sys_flag::enters_queue(record.sys_flag))
         };
-        let written = pack(log, position, &mut meaning, &mut |bytes| {
+        let written = pack::pack_within(sorted_max, log, position, &mut meaning, &mut |bytes| {
             object.extend_from_slice(bytes);
             Ok(())
         });
@@ -109,6 +116,8 @@ mod tests {
                     Ok(written.index)
                 );
                 assert!(unpacked(&object).unwrap() == log, "{position} {damages}");
+                let sorted_max = random.random_range(1..300);
+                assert!(packed_within(sorted_max, &log, position).0 == object, "{sorted_max}");
                 let at = random.random_range(0..log.len() - 100);
                 log[at..at + 100].fill(random.random());
             }

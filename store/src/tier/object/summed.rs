@@ -32,6 +32,23 @@ impl Summed<'_, '_> {
         }
         (self.out)(bytes)
     }
+
+    /// Writes many small things, some thousand at a time.
+    pub(super) fn write_items<const N: usize>(
+        &mut self,
+        items: impl Iterator<Item = [u8; N]>,
+    ) -> io::Result<()> {
+        const AT_ONCE_BYTES: usize = 64 << 10;
+        let mut bytes = Vec::with_capacity(AT_ONCE_BYTES);
+        for item in items {
+            bytes.extend_from_slice(&item);
+            if bytes.len() + N > AT_ONCE_BYTES {
+                self.write(&bytes)?;
+                bytes.clear();
+            }
+        }
+        self.write(&bytes)
+    }
 }
 
 /// Checksums of pages that follow each other.

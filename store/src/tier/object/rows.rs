@@ -1,0 +1,88 @@
+//! The records of a log file in their order, in about three bytes each: a file may have millions.
+
+/// A record of a log file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Row {
+    /// Where it stands in the log file.
+    pub(super) at: u32,
+    /// Never 0.
+    pub(super) size: u32,
+    pub(super) run: u32,
+}
+
+/// Size and run of each record as numbers of variable length. Where a record does not follow the one before, a zero and
+/// its place come first.
+#[derive(Debug)]
+pub(super) struct Rows {
+    bytes: Vec<u8>,
+    len: usize,
+    end: u32,
+}
+
+impl Rows {
+    /// With room for all of a log file. What is not used is never touched, and takes no memory; growing would copy.
+    pub(super) fn new(file_bytes: usize) -> Rows {
+        Rows { bytes: Vec::with_capacity(file_bytes / 16), len: 0, end: 0 }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn push(&mut self, Row { at, size, run }: Row) {
+        if at != self.end {
+            self.put(0);
+            self.put(at);
+        }
+        self.put(size);
+        self.put(run);
+        self.len += 1;
+        self.end = at + size;
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = Row> {
+        let (mut rest, mut end) = (&self.bytes[..], 0);
+        std::iter::from_fn(move || {
+            let (at, size) = match take(&mut rest)? {
+                0 => (take(&mut rest)?, take(&mut rest)?),
+                size => (end, size),
+            };
+            end = at + size;
+            Some(Row { at, size, run: take(&mut rest)? })
+        })
+    }
+
+    fn put(&mut self, mut number: u32) {
+        while number >= 0x80 {
+            self.bytes.push(number as u8 | 0x80);
+            number >>= 7;
+        }
+        self.bytes.push(number as u8);
+    }
+}
+
+fn take(rest: &mut &[u8]) -> Option<u32> {
+    let (mut number, mut shift) = (0, 0);
+    loop {
+        let byte = *rest.split_off_first()?;
+        number |= u32::from(byte & 0x7F) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+        shift += 7;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_come_back_as_they_were_also_behind_a_gap() {
+        let all = [(7, 127, 0), (134, 128, 128), (262, 1 << 21, u32::MAX), (u32::MAX - 91, 91, 1)];
+        let all = all.map(|(at, size, run)| Row { at, size, run });
+        let mut rows = Rows::new(0);
+        all.into_iter().for_each(|row| rows.push(row));
+        assert_eq!((rows.len(), Vec::from_iter(rows.iter())), (all.len(), all.to_vec()));
+    }
+}
