@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::tier::object::{Block, Index, Run};
+use crate::tier::pace::Pace;
 
 /// Blocks that lie one behind the other, of one queue or of neighbours in a topic.
 #[derive(Debug)]
@@ -74,7 +75,9 @@ impl<'a> Piece<'a> {
     /// Whether these are its bytes, by the checksums of the blocks.
     pub(crate) fn is_intact(&self, mut rest: &[u8]) -> bool {
         let mut blocks = self.parts.iter().flat_map(|part| &part.run.blocks[part.blocks.clone()]);
+        let mut pace = Pace::default();
         blocks.all(|block| {
+            pace.before(block.bytes as usize);
             rest.split_off(..block.bytes as usize)
                 .is_some_and(|it| crc32fast::hash(it) == block.crc)
         })

@@ -19,6 +19,7 @@ use crate::tier::cursors::Share;
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::{Index, Run};
+use crate::tier::pace::Pace;
 use crate::tier::piece::Piece;
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
@@ -267,7 +268,8 @@ impl Core {
         offset: i64,
     ) -> Option<Piece<'a>> {
         let bytes_max = tier.settings.request_bytes_max();
-        if bytes_max <= WHOLE_TOPIC_BYTES {
+        // A store that prefers small pieces, as a directory does, has no requests worth saving.
+        if bytes_max.min(tier.settings.remote.piece_bytes()) <= WHOLE_TOPIC_BYTES {
             return None;
         }
         let mut piece = Piece::of_topic(index, run, offset, bytes_max);
@@ -314,11 +316,12 @@ impl Core {
         let mut records = Vec::new();
         let mut keys = Vec::new();
         let mut topic = None;
-        let mut at = 0;
+        let (mut at, mut pace) = (0, Pace::default());
         while at < data.len() {
             let (record, size) = Record::decode(&data[at..])
                 .map_err(|_| io::Error::from(Damaged("what it holds is no message")))?;
             let topic = topic.get_or_insert_with(|| crate::queue::Topic::new(record.topic));
+            pace.before(size);
             keys.clear();
             let meaning = self.meaning(topic, record.sys_flag, record.properties, &mut keys);
             records.push(CachedRecord {

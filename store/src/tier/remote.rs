@@ -5,16 +5,15 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use rustix::buffer::spare_capacity;
 use rustix::fs::Advice;
-use rustix::io::{pread, retry_on_intr};
 
 use crate::segment::sync_dir;
+use crate::tier::pace::{Pace, STEP_BYTES};
 
 /// Objects are written and read in pieces of this size at most.
 pub const PIECE_BYTES: u64 = 8 << 20;
@@ -85,6 +84,11 @@ pub trait Remote: Debug + Send + Sync {
         PIECE_BYTES
     }
 
+    /// The most that is read for a consumer at once.
+    fn fetch_bytes_max(&self) -> u64 {
+        PIECE_BYTES
+    }
+
     /// The bytes of an object before `end` were read only to check them. This machine need not keep them in memory.
     fn uncache(&self, _name: &str, _end: u64) {}
 }
@@ -144,20 +148,17 @@ impl Remote for Directory {
         };
         let length = usize::try_from(range.end - range.start).unwrap_or(usize::MAX);
         let file = File::open(self.root.join(name))?;
-        let too_short = || RemoteError::Failed(format!("{name} ends before {}", range.end));
         if file.metadata()?.len() < range.end {
-            return Err(too_short());
+            return Err(RemoteError::Failed(format!("{name} ends before {}", range.end)));
         }
-        // Unlike `read_exact`, this does not fill the buffer with zeros first.
-        let mut bytes = Vec::with_capacity(length);
+        let (mut bytes, mut pace) = (Vec::with_capacity(length), Pace::default());
         while bytes.len() < length {
-            let at = range.start + bytes.len() as u64;
-            let read = retry_on_intr(|| pread(&file, spare_capacity(&mut bytes), at));
-            if read.map_err(io::Error::from)? == 0 {
-                return Err(too_short());
-            }
+            let from = bytes.len();
+            let step = STEP_BYTES.min(length - from);
+            pace.before(step);
+            bytes.resize(from + step, 0);
+            file.read_exact_at(&mut bytes[from..], range.start + from as u64)?;
         }
-        bytes.truncate(length);
         Ok(bytes.into())
     }
 
@@ -207,6 +208,11 @@ impl Remote for Directory {
     /// What fits into the caches of a processor is copied and summed up faster.
     fn piece_bytes(&self) -> u64 {
         256 << 10
+    }
+
+    /// Each such read wakes a thread, which costs as much as to copy some hundred KiB.
+    fn fetch_bytes_max(&self) -> u64 {
+        2 << 20
     }
 
     fn uncache(&self, name: &str, end: u64) {

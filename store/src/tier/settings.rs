@@ -72,7 +72,7 @@ impl Settings {
 
     /// What one request for a consumer reads at most.
     pub(crate) fn request_bytes_max(&self) -> u64 {
-        self.read_ahead_bytes_max.min(self.remote.piece_bytes())
+        self.read_ahead_bytes_max.min(self.remote.fetch_bytes_max())
     }
 }
 

@@ -162,6 +162,10 @@ impl Remote for Measured {
         self.remote.piece_bytes()
     }
 
+    fn fetch_bytes_max(&self) -> u64 {
+        self.remote.fetch_bytes_max()
+    }
+
     fn uncache(&self, name: &str, end: u64) {
         self.remote.uncache(name, end);
     }
