@@ -26,13 +26,15 @@ use tracing::{debug, info};
 
 use crate::access::connections::Connections;
 use crate::admin::repeats::Repeats;
-use crate::commit::flush_waiters::AllFlushWaiters;
+use crate::commit::flush_waiters::FlushWaiters;
 use crate::config::Config;
 use crate::consume::long_polling::WaitingPulls;
 use crate::delay::Timers;
 use crate::error::{failed, invalid, refused, topic_missing, unwritten};
 use crate::lite::{Lite, light_queues};
 use crate::monitoring::stats::Stats;
+use crate::per_thread::PerThread;
+use crate::produce::rounds::Rounds;
 use crate::replica::forward::in_flight::InFlight;
 use crate::state::clients::{Changed, Clients};
 use crate::state::events::Event;
@@ -64,7 +66,8 @@ pub struct Broker {
     pub transactions: Transactions,
     pub clients: Clients,
     pub waiting_pulls: Arc<WaitingPulls>,
-    pub flush_waiters: AllFlushWaiters,
+    pub flush_waiters: PerThread<FlushWaiters>,
+    pub rounds: PerThread<Rounds>,
     pub stats: Arc<Stats>,
     pub pool: Pool,
     pub shutdown: Shutdown,
@@ -126,7 +129,8 @@ impl Broker {
             transactions: Transactions::default(),
             clients: Clients::default(),
             waiting_pulls: Arc::default(),
-            flush_waiters: AllFlushWaiters::default(),
+            flush_waiters: PerThread::default(),
+            rounds: PerThread::default(),
             stats,
             pool,
             shutdown,

@@ -12,6 +12,7 @@ pub mod delay;
 pub mod error;
 pub mod lite;
 pub mod monitoring;
+pub mod per_thread;
 pub mod pop;
 pub mod process;
 pub mod produce;

@@ -3,4 +3,5 @@
 pub mod destination;
 pub mod properties;
 pub mod reply;
+pub mod rounds;
 pub mod send;

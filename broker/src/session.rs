@@ -58,7 +58,7 @@ impl Service for Broker {
         Session {
             broker: self.clone(),
             peer: peer.clone(),
-            sends: SendBatch::new(self, self.flush_waiters.here()),
+            sends: SendBatch::new(self),
             guard: Guard::new(&self.config.load()),
             threads: Arc::new(Semaphore::new(THREADS_PER_CONNECTION_MAX)),
             fast: peer.local.port().checked_add(2) == Some(self.store_host.port()),
@@ -82,6 +82,10 @@ impl connection::Session for Session {
             out.now.refuse(to, &refusal);
             self.sends.abandon(&refusal, out);
         }
+    }
+
+    fn joins_others(&mut self, out: &Outbox) -> bool {
+        !out.alone && self.sends.join_others(&self.broker)
     }
 
     fn flush(&mut self, out: &mut Outbox) {

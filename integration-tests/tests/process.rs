@@ -5,6 +5,7 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::Path;
@@ -15,6 +16,7 @@ use integration_tests::cluster::{self, Process, Standalone};
 use integration_tests::wire::Wire;
 use protocol::frame::{Command, FRAME_BYTES_MAX};
 use protocol::header::offset::GetMaxOffset;
+use protocol::header::send::SendMessageReply;
 use protocol::header::topic::GetTopicConfig;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -124,6 +126,31 @@ fn what_was_taken_before_the_stop_is_answered_and_nothing_else_is_stored() {
         println!("{flush}: {answers} answered, {stored} stored");
         assert_eq!(stored, answers, "{flush}");
     }
+}
+
+/// Their sends share writes to the log.
+#[test]
+fn each_of_many_producers_is_told_where_its_own_message_is_also_before_a_kill() {
+    let data = tempfile::tempdir().unwrap();
+    let mut server = start(data.path());
+    let mut wires = [(); 64].map(|()| Wire::connect(server.broker).unwrap());
+    wires[0].ask(&ask::topic("many", 1)).unwrap();
+    let mut told = BTreeMap::new();
+    for round in 0..20 {
+        let body = |producer: usize| format!("{round} of {producer} {}", "x".repeat(producer));
+        for (producer, wire) in wires.iter_mut().enumerate() {
+            wire.push(ask::plain_send("many", 0, body(producer).as_bytes()));
+            wire.flush().unwrap();
+        }
+        for (producer, wire) in wires.iter_mut().enumerate() {
+            let reply: SendMessageReply = wire.receive().unwrap().fields.read().unwrap();
+            assert_eq!(told.insert(reply.queue_offset, body(producer)), None);
+        }
+    }
+    server.process.kill();
+    let server = start(data.path());
+    let stored = Wire::connect(server.broker).unwrap().bodies("many", 0);
+    assert!((0..).zip(stored).eq(told));
 }
 
 #[test]

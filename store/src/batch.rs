@@ -59,9 +59,11 @@ pub struct Batch {
     /// Log position of the first byte, once appended.
     pub(crate) base: u64,
     pub(crate) atomic: bool,
+    /// How many batches were [joined](Store::join) to make this one.
+    pub(crate) joined: u64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Item {
     pub(crate) queue: QueueRef,
     pub(crate) at: u32,
@@ -116,6 +118,7 @@ impl Batch {
         self.keys.clear();
         self.lights.clear();
         self.atomic = false;
+        self.joined = 0;
         if self.bytes.capacity() > KEPT_BYTES {
             self.bytes.shrink_to(KEPT_BYTES);
         }

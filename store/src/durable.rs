@@ -15,7 +15,7 @@ use crate::histogram::Histogram;
 pub(crate) struct Durable {
     flush: Flush,
     appended: AtomicU64,
-    /// How many appends were left to the flusher. Counted with `Flush::Sync` only.
+    /// How many appends were left to the flusher, each joined batch being one. Counted with `Flush::Sync` only.
     pub(crate) appends: AtomicU64,
     position: AtomicU64,
     failed: OnceLock<Arc<std::io::Error>>,
@@ -115,11 +115,9 @@ impl Durable {
 
     /// Called after an append, outside of the log lock.
     pub(crate) fn appended_more(&self, end: u64) {
+        self.count_appends(1);
         let due = match self.flush {
-            Flush::Sync => {
-                self.appends.fetch_add(1, Ordering::Relaxed);
-                true
-            }
+            Flush::Sync => true,
             Flush::Async { bytes, .. } => end.saturating_sub(self.position()) >= bytes,
         };
         match self.sleep.load(Ordering::SeqCst) {
@@ -130,6 +128,12 @@ impl Durable {
                 self.changed.notify_one();
             }
             _ => {}
+        }
+    }
+
+    pub(crate) fn count_appends(&self, count: u64) {
+        if self.is_sync() {
+            self.appends.fetch_add(count, Ordering::Relaxed);
         }
     }
 

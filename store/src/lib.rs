@@ -18,6 +18,7 @@ mod flush;
 mod gathering;
 mod histogram;
 mod hold;
+mod joint;
 mod keys;
 mod light;
 mod load;

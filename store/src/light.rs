@@ -120,6 +120,11 @@ impl Core {
 }
 
 impl Light {
+    /// The same in a batch that has so many others before it.
+    pub(crate) fn shifted_by(self, lights: u32) -> Light {
+        Light { first: lights + self.first, ..self }
+    }
+
     /// Whether the message did not name the same queue before.
     pub(crate) fn is_first(&self, index: usize) -> bool {
         self.first as usize == index

@@ -5,7 +5,7 @@ mod common;
 
 use common::{NOW, assert_derived_from_log, bodies, config, message, open, queues, read, records};
 use protocol::properties;
-use store::{Batch, PushError, Status, Store, TooManyQueues};
+use store::{Batch, KeyKind, KeyQuery, PushError, Status, Store, TooManyQueues};
 
 /// Sends a message that names light queues; returns what its record says of its offsets there.
 fn send(store: &Store, topic: &str, body: &str, names: &str) -> Result<Option<String>, PushError> {
@@ -93,4 +93,42 @@ fn a_light_queue_too_many_is_refused_and_the_batch_stays_as_it_was() {
     let refused = send(&store, "t", "x", "%LMQ%a,%LMQ%b").unwrap_err();
     assert_eq!(refused, PushError::Queues(TooManyQueues { max: 2 }));
     assert_eq!(offsets(&send(&store, "t", "x", "%LMQ%a").unwrap().unwrap()), [1]);
+}
+
+#[test]
+fn joined_batches_are_stored_as_if_they_were_appended_one_after_the_other() {
+    let stored = |is_joined: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path());
+        let mut batches = ["%LMQ%a", "%LMQ%b,%LMQ%a,%LMQ%b", "%LMQ%c,%LMQ%c"].map(|names| {
+            let named = format!("KEYS\u{1}{names} both\u{2}INNER_MULTI_DISPATCH\u{1}{names}");
+            let mut batch = Batch::new();
+            for topic in ["t", "u", "t"] {
+                let queue = store.queue(topic, 0).unwrap();
+                store.push(&mut batch, queue, &message(b"body", &[named.as_bytes()])).unwrap();
+            }
+            batch
+        });
+        if is_joined {
+            let mut joint = Batch::new();
+            let firsts = batches.each_ref().map(|batch| store.join(&mut joint, batch).unwrap());
+            store.append(&mut joint, NOW).unwrap();
+            batches.iter_mut().zip(firsts).for_each(|(it, first)| it.appended_with(&joint, first));
+        } else {
+            batches.iter_mut().for_each(|batch| assert!(store.append(batch, NOW).is_ok()));
+        }
+        let by_key = |key| {
+            let (begin_ms, end_ms, kind) = (0, i64::MAX, KeyKind::Any);
+            let query = KeyQuery { topic: "u", key, begin_ms, end_ms, max: 10, kind };
+            store.query(&query).unwrap().len()
+        };
+        assert_eq!([by_key("both"), by_key("%LMQ%a")], [3, 1]);
+        let queues = ["t", "u", "%LMQ%a", "%LMQ%b", "%LMQ%c"];
+        (
+            queues.map(|name| read(&store, name, 0, 0).slices.concat()),
+            batches.each_ref().map(|batch| Vec::from_iter(batch.entries())),
+            batches.each_ref().map(|batch| Vec::from_iter(batch.records()).concat()),
+        )
+    };
+    assert_eq!(stored(true), stored(false));
 }

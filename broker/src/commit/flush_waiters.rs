@@ -3,18 +3,13 @@
 //! To wake a task of another thread takes a microsecond or more, and a flusher that did so for every connection
 //! would flush the less often the more of them wait.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::thread::ThreadId;
 
 use parking_lot::Mutex;
 use store::{FlushError, Store, WaitDurable};
-
-/// The waiters of all threads that serve a broker.
-#[derive(Debug, Default)]
-pub struct AllFlushWaiters(Mutex<HashMap<ThreadId, Arc<FlushWaiters>>>);
 
 /// Where the waiters of one thread meet.
 #[derive(Debug, Default)]
@@ -36,13 +31,6 @@ pub struct Durable {
     wait: WaitDurable,
     id: Option<u64>,
     leads: bool,
-}
-
-impl AllFlushWaiters {
-    /// The waiters of this thread.
-    pub fn here(&self) -> Arc<FlushWaiters> {
-        self.0.lock().entry(std::thread::current().id()).or_default().clone()
-    }
 }
 
 impl FlushWaiters {
@@ -141,7 +129,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let config = Config { segment_bytes: 1 << 16, maintenance: false, ..config(dir.path()) };
         let store = Store::open(config).unwrap();
-        let of_thread = AllFlushWaiters::default().here();
+        let of_thread = Arc::<FlushWaiters>::default();
         let mut waiters = waiters(&of_thread, &store);
         assert!(waiters.iter_mut().all(|waiter| poll(waiter).is_pending()));
         assert!(waiters[0].0.leads && of_thread.0.lock().followers.len() == 3);

@@ -23,6 +23,7 @@ use store::{AppendError, Batch, NewMessage, QueueRef, Stored};
 
 use super::destination::{self, Destination, create_topic, pick_queue};
 use super::properties::{Seen, separator, without_broker_only};
+use super::rounds::{Member, Rounds};
 use crate::broker::Broker;
 use crate::commit;
 use crate::commit::flush_waiters::FlushWaiters;
@@ -47,6 +48,9 @@ const INNER_MESSAGES_MAX: usize = i16::MAX as usize;
 #[derive(Debug)]
 pub struct SendBatch {
     batch: Batch,
+    /// While the batch waits for those of other connections.
+    member: Option<Member>,
+    rounds: Arc<Rounds>,
     pending: Vec<Pending>,
     /// Since when the batch waits for the disk.
     behind_since: Option<Instant>,
@@ -111,16 +115,18 @@ impl Suffix {
 }
 
 impl SendBatch {
-    pub fn new(broker: &Broker, waiters: Arc<FlushWaiters>) -> Self {
+    pub fn new(broker: &Broker) -> Self {
         Self {
             batch: Batch::new(),
+            member: None,
+            rounds: broker.rounds.here(),
             pending: Vec::new(),
             behind_since: None,
             has_delayed: false,
             made_topic: false,
             keys: Vec::new(),
             last: None,
-            waiters,
+            waiters: broker.flush_waiters.here(),
             condition: None,
             suffix: Arc::new(Suffix::new(&broker.config.load())),
         }
@@ -453,45 +459,14 @@ impl SendBatch {
         if self.pending.is_empty() {
             return;
         }
-        if let Err(refusal) = commit::may_begin(broker) {
-            self.pending.iter().for_each(|pending| out.now.refuse(pending.to, &refusal));
-            self.clear();
-            return;
-        }
         let (now_ms, begun) = (clock::now_ms(), traces::begin());
-        let appended = if let Some(condition) = &self.condition {
-            let compaction = &broker.state.compaction;
-            match compaction.append(&broker.store, &mut self.batch, condition, now_ms) {
-                Ok(appended) => appended,
-                Err(refusal) => {
-                    self.pending.iter().for_each(|pending| out.now.refuse(pending.to, &refusal));
-                    self.clear();
-                    return;
-                }
-            }
-        } else if out.alone {
-            broker.store.append_alone(&mut self.batch, now_ms)
-        } else {
-            broker.store.append(&mut self.batch, now_ms)
-        };
-        let end = match appended {
-            Ok(appended) => appended.end,
-            Err(AppendError::Unsynced { wait_for, .. }) if self.may_wait() => {
-                // The disk is behind: nothing more is read from here until it has caught up.
-                let durable = broker.store.durable(wait_for);
-                out.pause(async move {
-                    // A failed disk is reported by the append that follows.
-                    let _ = tokio::time::timeout(BEHIND_MAX, durable).await;
-                });
-                return;
-            }
-            Err(error) => {
-                broker.stats.flow.put_failed(&error, self.batch.len());
-                let refusal = refused(error);
-                self.pending.iter().for_each(|pending| out.now.refuse(pending.to, &refusal));
-                self.clear();
-                return;
-            }
+        let member = self.member.take();
+        let joined = member.and_then(|it| it.append(&broker.store, &mut self.batch, now_ms));
+        let end = match joined.map_or_else(|| self.append(broker, now_ms, out), |end| Ok(Some(end)))
+        {
+            Ok(Some(end)) => end,
+            Ok(None) => return,
+            Err(refusal) => return self.abandon(&refusal, out),
         };
         broker.arrived(&self.batch);
         if std::mem::take(&mut self.has_delayed) {
@@ -506,6 +481,49 @@ impl SendBatch {
         let config = broker.config.load();
         if suffix.region != config.region || suffix.trace_on != config.trace_on {
             self.suffix = Arc::new(Suffix::new(&config));
+        }
+    }
+
+    /// Whether what was collected is to enter the log with the sends of other connections. [`SendBatch::commit`] follows
+    /// when these have had their turn.
+    pub fn join_others(&mut self, broker: &Broker) -> bool {
+        if !self.pending.is_empty() && self.condition.is_none() && commit::may_begin(broker).is_ok()
+        {
+            self.member = self.rounds.join(&broker.store, &self.batch);
+        }
+        self.member.is_some()
+    }
+
+    /// Appends the batch by itself; where it ends in the log, or none if the connection is paused for the disk.
+    fn append(
+        &mut self,
+        broker: &Broker,
+        now_ms: i64,
+        out: &mut Outbox,
+    ) -> Result<Option<u64>, Refusal> {
+        commit::may_begin(broker)?;
+        let appended = if let Some(condition) = &self.condition {
+            broker.state.compaction.append(&broker.store, &mut self.batch, condition, now_ms)?
+        } else if out.alone {
+            broker.store.append_alone(&mut self.batch, now_ms)
+        } else {
+            broker.store.append(&mut self.batch, now_ms)
+        };
+        match appended {
+            Ok(appended) => Ok(Some(appended.end)),
+            Err(AppendError::Unsynced { wait_for, .. }) if self.may_wait() => {
+                // The disk is behind: nothing more is read from here until it has caught up.
+                let durable = broker.store.durable(wait_for);
+                out.pause(async move {
+                    // A failed disk is reported by the append that follows.
+                    let _ = tokio::time::timeout(BEHIND_MAX, durable).await;
+                });
+                Ok(None)
+            }
+            Err(error) => {
+                broker.stats.flow.put_failed(&error, self.batch.len());
+                Err(refused(error))
+            }
         }
     }
 
@@ -576,7 +594,7 @@ impl SendBatch {
         });
     }
 
-    /// Refuses what was collected, after a defect that may have left it half done.
+    /// Refuses what was collected; also after a defect that may have left it half done.
     pub fn abandon(&mut self, refusal: &Refusal, out: &mut Outbox) {
         self.pending.iter().for_each(|pending| out.now.refuse(pending.to, refusal));
         self.clear();

@@ -64,6 +64,12 @@ pub trait Session: Send + 'static {
     /// The connection is gone; called once.
     fn closed(&mut self);
 
+    /// Asked before `flush`. If true, the other connections that are ready on this thread have their turn in between,
+    /// and nothing else of this one.
+    fn joins_others(&mut self, _: &Outbox) -> bool {
+        false
+    }
+
     /// Where it is counted how long requests took, if anybody wants to know.
     fn latencies(&self) -> Option<Arc<Latencies>> {
         None
@@ -225,8 +231,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     self.out.alone = SERVED_LAST.swap(peer.id, Ordering::Relaxed) == peer.id;
                     self.arrived = clock::instant();
                     self.busy_poll.arrived(self.out.alone, self.arrived);
-                    let woken = handoff::woken();
-                    self.decode(session, peer)?;
+                    let mut woken = handoff::woken();
+                    self.take_requests(session, peer)?;
+                    if !self.out.is_paused() && session.joins_others(&self.out) {
+                        handoff::give_way().await;
+                        woken = handoff::woken();
+                    }
+                    self.flush(session);
                     if handoff::woken() != woken && self.busy_poll.silence(self.arrived) >= UNHURRIED {
                         handoff::give_way().await;
                     }
@@ -293,6 +304,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     }
 
     fn decode<S: Session>(&mut self, session: &mut S, peer: &Peer) -> Result<(), Failure> {
+        self.take_requests(session, peer)?;
+        self.flush(session);
+        Ok(())
+    }
+
+    /// Gives the session the whole frames that were read, or as many as make one turn.
+    fn take_requests<S: Session>(&mut self, session: &mut S, peer: &Peer) -> Result<(), Failure> {
         let filled = self.input.len() == self.input.capacity();
         let mut at = 0;
         self.begun = false;
@@ -317,6 +335,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.input.drain(..at);
         self.seen = self.seen.saturating_sub(at);
         self.out.serving_bytes = 0;
+        // A read that filled the buffer says there is more: the next one may take more at once.
+        if filled && self.input.capacity() < READ_BYTES_MAX {
+            self.input.reserve(self.input.capacity() * 2);
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, session: &mut impl Session) {
         if self.out.pause.is_none() {
             session.flush(&mut self.out);
         }
@@ -324,11 +350,6 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             self.held_bytes += bytes;
             self.later.push(Weighed { bytes, arrived: self.arrived, answer });
         }
-        // A read that filled the buffer says there is more: the next one may take more at once.
-        if filled && self.input.capacity() < READ_BYTES_MAX {
-            self.input.reserve(self.input.capacity() * 2);
-        }
-        Ok(())
     }
 
     fn take(&mut self, (bytes, arrived, mut chunk): (usize, Instant, Chunk)) {

@@ -1,0 +1,18 @@
+//! Values of which each thread that serves a broker has its own.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::thread::ThreadId;
+
+use parking_lot::Mutex;
+
+/// Unlike a thread-local variable, they belong to one broker and end with it.
+#[derive(Debug, Default)]
+pub struct PerThread<T>(Mutex<HashMap<ThreadId, Arc<T>>>);
+
+impl<T: Default> PerThread<T> {
+    /// The one of this thread.
+    pub fn here(&self) -> Arc<T> {
+        self.0.lock().entry(std::thread::current().id()).or_default().clone()
+    }
+}
