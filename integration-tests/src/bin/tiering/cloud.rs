@@ -4,19 +4,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use integration_tests::ask;
 use integration_tests::cluster::status_bytes;
 use integration_tests::s3::S3;
 use integration_tests::wire::Wire;
 use protocol::header::pull::PullMessage;
 use remoting::clock;
 
-use crate::{BODY, MIB, Ours, QUEUES, fill, read, row, status};
+use crate::{BODY, MIB, Ours, QUEUES, call_all, fill, read, row, status};
 
 const REQUEST: Duration = Duration::from_millis(30);
 const PIECE_MIB: f64 = 8.0;
 /// The default of the cache, and what a broker may take beside it.
 const CACHE_MIB: u64 = 256;
 const BESIDE_MIB: u64 = 64;
+/// After this, the cache has expired and idle threads have ended.
+const REST: Duration = Duration::from_secs(20);
 
 /// One topic, in one log file if it has up to 1 GiB, whose queues are read side by side.
 pub(crate) fn measure(messages: usize) -> Result<()> {
@@ -52,10 +55,35 @@ pub(crate) fn measure(messages: usize) -> Result<()> {
     row("GETs of that", &format!("≤ {bound:.0}"), &s3.requests().gets.to_string());
     let (limit, grown) = (CACHE_MIB + BESIDE_MIB, peak.saturating_sub(idle));
     row("memory of that, above idle", &format!("≤ +{limit} MiB"), &format!("+{grown} MiB"));
+    drop((ours, s3));
+    upload_small_messages(file_bytes)
+}
+
+/// A log file with as many messages as can be.
+fn upload_small_messages(file_bytes: usize) -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let s3 = S3::start(home.path())?;
+    s3.delay(REQUEST);
+    let ours = start(&s3, file_bytes, &[])?;
+    let (broker, process) = (ours.server.broker, ours.server.process.id());
+    let mut wire = Wire::connect(broker)?;
+    wire.ask(&ask::topic("small", QUEUES))?;
+    let (round, mut messages) = (file_bytes >> 14, 0);
+    while status(&mut wire, "commitLogMaxOffset")? < file_bytes as u64 / 16 * 15 {
+        call_all(broker, round, |number| ask::plain_send("small", number as i32 % QUEUES, b"x"))?;
+        messages += round;
+    }
+    let filled = anonymous_mib(process)?;
+    let (peak, ()) = peak_mib(process, || ours.move_away())?;
+    let cpu = ours.uploaders_cpu()?.iter().sum::<f64>();
+    let measured = format!("+{} MiB; {cpu:.1} s of CPU", peak.saturating_sub(filled));
+    let what = format!("memory while uploading {messages} messages of one byte");
+    row(&what, &format!("≤ +{BESIDE_MIB} MiB"), &measured);
     Ok(())
 }
 
-/// Sends, moves and reads back a few small log files at a time, and tells the memory of each sixth of the time.
+/// Sends, moves and reads back a few small log files at a time, and tells the memory of each sixth of the time: its
+/// peak, and what is left after a rest.
 pub(crate) fn soak(time: Duration) -> Result<()> {
     const FILE_BYTES: usize = 4 << 20;
     const MESSAGES: usize = 2 * FILE_BYTES / BODY.len();
@@ -63,7 +91,7 @@ pub(crate) fn soak(time: Duration) -> Result<()> {
     let s3 = S3::start(home.path())?;
     let ours = start(&s3, FILE_BYTES, &[("readAheadCacheSizeThresholdRate", "0.125")])?;
     let (broker, started) = (ours.server.broker, clock::instant());
-    let (mut peaks, mut from) = ([0; 6], 0);
+    let (mut peaks, mut rested, mut from) = ([0; 6], Vec::new(), 0);
     for (sixth, peak) in (1..).zip(&mut peaks) {
         while started.elapsed() < time * sixth / 6 {
             fill(broker, "old", MESSAGES)?;
@@ -72,9 +100,12 @@ pub(crate) fn soak(time: Duration) -> Result<()> {
             *peak = anonymous_mib(ours.server.process.id())?.max(*peak);
             from += MESSAGES as i64 / i64::from(QUEUES);
         }
+        std::thread::sleep(REST);
+        rested.push(anonymous_mib(ours.server.process.id())?);
     }
     let files = status(&mut Wire::connect(broker)?, "tieredStoreObjects")?;
     row(&format!("MiB of memory over {time:?}, {files} log files"), "flat", &format!("{peaks:?}"));
+    row("the same after a rest", "flat", &format!("{rested:?}"));
     Ok(())
 }
 

@@ -1,8 +1,9 @@
 //! Measures tiered storage over a directory on real brokers: ours, and beside it RocketMQ's if wanted.
 //! `cargo run --release -p integration-tests --bin tiering -- [MIB] [stock] [no-latency]`;
-//! with an S3 server instead, `… -- [MIB] s3` or `… -- [MINUTES] soak`.
+//! with many small log files, `… -- [MIB] month`; with an S3 server, `… -- [MIB] s3` or `… -- [MINUTES] soak`.
 
 mod cloud;
+mod month;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -55,6 +56,9 @@ fn main() -> Result<()> {
     let messages = mib << 10;
     if has("s3") {
         return cloud::measure(messages);
+    }
+    if has("month") {
+        return month::measure(messages);
     }
     let local = Ours::start(messages, false)?;
     fill(local.server.broker, "old", messages)?;
@@ -238,8 +242,18 @@ fn fill(broker: SocketAddr, topic: &str, messages: usize) -> Result<()> {
 fn read(
     broker: SocketAddr,
     topic: &str,
+    start: (i32, i64),
+    goes_on: impl Fn() -> bool,
+) -> Result<(usize, usize)> {
+    read_checked(broker, topic, start, goes_on, |record| record.body == BODY)
+}
+
+fn read_checked(
+    broker: SocketAddr,
+    topic: &str,
     (queue_id, from): (i32, i64),
     goes_on: impl Fn() -> bool,
+    is_right: impl Fn(&Record<'_>) -> bool,
 ) -> Result<(usize, usize)> {
     let (mut wire, mut next, mut bytes) = (Wire::connect(broker)?, from, 0);
     let begun = clock::instant();
@@ -258,7 +272,7 @@ fn read(
         bytes += rest.len();
         while !rest.is_empty() {
             let (record, size) = Record::decode(rest)?;
-            ensure!(record.queue_offset == next && record.body == BODY, "{next} is wrong");
+            ensure!(record.queue_offset == next && is_right(&record), "{next} is wrong");
             (rest, next) = (&rest[size..], next + 1);
         }
     }
