@@ -1,5 +1,8 @@
-//! Official clients read from the first message to the last while log files go. Runs with `FERROMQ_CLIENT_SUITES=1`.
+//! Official clients read from the first message to the last: while log files go, and after a restore. Runs with `FERROMQ_CLIENT_SUITES=1`.
 
+use std::net::SocketAddr;
+
+use integration_tests::s3::{self, S3};
 use integration_tests::stock;
 
 use super::*;
@@ -7,22 +10,21 @@ use super::*;
 /// Half of them are only in the archive when the client starts.
 const COUNT: i64 = 4 * MESSAGES;
 
-/// `number` finds that of a message in a line which the client prints.
-fn reads_everything(client: impl Fn(&Standalone) -> String, number: fn(&str) -> Option<i64>) {
+/// Finds the number of a message in a line that a client prints.
+type Number = fn(&str) -> Option<i64>;
+
+fn reads_everything(client: impl Fn(&Standalone) -> String, number: Number) {
     let data = tempfile::tempdir().unwrap();
     let log = data.path().join("data/store/commitlog");
     let server = start_with(data.path(), &[("flushDiskType", "ASYNC_FLUSH"), ("httpPort", "0")]);
     let mut wire = Wire::connect(server.broker).unwrap();
     wire.ask(&ask::topic(TOPIC, 1)).unwrap();
-    ask::make_group(&mut wire, "readers").unwrap();
-    wire.ask(&ask::update_offset(&("readers".to_owned(), TOPIC.to_owned(), 0), 0)).unwrap();
     send(&mut wire, 0..COUNT / 2);
     wait_until_moved(&server, &mut wire, &log);
     send(&mut wire, COUNT / 2..COUNT);
     wait_for_uploads(&mut wire);
 
-    let line = format!("{} --topic {TOPIC} --group readers", client(&server));
-    let mut client = Process::start(stock::client(&Vec::from_iter(line.split(' ')))).unwrap();
+    let mut client = start_at_0(&client(&server), "readers", &mut wire);
     // It may be built first.
     client.line_within(10 * PATIENCE, number).unwrap();
     wait_until_moved(&server, &mut wire, &log);
@@ -37,21 +39,86 @@ fn reads_everything(client: impl Fn(&Standalone) -> String, number: fn(&str) -> 
 #[test]
 fn the_official_remoting_client_gets_each_message_once_and_in_order() {
     if stock::wanted() {
-        let client = |server: &Standalone| {
-            format!("java-consume 4.9.8 {} --idle-ms 25000", server.nameserver)
-        };
-        reads_everything(client, |line| line.split(' ').nth(4)?.parse().ok());
+        reads_everything(|server| remoting_client(server.nameserver), remoting_number);
     }
 }
 
 #[test]
 fn the_official_grpc_client_gets_each_message_once_and_in_order() {
     if stock::wanted() {
-        let client = |server: &Standalone| {
-            format!("java5-load 5.2.0 --endpoints {} --seconds 0 --threads 1", server.proxy)
-        };
-        reads_everything(client, |line| {
-            line.split_once(" got ")?.1.split(' ').next()?.parse().ok()
-        });
+        reads_everything(|server| grpc_client(server.proxy), grpc_number);
     }
+}
+
+/// With an S3 server if the environment names one, and with a directory otherwise.
+#[test]
+fn official_clients_and_mqadmin_find_old_and_new_messages_after_a_restore() {
+    if !stock::wanted() {
+        return;
+    }
+    let data = tempfile::tempdir().unwrap();
+    let s3 = std::env::var_os(s3::PROGRAM).map(|_| S3::start(&data.path().join("s3")).unwrap());
+    let settings: Vec<_> = s3.iter().flat_map(S3::settings).chain([("httpPort", "0")]).collect();
+    let server = start_with(data.path(), &settings);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    let header = Send { properties: Some("KEYS\u{1}first\u{2}"), ..Send::plain("tests", TOPIC, 0) };
+    assert_eq!(wire.call(ask::send(RequestCode::SendMessageV2, &header, body(0))).unwrap().code, 0);
+    send(&mut wire, 1..MESSAGES);
+    wire.ask(&ask::topic("filler", 1)).unwrap();
+    for _ in 0..8 {
+        assert_eq!(wire.call(ask::plain_send("filler", 0, &[0; 100_000])).unwrap().code, 0);
+    }
+    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    drop(server);
+
+    lose_the_disk_and_restore(data.path(), &settings);
+    let server = start_with(data.path(), &settings);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    send(&mut wire, MESSAGES..2 * MESSAGES);
+    remoting_client_gets(server.nameserver, &mut wire, 2 * MESSAGES);
+    client_gets(&grpc_client(server.proxy), "grpc", grpc_number, &mut wire, 2 * MESSAGES);
+    let line = format!("queryMsgByKey -n {} -t {TOPIC} -k first", server.nameserver);
+    let found = stock::mqadmin(&Vec::from_iter(line.split(' '))).unwrap();
+    let places = found.lines().skip(1).map(|row| Vec::from_iter(row.split_whitespace().skip(1)));
+    assert!(places.map(|row| row[..2].to_vec()).eq([["0", "0"]]), "{found}");
+}
+
+/// The official remoting client gets the messages up to a number, each once and in order; if official clients are wanted.
+pub(super) fn remoting_client_gets(nameserver: SocketAddr, wire: &mut Wire, count: i64) {
+    if stock::wanted() {
+        client_gets(&remoting_client(nameserver), "remoting", remoting_number, wire, count);
+    }
+}
+
+fn client_gets(client: &str, group: &str, number: Number, wire: &mut Wire, count: i64) {
+    let client = start_at_0(client, group, wire);
+    let is_last = |line: &str| number(line).filter(|it| *it == count - 1);
+    client.line_within(10 * PATIENCE, is_last).unwrap();
+    let got: Vec<_> = client.said().lines().filter_map(number).collect();
+    assert!(got.iter().copied().eq(0..count), "{got:?}");
+}
+
+/// Starts a client in a new group that has read nothing.
+fn start_at_0(client: &str, group: &str, wire: &mut Wire) -> Process {
+    ask::make_group(wire, group).unwrap();
+    wire.ask(&ask::update_offset(&(group.to_owned(), TOPIC.to_owned(), 0), 0)).unwrap();
+    let line = format!("{client} --topic {TOPIC} --group {group}");
+    Process::start(stock::client(&Vec::from_iter(line.split(' ')))).unwrap()
+}
+
+fn remoting_client(nameserver: SocketAddr) -> String {
+    format!("java-consume 4.9.8 {nameserver} --idle-ms 25000")
+}
+
+fn remoting_number(line: &str) -> Option<i64> {
+    line.split(' ').nth(4)?.parse().ok()
+}
+
+fn grpc_client(proxy: SocketAddr) -> String {
+    format!("java5-load 5.2.0 --endpoints {proxy} --seconds 0 --threads 1")
+}
+
+fn grpc_number(line: &str) -> Option<i64> {
+    line.split_once(" got ")?.1.split(' ').next()?.parse().ok()
 }

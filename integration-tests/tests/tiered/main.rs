@@ -178,7 +178,7 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert!(!said.contains("panicked") && !said.contains("no effect"), "{said}");
     server.process.kill();
 
-    lose_the_disk_and_restore(data.path());
+    lose_the_disk_and_restore(data.path(), &[]);
     let server = start(data.path());
     let mut wire = Wire::connect(server.broker).unwrap();
     let found = pulled(&mut wire, 0);
@@ -212,12 +212,14 @@ fn a_new_group_gets_the_first_message_of_a_new_topic(wire: &mut Wire) {
     assert_eq!(reply.fields.get("nextBeginOffset").unwrap(), offset.to_string());
 }
 
-fn lose_the_disk_and_restore(data: &Path) {
+fn lose_the_disk_and_restore(data: &Path, settings: &[(&str, &str)]) {
     let store = data.join("data/store");
     std::fs::remove_dir_all(&store).unwrap();
     let mut command = cluster::ferromq();
     command.args(["store", "restore", "--config", &conf(data), "--set"]);
     command.arg(format!("storePathRootDir={}", store.display()));
+    command
+        .args(settings.iter().flat_map(|(key, value)| ["--set".into(), format!("{key}={value}")]));
     let done = command.output().unwrap();
     let told = String::from_utf8_lossy(&done.stdout);
     assert!(done.status.success(), "{told} {}", String::from_utf8_lossy(&done.stderr));
@@ -304,6 +306,7 @@ fn each_new_master_goes_on_where_the_last_one_stopped() {
     let sent = kills() * MESSAGES;
     until("a broker keeps old log files", || clean() > Some((sent - 150) * 2000));
     assert!(pulled(&mut connect(), 0).into_iter().eq((0..sent).map(|it| (it, it))));
+    clients::remoting_client_gets(demo.nameserver, &mut connect(), sent);
 }
 
 /// What one of our commands prints.
@@ -421,7 +424,7 @@ fn a_store_and_objects_of_format_2_open_whole_and_can_be_restored() {
     for (is_restored, kept) in [(false, MESSAGES), (true, 377)] {
         let data = recorded(2);
         if is_restored {
-            lose_the_disk_and_restore(data.path());
+            lose_the_disk_and_restore(data.path(), &[]);
         }
         let settings = [("tieredStoreDeleteFileEnable", "false"), ("enableLmq", "true")];
         let server = start_with(data.path(), &settings);

@@ -77,5 +77,7 @@ fn a_writer_that_was_stopped_and_replaced_changes_no_object() {
         let changed = known.iter().find(|(path, object)| now.get(*path) != Some(object));
         assert_eq!(changed, None, "in round {round}");
     }
-    assert!(pulled(&mut wire, 0).into_iter().eq((0..(kills() + 1) * ROUND).map(|it| (it, it))));
+    let sent = (kills() + 1) * ROUND;
+    assert!(pulled(&mut wire, 0).into_iter().eq((0..sent).map(|it| (it, it))));
+    clients::remoting_client_gets(server.nameserver, &mut wire, sent);
 }
