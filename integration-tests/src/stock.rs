@@ -56,7 +56,7 @@ pub fn nameserver(home: &Path) -> Result<(Process, SocketAddr)> {
 
 /// The same with the only controller of its cluster, and where that is.
 pub fn nameserver_with_controller(home: &Path) -> Result<((Process, SocketAddr), SocketAddr)> {
-    let controller = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port(&[0])?));
+    let controller = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
     let text = format!(
         "enableControllerInNamesrv=true\ncontrollerDLegerGroup=group1\ncontrollerDLegerSelfId=n0\n\
          controllerDLegerPeers=n0-{controller}\ncontrollerStorePath={}\n",
@@ -67,7 +67,7 @@ pub fn nameserver_with_controller(home: &Path) -> Result<((Process, SocketAddr),
 
 fn nameserver_with(home: &Path, settings: &str) -> Result<(Process, SocketAddr)> {
     fs::create_dir_all(home)?;
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port(&[0])?));
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
     let conf = home.join("namesrv.conf");
     fs::write(&conf, format!("listenPort={}\n{settings}", address.port()))?;
     let mut command = java(BROKER_POM, home, "512m")?;
@@ -92,7 +92,7 @@ pub fn broker_with(
 ) -> Result<(Process, SocketAddr)> {
     fs::create_dir_all(home)?;
     // It also takes the port two below for old clients and the one above for replicas.
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port(&[-2, 0, 1])?));
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
     let (port, ha_port) = (address.port(), address.port() + 1);
     let conf = home.join("broker.conf");
     let store = home.join("store");
@@ -118,9 +118,9 @@ pub fn broker_with(
 /// The stock proxy in cluster mode; its files go below `home`.
 pub fn proxy(home: &Path, namesrv: SocketAddr) -> Result<(Process, SocketAddr)> {
     fs::create_dir_all(home)?;
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port(&[0])?));
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));
     let conf = home.join("rmq-proxy.json");
-    let (port, remoting) = (address.port(), free_port(&[0])?);
+    let (port, remoting) = (address.port(), free_port()?);
     let text = format!(
         r#"{{"rocketMQClusterName":"DefaultCluster","grpcServerPort":{port},"remotingListenPort":{remoting}}}"#
     );
@@ -267,19 +267,21 @@ fn limited(command: &Command) -> Command {
     limited
 }
 
-/// A port that is free, with those at these distances from it.
-fn free_port(distances: &[i32]) -> Result<u16> {
-    for _ in 0..1000 {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let free = |distance: &i32| {
-            let port = u16::try_from(i32::from(port) + distance);
-            port.is_ok_and(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-        };
-        if distances.iter().all(free) {
+/// A port of this process, with the two below and the one above it. A JVM binds it seconds later, so it is none that
+/// the kernel gives to connections meanwhile.
+fn free_port() -> Result<u16> {
+    /// The fifth port of each block, which tells other tests that it is taken.
+    static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
+    let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
+    for port in (30_002..32_700).step_by(5) {
+        if let Some(claim) = bind(port + 2)
+            && (port - 2..port + 2).all(|port| bind(port).is_some())
+        {
+            CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
             return Ok(port);
         }
     }
-    bail!("no free ports at {distances:?}")
+    bail!("no ports are free between 30000 and 32700")
 }
 
 /// A JVM with the jars of a pom.
