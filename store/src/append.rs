@@ -45,7 +45,9 @@ impl Store {
     /// What was appended can be read at once; it is safe from a loss of power when [`Store::durable`] says so.
     pub fn append(&self, batch: &mut Batch, now_ms: i64) -> Result<Appended, AppendError> {
         let appended = self.append_quietly(batch, now_ms, Origin::Clients)?;
-        self.core.durable.count_appends(batch.joined.saturating_sub(1));
+        if batch.joined > 1 {
+            self.core.durable.count_appends(batch.joined - 1);
+        }
         self.core.durable.appended_more(appended.end);
         Ok(appended)
     }

@@ -59,7 +59,6 @@ pub struct Batch {
     /// Log position of the first byte, once appended.
     pub(crate) base: u64,
     pub(crate) atomic: bool,
-    /// How many batches were [joined](Store::join) to make this one.
     pub(crate) joined: u64,
 }
 

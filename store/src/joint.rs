@@ -29,6 +29,11 @@ impl Store {
 }
 
 impl Batch {
+    /// How many batches were [joined](Store::join) to make this one.
+    pub fn joined(&self) -> u64 {
+        self.joined
+    }
+
     /// After the batch that this one has [joined](Store::join) was appended: makes this one as if it had been appended itself.
     pub fn appended_with(&mut self, joint: &Batch, first: usize) {
         let copies = &joint.items[first..];

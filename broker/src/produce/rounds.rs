@@ -1,6 +1,6 @@
 //! Joins the sends of connections that are ready on one thread at the same time into one write to the log: a round.
 //!
-//! A producer that waits for each answer sends one message at a time, and a write for each costs more than the rest of our work.
+//! A producer that waits for each answer sends one message at a time, and a write for each is a system call under the log's lock.
 
 use std::sync::Arc;
 
@@ -29,7 +29,6 @@ struct Current {
 #[derive(Debug, Default)]
 struct Round {
     joint: Batch,
-    members: usize,
     state: State,
 }
 
@@ -73,12 +72,12 @@ impl Current {
     /// Whether the round is appended, full, or left by all of its members.
     fn is_over(&self) -> bool {
         let round = self.round.lock();
-        let is_left = round.members > 0 && Arc::strong_count(&self.round) == 1;
+        let is_left = !round.joint.is_empty() && Arc::strong_count(&self.round) == 1;
         is_left || round.state != State::Open || round.joint.bytes() >= ROUND_BYTES_MAX
     }
 
     fn begin_round(&mut self) {
-        let was_shared = self.round.lock().members > 1;
+        let was_shared = self.round.lock().joint.joined() > 1;
         self.skips = if was_shared { 0 } else { self.backoff };
         self.backoff = if was_shared { 0 } else { (2 * self.backoff).clamp(1, SKIPS_MAX) };
         // The memory is used again, unless members still need what is in it.
@@ -95,7 +94,7 @@ impl Round {
         if self.state != State::Open {
             return None;
         }
-        store.join(&mut self.joint, batch).inspect(|_| self.members += 1)
+        store.join(&mut self.joint, batch)
     }
 }
 
