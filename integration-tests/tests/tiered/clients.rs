@@ -65,11 +65,7 @@ fn official_clients_and_mqadmin_find_old_and_new_messages_after_a_restore() {
     let header = Send { properties: Some("KEYS\u{1}first\u{2}"), ..Send::plain("tests", TOPIC, 0) };
     assert_eq!(wire.call(ask::send(RequestCode::SendMessageV2, &header, body(0))).unwrap().code, 0);
     send(&mut wire, 1..MESSAGES);
-    wire.ask(&ask::topic("filler", 1)).unwrap();
-    for _ in 0..8 {
-        assert_eq!(wire.call(ask::plain_send("filler", 0, &[0; 100_000])).unwrap().code, 0);
-    }
-    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    move_everything(&server, &mut wire, data.path());
     drop(server);
 
     lose_the_disk_and_restore(data.path(), &settings);

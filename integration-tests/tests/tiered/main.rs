@@ -76,6 +76,15 @@ fn wait_until_moved(server: &Standalone, wire: &mut Wire, log: &Path) {
     }
 }
 
+/// Fills log files with another topic, until all that was sent before is in the archive alone.
+fn move_everything(server: &Standalone, wire: &mut Wire, data: &Path) {
+    wire.ask(&ask::topic("filler", 1)).unwrap();
+    for _ in 0..8 {
+        assert_eq!(wire.call(ask::plain_send("filler", 0, &[0; 100_000])).unwrap().code, 0);
+    }
+    wait_until_moved(server, wire, &data.join("data/store/commitlog"));
+}
+
 fn wait_for_uploads(wire: &mut Wire) {
     until("uploads do not end", || status(wire, "tieredStoreWaitingFiles").unwrap() == 0);
 }
@@ -347,11 +356,7 @@ fn mqadmin_says_the_same_of_old_messages_as_of_local_ones() {
     answers();
     let local = answers();
     assert!(local[3..].iter().all(|answer| answer.contains(UNIQUE)), "{local:#?}");
-    wire.ask(&ask::topic("filler", 1)).unwrap();
-    for _ in 0..8 {
-        assert_eq!(wire.call(ask::plain_send("filler", 0, &[0; 100_000])).unwrap().code, 0);
-    }
-    wait_until_moved(&server, &mut wire, &data.path().join("data/store/commitlog"));
+    move_everything(&server, &mut wire, data.path());
     assert_eq!(answers(), local);
 }
 
