@@ -24,6 +24,8 @@ pub struct Checkpoint {
     /// Bytes of events after which there is another; or as many as the last one took, if it took more.
     after_bytes: u64,
     age: Mutex<Age>,
+    /// Held while a snapshot is written: a start could not tell the parts of two apart.
+    writing: Mutex<()>,
 }
 
 /// What came since the snapshot.
@@ -48,7 +50,7 @@ impl Age {
 impl Checkpoint {
     pub fn new(store: &Store, queue: QueueRef, pointer: PathBuf, after_bytes: u64) -> Self {
         let hold = store.hold(store.min_position());
-        Self { queue, pointer, hold, after_bytes, age: Mutex::default() }
+        Self { queue, pointer, hold, after_bytes, age: Mutex::default(), writing: Mutex::default() }
     }
 
     /// So many bytes of events were written.
@@ -77,14 +79,15 @@ impl Checkpoint {
         (age.since, age.written_ms) = (0, Some(now_ms));
     }
 
-    /// A start reads from the record that was `written` first on, which is whole with everything that belongs to it.
-    pub fn end(
+    /// Lets `parts` write a whole snapshot, one caller at a time. A start then reads from the record that it returns.
+    pub fn write(
         &self,
         store: &Store,
         now_ms: i64,
-        written: Result<Stored, JournalError>,
+        parts: impl FnOnce() -> Result<Stored, JournalError>,
     ) -> Result<(), JournalError> {
-        let begin = written.inspect_err(|_| self.fail(now_ms))?;
+        let _writing = self.writing.lock();
+        let begin = parts().inspect_err(|_| self.fail(now_ms))?;
         // What comes before is let go of only when nothing can take this away.
         store.flush().map_err(std::io::Error::other)?;
         self.hold.move_to(begin.position);

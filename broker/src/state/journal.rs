@@ -244,8 +244,7 @@ impl Journal {
         now_ms: i64,
         state: impl FnOnce() -> Vec<Event>,
     ) -> Result<(), JournalError> {
-        let written = self.snapshot_parts(store, now_ms, state);
-        self.checkpoint.end(store, now_ms, written)
+        self.checkpoint.write(store, now_ms, || self.snapshot_parts(store, now_ms, state))
     }
 
     /// Returns where the first part is.
@@ -543,6 +542,24 @@ mod tests {
         append(&store, &journal, PART, &[delayed(2, 2)]);
         append(&store, &journal, END, &[]);
         assert_eq!(loaded(&store, &journal), [delayed(1, 2), delayed(2, 2), delayed(1, 3)]);
+    }
+
+    #[test]
+    fn snapshots_of_several_threads_follow_each_other() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, journal) = open(dir.path());
+        let write = || {
+            for _ in 0..10 {
+                journal.snapshot(&store, 0, || vec![delayed(1, 1)]).unwrap();
+            }
+        };
+        std::thread::scope(|threads| (0..4).for_each(|_| drop(threads.spawn(write))));
+        let mut tags = Vec::new();
+        journal
+            .each_record(&store, 0, &mut |tag, _, _| tags.extend(tag.map(str::to_owned)))
+            .unwrap();
+        assert_eq!(tags, [BEGIN, PART, END].repeat(40));
+        assert_eq!(std::fs::read_to_string(&journal.checkpoint.pointer).unwrap(), "117");
     }
 
     #[test]

@@ -272,8 +272,7 @@ impl Journal {
         bytes: impl FnOnce() -> u64,
         write: impl FnOnce() -> Result<(), Refusal>,
     ) -> Result<(), JournalError> {
-        let written = self.sweep_parts(store, now_ms, bytes, write);
-        self.checkpoint.end(store, now_ms, written)
+        self.checkpoint.write(store, now_ms, || self.sweep_parts(store, now_ms, bytes, write))
     }
 
     /// Returns where the first part is.
