@@ -2,6 +2,7 @@
 
 pub mod cleaning;
 pub mod clients;
+pub mod cold;
 pub mod config;
 pub mod groups;
 pub mod offsets;

@@ -28,6 +28,7 @@ use crate::access::connections::Connections;
 use crate::admin::repeats::Repeats;
 use crate::commit::flush_waiters::FlushWaiters;
 use crate::config::Config;
+use crate::consume::cold::meters::Meters;
 use crate::consume::long_polling::WaitingPulls;
 use crate::delay::Timers;
 use crate::error::{failed, invalid, refused, topic_missing, unwritten};
@@ -66,6 +67,7 @@ pub struct Broker {
     pub transactions: Transactions,
     pub clients: Clients,
     pub waiting_pulls: Arc<WaitingPulls>,
+    pub cold_reads: Mutex<Meters>,
     pub flush_waiters: PerThread<FlushWaiters>,
     pub rounds: PerThread<Rounds>,
     pub stats: Arc<Stats>,
@@ -129,6 +131,7 @@ impl Broker {
             transactions: Transactions::default(),
             clients: Clients::default(),
             waiting_pulls: Arc::default(),
+            cold_reads: Mutex::default(),
             flush_waiters: PerThread::default(),
             rounds: PerThread::default(),
             stats,

@@ -1,5 +1,6 @@
 //! The broker's configuration (`broker.conf`): every key of the stock broker, and the few of them that take effect.
 
+pub mod cold;
 mod error;
 mod leader;
 mod reader;
@@ -23,6 +24,7 @@ use remoting::tls;
 use protocol::body::DataVersion;
 use protocol::java_properties;
 
+use cold::ColdLimits;
 pub use error::ConfigError;
 use reader::{Reader, TRUE_OR_FALSE, addresses};
 use replicas::{BrokerRole, Replicas};
@@ -97,6 +99,7 @@ pub struct Config {
     pub flush_offsets_interval: Duration,
     pub pull_bytes_max: usize,
     pub pull_messages_max: usize,
+    pub cold_limits: ColdLimits,
     pub server_side_reset: bool,
     pub notify_consumer_changes: bool,
     pub lite_pull: bool,
@@ -482,6 +485,7 @@ impl Config {
             pull_bytes_max: read.number("maxTransferBytesOnMessageInMemory", 1, 1 << 27)? as usize,
             pull_messages_max: read.number("maxTransferCountOnMessageInMemory", 1, 65_535)?
                 as usize,
+            cold_limits: ColdLimits::read(&read)?,
             server_side_reset: read.flag("useServerSideResetOffset")?,
             notify_consumer_changes: read.flag("notifyConsumerIdsChangedEnable")?,
             lite_pull: read.flag("litePullMessageEnable")?,

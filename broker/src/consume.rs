@@ -2,6 +2,7 @@
 
 pub mod assignment;
 pub mod clients;
+pub mod cold;
 pub mod filter;
 pub mod find;
 pub mod long_polling;

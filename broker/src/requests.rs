@@ -7,7 +7,7 @@ use remoting::outbox::Outbox;
 use crate::access::requests as access;
 use crate::access::resources::{self, Resources};
 use crate::admin::{
-    self, cleaning, config, groups, offsets, queue, reset, runtime, static_topics, topics,
+    self, cleaning, cold, config, groups, offsets, queue, reset, runtime, static_topics, topics,
 };
 use crate::answer::{
     Context, Outcome, announced, answer, blocking, blocking_durably, durably, later,
@@ -328,6 +328,9 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::ViewBrokerStatsData, AtOnce(runtime::counter)),
     cluster(GET, Code::GetBrokerConfig, AtOnce(config::get)),
     cluster(UPDATE, Code::UpdateBrokerConfig, Blocking(config::update)),
+    cluster(UPDATE, Code::UpdateColdDataFlowCtrConfig, Blocking(cold::set_thresholds)),
+    cluster(UPDATE, Code::RemoveColdDataFlowCtrConfig, AtOnce(cold::remove_threshold)),
+    cluster(GET, Code::GetColdDataFlowCtrInfo, AtOnce(cold::info)),
     // Replicas and tools that copy the state
     cluster(UPDATE, Code::ExchangeBrokerHaInfo, AtOnce(runtime::exchange_ha_info))
         .for_replicas()

@@ -19,7 +19,7 @@ use stage::{Stage, request};
 /// What belongs to other kinds of brokers, to what is not there yet, or to nobody any more.
 const UNSERVED: &[i32] = &[
     13, 22, 23, 27, 47, 60, 61, 209, 210, 211, 212, 213, 214, 301, 302, 354, 355, 902, 903, 905,
-    1008, 2001, 2002, 2003, 2004, 5001, 200072,
+    1008, 2004, 5001, 200072,
 ];
 
 impl Stage {

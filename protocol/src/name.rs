@@ -63,6 +63,9 @@ pub const SYSTEM_GROUPS: [&str; 8] = [
     "CID_RMQ_SYS_TRANS",
 ];
 
+/// The group in whose name proxies find each other, and read the rules and the past of the event bridge.
+pub const EVENT_BRIDGE_GROUP: &str = "EVENTBRIDGE";
+
 /// Why a name cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {

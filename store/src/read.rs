@@ -146,6 +146,26 @@ impl Store {
         Ok((offset, found))
     }
 
+    /// Whether the message at this offset is only in the object store, or lies before the newest bytes of the log.
+    /// Says no where only the disk could tell.
+    pub fn is_old(&self, queue: QueueRef, offset: i64, newest_bytes: u64) -> bool {
+        let new_from = self.appended_position().saturating_sub(newest_bytes);
+        let queue = self.core.queues.queue(queue);
+        let state = queue.state.lock();
+        if offset < state.min {
+            return offset >= state.oldest();
+        }
+        let at = state.extents.partition_point(|extent| extent.end() <= offset);
+        match &state.extents[at..] {
+            [this, ..] if this.first_position >= new_from => return false,
+            [_, next, ..] if next.first_position <= new_from => return true,
+            _ => drop(state),
+        }
+        let mut bytes = Vec::new();
+        self.core.units(queue, offset, 1, Access::Cached, &mut bytes).is_ok()
+            && units(&bytes).any(|unit| !unit.is_hole() && unit.position < new_from)
+    }
+
     /// The oldest offset of a queue that lies on the local disk.
     pub fn local_min_offset(&self, queue: QueueRef) -> i64 {
         self.core.queues.queue(queue).state.lock().min

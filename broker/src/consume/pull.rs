@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 use crate::access::quotas;
 use crate::answer::Context;
 use crate::broker::Broker;
+use crate::consume::cold::{self, meters::Turn};
 use crate::consume::filter::Wanted;
 use crate::consume::long_polling::WAITING_MAX;
 use crate::consume::readable::Readable;
@@ -61,6 +62,8 @@ struct Pull {
     wanted: Wanted,
     suggest_broker_id: i64,
     threads: Arc<Semaphore>,
+    /// Of a pull whose cold messages count against a threshold.
+    cold_turn: Option<Turn>,
 }
 
 /// Why a pull is refused, with the rule for those clients that look.
@@ -93,7 +96,9 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
     if pull.follow_reset(&mut out.now) || pull.follow_pops(&mut out.now) {
         return;
     }
-    if quotas::group_waits(&pull.broker, &pull.request.consumer_group).is_some() {
+    if quotas::group_waits(&pull.broker, &pull.request.consumer_group).is_some()
+        || pull.is_limited()
+    {
         pull.to = to.polling();
         return out.later(pull.wait_for_turn());
     }
@@ -195,6 +200,7 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         wanted,
         suggest_broker_id: 0,
         threads,
+        cold_turn: None,
     })
 }
 
@@ -254,9 +260,11 @@ impl Pull {
         let config = self.broker.config.load();
         let asked = usize::try_from(self.request.max_msg_nums).unwrap_or(0);
         let bytes = self.request.max_msg_bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        let of_turn = self.cold_turn.and_then(|turn| usize::try_from(turn.bytes_max).ok());
+        let bytes = bytes.unwrap_or(usize::MAX).min(of_turn.unwrap_or(usize::MAX));
         let limits = Limits {
             messages: asked.min(config.pull_messages_max).max(1),
-            bytes: bytes.unwrap_or(usize::MAX).clamp(100, config.pull_bytes_max.max(100)),
+            bytes: bytes.clamp(100, config.pull_bytes_max.max(100)),
             scan: SCAN_MAX,
         };
         let begun = tiered::begin(access == Access::Blocking);
@@ -294,14 +302,41 @@ impl Pull {
         read.await.unwrap_or_else(|_| Chunk::refusal(to, &crate::error::defect()))
     }
 
-    /// Reads when the group has had no more than its quota.
-    async fn wait_for_turn(self) -> Chunk {
-        let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
-        let most = asked.clamp(quotas::WAIT_MAX, WAIT_MAX);
-        match quotas::turn_of_group(&self.broker, &self.request.consumer_group, most).await {
-            Ok(()) => self.read_cold().await,
-            Err(refusal) => Chunk::refusal(self.to, &refusal),
+    /// Whether it reads cold messages, of which its group may have only so many.
+    fn is_limited(&self) -> bool {
+        let PullMessage { consumer_group, queue_offset, .. } = &self.request;
+        cold::is_limited(&self.broker, consumer_group, self.queue, *queue_offset)
+    }
+
+    /// Reads when the group has had no more than its quota, and no more cold messages than its threshold.
+    async fn wait_for_turn(mut self) -> Chunk {
+        let mut chunk = Chunk::default();
+        let read = match self.take_turn().await {
+            Ok(()) if self.follow_reset(&mut chunk) => return chunk,
+            Ok(()) => self.read(self.request.queue_offset, Access::Cached),
+            Err(refusal) => Err(refusal),
+        };
+        match read {
+            Ok(read) if read.status == Status::Cold => return self.read_cold().await,
+            Ok(read) => self.answer(&mut chunk, &read),
+            Err(refusal) => chunk.refuse(self.to, &refusal),
         }
+        chunk
+    }
+
+    async fn take_turn(&mut self) -> Result<(), Refusal> {
+        let (broker, group) = (&self.broker, &self.request.consumer_group);
+        let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
+        let (most, started) = (asked.clamp(quotas::WAIT_MAX, WAIT_MAX), broker.running());
+        quotas::turn_of_group(broker, group, most).await?;
+        if self.is_limited() {
+            // Java clients name a time also when they do not wait so long. A turn after they gave up would be wasted.
+            let suspends = self.request.sys_flag & flag::SUSPEND != 0;
+            let most = if suspends { most } else { quotas::WAIT_MAX };
+            let left = (started + most).saturating_sub(broker.running());
+            self.cold_turn = Some(cold::turn(broker, group, left).await?);
+        }
+        self.is_same_topic()
     }
 
     /// Answers when a message arrives that is wanted, or the time is up.
@@ -401,6 +436,9 @@ impl Pull {
             let (state, now_ms) = (&self.broker.state, clock::now_ms());
             state.offsets.set_given(group, topic, *queue_id, read.next_offset, now_ms);
             state.pops.given(group, topic, *queue_id, read.next_offset, now_ms);
+        }
+        if let Some(turn) = self.cold_turn {
+            cold::pulled(&self.broker, &self.request.consumer_group, read.bytes, turn);
         }
         let found = if code == ReplyCode::Success { read.entries.len() } else { 0 };
         self.broker.stats.flow.pulled(found);

@@ -41,6 +41,8 @@ pub(super) struct PopBatch {
     pub(super) rest: i64,
     pub(super) due_ms: Option<i64>,
     pub(super) cold: Cold,
+    /// A queue has cold messages, which the group may not have yet.
+    pub(super) is_held_back: bool,
     /// A queue has more than a look goes through, and nothing so far of what is wanted.
     pub(super) more: bool,
     pub(super) dead: Vec<Dead>,
@@ -112,10 +114,17 @@ impl PopBatch {
             rest: 0,
             due_ms: None,
             cold: Cold::new(),
+            is_held_back: false,
             more: false,
             dead: Vec::new(),
             part: Part::All,
         }
+    }
+
+    /// A queue has cold messages that the group may have in so many milliseconds.
+    pub(super) fn hold_back(&mut self, wait_ms: i64) {
+        self.is_held_back = true;
+        self.due_ms = Some(self.due_ms.unwrap_or(i64::MAX).min(self.now_ms + wait_ms));
     }
 
     /// Adds what a queue gave, with the words from which clients make their handles.

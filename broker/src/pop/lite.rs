@@ -141,7 +141,7 @@ impl LitePop {
             left -= 1;
             let Some(queue) = inbox.list.lock().take_first() else { break };
             let before = batch.messages.len();
-            batch.due_ms = None;
+            (batch.due_ms, batch.is_held_back) = (None, false);
             let taken = self.pop_of(&queue).and_then(|pop| {
                 pop.queue(&mut batch, Kind::Topic, &pop.topic, light::QUEUE_ID)?;
                 pop.bury(std::mem::take(&mut batch.dead));
@@ -159,7 +159,8 @@ impl LitePop {
             // What is due and could not be had is looked at again a little later.
             let soon_ms = batch.now_ms + RETRY_PAUSE.as_millis() as i64;
             let took = batch.messages.len() > before;
-            let due_ms = batch.due_ms.map(|due_ms| if took { due_ms } else { due_ms.max(soon_ms) });
+            let is_exact = |due_ms| took || batch.is_held_back && due_ms > batch.now_ms;
+            let due_ms = batch.due_ms.map(|it| if is_exact(it) { it } else { it.max(soon_ms) });
             list.recheck_at(&queue, due_ms);
         }
         if batch.messages.is_empty() {

@@ -14,6 +14,7 @@ use super::batch::Cold;
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
 use crate::access::quotas;
 use crate::broker::Broker;
+use crate::consume::cold;
 use crate::consume::readable::Readable;
 use crate::error::unreadable;
 use crate::state::pops::Kind;
@@ -63,10 +64,16 @@ impl Pop {
                 let ledger = pop_queue.ledger.lock();
                 let offer = self.offer(&ledger, now_ms, 1);
                 let fresh = is_readable && offer.fresh > 0 && ledger.next() < end;
-                if fresh || !offer.again.is_empty() {
+                let (broker, group) = (&self.broker, &self.subscription.group);
+                let wait_ms = (fresh
+                    && cold::is_limited(broker, group, pop_queue.queue, ledger.next()))
+                .then(|| cold::pop_wait_ms(broker, group))
+                .flatten();
+                if fresh && wait_ms.is_none() || !offer.again.is_empty() {
                     return Ok((true, None));
                 }
-                due_ms = [due_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
+                let allowed_ms = wait_ms.map(|wait_ms| now_ms + wait_ms);
+                due_ms = [due_ms, allowed_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
             }
         }
         Ok((false, due_ms.map(|due_ms| due_ms - now_ms)))

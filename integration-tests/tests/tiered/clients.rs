@@ -1,9 +1,11 @@
-//! Official clients read from the first message to the last: while log files go, and after a restore. Runs with `FERROMQ_CLIENT_SUITES=1`.
+//! Official clients read from the first message to the last: while log files go, after a restore, after the archive was
+//! away, and within a threshold. Runs with `FERROMQ_CLIENT_SUITES=1`.
 
 use std::net::SocketAddr;
 
 use integration_tests::s3::{self, S3};
 use integration_tests::stock;
+use protocol::body::ColdDataFlowCtrInfo;
 
 use super::*;
 
@@ -80,6 +82,70 @@ fn official_clients_and_mqadmin_find_old_and_new_messages_after_a_restore() {
     assert!(places.map(|row| row[..2].to_vec()).eq([["0", "0"]]), "{found}");
 }
 
+/// A broker whose first messages are only in the archive.
+fn with_history(data: &Path, settings: &[(&str, &str)]) -> (Standalone, Wire) {
+    let server = start_with(data, settings);
+    let mut wire = Wire::connect(server.broker).unwrap();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    send(&mut wire, 0..MESSAGES);
+    move_everything(&server, &mut wire, data);
+    (server, wire)
+}
+
+#[test]
+fn official_clients_are_refused_while_the_archive_is_away_and_then_get_everything() {
+    if !stock::wanted() {
+        return;
+    }
+    // A broker for each: the second client would find the messages in the cache.
+    for is_grpc in [false, true] {
+        let data = tempfile::tempdir().unwrap();
+        let (server, mut wire) = with_history(data.path(), &[("httpPort", "0")]);
+        let exchange = exchange_of_the_archive(data.path());
+        exchange();
+        let (line, number): (_, Number) = match is_grpc {
+            true => (grpc_client(server.proxy), grpc_number),
+            false => (remoting_client(server.nameserver), remoting_number),
+        };
+        let client = start_at_0(&line, "readers", &mut wire);
+        let port = scrape::port(&server.process).unwrap();
+        let refused = [r#"request_code="pull_message""#, r#"response_code="system_error""#];
+        until("the client was not refused", || match is_grpc {
+            true => client.said().contains("object store"),
+            false => scrape::value(&scrape::get(port, "/metrics").unwrap(), &refused).is_some(),
+        });
+        exchange();
+        assert_gets(&client, number, MESSAGES);
+    }
+}
+
+#[test]
+fn official_clients_get_old_messages_as_fast_as_their_threshold_says() {
+    if !stock::wanted() {
+        return;
+    }
+    let data = tempfile::tempdir().unwrap();
+    let (server, mut wire) = with_history(data.path(), &[("coldDataFlowControlEnable", "true")]);
+    let mqadmin = |line: &str| {
+        let line = format!("{line} -n {} -b {}", server.nameserver, server.broker);
+        stock::mqadmin(&Vec::from_iter(line.split(' '))).unwrap()
+    };
+    // All messages take more than eight seconds.
+    mqadmin("updateColdDataFlowCtrGroupConfig -g remoting -v 500000");
+    mqadmin("updateBrokerConfig -k cgColdReadThreshold -v 500001");
+    for (client, group, number) in [
+        (remoting_client(server.nameserver), "remoting", remoting_number as Number),
+        (grpc_client(server.proxy), "grpc", grpc_number),
+    ] {
+        client_gets(&client, group, number, &mut wire, MESSAGES);
+        let info = wire.ask_plain(RequestCode::GetColdDataFlowCtrInfo, Vec::new()).unwrap();
+        let read = &json::read::<ColdDataFlowCtrInfo>(&info).unwrap().runtime_table[group];
+        assert!(read.last_cold_read_time_mills - read.create_time_mills > 7000, "{read:?}");
+    }
+    let shown = mqadmin("getColdDataFlowCtrInfo");
+    assert!(shown.contains("500001") && shown.contains("lastColdReadTimeFormat"), "{shown}");
+}
+
 /// The official remoting client gets the messages up to a number, each once and in order; if official clients are wanted.
 pub(super) fn remoting_client_gets(nameserver: SocketAddr, wire: &mut Wire, count: i64) {
     if stock::wanted() {
@@ -88,7 +154,10 @@ pub(super) fn remoting_client_gets(nameserver: SocketAddr, wire: &mut Wire, coun
 }
 
 fn client_gets(client: &str, group: &str, number: Number, wire: &mut Wire, count: i64) {
-    let client = start_at_0(client, group, wire);
+    assert_gets(&start_at_0(client, group, wire), number, count);
+}
+
+fn assert_gets(client: &Process, number: Number, count: i64) {
     let is_last = |line: &str| number(line).filter(|it| *it == count - 1);
     client.line_within(10 * PATIENCE, is_last).unwrap();
     let got: Vec<_> = client.said().lines().filter_map(number).collect();

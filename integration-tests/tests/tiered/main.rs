@@ -360,18 +360,23 @@ fn mqadmin_says_the_same_of_old_messages_as_of_local_ones() {
     assert_eq!(answers(), local);
 }
 
+/// Each call takes the archive away, or brings it back.
+fn exchange_of_the_archive(data: &Path) -> impl Fn() {
+    let [archive, away] = ["archive", "away"].map(|it| data.join(it));
+    std::fs::write(&away, "no directory").unwrap();
+    move || renameat_with(CWD, &archive, CWD, &away, RenameFlags::EXCHANGE).unwrap()
+}
+
 #[test]
 fn while_the_archive_is_away_sends_succeed_and_old_reads_keep_their_offset() {
     let data = tempfile::tempdir().unwrap();
-    let [log, archive, away] =
-        ["data/store/commitlog", "archive", "away"].map(|it| data.path().join(it));
+    let log = data.path().join("data/store/commitlog");
     let server = start(data.path());
     let mut wire = Wire::connect(server.broker).unwrap();
     wire.ask(&ask::topic(TOPIC, 1)).unwrap();
     send(&mut wire, 0..MESSAGES);
     wait_until_moved(&server, &mut wire, &log);
-    std::fs::write(&away, "no directory").unwrap();
-    let exchange = || renameat_with(CWD, &archive, CWD, &away, RenameFlags::EXCHANGE).unwrap();
+    let exchange = exchange_of_the_archive(data.path());
     exchange();
     send(&mut wire, MESSAGES..2 * MESSAGES);
     let port = scrape::port(&server.process).unwrap();

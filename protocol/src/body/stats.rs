@@ -89,3 +89,23 @@ pub struct RollbackStats {
     pub rollback_offset: i64,
     pub timestamp_offset: i64,
 }
+
+/// The thresholds for cold reads, and what groups have read in the current five seconds (2003).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ColdDataFlowCtrInfo {
+    pub cg_cold_read_threshold: i64,
+    pub config_table: BTreeMap<String, i64>,
+    pub global_acc: i64,
+    pub global_cold_read_threshold: i64,
+    pub runtime_table: BTreeMap<String, AccAndTimeStamp>,
+}
+
+/// The cold reads of one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AccAndTimeStamp {
+    pub cold_acc: i64,
+    pub create_time_mills: i64,
+    pub last_cold_read_time_mills: i64,
+}

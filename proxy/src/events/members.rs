@@ -17,7 +17,7 @@ use crate::backend::{Backend, Failed};
 pub(super) const MARK: &str = "@pulse";
 
 /// The group whose members are proxies.
-pub(super) const GROUP: &str = "EVENTBRIDGE";
+pub(super) const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 
 /// Registers this proxy with a broker.
 pub(super) async fn join(backend: &Backend, broker: &str, me: &str) -> Result<(), Failed> {

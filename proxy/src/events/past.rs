@@ -34,7 +34,7 @@ pub(super) const BATCH: i32 = 32;
 /// Pairs of a source and a type in one list.
 const TYPES_MAX: usize = 10_000;
 /// Who reads what was stored, without positions.
-pub(super) const GROUP: &str = "EVENTBRIDGE";
+pub(super) const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 
 /// A period.
 #[derive(Debug, Clone, Copy)]

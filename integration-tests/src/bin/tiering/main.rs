@@ -33,8 +33,15 @@ const SENDS: u32 = 5000;
 const ROUNDS: usize = 5;
 /// A reader with a consumer behind it pulls this often: 32 messages each time, about 3 MiB/s.
 const PULL_PAUSE: Duration = Duration::from_millis(10);
-const READERS: [(&str, Option<Duration>); 3] =
-    [("no", None), ("8 paced", Some(PULL_PAUSE)), ("8 unpaced", Some(Duration::ZERO))];
+/// What the broker allows limited readers in five seconds: 20 MiB/s together, stock's `globalColdReadThreshold`.
+const COLD_THRESHOLD: usize = 100 << 20;
+/// Their name, how long they pause, and whether the broker limits them.
+const READERS: [(&str, Option<Duration>, bool); 4] = [
+    ("no", None, false),
+    ("8 paced", Some(PULL_PAUSE), false),
+    ("8 unpaced", Some(Duration::ZERO), false),
+    ("8 limited", Some(Duration::ZERO), true),
+];
 
 /// One of our brokers.
 struct Ours {
@@ -95,8 +102,9 @@ fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let mut round = Vec::new();
-        for (_, pause) in READERS {
+        for (_, pause, is_limited) in READERS {
             for ours in brokers {
+                ours.limit_readers(is_limited)?;
                 fill(ours.server.broker, "next", messages)?;
                 round.push(latencies(ours.server.broker, pause)?);
             }
@@ -115,7 +123,7 @@ fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
         };
         let idle = sorted(0);
         row(&format!("p99 of {what}, alone"), "", &spread(&idle));
-        for (number, (readers, _)) in READERS.into_iter().enumerate() {
+        for (number, (readers, ..)) in READERS.into_iter().enumerate() {
             let (local, busy) = (sorted(2 * number), sorted(2 * number + 1));
             let [of_idle, of_local] =
                 [&idle, &local].map(|it| busy[ROUNDS / 2].div_duration_f64(it[ROUNDS / 2]));
@@ -175,6 +183,15 @@ impl Ours {
             wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new())?;
             Ok(status(&mut wire, "commitLogMinOffset")? >= end)
         })
+    }
+
+    /// Switches cold data flow control. Of the local log, little is left that is not cold.
+    fn limit_readers(&self, is_limited: bool) -> Result<()> {
+        let keys = format!(
+            "coldDataFlowControlEnable={is_limited}\ncgColdReadThreshold={COLD_THRESHOLD}\naccessMessageInMemoryHotRatio=1"
+        );
+        let mut wire = Wire::connect(self.server.broker)?;
+        wire.ask_plain(RequestCode::UpdateBrokerConfig, keys.into_bytes()).map(drop)
     }
 
     fn wait_for_uploads(&self) -> Result<()> {
