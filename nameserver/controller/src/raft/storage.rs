@@ -197,6 +197,8 @@ impl RaftLogStorage<Types> for Log {
 pub(super) struct Machine {
     path: PathBuf,
     applied: Arc<RwLock<Applied>>,
+    /// openraft builds a snapshot in a task of its own, also while it installs the leader's. The file must not go back.
+    writing: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -218,7 +220,10 @@ impl Machine {
             Err(error) => return Err(error),
         };
         let applied = Arc::new(RwLock::new(applied));
-        Ok((Self { path: path.to_owned(), applied: applied.clone() }, applied))
+        Ok((
+            Self { path: path.to_owned(), applied: applied.clone(), writing: Arc::default() },
+            applied,
+        ))
     }
 
     async fn keep(&self, bytes: Vec<u8>) -> Result<(), Failed> {
@@ -248,6 +253,7 @@ fn described(bytes: Vec<u8>) -> Result<Snapshot<Types>, Failed> {
 
 impl RaftSnapshotBuilder<Types> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, Failed> {
+        let _writing = self.writing.lock().await;
         let applied = self.applied.read().clone();
         let bytes = serde_json::to_vec(&applied).map_err(|error| unreadable(&error))?;
         self.keep(bytes.clone()).await?;
@@ -300,6 +306,7 @@ impl RaftStateMachine<Types> for Machine {
     ) -> Result<(), Failed> {
         let bytes = snapshot.into_inner();
         let applied = serde_json::from_slice(&bytes).map_err(|error| unreadable(&error))?;
+        let _writing = self.writing.lock().await;
         self.keep(bytes).await?;
         *self.applied.write() = applied;
         Ok(())
@@ -336,5 +343,20 @@ mod tests {
     #[test]
     fn it_stores_what_openraft_demands_of_a_store() {
         Suite::test_all(Fresh).unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_that_is_built_meanwhile_does_not_replace_the_leaders() {
+        let (_folder, _, mut machine) = Fresh.build().await.unwrap();
+        for index in 1..50 {
+            let last = Some(LogId { index, ..LogId::default() });
+            let bytes = serde_json::to_vec(&Applied { last, ..Applied::default() }).unwrap();
+            let Snapshot { meta, snapshot } = described(bytes).unwrap();
+            let mut builder = machine.get_snapshot_builder().await;
+            tokio::try_join!(machine.install_snapshot(&meta, snapshot), builder.build_snapshot())
+                .unwrap();
+            let kept = machine.get_current_snapshot().await.unwrap().unwrap();
+            assert_eq!(kept.meta.last_log_id, last);
+        }
     }
 }
