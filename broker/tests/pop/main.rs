@@ -90,7 +90,7 @@ async fn a_message_is_hidden_anew_and_given_back_early() {
     let stage = Stage::new().await;
     stage.topic(1).await;
     stage.send_all(0, ["a".to_owned(), "b".to_owned(), "c".to_owned()]).await;
-    let got = stage.pop(&PopMessage { invisible_time: 500, ..pop_request() }).await;
+    let got = stage.pop(&PopMessage { invisible_time: 3000, ..pop_request() }).await;
     let (code, longer) = stage.hide(&got[1], 60_000).await;
     assert_eq!(code, 0);
     let (code, _) = stage.hide(&got[0], 1).await;

@@ -168,6 +168,7 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     wire.ask(&ask::update_offset(&("late".to_owned(), TOPIC.to_owned(), 0), 100)).unwrap();
     send(&mut wire, 0..MESSAGES);
     wait_until_moved(&server, &mut wire, &store.join("commitlog"));
+    wait_for_uploads(&mut wire);
     let all: Vec<_> = (0..MESSAGES).map(|number| (number, number)).collect();
     assert_eq!(pulled(&mut wire, 0), all);
     let min = GetMinOffset { topic: TOPIC.to_owned(), queue_id: 0 };

@@ -59,7 +59,7 @@ fn messages_leave_a_light_queue_when_they_expire_in_their_topic() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let hands = Hands::new();
     let tier = Some(Settings { owner: Arc::new(ShortPears), ..settings(remote.path()) });
-    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     for _ in 0..100 {
         enter(&store, "pears", "%LMQ%fruit,%LMQ%$pears$one", &"x".repeat(2000), NOW);
         enter(&store, "apples", "%LMQ%fruit", "apple", NOW);

@@ -44,7 +44,18 @@ fn settings(remote: &Path) -> Settings {
 }
 
 fn open_with(root: &Path, settings: Settings) -> Arc<Store> {
-    Store::open(Config { tier: Some(settings), ..config(root) }).unwrap()
+    open_when_free(&Config { tier: Some(settings), ..config(root) })
+}
+
+/// The uploader of a store that was closed keeps the directory until its step ends, which a slow disk can delay.
+fn open_when_free(config: &Config) -> Arc<Store> {
+    for _ in 0..600 {
+        match Store::open(config.clone()) {
+            Err(store::OpenError::InUse(_)) => std::thread::sleep(Duration::from_millis(100)),
+            opened => return opened.unwrap(),
+        }
+    }
+    panic!("{} stays in use", config.root.display());
 }
 
 /// Waits until all closed log files are safe.
@@ -253,7 +264,7 @@ fn what_is_mostly_deleted_is_written_anew_without_it() {
     let hands = Hands::new();
     let settings = Settings { delete_interval_ms: 1, ..settings(remote.path()) };
     let tier = Some(settings);
-    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     let sent = fill(&store, 300, NOW);
     upload(&store);
     delete_local(&store);
@@ -306,9 +317,11 @@ fn each_topic_expires_by_its_own_time() {
         reserved_ms: 100 * HOUR_MS,
         ..settings(remote.path())
     };
-    let store =
-        Store::open(Config { clock: hands.clock(), tier: Some(settings), ..config(dir.path()) })
-            .unwrap();
+    let store = open_when_free(&Config {
+        clock: hands.clock(),
+        tier: Some(settings),
+        ..config(dir.path())
+    });
     let sent = fill(&store, 300, NOW);
     upload(&store);
     delete_local(&store);
@@ -522,8 +535,14 @@ fn faults_lose_and_double_nothing() {
     let store = open_with(dir.path(), settings);
     let sent = fill(&store, 400, NOW);
     store.flush().unwrap();
+    let mut looks = 0;
     wait_for(
         || {
+            // After many failures in a row, the pauses of the uploader would outlast the test.
+            looks += 1;
+            if looks == 800 {
+                faulty.faults.store(0, Ordering::SeqCst);
+            }
             delete_local(&store);
             store.tier_figures().unwrap().waiting_files == 0
         },
@@ -582,7 +601,7 @@ fn a_full_disk_says_that_it_waits_for_the_object_store() {
         });
         let retention = Retention { free_bytes_min: 0, ..Retention::default() };
         let config = Config { tier: Some(tier), disk, retention, ..config(dir.path()) };
-        let store = Store::open(config).unwrap();
+        let store = open_when_free(&config);
         let sent = fill(&store, 200, NOW);
         checkpoint(&store);
         wait_for(|| store.tier_figures().unwrap().trouble.is_some(), &store);

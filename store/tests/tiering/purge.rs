@@ -5,7 +5,7 @@ use super::*;
 fn open_hourly(root: &Path, remote: &Path, hands: &Hands) -> Arc<Store> {
     let tier = Some(Settings { reserved_ms: 1000 * HOUR_MS, ..settings(remote) });
     let config = Config { clock: hands.clock(), tier, light_queues: true, ..config(root) };
-    Store::open(config).unwrap()
+    open_when_free(&config)
 }
 
 fn holds(remote: &Path, text: &str) -> bool {
@@ -108,7 +108,7 @@ fn uploads_go_on_where_nothing_may_be_deleted() {
     let faulty =
         Faulty { refuses_deletes: true, flips_first: true, ..Faulty::new(remote.path(), 0, 0) };
     let (hands, tier) = (Hands::new(), Some(Settings::new(Arc::new(faulty), Arc::new(Alone))));
-    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     for round in 0..3 {
         // The spoilt upload of the round before is due for deletion.
         hands.set(NOW + round * 2 * HOUR_MS);
@@ -126,7 +126,7 @@ fn an_object_that_is_locked_keeps_no_other_from_being_deleted() {
     let faulty = Faulty { locked, flips_first: true, ..Faulty::new(remote.path(), 0, 0) };
     let settings = Settings::new(Arc::new(faulty), Arc::new(Alone));
     let (hands, tier) = (Hands::new(), Some(Settings { reserved_ms: i64::MAX, ..settings }));
-    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     for _ in 0..3 {
         send(&store, "t", 0, &[0; 40_000]);
     }

@@ -63,8 +63,7 @@ fn a_topic_costs_its_own_bytes_and_a_request_for_each_object() {
     for topics in [1, 100, 10_000] {
         let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let tier = Some(settings(remote.path()));
-        let store =
-            Store::open(Config { tier, segment_bytes: 1 << 20, ..config(dir.path()) }).unwrap();
+        let store = open_when_free(&Config { tier, segment_bytes: 1 << 20, ..config(dir.path()) });
         for number in 0..30_000 {
             send(&store, &format!("t{:05}", number % topics), number / topics % 8, &[b'x'; 100]);
         }
@@ -86,7 +85,7 @@ fn a_topic_costs_its_own_bytes_and_a_request_for_each_object() {
 fn who_reads_on_finds_the_next_piece_in_memory_and_nothing_is_fetched_twice() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (tier, segment_bytes) = (Some(settings(remote.path())), 2 << 20);
-    let store = Store::open(Config { tier, segment_bytes, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { tier, segment_bytes, ..config(dir.path()) });
     for _ in 0..1100 {
         send(&store, "t", 0, &[b'x'; 4000]);
     }
@@ -125,7 +124,7 @@ fn many_readers_do_not_push_each_other_out_of_the_cache() {
         unsynced_bytes_max: u64::MAX,
         ..config(dir.path())
     };
-    let store = Store::open(config).unwrap();
+    let store = open_when_free(&config);
     for number in 0..8400 {
         send(&store, "t", number % 8, &[b'x'; 4000]);
     }
@@ -166,7 +165,7 @@ fn a_topic_that_was_made_again_within_one_object_shows_only_its_new_messages() {
 fn a_read_that_fails_is_trouble_for_a_while_although_nothing_waits_for_an_upload() {
     let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (hands, tier) = (Hands::new(), Some(settings(remote.path())));
-    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     fill(&store, 100, NOW);
     upload(&store);
     delete_local(&store);
@@ -183,8 +182,7 @@ fn topic_in_a_cloud(root: &Path, remote: &Path, queues: i32) -> (Arc<Store>, Vec
     let remote = Arc::new(Faulty::new(remote, 0, 0));
     let tier = Some(Settings { cache_bytes: 76 << 20, ..Settings::new(remote, Arc::new(Alone)) });
     let (segment_bytes, unsynced_bytes_max) = (12 << 20, u64::MAX);
-    let store =
-        Store::open(Config { tier, segment_bytes, unsynced_bytes_max, ..config(root) }).unwrap();
+    let store = open_when_free(&Config { tier, segment_bytes, unsynced_bytes_max, ..config(root) });
     for number in 0..9400 {
         send(&store, "t", number % queues, &[b'x'; 4000]);
     }

@@ -61,7 +61,7 @@ fn a_directory_loses_what_a_killed_process_left_there() {
 fn after_a_restore_a_queue_whose_messages_had_all_expired_gives_no_offset_twice() {
     let [dir, remote, restored] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let (hands, tier) = (Hands::new(), Some(settings(remote.path())));
-    let store = Store::open(Config { clock: hands.clock(), tier, ..config(dir.path()) }).unwrap();
+    let store = open_when_free(&Config { clock: hands.clock(), tier, ..config(dir.path()) });
     send(&store, "quiet", 0, &[0; 40_000]);
     for _ in 0..2 {
         send_at(&store, "busy", 0, &[0; 40_000], MUCH_LATER);
@@ -101,7 +101,7 @@ fn no_restore_gives_an_offset_again_that_was_only_in_lost_files() {
     let (hands, archive) = (Hands::new(), Directory::new(remote.path()));
     let open = |root: &Path| {
         let tier = Some(settings(remote.path()));
-        Store::open(Config { clock: hands.clock(), tier, ..config(root) }).unwrap()
+        open_when_free(&Config { clock: hands.clock(), tier, ..config(root) })
     };
     let mut store = open(first.path());
     send(&store, "made again", 0, b"old");
@@ -157,7 +157,7 @@ fn no_restore_gives_an_offset_again_of_a_queue_that_the_object_store_never_heard
     let open = |root: &Path| {
         let tier = Some(settings(remote.path()));
         let config = Config { clock: hands.clock(), tier, light_queues: true, ..config(root) };
-        Store::open(config).unwrap()
+        open_when_free(&config)
     };
     let send_all = |store: &Store| {
         for _ in 0..2 {

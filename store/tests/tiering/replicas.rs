@@ -151,7 +151,9 @@ fn a_replica_that_learns_the_time_of_a_topic_late_has_its_old_messages_as_the_ma
     owner.knows_topics.store(true, Ordering::SeqCst);
     replica.lead();
     *owner.role.0.lock() = Role::Writer { term: 2 };
-    wait_for(|| replica.min_offset(queue) == 0, &replica);
+    let is_whole =
+        |(topic, id): &(String, i32)| replica.min_offset(replica.queue(topic, *id).unwrap()) == 0;
+    wait_for(|| sent.keys().all(is_whole), &replica);
     assert_all_there(&replica, &sent);
 }
 
@@ -161,7 +163,7 @@ fn after_their_start_neither_a_master_nor_a_replica_lists_objects() {
     let (hands, counted) = (Hands::new(), Arc::new(Faulty::new(remote.path(), 0, 0)));
     let open = |root: &Path, role| {
         let tier = Some(Settings::new(counted.clone(), Arc::new(Told(Mutex::new(role)))));
-        Store::open(Config { clock: hands.clock(), tier, ..config(root) }).unwrap()
+        open_when_free(&Config { clock: hands.clock(), tier, ..config(root) })
     };
     let master = open(one.path(), Role::Writer { term: 1 });
     let replica = open(two.path(), Role::Reader);
