@@ -114,7 +114,7 @@ fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
     }
     for (at, what) in ["sends", "tail pulls"].into_iter().enumerate() {
         let sorted = |case: usize| {
-            let mut times: Vec<_> = rounds.iter().map(|round| round[case][at]).collect();
+            let mut times: Vec<_> = rounds.iter().map(|round| round[case].0[at]).collect();
             times.sort_unstable();
             times
         };
@@ -133,6 +133,12 @@ fn compare_latencies(brokers: [&Ours; 2], messages: usize) -> Result<()> {
             );
             row(&format!("p99 of {what}, with uploads and {readers} readers"), "≤ 1.2×", &measured);
         }
+    }
+    for (number, (readers, ..)) in READERS.into_iter().enumerate().skip(1) {
+        let mut speeds: Vec<_> = rounds.iter().map(|round| round[2 * number + 1].1).collect();
+        speeds.sort_unstable_by(f64::total_cmp);
+        let measured = format!("{:.0} MiB/s", speeds[ROUNDS / 2]);
+        row(&format!("{readers} readers together, meanwhile"), "", &measured);
     }
     Ok(())
 }
@@ -316,28 +322,31 @@ fn speeds<const N: usize>(brokers: [SocketAddr; N], messages: usize) -> Result<[
     Ok(best)
 }
 
-/// The 99th percentile of sends and of pulls of the message just sent; beside readers that pause so long.
-fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<[Duration; 2]> {
-    let runs = AtomicBool::new(true);
+/// The 99th percentile of sends and of pulls of the message just sent, beside readers that pause so long; and the
+/// MiB a second of those.
+fn latencies(broker: SocketAddr, readers: Option<Duration>) -> Result<([Duration; 2], f64)> {
+    let (runs, started) = (AtomicBool::new(true), clock::instant());
     let goes_on = || {
         std::thread::sleep(readers.unwrap_or_default());
         runs.load(Ordering::Relaxed)
     };
-    let reader = |queue_id| -> Result<()> {
+    let reader = |queue_id| -> Result<usize> {
         if readers.is_some() {
             give_way()?;
         }
+        let mut bytes = 0;
         while readers.is_some() && goes_on() {
-            read(broker, "old", (queue_id, 0), goes_on)?;
+            bytes += read(broker, "old", (queue_id, 0), goes_on)?.1;
         }
-        Ok(())
+        Ok(bytes)
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..QUEUES).map(|id| scope.spawn(move || reader(id))).collect();
         let timed = time_sends(broker);
         runs.store(false, Ordering::Relaxed);
-        threads.into_iter().try_for_each(|it| it.join().expect("a reader panics"))?;
-        timed
+        let bytes: Result<usize> =
+            threads.into_iter().map(|it| it.join().expect("a reader panics")).sum();
+        Ok((timed?, bytes? as f64 / MIB / started.elapsed().as_secs_f64()))
     })
 }
 
