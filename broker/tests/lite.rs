@@ -286,3 +286,25 @@ async fn a_group_gets_only_lite_topics_of_the_parent_that_it_is_bound_to() {
     assert_eq!(stranger.code, ReplyCode::MessageIllegal.to_wire(), "{:?}", stranger.remark);
     stage.end().await;
 }
+
+#[tokio::test]
+async fn under_a_limit_for_cold_reads_every_lite_topic_has_its_turn() {
+    let stage = Stage::with_lite_topics().await;
+    let keys = "coldDataFlowControlEnable=true\naccessMessageInMemoryHotRatio=0\ncgColdReadThreshold=1000000";
+    assert_eq!(stage.call(request(25, Fields::default(), keys.as_bytes())).await.code, 0);
+    let topics = ["a", "b", "c", "d"];
+    let all = subscription(LiteSubscriptionAction::CompleteAdd, &topics);
+    assert_eq!(stage.subscribe(all).await.code, 0);
+    for topic in topics {
+        stage.say(topic, &"x".repeat(30_000)).await;
+    }
+    let (started, mut got) = (remoting::clock::instant(), Vec::new());
+    while got.len() < topics.len() {
+        got.extend(stage.pop(20_000, 60_000).await.into_iter().map(|it| it.lite_topic));
+        assert!(started.elapsed().as_secs() < 15, "{got:?}");
+    }
+    assert!(started.elapsed().as_millis() > 350, "each takes 150 ms");
+    got.sort_unstable();
+    assert_eq!(got, topics);
+    stage.end().await;
+}

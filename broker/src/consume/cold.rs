@@ -8,16 +8,28 @@ use std::time::Duration;
 
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
-use store::QueueRef;
+use store::{QueueRef, Read};
 
 use crate::broker::Broker;
 use crate::config::cold::{ColdLimits, Thresholds};
-use meters::Turn;
+use meters::{Given, Turn};
 
-/// A pull waits no longer for its turn, whatever it asks for.
+/// No turn is booked further ahead, whatever a request asks for.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// Waiting pops share one place in the line: all of them look again, but not more often than this.
+/// All waiting pops of a group look again when the turn of a queue comes, but not more often than this.
 const POP_PAUSE: Duration = Duration::from_millis(20);
+/// When they look again if the line is full.
+const LINE_PAUSE: Duration = Duration::from_secs(1);
+
+/// What the pops of a group may take of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Allowance {
+    Unlimited,
+    /// One answer of so many bytes, which is to be counted with [`popped`].
+    Bytes(usize),
+    /// Nothing for so many milliseconds.
+    Wait(i64),
+}
 
 /// Whether a group's read at this offset counts against its threshold.
 pub fn is_limited(broker: &Broker, group: &str, queue: QueueRef, offset: i64) -> bool {
@@ -29,10 +41,10 @@ pub fn is_limited(broker: &Broker, group: &str, queue: QueueRef, offset: i64) ->
 
 /// Waits for the turn of a pull, and refuses if that takes longer than `most`.
 pub async fn turn(broker: &Broker, group: &str, most: Duration) -> Result<Turn, Refusal> {
-    let most = most.min(WAIT_MAX);
-    let turn = broker.cold_reads.lock().book(group, thresholds(broker), most, broker.running());
+    let (most, now) = (most.min(WAIT_MAX), broker.running());
+    let turn = broker.cold_reads.lock().book(group, thresholds(broker), most, now);
     // Also a refusal waits: some clients ask again at once.
-    let wait = turn.map_or(most, |turn| turn.wait);
+    let wait = turn.map_or(most, |turn| turn.at - now);
     let has_waited = wait.is_zero()
         || tokio::select! {
             () = tokio::time::sleep(wait) => true,
@@ -42,19 +54,33 @@ pub async fn turn(broker: &Broker, group: &str, most: Duration) -> Result<Turn, 
 }
 
 /// Counts what a pull was given in its turn.
-pub fn pulled(broker: &Broker, group: &str, bytes: usize, turn: Turn) {
-    broker.cold_reads.lock().count(group, thresholds(broker), bytes as u64, turn, broker.running());
+pub fn pulled(broker: &Broker, group: &str, read: &Read, turn: Turn) {
+    broker.cold_reads.lock().count(group, thresholds(broker), given(read), turn, broker.running());
 }
 
-/// In how many milliseconds a pop is to look again, if its group may not have cold messages now.
-pub fn pop_wait_ms(broker: &Broker, group: &str) -> Option<i64> {
-    let wait = broker.cold_reads.lock().pop_wait(group, thresholds(broker), broker.running());
-    (!wait.is_zero()).then(|| wait.max(POP_PAUSE).as_millis() as i64 + 1)
+/// Gives a queue that is popped at this offset a place in the line, if it needs one.
+pub fn allowance(broker: &Broker, group: &str, queue: QueueRef, offset: i64) -> Allowance {
+    if !is_limited(broker, group, queue, offset) {
+        return Allowance::Unlimited;
+    }
+    let (popped, now) = ((group, queue.index()), broker.running());
+    let turn = broker.cold_reads.lock().book_queue(popped, thresholds(broker), WAIT_MAX, now);
+    let wait = match turn {
+        Some(turn) if turn.at <= now => return Allowance::Bytes(turn.bytes_max),
+        Some(turn) => (turn.at - now).max(POP_PAUSE),
+        None => LINE_PAUSE,
+    };
+    Allowance::Wait(wait.as_millis() as i64 + 1)
 }
 
-/// Counts the cold messages that a pop took.
-pub fn popped(broker: &Broker, group: &str, bytes: usize) {
-    broker.cold_reads.lock().count_pop(group, thresholds(broker), bytes as u64, broker.running());
+/// Counts what a pop took in the turn of a queue.
+pub fn popped(broker: &Broker, group: &str, queue: QueueRef, read: &Read) {
+    let (popped, now) = ((group, queue.index()), broker.running());
+    broker.cold_reads.lock().count_queue(popped, thresholds(broker), given(read), now);
+}
+
+fn given(read: &Read) -> Given {
+    Given { messages: read.entries.len(), bytes: read.bytes }
 }
 
 fn thresholds(broker: &Broker) -> Thresholds {

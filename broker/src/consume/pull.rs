@@ -260,8 +260,8 @@ impl Pull {
         let config = self.broker.config.load();
         let asked = usize::try_from(self.request.max_msg_nums).unwrap_or(0);
         let bytes = self.request.max_msg_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-        let of_turn = self.cold_turn.and_then(|turn| usize::try_from(turn.bytes_max).ok());
-        let bytes = bytes.unwrap_or(usize::MAX).min(of_turn.unwrap_or(usize::MAX));
+        let of_turn = self.cold_turn.map_or(usize::MAX, |turn| turn.bytes_max);
+        let bytes = bytes.unwrap_or(usize::MAX).min(of_turn);
         let limits = Limits {
             messages: asked.min(config.pull_messages_max).max(1),
             bytes: bytes.clamp(100, config.pull_bytes_max.max(100)),
@@ -438,7 +438,7 @@ impl Pull {
             state.pops.given(group, topic, *queue_id, read.next_offset, now_ms);
         }
         if let Some(turn) = self.cold_turn {
-            cold::pulled(&self.broker, &self.request.consumer_group, read.bytes, turn);
+            cold::pulled(&self.broker, &self.request.consumer_group, read, turn);
         }
         let found = if code == ReplyCode::Success { read.entries.len() } else { 0 };
         self.broker.stats.flow.pulled(found);

@@ -18,7 +18,7 @@ use super::batch::{Cold, Dead, Message, Part, PopBatch, Taken, delivered_again};
 use super::handle::ORDER_REVIVE_QUEUE;
 use crate::access::quotas;
 use crate::broker::Broker;
-use crate::consume::cold;
+use crate::consume::cold::{self, Allowance};
 use crate::consume::filter::Wanted;
 use crate::consume::offsets::begins_lately;
 use crate::consume::readable::Readable;
@@ -196,10 +196,6 @@ impl Pop {
         } else {
             self.queues(&mut batch, turn).and_then(|()| self.retries(&mut batch, turn))
         };
-        if batch.is_held_back && batch.messages.is_empty() {
-            // Only one queue is served each time that the wait is over, so each has to be the first in its turn.
-            self.subscription.turn.fetch_sub(1, Ordering::Relaxed);
-        }
         // What was handed out is handed out: it comes with the answer even if another queue had a problem.
         let is_partial = outcome.is_err() || !batch.cold.is_empty();
         if batch.messages.is_empty() {
@@ -235,8 +231,9 @@ impl Pop {
             batch.part = part;
             for step in 0..count {
                 let queue_id = if ascending { count - 1 - step } else { step };
+                batch.is_held_back = false;
                 self.queue(batch, Kind::Topic, &self.topic, queue_id)?;
-                if part == Part::Fresh && batch.is_held_back {
+                if batch.is_held_back {
                     break;
                 }
             }
@@ -578,15 +575,19 @@ impl Pop {
         taken: &mut Taken,
     ) -> Result<i64, Refusal> {
         let bytes = batch.bytes_max - (batch.bytes + taken.bytes).min(batch.bytes_max);
-        let limits = Limits { messages: count, bytes: bytes.max(1), scan: SCAN_MAX };
+        let (broker, group) = (&self.broker, &self.subscription.group);
         // A second and a third time when retention was here.
         for _ in 0..3 {
-            let (broker, group) = (&self.broker, &self.subscription.group);
-            let is_limited = cold::is_limited(broker, group, pop_queue.queue, ledger.next());
-            if is_limited && let Some(wait_ms) = cold::pop_wait_ms(broker, group) {
-                batch.hold_back(wait_ms);
-                return Ok(ledger.next());
-            }
+            let allowance = cold::allowance(broker, group, pop_queue.queue, ledger.next());
+            let bytes = match allowance {
+                Allowance::Unlimited => bytes,
+                Allowance::Bytes(allowed) => bytes.min(allowed),
+                Allowance::Wait(wait_ms) => {
+                    batch.hold_back(wait_ms);
+                    return Ok(ledger.next());
+                }
+            };
+            let limits = Limits { messages: count, bytes: bytes.max(1), scan: SCAN_MAX };
             let read = match pop_queue.kind {
                 Kind::Topic => {
                     self.read(batch, pop_queue, ledger.next(), limits, &self.wanted, None)?
@@ -602,8 +603,8 @@ impl Pop {
             };
             match read.status {
                 Status::Found => {
-                    if is_limited {
-                        cold::popped(broker, group, read.bytes);
+                    if allowance != Allowance::Unlimited {
+                        cold::popped(broker, group, pop_queue.queue, &read);
                     }
                     let next = read.next_offset;
                     taken.fresh = runs(read.entries.iter().map(|entry| entry.queue_offset));

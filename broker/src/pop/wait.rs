@@ -14,7 +14,7 @@ use super::batch::Cold;
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
 use crate::access::quotas;
 use crate::broker::Broker;
-use crate::consume::cold;
+use crate::consume::cold::{self, Allowance};
 use crate::consume::readable::Readable;
 use crate::error::unreadable;
 use crate::state::pops::Kind;
@@ -64,15 +64,15 @@ impl Pop {
                 let ledger = pop_queue.ledger.lock();
                 let offer = self.offer(&ledger, now_ms, 1);
                 let fresh = is_readable && offer.fresh > 0 && ledger.next() < end;
-                let (broker, group) = (&self.broker, &self.subscription.group);
-                let wait_ms = (fresh
-                    && cold::is_limited(broker, group, pop_queue.queue, ledger.next()))
-                .then(|| cold::pop_wait_ms(broker, group))
-                .flatten();
-                if fresh && wait_ms.is_none() || !offer.again.is_empty() {
-                    return Ok((true, None));
-                }
-                let allowed_ms = wait_ms.map(|wait_ms| now_ms + wait_ms);
+                let group = &self.subscription.group;
+                let allowance =
+                    || cold::allowance(&self.broker, group, pop_queue.queue, ledger.next());
+                let allowed_ms = match fresh.then(allowance) {
+                    _ if !offer.again.is_empty() => return Ok((true, None)),
+                    Some(Allowance::Wait(wait_ms)) => Some(now_ms + wait_ms),
+                    Some(_) => return Ok((true, None)),
+                    None => None,
+                };
                 due_ms = [due_ms, allowed_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
             }
         }

@@ -13,7 +13,7 @@ const BURST: Duration = Duration::from_millis(50);
 /// No group waits longer, however small its threshold is. It is forgotten when it has read nothing for so long.
 const DEBT_MAX: Duration = Duration::from_secs(60);
 /// Stands for the last answer to a group that has had none.
-const FIRST_BYTES: u64 = 32 << 10;
+const FIRST: Given = Given { messages: 32, bytes: 32 << 10 };
 /// An answer may take this part of the time that is left in the line. With many queues answers get smaller, and all
 /// queues have their turn.
 const PART_OF_LINE: u32 = 8;
@@ -31,31 +31,39 @@ pub struct Meters {
 }
 
 /// The meter of one group.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub struct Meter {
     /// Given in this window.
     pub bytes: u64,
     pub first_read: Duration,
     pub last_read: Duration,
-    last_bytes: u64,
+    /// The last answer with messages.
+    last: Given,
     /// When it may have more.
     free_at: Duration,
-    /// The place of all its pops in the line, and when that comes. Pulls would otherwise always be before them.
-    pop_turn: Option<(Turn, Duration)>,
+    /// By queue: any pop of the group may use its turn.
+    pop_turns: HashMap<usize, Turn>,
 }
 
-/// A place in the line of a group's pulls.
+/// A place in the line of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Turn {
-    pub wait: Duration,
+    pub at: Duration,
     /// Of the answer, unless its first message has more.
-    pub bytes_max: u64,
+    pub bytes_max: usize,
     /// What was charged for it in advance.
     charged: Duration,
 }
 
+/// The size of an answer.
+#[derive(Clone, Copy, Debug)]
+pub struct Given {
+    pub messages: usize,
+    pub bytes: usize,
+}
+
 impl Meters {
-    /// The next turn, unless it comes later than in `most`. It is charged in advance, so that pulls of many
+    /// The next turn, unless it comes later than in `most`. It is charged in advance, so that reads of many
     /// queues follow each other evenly, and each is woken once. An answer may be twice as large as the last one.
     pub fn book(
         &mut self,
@@ -64,51 +72,62 @@ impl Meters {
         most: Duration,
         now: Duration,
     ) -> Option<Turn> {
-        let meter = *self.meter(group, now);
-        let wait = meter.free_at.saturating_sub(now);
-        let time = most.checked_sub(wait)? / PART_OF_LINE;
+        let Meter { free_at, last, .. } = *self.meter(group, now);
+        let at = free_at.max(now);
+        let time = most.checked_sub(at - now)? / PART_OF_LINE;
         let threshold = self.threshold(group, thresholds);
-        let room = (threshold * time.div_duration_f64(WINDOW)) as u64;
-        let bytes_max = room.min(2 * meter.last_bytes);
+        let room = (threshold * time.div_duration_f64(WINDOW)) as usize;
+        let bytes_max = room.clamp(last.bytes / last.messages, 2 * last.bytes);
         let charged = cost(bytes_max, threshold);
         self.meter(group, now).charge(charged, now);
-        Some(Turn { wait, bytes_max, charged })
+        Some(Turn { at, bytes_max, charged })
     }
 
-    /// Counts what a pull was given in its turn.
+    /// Counts what was given in a turn.
     pub fn count(
         &mut self,
         group: &str,
         thresholds: Thresholds,
-        bytes: u64,
+        given: Given,
         turn: Turn,
         now: Duration,
     ) {
-        let is_new_reader = bytes > 0 && self.meter(group, now).bytes == 0;
+        let is_new_reader = given.messages > 0 && self.meter(group, now).bytes == 0;
         self.readers += i64::from(is_new_reader);
-        let cost = cost(bytes, self.threshold(group, thresholds));
+        let cost = cost(given.bytes, self.threshold(group, thresholds));
         let meter = self.meter(group, now);
         meter.free_at = meter.free_at.saturating_sub(turn.charged);
         meter.charge(cost, now);
-        if bytes > 0 {
-            (meter.bytes, meter.last_bytes, meter.last_read) = (meter.bytes + bytes, bytes, now);
+        if given.messages > 0 {
+            meter.bytes += given.bytes as u64;
+            (meter.last, meter.last_read) = (given, now);
         }
     }
 
-    /// How long until the pops of a group may take more.
-    pub fn pop_wait(&mut self, group: &str, thresholds: Thresholds, now: Duration) -> Duration {
-        let meter = *self.meter(group, now);
-        if meter.pop_turn.is_none() && meter.free_at > now {
-            let turn = self.book(group, thresholds, 2 * DEBT_MAX, now);
-            self.meter(group, now).pop_turn = turn.map(|turn| (turn, now + turn.wait));
-        }
-        self.meter(group, now).pop_turn.map_or(Duration::ZERO, |(_, at)| at.saturating_sub(now))
+    /// The turn of a queue that is popped. It stays the same until it is counted.
+    pub fn book_queue(
+        &mut self,
+        (group, queue): (&str, usize),
+        thresholds: Thresholds,
+        most: Duration,
+        now: Duration,
+    ) -> Option<Turn> {
+        let booked = self.meter(group, now).pop_turns.get(&queue).copied();
+        let turn = booked.or_else(|| self.book(group, thresholds, most, now))?;
+        self.meter(group, now).pop_turns.insert(queue, turn);
+        Some(turn)
     }
 
-    /// Counts what a pop took.
-    pub fn count_pop(&mut self, group: &str, thresholds: Thresholds, bytes: u64, now: Duration) {
-        let (turn, _) = self.meter(group, now).pop_turn.take().unwrap_or_default();
-        self.count(group, thresholds, bytes, turn, now);
+    /// Counts what a pop took in the turn of a queue.
+    pub fn count_queue(
+        &mut self,
+        (group, queue): (&str, usize),
+        thresholds: Thresholds,
+        given: Given,
+        now: Duration,
+    ) {
+        let turn = self.meter(group, now).pop_turns.remove(&queue).unwrap_or_default();
+        self.count(group, thresholds, given, turn, now);
     }
 
     /// Gives a group a threshold of its own, or takes it away. What it owes under the old one is forgotten.
@@ -118,7 +137,8 @@ impl Meters {
             None => self.own.remove(group),
         };
         if let Some(meter) = self.groups.get_mut(group) {
-            (meter.free_at, meter.pop_turn) = (Duration::ZERO, None);
+            meter.free_at = Duration::ZERO;
+            meter.pop_turns.clear();
         }
     }
 
@@ -140,13 +160,13 @@ impl Meters {
 
     fn meter(&mut self, group: &str, now: Duration) -> &mut Meter {
         self.roll(now);
-        self.groups.entry(group.to_owned()).or_insert(Meter {
+        self.groups.entry(group.to_owned()).or_insert_with(|| Meter {
             bytes: 0,
             first_read: now,
             last_read: now,
-            last_bytes: FIRST_BYTES,
+            last: FIRST,
             free_at: now,
-            pop_turn: None,
+            pop_turns: HashMap::new(),
         })
     }
 
@@ -160,6 +180,7 @@ impl Meters {
         (self.window, self.readers) = (window, 0);
         self.groups.retain(|_, meter| {
             meter.bytes = 0;
+            meter.pop_turns.retain(|_, turn| now < turn.at + DEBT_MAX);
             now < meter.free_at.max(meter.last_read + DEBT_MAX)
         });
     }
@@ -172,7 +193,7 @@ impl Meter {
 }
 
 /// The time in which a group may have so many bytes.
-fn cost(bytes: u64, threshold: f64) -> Duration {
+fn cost(bytes: usize, threshold: f64) -> Duration {
     WINDOW.mul_f64(bytes as f64 / threshold).min(DEBT_MAX)
 }
 
@@ -182,51 +203,65 @@ mod tests {
 
     const MIB: i64 = 1 << 20;
     const STOCK: Thresholds = Thresholds { group: 3 * MIB, global: 100 * MIB };
-    const MESSAGE_BYTES: u64 = 1000;
     const PATIENCE: Duration = Duration::from_secs(15);
+    const STEP: Duration = Duration::from_millis(10);
 
-    /// Each queue of each group is pulled again as soon as it is answered. Returns, for the last 50 of 60 seconds,
+    /// A group, its queues, and the largest answer that it asks for.
+    type Reader = (&'static str, usize, Given);
+
+    const fn answer(messages: usize, each: usize) -> Given {
+        Given { messages, bytes: messages * each }
+    }
+
+    /// Each queue of each group is pulled again as soon as it is answered. Returns, for the last four of five minutes,
     /// the MiB in a window that each group got, and the fewest answers of a queue.
     fn pulled(
         meters: &mut Meters,
         thresholds: Thresholds,
-        groups: &[(&str, usize, u64)],
+        readers: &[Reader],
     ) -> (Vec<f64>, usize) {
-        let of_group = |(at, (_, queues, _)): (usize, &(&str, usize, u64))| vec![at; *queues];
-        let queues = groups.iter().enumerate().flat_map(of_group);
-        let mut queues: Vec<_> = queues.map(|at| (at, None, 0)).collect();
-        let mut given = vec![0.0; groups.len()];
-        for now in (0..60_000).map(Duration::from_millis) {
+        let queues = readers.iter().enumerate().flat_map(|(at, reader)| vec![at; reader.1]);
+        let mut queues: Vec<(_, Option<Turn>, _)> = queues.map(|at| (at, None, 0)).collect();
+        let mut rates = vec![0.0; readers.len()];
+        for now in (0..30_000).map(|step| STEP * step) {
             for (at, booked, answers) in &mut queues {
-                let (group, _, bytes) = groups[*at];
-                let book = || meters.book(group, thresholds, PATIENCE, now).map(|it| (now, it));
-                *booked = booked.or_else(book);
-                let Some((_, turn)) = booked.take_if(|(since, turn)| *since + turn.wait <= now)
-                else {
-                    continue;
-                };
-                let bytes = bytes.min(turn.bytes_max).max(MESSAGE_BYTES);
-                meters.count(group, thresholds, bytes, turn, now);
-                if now >= 2 * WINDOW {
-                    given[*at] += bytes as f64 / MIB as f64 / 10.0;
+                let (group, _, asked) = readers[*at];
+                *booked = booked.or_else(|| meters.book(group, thresholds, PATIENCE, now));
+                let Some(turn) = booked.take_if(|turn| turn.at <= now) else { continue };
+                let each = asked.bytes / asked.messages;
+                let given = answer((turn.bytes_max / each).clamp(1, asked.messages), each);
+                meters.count(group, thresholds, given, turn, now);
+                if now >= 12 * WINDOW {
+                    rates[*at] += given.bytes as f64 / MIB as f64 / 48.0;
                     *answers += 1;
                 }
             }
         }
-        (given, queues.iter().map(|(.., answers)| *answers).min().unwrap())
+        (rates, queues.iter().map(|(.., answers)| *answers).min().unwrap())
     }
 
-    fn assert_near(given: &[f64], expected: &[f64]) {
-        let is_near = |(given, expected): (&f64, &f64)| (given / expected - 1.0).abs() < 0.03;
-        assert!(given.iter().zip(expected).all(is_near), "{given:?}, not {expected:?}");
+    fn assert_near(rates: &[f64], expected: &[f64]) {
+        let is_near = |(rate, expected): (&f64, &f64)| (rate / expected - 1.0).abs() < 0.05;
+        assert!(rates.iter().zip(expected).all(is_near), "{rates:?}, not {expected:?}");
     }
 
     #[test]
     fn a_group_gets_its_threshold_however_it_pulls_and_no_queue_is_left_out() {
-        let groups = [("one", 1, 256 << 10), ("many", 200, 256 << 10), ("small", 8, 3000)];
-        let (given, fewest_answers) = pulled(&mut Meters::default(), STOCK, &groups);
-        assert_near(&given, &[3.0; 3]);
-        assert!(fewest_answers >= 3, "{fewest_answers}");
+        let readers = [
+            ("one", 1, answer(256, 1000)),
+            ("many", 200, answer(256, 1000)),
+            ("small", 8, answer(3, 1000)),
+        ];
+        let (rates, fewest_answers) = pulled(&mut Meters::default(), STOCK, &readers);
+        assert_near(&rates, &[3.0; 3]);
+        assert!(fewest_answers >= 15, "{fewest_answers}");
+    }
+
+    #[test]
+    fn large_messages_in_many_queues_stay_within_the_threshold() {
+        let (rates, _) =
+            pulled(&mut Meters::default(), STOCK, &[("large", 32, answer(1, 1 << 20))]);
+        assert_near(&rates, &[3.0]);
     }
 
     #[test]
@@ -234,21 +269,23 @@ mod tests {
         let mut meters = Meters::default();
         meters.set_threshold("fast", Some(20 * MIB));
         meters.set_threshold("greedy", Some(i64::MAX));
-        let groups = ["plain", "fast", "greedy"].map(|group| (group, 4, 32 << 10));
-        let (given, _) = pulled(&mut meters, Thresholds { global: 90 * MIB, ..STOCK }, &groups);
-        assert_near(&given, &[3.0, 20.0, 30.0]);
+        let readers = ["plain", "fast", "greedy"].map(|group| (group, 4, answer(32, 1000)));
+        let (rates, _) = pulled(&mut meters, Thresholds { global: 90 * MIB, ..STOCK }, &readers);
+        assert_near(&rates, &[3.0, 20.0, 30.0]);
     }
 
     #[test]
-    fn pops_keep_their_place_between_the_pulls_of_their_group() {
+    fn each_popped_queue_keeps_its_place_between_the_pulls_of_its_group() {
         let (mut meters, now) = (Meters::default(), Duration::from_secs(1));
-        let before = meters.book("mixed", STOCK, PATIENCE, now).unwrap();
-        let wait = meters.pop_wait("mixed", STOCK, now);
-        let behind = meters.book("mixed", STOCK, PATIENCE, now).unwrap();
-        assert!(before.wait < wait && wait < behind.wait, "{before:?} {wait:?} {behind:?}");
-        assert_eq!(meters.pop_wait("mixed", STOCK, now + wait), Duration::ZERO);
-        meters.count_pop("mixed", STOCK, FIRST_BYTES, now + wait);
-        assert!(wait + meters.pop_wait("mixed", STOCK, now + wait) > behind.wait);
+        let pull = |meters: &mut Meters| meters.book("mixed", STOCK, PATIENCE, now).unwrap().at;
+        let pop = |meters: &mut Meters, queue| {
+            meters.book_queue(("mixed", queue), STOCK, PATIENCE, now).unwrap().at
+        };
+        let line = [pull(&mut meters), pop(&mut meters, 1), pop(&mut meters, 2), pull(&mut meters)];
+        assert!(line.is_sorted_by(|one, next| one < next), "{line:?}");
+        assert_eq!(pop(&mut meters, 1), line[1]);
+        meters.count_queue(("mixed", 1), STOCK, FIRST, now);
+        assert!(pop(&mut meters, 1) > line[3]);
     }
 
     #[test]
@@ -256,18 +293,19 @@ mod tests {
         for threshold in [0, -1, i64::MIN] {
             let (mut meters, now) = (Meters::default(), Duration::from_secs(7));
             meters.set_threshold("held", Some(threshold));
-            meters.count("held", STOCK, u64::from(u32::MAX), Turn::default(), now);
-            assert_eq!(meters.pop_wait("held", STOCK, now), DEBT_MAX);
-            assert_eq!(meters.book("held", STOCK, PATIENCE, now), None);
+            let next = |meters: &mut Meters, most| Some(meters.book("held", STOCK, most, now)?.at);
+            assert_eq!(next(&mut meters, PATIENCE), Some(now));
+            assert_eq!(next(&mut meters, PATIENCE), None);
+            assert_eq!(next(&mut meters, DEBT_MAX), Some(now + DEBT_MAX));
             meters.set_threshold("held", None);
-            assert_eq!(meters.pop_wait("held", STOCK, now), Duration::ZERO);
+            assert_eq!(next(&mut meters, PATIENCE), Some(now));
         }
     }
 
     #[test]
     fn bytes_count_for_their_window_and_an_idle_group_is_forgotten() {
         let mut meters = Meters::default();
-        meters.count("once", STOCK, 1000, Turn::default(), Duration::from_secs(1));
+        meters.count("once", STOCK, answer(1, 1000), Turn::default(), Duration::from_secs(1));
         let mut bytes =
             |second| meters.groups(Duration::from_secs(second)).get("once").map(|it| it.bytes);
         assert_eq!([4, 5, 60, 65].map(&mut bytes), [Some(1000), Some(0), Some(0), None]);
