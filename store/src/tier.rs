@@ -7,6 +7,7 @@ pub(crate) mod cleanup;
 pub(crate) mod copies;
 pub(crate) mod cursors;
 pub(crate) mod damaged;
+mod direct;
 pub(crate) mod ends;
 pub(crate) mod figures;
 pub(crate) mod find;

@@ -2,17 +2,16 @@
 
 use std::fmt::Debug;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::num::NonZeroU64;
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use rustix::fs::Advice;
 
 use crate::segment::sync_dir;
+use crate::tier::direct::{DirectFile, uncache};
 use crate::tier::pace::{Pace, STEP_BYTES};
 
 /// Objects are written and read in pieces of this size at most.
@@ -127,14 +126,14 @@ impl Directory {
         let part = PathBuf::from(format!("{}.{process}.{number}{TEMPORARY}", path.display()));
         // What a process of this number left behind is of no use to anybody.
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(&part)?;
-        Ok(Part { file, written: 0, part, path, folder })
+        Ok(Part { file: DirectFile::new(file), part, path, folder })
     }
 }
 
 impl Remote for Directory {
     fn create(&self, name: &str, bytes: &[u8]) -> Result<(), RemoteError> {
         let mut part = self.begin(name)?;
-        part.file.write_all(bytes)?;
+        part.file.write(bytes)?;
         part.publish()
     }
 
@@ -222,26 +221,18 @@ impl Remote for Directory {
     }
 }
 
-/// Drops the pages before `end` from the page cache; of those that are not on disk yet, it begins the write instead.
-/// An object would otherwise take the memory of new messages, and go to the disk all at once.
-fn uncache(file: &File, end: u64) {
-    // It is advice: memory that stays taken harms nobody.
-    let _ = rustix::fs::fadvise(file, 0, NonZeroU64::new(end), Advice::DontNeed);
-}
-
 /// A file that gets its name when all of it is on disk.
 #[derive(Debug)]
 struct Part {
-    file: File,
-    written: u64,
+    file: DirectFile,
     part: PathBuf,
     path: PathBuf,
     folder: PathBuf,
 }
 
 impl Part {
-    fn publish(&self) -> Result<(), RemoteError> {
-        self.file.sync_all()?;
+    fn publish(&mut self) -> Result<(), RemoteError> {
+        self.file.finish()?;
         // Unlike a rename, a link never takes the place of another file.
         std::fs::hard_link(&self.part, &self.path)?;
         sync_dir(&self.folder)?;
@@ -251,20 +242,11 @@ impl Part {
 
 impl Upload for Part {
     fn write(&mut self, bytes: &[u8]) -> Result<(), RemoteError> {
-        self.file.write_all(bytes)?;
-        let before = self.written;
-        self.written += bytes.len() as u64;
-        if before / PIECE_BYTES < self.written / PIECE_BYTES {
-            uncache(&self.file, self.written);
-        }
-        Ok(())
+        Ok(self.file.write(bytes)?)
     }
 
-    fn finish(self: Box<Self>) -> Result<(), RemoteError> {
-        self.publish()?;
-        // Whoever reads it back is to see what the disk has.
-        uncache(&self.file, self.written.next_multiple_of(PIECE_BYTES));
-        Ok(())
+    fn finish(mut self: Box<Self>) -> Result<(), RemoteError> {
+        self.publish()
     }
 }
 
