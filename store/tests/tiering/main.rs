@@ -52,10 +52,24 @@ fn open_when_free(config: &Config) -> Arc<Store> {
     for _ in 0..600 {
         match Store::open(config.clone()) {
             Err(store::OpenError::InUse(_)) => std::thread::sleep(Duration::from_millis(100)),
-            opened => return opened.unwrap(),
+            opened => {
+                let store = opened.unwrap();
+                wait_for_the_first_step(&store, config);
+                return store;
+            }
         }
     }
     panic!("{} stays in use", config.root.display());
+}
+
+/// Of log files that were closed before the uploader first looked, it cannot know what a restore needs. It keeps their
+/// objects whole until it has uploaded a later one, which a test may never write.
+fn wait_for_the_first_step(store: &Store, config: &Config) {
+    let is_writer = |tier: &Settings| matches!(tier.owner.role(), Role::Writer { .. });
+    if config.tier.as_ref().is_some_and(is_writer) {
+        let log_id = config.root.join("tieredStore.id");
+        wait_for(|| log_id.exists() || store.tier_figures().unwrap().failures > 0, store);
+    }
 }
 
 /// Waits until all closed log files are safe.
