@@ -16,7 +16,7 @@ use crate::backend::{Backend, Failed};
 /// How the name of a proxy ends that writes the messages of `liveness`. Those of older releases do not.
 pub(super) const MARK: &str = "@pulse";
 
-/// The group whose members are proxies.
+/// The group whose members are proxies. They also read records and the past in its name, without positions.
 pub(super) const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 
 /// Registers this proxy with a broker.

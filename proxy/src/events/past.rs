@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::bridge::Bridge;
 use super::guards::CHECKED;
 use super::history::{self, Line, Outcome};
+use super::members::GROUP;
 use super::parked::Parked;
 use super::problem::Problem;
 use super::ready::Ready;
@@ -33,8 +34,6 @@ const SCAN_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) const BATCH: i32 = 32;
 /// Pairs of a source and a type in one list.
 const TYPES_MAX: usize = 10_000;
-/// Who reads what was stored, without positions.
-pub(super) const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 
 /// A period.
 #[derive(Debug, Clone, Copy)]

@@ -19,6 +19,7 @@ use remoting::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::members::GROUP;
 use super::topics::{self, Queue};
 use super::truncation::first_replaced;
 use crate::backend::route::Route;
@@ -29,7 +30,6 @@ pub(super) const TOPIC: &str = "EVENTBRIDGE_RULES";
 const PROBE: &str = "EVENTBRIDGE_PROBE";
 /// An empty topic on all other brokers. It tells a new proxy that there are records while their broker is down.
 const MARKER: &str = "EVENTBRIDGE_RULES_ELSEWHERE";
-const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 /// The revision that a broker compares.
 const EXPECTED: &str = name::EXPECTED_KEY_OFFSET;
 /// Messages read at a time.

@@ -10,8 +10,9 @@ use protocol::record::Record;
 use remoting::clock;
 
 use super::bridge::Bridge;
+use super::members::GROUP;
 use super::parked::Parked;
-use super::past::{BATCH, GROUP};
+use super::past::BATCH;
 use super::positions;
 use super::problem::Problem;
 use super::stored::read_event;
