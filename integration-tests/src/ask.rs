@@ -1,7 +1,7 @@
 //! Requests that tests make again and again.
 
 use anyhow::{Context, Result};
-use protocol::body::SubscriptionGroupConfig;
+use protocol::body::{ConsumerData, HeartbeatData, SubscriptionData, SubscriptionGroupConfig};
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -99,4 +99,25 @@ pub fn status(wire: &mut Wire, key: &str) -> Result<u64> {
     let number =
         status["table"][key].as_str().with_context(|| format!("the status lacks {key}"))?;
     Ok(number.parse()?)
+}
+
+/// The heartbeat of a consumer that subscribes to all messages of one topic.
+pub fn heartbeat(client: &str, group: &str, topic: &str) -> Command<'static> {
+    let subscription = SubscriptionData {
+        topic: topic.to_owned(),
+        sub_string: "*".to_owned(),
+        ..Default::default()
+    };
+    let group = ConsumerData {
+        group_name: group.to_owned(),
+        subscription_data_set: vec![subscription],
+        ..Default::default()
+    };
+    let data = HeartbeatData {
+        client_id: client.to_owned(),
+        consumer_data_set: vec![group],
+        ..Default::default()
+    };
+    let code = RequestCode::Heartbeat.to_wire();
+    Command::request(code, &Empty {}).with_body(json::write(&data, Dialect::Standard))
 }

@@ -116,8 +116,13 @@ impl LargeCluster {
     }
 }
 
-fn fill(wire: &mut Wire, topics: usize, groups: usize) -> Result<()> {
-    let topic = |number: usize| format!("topic-{:07}", number % topics);
+pub fn topic_name(number: usize) -> String {
+    format!("topic-{number:07}")
+}
+
+/// Creates topics with one message each, and groups that lag in ten topics each.
+pub fn fill(wire: &mut Wire, topics: usize, groups: usize) -> Result<()> {
+    let topic = |number: usize| topic_name(number % topics);
     for batch in Vec::from_iter(0..topics).chunks(BATCH) {
         let config = |at: &usize| TopicConfig {
             topic_name: topic(*at),

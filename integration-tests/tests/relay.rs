@@ -14,9 +14,8 @@ use integration_tests::cluster::{self, PATIENCE, Process, wait_until};
 use integration_tests::stock;
 use integration_tests::wire::{Wire, success};
 use protocol::body::{
-    Connection, ConsumeStats, ConsumerConnection, ConsumerData, GetConsumerListByGroupResponseBody,
-    HeartbeatData, ProducerData, ResetOffsetBody, SubscriptionData, TopicRouteData,
-    TopicStatsTable,
+    Connection, ConsumeStats, ConsumerConnection, GetConsumerListByGroupResponseBody,
+    HeartbeatData, ProducerData, ResetOffsetBody, TopicRouteData, TopicStatsTable,
 };
 use protocol::frame::Command;
 use protocol::header::client::{
@@ -76,27 +75,6 @@ fn route(wire: &mut Wire, topic: &str) -> TopicRouteData {
     json::read(&wire.ask(&request).unwrap().1).unwrap()
 }
 
-fn heartbeat(client: &str, topic: &str) -> Command<'static> {
-    let subscription = SubscriptionData {
-        topic: topic.to_owned(),
-        sub_string: "*".to_owned(),
-        ..Default::default()
-    };
-    let group = ConsumerData {
-        group_name: "group".to_owned(),
-        subscription_data_set: vec![subscription],
-        ..Default::default()
-    };
-    let data = HeartbeatData {
-        client_id: client.to_owned(),
-        consumer_data_set: vec![group],
-        ..Default::default()
-    };
-    let code = RequestCode::Heartbeat.to_wire();
-    Command::request(code, &protocol::header::Empty {})
-        .with_body(json::write(&data, Dialect::Standard))
-}
-
 fn members(wire: &mut Wire) -> Vec<String> {
     let request = GetConsumerListByGroup { consumer_group: "group".to_owned() };
     let (_, body) = wire.ask(&request).unwrap();
@@ -153,13 +131,13 @@ fn brokers_know_each_client_and_tell_it_when_another_comes_or_goes() {
     let cluster = cluster();
     cluster.create_on_both("t");
     let mut first = Wire::connect(cluster.proxy).unwrap();
-    success(34, first.call(heartbeat("first", "t")).unwrap()).unwrap();
+    success(34, first.call(ask::heartbeat("first", "group", "t")).unwrap()).unwrap();
     let mut second = Wire::connect(cluster.proxy).unwrap();
-    success(34, second.call(heartbeat("second", "t")).unwrap()).unwrap();
+    success(34, second.call(ask::heartbeat("second", "group", "t")).unwrap()).unwrap();
     assert_eq!(members(&mut second), ["first", "second"]);
     told(&mut first);
     // The heartbeat reaches both brokers, and discards the notices that they have sent so far.
-    success(34, first.call(heartbeat("first", "t")).unwrap()).unwrap();
+    success(34, first.call(ask::heartbeat("first", "group", "t")).unwrap()).unwrap();
     drop(second);
     told(&mut first);
     wait_until("only the first client is a member", || members(&mut first) == ["first"]);
@@ -189,7 +167,7 @@ fn the_proxy_lists_the_members_of_all_brokers() {
     let _clients =
         [(0, "at a"), (0, "at both"), (1, "at both"), (1, "at b")].map(|(broker, id)| {
             let mut client = Wire::connect(cluster.brokers[broker]).unwrap();
-            success(34, client.call(heartbeat(id, "t")).unwrap()).unwrap();
+            success(34, client.call(ask::heartbeat(id, "group", "t")).unwrap()).unwrap();
             client
         });
     let listed: Vec<_> = connections(cluster.proxy).into_iter().map(|it| it.client_id).collect();
