@@ -1,10 +1,10 @@
 //! Reads messages from a queue. Cached data is returned without copying, and a read blocks on the disk only if the caller
 //! allows it.
 
+mod fetch;
 pub(crate) mod types;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
@@ -13,35 +13,14 @@ use smallvec::SmallVec;
 use tracing::error;
 
 use crate::log::repairs::is_intact;
-use crate::log::segment::{Segment, mapped};
+use crate::log::segment::Segment;
 use crate::queue::{Queue, QueueRef, Unit, units};
+use crate::read::fetch::{Run, add_run};
 use crate::read::types::{Access, Entry, Filter, Limits, Read, ReadError, Status};
 use crate::shared::{Core, Store};
 
 /// The number of queue entries that are read at a time.
 const STEP: usize = 128;
-/// Non-adjacent records up to this size are copied into one buffer. A slice for each would cost more than the copy, because
-/// all cores contend for the reference count of the mapping.
-const GATHER_BYTES_MAX: usize = 2048;
-/// The CPU cannot predict where the next record of a queue is, so records are prefetched this far ahead.
-const PREFETCH_RUNS: usize = 4;
-/// This many bytes at the end of the log are assumed to be cached, so up-to-date consumers skip the residency check.
-const SURELY_CACHED_BYTES: u64 = 1 << 20;
-
-/// A range of the log that is returned as one slice.
-#[derive(Clone, Copy, Debug)]
-struct Run {
-    position: u64,
-    bytes: usize,
-    messages: usize,
-}
-
-impl Run {
-    /// The bytes of this log range, if the range lies within the log file that starts at `base`.
-    fn within<'f>(&self, file: &'f [u8], base: u64) -> Option<&'f [u8]> {
-        file.get(self.position.checked_sub(base)? as usize..)?.get(..self.bytes)
-    }
-}
 
 impl Store {
     pub fn read(
@@ -387,84 +366,6 @@ impl Core {
         waits
     }
 
-    /// The position from which the log is read through the memory mapping. Under memory pressure the kernel also evicts
-    /// recent pages, and page faults would then block the worker thread.
-    fn mapped_from(&self, runs: &[Run]) -> io::Result<u64> {
-        let hot_from = self.hot_from();
-        let doubtful = hot_from..self.durable.position().saturating_sub(SURELY_CACHED_BYTES);
-        // Check only the last log range: consumers read forward, so that range is the least likely to be cached.
-        if let Some(run) = runs.iter().rfind(|run| doubtful.contains(&run.position))
-            && let Some(segment) = self.segments.find(run.position)
-            && let Some(byte) = segment.mapped()?.get((run.position - segment.base) as usize)
-            && !mapped::is_resident(byte)
-        {
-            return Ok(doubtful.end);
-        }
-        Ok(hot_from)
-    }
-
-    /// Reads the log ranges into `slices`: recent ones through the memory mapping, older ones with system calls.
-    fn fetch(
-        &self,
-        runs: &[Run],
-        access: Access,
-        slices: &mut SmallVec<[Bytes; 2]>,
-    ) -> Result<(), ReadError> {
-        let mut segment: Option<Arc<Segment>> = None;
-        let mut mapped: Option<(u64, Bytes)> = None;
-        let mut gathered = Vec::new();
-        let is_small = |run: &&Run| run.bytes <= GATHER_BYTES_MAX;
-        let (hot_from, appended) = (self.mapped_from(runs)?, self.durable.appended());
-        for (index, run) in runs.iter().enumerate() {
-            let end = run.position.saturating_add(run.bytes as u64);
-            if segment.as_ref().is_none_or(|s| run.position < s.base || end > s.end()) {
-                segment = self.segments.find(run.position);
-            }
-            let Some(segment) = segment.as_ref().filter(|s| end <= s.end() && end <= appended)
-            else {
-                return Err(damaged("a queue entry points beyond the end of the log"));
-            };
-            if run.position >= hot_from {
-                let from = (run.position - segment.base) as usize;
-                let map = match &mut mapped {
-                    Some((base, map)) if *base == segment.base => map,
-                    other => &other.insert((segment.base, segment.mapped()?)).1,
-                };
-                if runs.len() > 1 && is_small(&run) {
-                    if gathered.is_empty() {
-                        let small = runs[index..].iter().filter(is_small);
-                        gathered.reserve(small.map(|run| run.bytes).sum());
-                    }
-                    let ahead = runs.get(index + PREFETCH_RUNS).filter(is_small);
-                    mapped::prefetch(
-                        ahead.and_then(|it| it.within(map, segment.base)).unwrap_or_default(),
-                    );
-                    gathered.extend_from_slice(&map[from..from + run.bytes]);
-                } else {
-                    push_gathered(&mut gathered, slices);
-                    let slice = map.slice(from..from + run.bytes);
-                    mapped::touch_pages(&slice);
-                    slices.push(slice);
-                }
-                continue;
-            }
-            push_gathered(&mut gathered, slices);
-            let mut buffer = vec![0; run.bytes];
-            if access == Access::Blocking {
-                segment.read(run.position, &mut buffer)?;
-            } else if !segment.read_cached(run.position, &mut buffer)? {
-                return Err(ReadError::Cold);
-            }
-            check_records(&buffer, run)?;
-            slices.push(buffer.into());
-        }
-        push_gathered(&mut gathered, slices);
-        if hot_from != u64::MAX && mapped::has_failed() {
-            return Err(ReadError::Io(io::Error::other("the disk failed to read the log")));
-        }
-        Ok(())
-    }
-
     pub(crate) fn message_at(
         &self,
         position: u64,
@@ -617,46 +518,4 @@ fn cold(read: Read, offset: i64) -> Read {
         bytes: 0,
         ..read
     }
-}
-
-fn push_gathered(gathered: &mut Vec<u8>, slices: &mut SmallVec<[Bytes; 2]>) {
-    if !gathered.is_empty() {
-        slices.push(std::mem::take(gathered).into());
-    }
-}
-
-fn add_run(runs: &mut SmallVec<[Run; 4]>, unit: &Unit) {
-    if let Some(last) = runs.last_mut()
-        && last.position.checked_add(last.bytes as u64) == Some(unit.position)
-    {
-        last.bytes += unit.size as usize;
-        last.messages += 1;
-        return;
-    }
-    runs.push(Run { position: unit.position, bytes: unit.size as usize, messages: 1 });
-}
-
-/// Verifies that bytes read from the disk are the records that the queue points to.
-fn check_records(mut bytes: &[u8], run: &Run) -> Result<(), ReadError> {
-    let mut position = run.position;
-    for _ in 0..run.messages {
-        let size = record::peek(bytes)
-            .map_err(|_| damaged("a queue entry does not point to a message"))?;
-        if bytes[at::PHYSICAL_OFFSET..][..8] != position.to_be_bytes() {
-            return Err(damaged(
-                "a queue entry points to a message whose header contains a different log position",
-            ));
-        }
-        bytes = &bytes[size..];
-        position += size as u64;
-    }
-    if bytes.is_empty() {
-        Ok(())
-    } else {
-        Err(damaged("a queue entry and the log disagree on the size of a message"))
-    }
-}
-
-fn damaged(what: &'static str) -> ReadError {
-    ReadError::Io(io::Error::new(io::ErrorKind::InvalidData, what))
 }

@@ -6,13 +6,14 @@ pub(crate) mod mapped;
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use bytes::Bytes;
-use machine::file::{evict, read_cached, reserve};
+use machine::file::{evict, read_ahead, read_cached, reserve};
 use parking_lot::{Mutex, RwLock};
 use protocol::record::{MAGIC_V1, MAGIC_V2, at, blank};
 
@@ -23,6 +24,8 @@ pub(crate) struct Segment {
     pub(crate) path: PathBuf,
     pub(crate) file: File,
     map: Mutex<Option<Bytes>>,
+    /// Whether old records were read through the mapping since the last call of `unmap_if_unused`.
+    is_map_used: AtomicBool,
     /// Store timestamp of the first record in the log file, once known.
     first_time: AtomicI64,
 }
@@ -60,7 +63,8 @@ impl Segment {
 
     fn new(base: u64, bytes: u64, path: PathBuf, file: File) -> Segment {
         let first_time = AtomicI64::new(UNKNOWN);
-        Segment { base, bytes, path, file, map: Mutex::new(None), first_time }
+        let (map, is_map_used) = (Mutex::new(None), AtomicBool::new(false));
+        Segment { base, bytes, path, file, map, is_map_used, first_time }
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -78,6 +82,13 @@ impl Segment {
         Ok(map.insert(made).clone())
     }
 
+    /// Like `mapped`, for a file that is no longer recent. Returns `None` if too many files are mapped.
+    pub(crate) fn mapped_for_old_reads(&self) -> Option<Bytes> {
+        self.is_map_used.store(true, Ordering::Relaxed);
+        let existing = self.map.lock().clone();
+        existing.or_else(|| mapped::has_spare_slots().then(|| self.mapped().ok())?)
+    }
+
     /// Maps the whole file for a sequential scan by a thread that may block. Fails if a page was unreadable.
     pub(crate) fn with_whole<T>(&self, read: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
         let (map, failures) =
@@ -92,9 +103,18 @@ impl Segment {
         Ok(outcome)
     }
 
-    /// Drops the cached mapping. The file is unmapped when the last reader drops its slice.
-    pub(crate) fn unmap(&self) {
-        self.map.lock().take();
+    /// Drops the cached mapping, unless old records were read through it since the last call. The file is unmapped when the
+    /// last reader drops its slice.
+    pub(crate) fn unmap_if_unused(&self) {
+        if !self.is_map_used.swap(false, Ordering::Relaxed) {
+            // Unmapping takes milliseconds, so it happens after the lock is released.
+            let _map = self.map.lock().take();
+        }
+    }
+
+    /// Starts reading this range of the log into the page cache.
+    pub(crate) fn read_ahead(&self, range: Range<u64>) {
+        read_ahead(&self.file, range.start - self.base..range.end - self.base);
     }
 
     pub(crate) fn read(&self, position: u64, buffer: &mut [u8]) -> io::Result<()> {

@@ -13,6 +13,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// The shorter maintenance interval while the key buffer is full. At full load, one second fills several key files.
 const KEYS_TICK: Duration = Duration::from_millis(20);
 const CLEANING_PERIOD_MS: u64 = 10_000;
+const UNMAPPING_PERIOD_MS: u64 = 2_000;
 
 impl Core {
     /// The maintenance thread.
@@ -20,6 +21,7 @@ impl Core {
         let mut can_map = true;
         let mut last_checkpoint_ms = self.config.clock.now_ms();
         let mut last_cleaning_ms = last_checkpoint_ms;
+        let mut last_unmapping_ms = last_checkpoint_ms;
         let mut pause = TICK;
         while self.sleep.wait(pause) {
             pause = if self.keys.buffer.lock().len() >= self.config.key_items_max {
@@ -42,6 +44,9 @@ impl Core {
                     warn!(%error, "cannot write a checkpoint; a restart will take longer");
                     pause = TICK;
                 }
+            }
+            if now_ms.abs_diff(last_unmapping_ms) >= UNMAPPING_PERIOD_MS {
+                last_unmapping_ms = now_ms;
                 self.unmap_cold();
             }
             if now_ms.abs_diff(last_cleaning_ms) >= CLEANING_PERIOD_MS {
@@ -62,11 +67,11 @@ impl Core {
             || (something && since >= self.config.checkpoint_interval)
     }
 
-    /// Unmaps log files that are no longer recent. Their mappings would only inflate the size of the process.
+    /// Unmaps log files that are neither recent nor being read. Their mappings would only inflate the size of the process.
     fn unmap_cold(&self) {
         let hot_from = self.hot_from();
         for segment in self.segments.all().iter().filter(|segment| segment.end() <= hot_from) {
-            segment.unmap();
+            segment.unmap_if_unused();
         }
     }
 }

@@ -17,6 +17,14 @@ pub fn evict(file: &File, range: Range<u64>) {
     }
 }
 
+/// Starts reading a range of the file into the page cache, without waiting for the disk.
+pub fn read_ahead(file: &File, range: Range<u64>) {
+    if let Some(length) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
+        // Ignore errors: the read that follows reports them.
+        let _ = rustix::fs::fadvise(file, range.start, Some(length), Advice::WillNeed);
+    }
+}
+
 /// Fills `buffer` from the page cache. Returns false instead of waiting for the disk.
 pub fn read_cached(file: &File, at: u64, buffer: &mut [u8]) -> io::Result<bool> {
     let mut done = 0;

@@ -10,6 +10,9 @@ use rustix::fs::StatFs;
 /// Does nothing, because macOS has no `posix_fadvise`. The kernel evicts the pages when it needs the memory.
 pub fn evict(_file: &File, _range: Range<u64>) {}
 
+/// Does nothing, because macOS has no `posix_fadvise`.
+pub fn read_ahead(_file: &File, _range: Range<u64>) {}
+
 /// Always returns false, because macOS has no non-blocking file read. The caller then reads on a thread that may block.
 pub fn read_cached(_file: &File, _at: u64, _buffer: &mut [u8]) -> io::Result<bool> {
     Ok(false)

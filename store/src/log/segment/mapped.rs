@@ -6,22 +6,27 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use memmap2::{Advice, Mmap, MmapOptions};
+use smallvec::{SmallVec, smallvec};
 
 /// The smallest possible page size. The actual size is cached, because a signal handler cannot query it.
 const PAGE: usize = 4096;
 static PAGE_BYTES: AtomicUsize = AtomicUsize::new(PAGE);
-/// The maximum number of mapped log files. Only recent files are mapped, and each is usually 1 GiB.
+/// The maximum number of mapped log files. Each is usually 1 GiB.
 const MAPS_MAX: usize = 1024;
+/// Old files are mapped only while there are fewer mappings than this, so that recent files always find a slot.
+const MAPS_FOR_OLD_FILES_MAX: usize = 128;
 
 /// The start and end address of each mapping. A free slot holds zeros.
 static MAPS: [[AtomicUsize; 2]; MAPS_MAX] =
     [const { [const { AtomicUsize::new(0) }; 2] }; MAPS_MAX];
 
+static MAP_COUNT: AtomicUsize = AtomicUsize::new(0);
 static FAILURES: AtomicUsize = AtomicUsize::new(0);
 
 /// The number of mapped pages that the disk could not read and that were replaced by zeros.
@@ -64,6 +69,26 @@ pub(crate) fn is_resident(byte: &u8) -> bool {
     failed != 0 || state & 1 == 1
 }
 
+/// Whether all pages of these ranges of a mapping are in memory. Returns false if the kernel cannot tell.
+pub(crate) fn are_resident(map: &[u8], ranges: impl Iterator<Item = Range<usize>> + Clone) -> bool {
+    let page = rustix::param::page_size();
+    let first = ranges.clone().map(|range| range.start).min().unwrap_or(0) / page;
+    let end = ranges.clone().map(|range| range.end).max().unwrap_or(0);
+    let Some(span) = map.get(first * page..end) else { return false };
+    let mut states: SmallVec<[u8; 256]> = smallvec![0; span.len().div_ceil(page)];
+    let (address, out) = (span.as_ptr().cast_mut().cast(), states.as_mut_ptr().cast());
+    // SAFETY: the span is borrowed, and `mincore` writes one byte for each of its pages. It fails if the span does not start
+    // at a page boundary.
+    let failed = unsafe { libc::mincore(address, span.len(), out) };
+    let mut pages = ranges.flat_map(|range| range.start / page..range.end.div_ceil(page));
+    failed == 0 && pages.all(|at| states[at - first] & 1 == 1)
+}
+
+/// Whether another old log file may be mapped.
+pub(crate) fn has_spare_slots() -> bool {
+    MAP_COUNT.load(Ordering::Relaxed) < MAPS_FOR_OLD_FILES_MAX
+}
+
 /// Maps a whole log file read-only. The file is unmapped when the last slice is dropped.
 pub(crate) fn map(file: &File, advice: Advice) -> io::Result<Bytes> {
     static HANDLED: Once = Once::new();
@@ -90,6 +115,7 @@ impl RegisteredMap {
         };
         let slot = MAPS.iter().position(free).ok_or(io::ErrorKind::OutOfMemory)?;
         MAPS[slot][1].store(start + map.len(), Ordering::Release);
+        MAP_COUNT.fetch_add(1, Ordering::Relaxed);
         Ok(RegisteredMap { map, slot })
     }
 }
@@ -105,6 +131,7 @@ impl Drop for RegisteredMap {
         let [first, end] = &MAPS[self.slot];
         end.store(0, Ordering::Release);
         first.store(0, Ordering::Release);
+        MAP_COUNT.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
