@@ -6,6 +6,7 @@ mod compare;
 mod disk;
 mod e2e;
 mod figures;
+mod floor;
 mod grpc;
 mod loopback;
 mod poll;

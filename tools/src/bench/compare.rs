@@ -15,13 +15,14 @@ use serde::Serialize;
 
 use super::figures::Figures;
 use super::target::{Header, Target};
-use super::{disk, e2e, process, pull, send, timers};
+use super::{disk, e2e, floor, process, pull, send, timers};
 use rows::{ROWS, Row, Work};
 use servers::{Ground, Kind, Process, Server, Setting};
 use table::Runs;
 
 mod clusters;
 pub(super) mod grpc;
+mod lagging;
 mod rows;
 mod servers;
 mod states;
@@ -183,7 +184,8 @@ fn print(args: &Args, effort: Effort, measured: &Measured) -> Result<()> {
         out,
         "\nFerroMQ {} and RocketMQ {}; {cores} cores shared with the load generator, Linux {}; \
          1 KiB messages; medians of {} runs of {} s, alternating between servers, after {} s of JVM warm-up.\n\
-         Each cell: first server / second = ratio. \"others\": cores used by anything else.\n",
+         Each cell: first server / second = ratio. \"floor\": the CPU time of a bare loop with the same system calls, and the first server's ratio to it. \
+         \"others\": cores used by anything else.\n",
         env!("CARGO_PKG_VERSION"),
         servers::STOCK,
         kernel.trim(),
@@ -224,7 +226,7 @@ impl Comparison {
             let rows = ROWS.iter().filter(|row| !quick || row.quick).collect();
             let mut states = vec![State::Disk, State::Start, State::Idle];
             if !quick {
-                states.push(State::Memory);
+                states.extend([State::Memory, State::Lagging, State::LaggingDisk]);
             }
             if *restart {
                 states.extend([State::RestartLog, State::RestartTopics]);
@@ -260,22 +262,40 @@ impl Comparison {
             self.thaw_nameserver(kind)?;
             let server = self.ground.start(kind, setting)?;
             let start_ms = server.started_in.as_secs_f64() * 1000.0;
-            let warmup = match kind {
-                Kind::Ferromq | Kind::Before => self.effort.warmup.min(NATIVE_WARMUP_MAX),
-                Kind::Stock | Kind::StockPwrite => self.effort.warmup,
-            };
+            let warmup = self.warmup(kind);
             say(&format!("{}: {} is up, warming up for {warmup} s", row.name, kind.name()));
             self.prepare(row, &server)?;
             self.work(row, &server, 0.0, warmup)?;
             servers.push(server);
             let (workload, server) = (row.name.to_owned(), kind.name());
-            all.push(Runs { workload, server, start_ms, others_cores: 0.0, runs: vec![] });
+            all.push(Runs { workload, server, start_ms, ..Runs::default() });
         }
         self.pairs(row, &servers, &mut all)?;
+        servers.iter().try_for_each(|server| server.process.freeze())?;
+        let floor_us = self.floor(row)?;
+        all.iter_mut().for_each(|runs| runs.floor_us = floor_us);
         let kinds: Vec<Kind> = servers.iter().map(|server| server.kind).collect();
         drop(servers);
         kinds.into_iter().try_for_each(|kind| self.ground.clear(kind))?;
         Ok(all)
+    }
+
+    /// The duration of a server's warm-up, in seconds.
+    fn warmup(&self, kind: Kind) -> f64 {
+        match kind {
+            Kind::Ferromq | Kind::Before => self.effort.warmup.min(NATIVE_WARMUP_MAX),
+            Kind::Stock | Kind::StockPwrite => self.effort.warmup,
+        }
+    }
+
+    /// The median CPU time for a message in the bare loop that corresponds to a row.
+    fn floor(&self, row: &Row) -> Result<Option<f64>> {
+        let Some(load) = row.floor() else { return Ok(None) };
+        let Effort { pairs, seconds, messages_max, .. } = self.effort;
+        disk::write_back(&self.ground.dir)?;
+        let costs =
+            (0..pairs).map(|_| floor::measure(load, &self.ground.dir, seconds, messages_max));
+        Ok(Some(table::median(costs.collect::<Result<Vec<f64>>>()?)))
     }
 
     /// Runs the load on each server in turn. A round that others disturbed is run again, as many
@@ -345,22 +365,9 @@ impl Comparison {
     }
 
     fn prepare(&self, row: &Row, server: &Server) -> Result<()> {
-        if matches!(row.work, Work::Pull) {
-            self.fill(row.header, server, self.effort.backlog)?;
+        if matches!(row.work, Work::Pull { .. }) {
+            fill(server, rows::load("bench", 8, 64), self.effort.backlog)?;
         }
-        Ok(())
-    }
-
-    /// Sends so many messages, as fast as it goes.
-    fn fill(&self, header: Header, server: &Server, count: u64) -> Result<()> {
-        let mut load = rows::load("bench", 8, 64);
-        (load.duration, load.count) = (300.0, Some(count));
-        let sent = send::run(&send::Args { target: target(server, header), load })?;
-        ensure!(
-            sent.messages >= count,
-            "the server accepted only {} of {count} messages",
-            sent.messages
-        );
         Ok(())
     }
 
@@ -377,17 +384,10 @@ impl Comparison {
                 load.count = Some(self.effort.messages_max);
                 send::run(&send::Args { target, load })
             }
-            Work::Pull => pull::run(&pull::Args {
-                target,
-                connections: 4,
-                depth: 2,
-                batch: 32,
-                topic: "bench".to_owned(),
-                queues: 8,
-                passes: None,
-                warmup,
-                duration,
-            }),
+            Work::Pull { batch } => {
+                let (batch, load) = (i32::try_from(batch)?, rows::pulls(target, "bench"));
+                pull::run(&pull::Args { batch, warmup, duration, passes: None, ..load })
+            }
             Work::EndToEnd => end_to_end(target, 500, 0, warmup, duration),
             Work::Late => end_to_end(target, 5000, 2000, warmup, duration),
             Work::Delayed => {
@@ -419,7 +419,8 @@ impl Comparison {
         for &kind in self.args.servers.iter().filter(|kind| **kind != Kind::StockPwrite) {
             self.thaw_nameserver(kind)?;
             let mut measured = Vec::new();
-            let rounds = if state == rows::State::Start { self.effort.pairs } else { 1 };
+            let is_repeated = matches!(state, rows::State::Start | rows::State::Lagging);
+            let rounds = if is_repeated { self.effort.pairs } else { 1 };
             for _ in 0..rounds {
                 self.ground.clear(kind)?;
                 let outcome = self.measure(state, kind);
@@ -442,6 +443,18 @@ impl Comparison {
         }
         Ok(all)
     }
+}
+
+/// Sends this number of messages as fast as possible.
+fn fill(server: &Server, load: send::Load, count: u64) -> Result<()> {
+    let load = send::Load { duration: 300.0, count: Some(count), ..load };
+    let sent = send::run(&send::Args { target: target(server, Header::Binary), load })?;
+    ensure!(
+        sent.messages >= count,
+        "the server accepted only {} of {count} messages",
+        sent.messages
+    );
+    Ok(())
 }
 
 fn end_to_end(

@@ -220,8 +220,7 @@ impl Comparison {
                 workload: row.name.to_owned(),
                 server: shape.name(),
                 start_ms: cluster.started_in.as_secs_f64() * 1000.0,
-                others_cores: 0.0,
-                runs: Vec::new(),
+                ..Runs::default()
             });
             clusters.push(cluster);
         }

@@ -1,8 +1,12 @@
 //! The workloads that are compared, in the order in which they run.
 
+use std::time::Duration;
+
 use super::servers::{Flush, Kind};
+use crate::bench::floor::{self, Exchange};
+use crate::bench::pull;
 use crate::bench::send::Load;
-use crate::bench::target::Header;
+use crate::bench::target::{Header, Target};
 
 /// A load that is run in pairs.
 #[derive(Debug, Clone, Copy)]
@@ -24,7 +28,10 @@ pub(super) enum Work {
         depth: usize,
         topics: usize,
     },
-    Pull,
+    /// Pulls of this number of messages.
+    Pull {
+        batch: usize,
+    },
     EndToEnd,
     /// Messages that are to be delivered 1 to 60 s later.
     Delayed,
@@ -45,6 +52,10 @@ pub(crate) enum State {
     Idle,
     /// Memory use after many messages have been sent
     Memory,
+    /// One pass over a backlog that is 3 GB behind and in the page cache, and over a fresh one
+    Lagging,
+    /// One pass over one topic among 100 from the disk, and the latency of sends beside it
+    LaggingDisk,
     /// Restart time after kill -9, with a large commit log
     RestartLog,
     /// Restart time after kill -9, with many topics
@@ -66,7 +77,8 @@ pub(super) const ROWS: &[Row] = &[
     Row { name: "one",            work: send(1, 1), header: Binary, flush: Async, quick: true, users: false },
     Row { name: "one-json",       work: send(1, 1), header: Json, flush: Async, quick: false, users: false },
     Row { name: "topics-1000",    work: Work::Send { connections: 8, depth: 64, topics: 1000 }, header: Binary, flush: Async, quick: false, users: false },
-    Row { name: "pull",           work: Work::Pull, header: Binary, flush: Async, quick: true, users: false },
+    Row { name: "pull",           work: Work::Pull { batch: 32 }, header: Binary, flush: Async, quick: true, users: false },
+    Row { name: "pull-256",       work: Work::Pull { batch: 256 }, header: Binary, flush: Async, quick: false, users: false },
     Row { name: "e2e",            work: Work::EndToEnd, header: Binary, flush: Async, quick: true, users: false },
     Row { name: "sync",           work: send(8, 64), header: Binary, flush: Sync, quick: true, users: false },
     Row { name: "sync-json",      work: send(8, 64), header: Json, flush: Sync, quick: false, users: false },
@@ -83,6 +95,19 @@ impl Row {
     pub(super) fn concerns(&self, kind: Kind) -> bool {
         kind != Kind::StockPwrite || self.flush == Sync
     }
+
+    /// The bare loop that corresponds to this row. The delivery of delayed messages has none.
+    pub(super) fn floor(&self) -> Option<floor::Load> {
+        let send = Exchange::Send { sync: self.flush == Sync };
+        let (connections, depth, exchange, pause) = match self.work {
+            Work::Send { connections, depth, .. } => (connections, depth, send, Duration::ZERO),
+            Work::Delayed => (8, 64, send, Duration::ZERO),
+            Work::Pull { batch } => (4, 2, Exchange::Pull { batch }, Duration::ZERO),
+            Work::EndToEnd => (1, 1, Exchange::Relay, Duration::from_millis(2)),
+            Work::Deliver | Work::Late => return None,
+        };
+        Some(floor::Load { connections, depth, exchange, pause })
+    }
 }
 
 /// A load of messages of 1 KiB to one topic.
@@ -94,5 +119,20 @@ pub(super) fn load(topic: &str, connections: usize, depth: usize) -> Load {
         warmup: 0.0,
         duration: 0.0,
         ..Load::default()
+    }
+}
+
+/// One pass over the eight queues of a topic, with pulls of 32 messages.
+pub(super) fn pulls(target: Target, topic: &str) -> pull::Args {
+    pull::Args {
+        target,
+        connections: 4,
+        depth: 2,
+        batch: 32,
+        topic: topic.to_owned(),
+        queues: 8,
+        passes: Some(1),
+        warmup: 0.0,
+        duration: 300.0,
     }
 }

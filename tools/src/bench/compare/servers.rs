@@ -202,6 +202,10 @@ impl Ground {
         }
     }
 
+    pub(super) fn commit_log(&self, kind: Kind) -> PathBuf {
+        self.dir.join(kind.folder()).join("store/commitlog")
+    }
+
     /// One file for both servers, so that they promise the same durability.
     fn broker_conf(&self, kind: Kind, flush: Flush, dir: &Path) -> String {
         let (port, namesrv) = (self.port + kind.port(), self.port + kind.nameserver_port());
@@ -210,7 +214,7 @@ impl Ground {
             Flush::Sync => "SYNC_FLUSH",
         };
         let store = dir.join("store");
-        let (store, log) = (store.display(), store.join("commitlog"));
+        let (store, log) = (store.display(), self.commit_log(kind));
         let mut conf = format!(
             "brokerClusterName=DefaultCluster\nbrokerName={}\nbrokerId=0\nbrokerIP1=127.0.0.1\n\
              listenPort={port}\nnamesrvAddr=127.0.0.1:{namesrv}\nautoCreateTopicEnable=true\n\

@@ -9,7 +9,7 @@ use remoting::clock;
 
 use super::rows::{self, State};
 use super::servers::{Flush, Kind, Setting};
-use super::{Comparison, target};
+use super::{Comparison, fill, target};
 use crate::bench::target::Header;
 use crate::bench::{disk, process, send};
 
@@ -31,11 +31,13 @@ impl Comparison {
             }
             State::Idle => self.idle(kind, setting),
             State::Memory => self.memory(kind, setting),
+            State::Lagging => self.lagging(kind, setting),
+            State::LaggingDisk => self.lagging_on_disk(kind, setting),
             State::RestartLog => {
                 let server = self.ground.start(kind, setting)?;
                 let gigabytes = self.args.restart_gb;
                 let count = gigabytes * 1e9 / disk::RECORD_BYTES as f64;
-                self.fill(Header::Binary, &server, count as u64)?;
+                fill(&server, rows::load("bench", 8, 64), count as u64)?;
                 drop(server);
                 let what = format!("start after kill -9, {gigabytes} GB of log, ms");
                 self.restart(kind, setting, what)
@@ -73,7 +75,7 @@ impl Comparison {
             }
             anyhow::Ok(peak)
         });
-        self.fill(Header::Binary, &server, count)?;
+        fill(&server, rows::load("bench", 8, 64), count)?;
         drop(sending);
         let peak = sampler
             .join()

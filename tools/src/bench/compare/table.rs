@@ -7,13 +7,15 @@ use serde::Serialize;
 use crate::bench::figures::Figures;
 
 /// One workload, one server, all its runs.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Runs {
     pub(super) workload: String,
     pub(super) server: &'static str,
     pub(super) start_ms: f64,
     /// Cores that neither server nor generator used: what disturbed the runs, at worst.
     pub(super) others_cores: f64,
+    /// The CPU time for a message in a bare loop with the same system calls, in microseconds.
+    pub(super) floor_us: Option<f64>,
     pub(super) runs: Vec<Figures>,
 }
 
@@ -60,7 +62,7 @@ pub(super) fn workloads(all: &[Runs]) -> String {
         let _ = write!(text, " {name} |");
     }
     text.push_str(
-        " start ms | errors | others, cores |\n|---|---|---|---|---|---|---|---|---|---|\n",
+        " floor CPU s per million | start ms | errors | others, cores |\n|---|---|---|---|---|---|---|---|---|---|---|\n",
     );
     for group in all.chunk_by(|a, b| a.workload == b.workload) {
         let Some((subject, rivals)) = group.split_first() else { continue };
@@ -86,7 +88,8 @@ fn row(subject: &Runs, rival: Option<&Runs>) -> String {
         }
         let _ = writeln!(
             text,
-            " {:.0} | {} | {:.2} |",
+            " {} | {:.0} | {} | {:.2} |",
+            floor(subject),
             subject.start_ms,
             errors(subject),
             subject.others_cores
@@ -102,7 +105,8 @@ fn row(subject: &Runs, rival: Option<&Runs>) -> String {
     }
     let _ = writeln!(
         text,
-        " {:.0} / {:.0} = {} | {} / {} | {:.2} |",
+        " {} | {:.0} / {:.0} = {} | {} / {} | {:.2} |",
+        floor(subject),
         subject.start_ms,
         rival.start_ms,
         ratio(subject.start_ms / rival.start_ms),
@@ -111,6 +115,13 @@ fn row(subject: &Runs, rival: Option<&Runs>) -> String {
         subject.others_cores.max(rival.others_cores)
     );
     text
+}
+
+/// The floor of a row, and the ratio of the server's CPU time to it.
+fn floor(runs: &Runs) -> String {
+    let Some(floor) = runs.floor_us else { return "–".to_owned() };
+    let cost = median(runs.runs.iter().filter_map(|run| Some(run.server?.us_per_message)));
+    format!("{}: **{}**", short(floor), ratio(cost / floor))
 }
 
 /// The other figures: a row for each, a column for each server, and the ratios of each to the last.

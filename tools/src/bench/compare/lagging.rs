@@ -1,0 +1,115 @@
+//! Consumers that start far behind. Each backlog is read only once, because a second pass would find its pages mapped.
+
+use std::fs::{self, File};
+use std::thread;
+
+use anyhow::{Result, anyhow, ensure};
+
+use super::rows::{load, pulls};
+use super::servers::{Kind, Server, Setting};
+use super::{Comparison, fill, target};
+use crate::bench::figures::Figures;
+use crate::bench::target::Header;
+use crate::bench::{disk, pull, send};
+
+/// The log grows by this much between a backlog and its first pull.
+const DISTANCE_BYTES: u64 = 3_000_000_000;
+/// The distance is filled with large messages, which take less time to send.
+const FILLER_BYTES: usize = 64 * 1024;
+const TOPICS: usize = 100;
+const TOPIC_STEP: usize = 10;
+/// The rate of the sends whose latency is measured beside the reads from the disk.
+const SENDS_PER_SECOND: u64 = 5_000;
+
+impl Comparison {
+    pub(super) fn lagging(&self, kind: Kind, setting: Setting) -> Result<Vec<(String, f64)>> {
+        let server = self.ground.start(kind, setting)?;
+        fill(&server, load("old", 8, 64), self.effort.backlog)?;
+        fill_distance(&server)?;
+        self.warm_up(&server)?;
+        fill(&server, load("fresh", 8, 64), self.effort.backlog)?;
+        disk::write_back(&self.ground.dir)?;
+        let (fresh, old) = (read_once(&server, "fresh")?, read_once(&server, "old")?);
+        Ok(vec![
+            ("fresh backlog, messages/s".to_owned(), fresh.per_second),
+            ("fresh backlog, server CPU µs a message".to_owned(), cpu(&fresh)),
+            ("backlog 3 GB behind, messages/s".to_owned(), old.per_second),
+            ("backlog 3 GB behind, server CPU µs a message".to_owned(), cpu(&old)),
+            ("backlog 3 GB behind, CPU relative to fresh".to_owned(), cpu(&old) / cpu(&fresh)),
+        ])
+    }
+
+    pub(super) fn lagging_on_disk(
+        &self,
+        kind: Kind,
+        setting: Setting,
+    ) -> Result<Vec<(String, f64)>> {
+        let server = self.ground.start(kind, setting)?;
+        let many = send::Load { topics: TOPICS, ..load("old", 8, 64) };
+        fill(&server, many, 3 * self.effort.backlog)?;
+        fill_distance(&server)?;
+        disk::write_back(&self.ground.dir)?;
+        // The kernel evicts no page that a process has mapped, so the server is restarted.
+        drop(server);
+        let server = self.ground.start(kind, setting)?;
+        self.warm_up(&server)?;
+        let alone = paced_sends(&server, self.effort.seconds)?;
+        self.evict_log(kind)?;
+        let old = read_once(&server, "old-0")?;
+        self.evict_log(kind)?;
+        // One topic is read too quickly for a p99, so the reader continues with others that lie on different pages.
+        let mut others = (TOPIC_STEP..TOPICS).step_by(TOPIC_STEP);
+        let seconds = (old.seconds * others.len() as f64).min(self.effort.seconds);
+        let beside = thread::scope(|scope| {
+            let sending = scope.spawn(|| paced_sends(&server, seconds));
+            while let Some(number) = others.next().filter(|_| !sending.is_finished()) {
+                read_once(&server, &format!("old-{number}"))?;
+            }
+            sending.join().map_err(|_| anyhow!("the thread that sends messages panicked"))?
+        })?;
+        let (alone, beside) = (alone.latency.p99, beside.latency.p99);
+        Ok(vec![
+            ("one topic among 100 from disk, messages/s".to_owned(), old.per_second),
+            ("one topic among 100 from disk, server CPU µs a message".to_owned(), cpu(&old)),
+            ("p99 of sends alone, µs".to_owned(), alone),
+            ("p99 of sends beside the reads from disk, µs".to_owned(), beside),
+        ])
+    }
+
+    /// Sends and pulls on another topic, so that a JVM compiles both paths.
+    fn warm_up(&self, server: &Server) -> Result<()> {
+        fill(server, load("bench", 8, 64), self.effort.backlog / 5)?;
+        let (duration, once) =
+            (self.warmup(server.kind), pulls(target(server, Header::Binary), "bench"));
+        pull::run(&pull::Args { passes: None, duration, ..once }).map(drop)
+    }
+
+    fn evict_log(&self, kind: Kind) -> Result<()> {
+        disk::write_back(&self.ground.dir)?;
+        for entry in fs::read_dir(self.ground.commit_log(kind))? {
+            let file = File::open(entry?.path())?;
+            machine::file::evict(&file, 0..file.metadata()?.len());
+        }
+        Ok(())
+    }
+}
+
+fn fill_distance(server: &Server) -> Result<()> {
+    let filler = send::Load { size: FILLER_BYTES, ..load("filler", 2, 4) };
+    fill(server, filler, DISTANCE_BYTES / FILLER_BYTES as u64)
+}
+
+fn read_once(server: &Server, topic: &str) -> Result<Figures> {
+    let read = pull::run(&pulls(target(server, Header::Binary), topic))?;
+    ensure!(read.errors.is_empty(), "pulls of {topic} failed with these codes: {:?}", read.errors);
+    Ok(read)
+}
+
+fn paced_sends(server: &Server, duration: f64) -> Result<Figures> {
+    let load = send::Load { rate: Some(SENDS_PER_SECOND), duration, ..load("bench", 2, 64) };
+    send::run(&send::Args { target: target(server, Header::Binary), load })
+}
+
+fn cpu(figures: &Figures) -> f64 {
+    figures.server.map_or(0.0, |server| server.us_per_message)
+}
