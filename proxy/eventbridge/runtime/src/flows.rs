@@ -89,8 +89,7 @@ impl Bridge {
         record: Option<Value>,
         revision: Option<i64>,
     ) -> Result<bool, Refused> {
-        let replaced = self.configuration.replace(&key(FLOW, &[name]), record, revision).await;
-        replaced.map_err(|Problem { status, message }| Refused { status, message })
+        Ok(self.configuration.replace(&key(FLOW, &[name]), record, revision).await?)
     }
 
     /// Adds flows to manifests and to the OpenAPI document. Only the first call has an effect.
@@ -105,7 +104,6 @@ impl Bridge {
     pub(crate) async fn apply_flows(&self, manifest: &[u8], dry_run: bool) -> Result<(), Problem> {
         let api =
             self.flow_api().ok_or_else(|| Problem::bad("this proxy does not support flows"))?;
-        let applied = api.apply(manifest, dry_run).await;
-        applied.map_err(|Refused { status, message }| Problem { status, message })
+        Ok(api.apply(manifest, dry_run).await?)
     }
 }

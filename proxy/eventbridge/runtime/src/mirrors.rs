@@ -30,8 +30,7 @@ impl Bridge {
         record: Option<Value>,
         revision: Option<i64>,
     ) -> Result<bool, Refused> {
-        let replaced = self.configuration.replace(&key(MIRROR, &[name]), record, revision).await;
-        replaced.map_err(|Problem { status, message }| Refused { status, message })
+        Ok(self.configuration.replace(&key(MIRROR, &[name]), record, revision).await?)
     }
 
     pub fn has_connection(&self, name: &str) -> bool {
@@ -54,7 +53,6 @@ impl Bridge {
         }
         let api = self.mirror_api.get().and_then(Weak::upgrade);
         let api = api.ok_or_else(|| Problem::bad("this proxy does not support mirrors"))?;
-        let applied = api.apply(definitions, new_connections, dry_run).await;
-        applied.map_err(|Refused { status, message }| Problem { status, message })
+        Ok(api.apply(definitions, new_connections, dry_run).await?)
     }
 }

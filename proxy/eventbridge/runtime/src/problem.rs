@@ -2,6 +2,7 @@
 
 use eventbridge::rule::Invalid;
 use http::StatusCode;
+use remoting::http::Refused;
 
 use backend::Failed;
 
@@ -39,6 +40,18 @@ impl From<Problem> for api::Error {
 impl From<api::Error> for Problem {
     fn from(error: api::Error) -> Self {
         Self::new(error.status, error.message)
+    }
+}
+
+impl From<Problem> for Refused {
+    fn from(Problem { status, message }: Problem) -> Self {
+        Self { status, message }
+    }
+}
+
+impl From<Refused> for Problem {
+    fn from(Refused { status, message }: Refused) -> Self {
+        Self { status, message }
     }
 }
 

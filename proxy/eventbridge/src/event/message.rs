@@ -11,7 +11,7 @@ use super::{Event, EventError, TRACEPARENT, TRACESTATE, http, legacy, wrong};
 const PREFIX: &str = "CE_";
 const CONTENT_TYPE: &str = "CE_contenttype";
 /// The type of a message that nobody sent as an event.
-const PLAIN: &str = "rocketmq.message";
+pub const PLAIN: &str = "rocketmq.message";
 /// Beginnings of names that brokers, clients and this bridge use among themselves.
 const PRIVATE_PREFIXES: [&str; 3] = ["__", "_SYS_", "EB_"];
 /// More of them, which users may set: they are for the message as it was sent, and for none that follows from it.

@@ -3,6 +3,7 @@
 use backend::Entry;
 use bytes::Bytes;
 use eventbridge::event::Event;
+use eventbridge::event::message::PLAIN;
 use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,6 @@ const ENVELOPE: &str = "FLOW";
 const REST: &str = "EB_FLOW_REST";
 /// The prefix that hides the original properties of an outbox message from the broker.
 const INNER: u8 = b'.';
-/// The type of a message that was not sent as an event.
-const PLAIN_TYPE: &str = "rocketmq.message";
 const REASON_BYTES_MAX: usize = 2000;
 /// The room in the properties that a broker needs for its own additions.
 const PROPERTIES_RESERVE: usize = 512;
@@ -97,7 +96,7 @@ pub(crate) fn entry(properties: Vec<u8>, body: Bytes) -> Entry {
 pub(crate) fn message_of(event: &Event) -> Entry {
     let has_empty_data = event.data.as_ref().is_some_and(|data| data.is_empty());
     let is_unusual = |value: &str| value.is_empty() || value.contains(char::is_control);
-    let loses_others = !event.others.is_empty() && event.kind != PLAIN_TYPE;
+    let loses_others = !event.others.is_empty() && event.kind != PLAIN;
     if !has_empty_data && !loses_others && !event.extensions.iter().any(|it| is_unusual(&it.1)) {
         let (stored, body) = event.to_message();
         return entry(stored, body);
@@ -206,7 +205,7 @@ pub(crate) fn event_or_raw(topic: &str, entry: &Entry) -> Event {
 /// Wraps a message that is not a valid event, so that it can be stored as a dead letter.
 pub(crate) fn raw_event(topic: &str, stored: &[u8], body: Bytes) -> Event {
     let id = properties::get_str(stored, name::UNIQ_KEY).unwrap_or("unknown");
-    let mut event = Event::new(id, format!("/topics/{topic}"), PLAIN_TYPE);
+    let mut event = Event::new(id, format!("/topics/{topic}"), PLAIN);
     event.data = (!body.is_empty()).then(|| body.into());
     for (key, value) in properties::pairs(stored) {
         let (key, value) = (String::from_utf8_lossy(key), String::from_utf8_lossy(value));
