@@ -170,6 +170,8 @@ fn check(bridge: &Bridge, manifest: &Manifest) -> Result<Vec<Change>, Problem> {
             newest,
         ));
     }
+    let schemas = manifest.schemas.iter().map(|it| (it.bus.as_str(), it.kind.as_str()));
+    control.check_room(&Vec::from_iter(schemas))?;
     for rule @ Rule { bus, name, .. } in &manifest.rules {
         let trial = control.try_rule(rule, &references).map_err(of("rule", name))?;
         changes.push(trial.change("rule", name_on_bus("rule", bus, name)?, Rule::clone));

@@ -1,5 +1,7 @@
 //! Saves, checks and deletes the event schemas of a bus.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use eventbridge::schema::{Fault, NotSaved, SCHEMAS_MAX, Saving, Schema, impact};
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -88,7 +90,7 @@ impl Control {
         saving.check()?;
         let bus = self.configuration.bus(&saving.bus)?;
         let record = record(&bus.name, &saving.kind);
-        self.check_room(&bus.name, &record)?;
+        self.check_room(&[(bus.name.as_str(), saving.kind.as_str())])?;
         let mut old = None;
         self.configuration
             .update(&record, |before: Option<Schema>| {
@@ -108,14 +110,21 @@ impl Control {
         Ok((saved, broken))
     }
 
-    /// Fails if `record` would be one schema too many for its bus.
-    fn check_room(&self, bus: &str, record: &str) -> Result<(), Problem> {
+    /// Fails if a bus has no room for all of these schemas, each of which is given by its bus and its type.
+    pub(crate) fn check_room(&self, schemas: &[(&str, &str)]) -> Result<(), Problem> {
         let records = &self.configuration.records;
-        if records.get(record).is_none() && records.count(&key("schema", &[bus, ""])) >= SCHEMAS_MAX
-        {
-            return Err(Problem::bad(format!(
-                "the bus `{bus}` has reached the limit of {SCHEMAS_MAX} schemas; delete one first"
-            )));
+        let mut new = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for &(bus, kind) in schemas.iter().filter(|it| records.get(&record(it.0, it.1)).is_none()) {
+            new.entry(bus).or_default().insert(kind);
+        }
+        for (bus, kinds) in new {
+            let excess = (records.count(&key("schema", &[bus, ""])) + kinds.len())
+                .saturating_sub(SCHEMAS_MAX);
+            if excess > 0 {
+                return Err(Problem::bad(format!(
+                    "the bus `{bus}` would exceed the limit of {SCHEMAS_MAX} schemas; delete {excess} first"
+                )));
+            }
         }
         Ok(())
     }
@@ -131,7 +140,7 @@ impl Control {
             self.configuration.bus(&saving.bus)?;
         }
         let record = record(&saving.bus, &saving.kind);
-        self.check_room(&saving.bus, &record)?;
+        self.check_room(&[(saving.bus.as_str(), saving.kind.as_str())])?;
         let before: Option<Schema> = self.configuration.get(&record)?.0;
         Ok(Trial { after: saving.apply(before.clone(), clock::now_ms())?, before })
     }
