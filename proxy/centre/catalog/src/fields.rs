@@ -1,6 +1,6 @@
 //! The fields of a JSON Schema as a table, and the masking of sensitive fields.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use eventbridge::json::{self, Json};
 use schemars::JsonSchema;
@@ -37,12 +37,26 @@ pub fn member_path(parent: &str, name: &str) -> String {
     if is_plain { format!("{parent}.{name}") } else { format!("{parent}[{}]", Value::from(name)) }
 }
 
+/// The name that JSON Schema has for the type of a value.
+pub(crate) fn type_of(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "boolean",
+        Value::Number(number) if number.as_f64().is_some_and(|it| it.fract() != 0.0) => "number",
+        Value::Number(_) => "integer",
+        Value::String(_) => "string",
+        Value::Array(_) => "array",
+        Value::Object(_) => "object",
+    }
+}
+
 /// The subschemas that can apply to one value, each with whether it always applies.
 fn branches<'s>(
     root: &'s Value,
     start: impl IntoIterator<Item = &'s Value>,
 ) -> Vec<(&'s Value, bool)> {
     let mut all: Vec<_> = start.into_iter().map(|it| (it, true)).collect();
+    let mut known: HashSet<_> = all.iter().map(|it| std::ptr::from_ref(it.0)).collect();
     let mut next = 0;
     while let Some(&(schema, always)) = all.get(next).filter(|_| next < BRANCHES_MAX) {
         next += 1;
@@ -54,7 +68,7 @@ fn branches<'s>(
             .chain(schema.get("then"))
             .chain(schema.get("else"));
         for new in sure.chain(optional.map(|it| (it, false))) {
-            if !all.iter().any(|known| std::ptr::eq(known.0, new.0)) {
+            if known.insert(std::ptr::from_ref(new.0)) {
                 all.push(new);
             }
         }
@@ -94,7 +108,11 @@ fn describe<'s>(
     let Some(&first) = schemas.first().filter(|_| fields.len() < FIELDS_MAX) else { return };
     let all = branches(root, schemas);
     let each = |key: &'static str| all.iter().filter_map(move |(it, _)| it.get(key));
-    let types = each("type").flat_map(one_or_many);
+    let untyped = all.iter().map(|it| it.0).filter(|it| it.get("type").is_none());
+    let values =
+        untyped.flat_map(|it| it["enum"].as_array().into_iter().flatten().chain(it.get("const")));
+    let types = each("type").flat_map(one_or_many).filter_map(Value::as_str);
+    let types = types.map(str::to_owned).chain(values.map(|it| type_of(it).to_owned()));
     let required =
         all.iter().filter(|it| it.1).filter_map(|(it, _)| it["required"].as_array()).flatten();
     let required: BTreeSet<&str> = required.filter_map(Value::as_str).collect();
@@ -105,7 +123,7 @@ fn describe<'s>(
     let is_last = parents.len() >= DEPTH_MAX || parents.iter().any(|it| std::ptr::eq(*it, first));
     fields.push(SchemaField {
         path: path.clone(),
-        types: types.filter_map(Value::as_str).map(str::to_owned).collect(),
+        types: types.collect(),
         is_required,
         is_sensitive: each("x-sensitive").any(|it| *it == true),
         description: each("description").find_map(Value::as_str).unwrap_or_default().to_owned(),
@@ -115,7 +133,7 @@ fn describe<'s>(
         return;
     }
     parents.push(first);
-    for name in names {
+    for name in names.into_iter().take(FIELDS_MAX - fields.len()) {
         let mut schemas: Vec<_> = each("properties").filter_map(|it| it.get(name)).collect();
         if schemas.is_empty() {
             schemas.push(&Value::Null);

@@ -1,6 +1,6 @@
 //! The shape of sampled data: paths, JSON types and counts, without values. Also its differences from a schema.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use protocol::body::catalog::SHAPE_BYTES_MAX;
@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::fields::{SchemaField, member_path};
+use crate::fields::{SchemaField, member_path, type_of};
 
 const DEPTH_MAX: usize = 16;
 const PATHS_MAX: usize = 4000;
@@ -48,6 +48,9 @@ pub struct ShapeField {
     pub messages: u32,
     /// The messages in which it has each JSON type.
     pub types: BTreeMap<String, u32>,
+    /// The messages in which only some items of an array or a map have this field. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partial: Option<u32>,
 }
 
 /// A difference between sampled data and its schema.
@@ -73,20 +76,25 @@ pub enum DifferenceKind {
 /// The values at one path, each with the number of its message.
 type Column<'v> = Vec<(usize, &'v Value)>;
 
-fn type_of(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.as_f64().is_some_and(|it| it.fract() != 0.0) => "number",
-        Value::Number(_) => "integer",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    }
+/// A path whose field has not been added yet.
+struct Pending<'v> {
+    path: String,
+    column: Column<'v>,
+    depth: usize,
+    partial: Option<u32>,
+}
+
+/// The number of values in each message.
+fn counts<'c, 'v: 'c>(
+    values: impl Iterator<Item = &'c (usize, &'v Value)>,
+) -> BTreeMap<usize, usize> {
+    let mut counts = BTreeMap::new();
+    values.for_each(|it| *counts.entry(it.0).or_default() += 1);
+    counts
 }
 
 fn messages<'c, 'v: 'c>(values: impl Iterator<Item = &'c (usize, &'v Value)>) -> u32 {
-    values.map(|it| it.0).collect::<BTreeSet<_>>().len() as u32
+    counts(values).len() as u32
 }
 
 /// Whether a member name is probably a value, such as an id or a mail address.
@@ -106,8 +114,13 @@ impl Shape {
             not_json,
             ..Self::default()
         };
-        shape.add("$".to_owned(), &data.iter().enumerate().collect(), 0);
-        shape.fields.sort_by_key(|it| it.path.matches(['.', '[']).count());
+        // Outer fields come first, so the limits drop the deepest ones.
+        let column = data.iter().enumerate().collect();
+        let mut queue =
+            VecDeque::from([Pending { path: "$".to_owned(), column, depth: 0, partial: None }]);
+        while let Some(next) = queue.pop_front().filter(|it| !it.column.is_empty()) {
+            shape.add(next, &mut queue);
+        }
         let mut room = SHAPE_BYTES_MAX - 512;
         let fits = |it: &&ShapeField| {
             room = room.saturating_sub(serde_json::to_vec(it).map_or(0, |it| it.len()) + 1);
@@ -120,14 +133,9 @@ impl Shape {
         shape
     }
 
-    fn add(&mut self, path: String, column: &Column<'_>, depth: usize) {
-        if column.is_empty() {
-            return;
-        }
-        if depth > DEPTH_MAX || self.fields.len() >= PATHS_MAX {
-            self.is_truncated = true;
-            return;
-        }
+    /// Adds one field, and queues the fields within it.
+    fn add<'v>(&mut self, next: Pending<'v>, queue: &mut VecDeque<Pending<'v>>) {
+        let Pending { path, column, depth, partial } = next;
         let names: BTreeSet<&str> = column.iter().map(|it| type_of(it.1)).collect();
         let count = |name: &str| messages(column.iter().filter(|it| type_of(it.1) == name));
         let types = names.into_iter().map(|name| (name.to_owned(), count(name))).collect();
@@ -135,10 +143,11 @@ impl Shape {
             path: path.clone(),
             messages: messages(column.iter()),
             types,
+            partial,
         });
         let (mut members, mut items, mut any) =
             (BTreeMap::<&str, Column<'_>>::new(), Vec::new(), Vec::new());
-        for &(message, value) in column {
+        for &(message, value) in &column {
             items.extend(value.as_array().into_iter().flatten().map(|it| (message, it)));
             for (name, value) in value.as_object().into_iter().flatten() {
                 members.entry(name).or_default().push((message, value));
@@ -147,15 +156,28 @@ impl Shape {
         let is_rare = |values: &Column<'_>| values.len() * 10 <= column.len();
         let is_map = members.len() > NAMES_MAX
             && members.values().filter(|it| is_rare(it)).count() * 2 > members.len();
+        let mut push = |path: String, column: Column<'v>, partial: Option<u32>| {
+            if column.is_empty() {
+                return;
+            }
+            if depth >= DEPTH_MAX || self.fields.len() + queue.len() >= PATHS_MAX {
+                self.is_truncated = true;
+                return;
+            }
+            queue.push_back(Pending { path, column, depth: depth + 1, partial });
+        };
+        let objects = counts(column.iter().filter(|it| it.1.is_object()));
         for (name, values) in members {
             if is_value(name) || is_map && is_rare(&values) {
                 any.extend(values);
             } else {
-                self.add(member_path(&path, name), &values, depth + 1);
+                let partial =
+                    counts(values.iter()).iter().filter(|it| *it.1 < objects[it.0]).count();
+                push(member_path(&path, name), values, Some(partial as u32).filter(|it| *it > 0));
             }
         }
-        self.add(format!("{path}.*"), &any, depth + 1);
-        self.add(format!("{path}[*]"), &items, depth + 1);
+        push(format!("{path}.*"), any, None);
+        push(format!("{path}[*]"), items, None);
     }
 
     /// A hash of the parts whose change a broker must store at once. It ignores counts and exact times.
@@ -164,7 +186,8 @@ impl Shape {
         let flags = (self.not_json > 0, self.misfits > 0, self.schema_version, self.hops);
         (flags, self.opened_ms / 86_400_000).hash(&mut hasher);
         for field in &self.fields {
-            (&field.path, field.messages == self.messages).hash(&mut hasher);
+            (&field.path, field.messages == self.messages && field.partial.is_none())
+                .hash(&mut hasher);
             field.types.keys().for_each(|name| name.hash(&mut hasher));
         }
         hasher.finish() as u32
@@ -197,7 +220,7 @@ impl Shape {
                 });
             }
         };
-        for ShapeField { path, messages, types } in &self.fields {
+        for ShapeField { path, messages, types, .. } in &self.fields {
             match described(path) {
                 Some(SchemaField { types: allowed, .. }) => {
                     let is_allowed = |name: &str| {
@@ -222,13 +245,17 @@ impl Shape {
         for SchemaField { path, .. } in
             schema.iter().filter(|it| it.is_required && !self.is_truncated)
         {
-            let Some(parent) = parent(path).filter(|it| self.field(&format!("{it}.*")).is_none())
-            else {
+            let Some(parent) = parent(path) else { continue };
+            // A member whose name looks like a value is hidden in `.*`.
+            let name = path[parent.len()..].trim_matches(['.', '[', ']', '"']);
+            if is_value(name) && self.field(&format!("{parent}.*")).is_some() {
                 continue;
-            };
+            }
             let objects =
                 self.field(parent).and_then(|it| it.types.get("object")).copied().unwrap_or(0);
-            let present = self.field(path).map_or(0, |it| it.messages);
+            let present = self
+                .field(path)
+                .map_or(0, |it| it.messages.saturating_sub(it.partial.unwrap_or(0)));
             add(DifferenceKind::MissingField, path, objects.saturating_sub(present), Vec::new());
         }
         found
@@ -262,6 +289,37 @@ mod tests {
             .collect();
         let paths: Vec<_> = Shape::of(&data, 0, 0).fields.into_iter().map(|it| it.path).collect();
         assert_eq!(paths, ["$", "$.by", "$.by.*", "$.to", "$.to.*"]);
+    }
+
+    #[test]
+    fn a_missing_field_is_found_in_one_item_of_many_and_beside_a_name_with_digits() {
+        let schema = json!({"required": ["id", "3ds"], "properties": {"items": {"items": {"required": ["sku"]}}}});
+        let data = [
+            json!({"3ds": true, "items": [{"sku": 1}, {"sku": 2}]}),
+            json!({"3ds": true, "id": 1, "items": [{"sku": 1}, {}]}),
+            json!({"3ds": true, "id": 2, "items": [{}]}),
+            json!({"3ds": true, "id": 3, "items": []}),
+        ];
+        let found = Shape::of(&data, 0, 0).differences(&of_schema(&schema));
+        let found: Vec<_> = found.iter().map(|it| (it.kind, it.path.as_str(), it.share)).collect();
+        let missing = DifferenceKind::MissingField;
+        assert_eq!(found, [(missing, "$.id", 0.25), (missing, "$.items[*].sku", 0.5)]);
+    }
+
+    #[test]
+    fn a_value_of_an_enumeration_without_a_type_is_no_changed_type() {
+        let schema =
+            of_schema(&json!({"anyOf": [{"enum": ["a"]}, {"const": 1}, {"type": "null"}]}));
+        assert_eq!(Shape::of(&[json!("a"), json!(1), json!(null)], 0, 0).differences(&schema), []);
+        assert_eq!(Shape::of(&[json!(true)], 0, 0).differences(&schema).len(), 1);
+    }
+
+    #[test]
+    fn a_wide_object_does_not_displace_the_fields_beside_it() {
+        let wide: Value =
+            (0..5000).map(|n| (format!("{n:b}").replace('0', "o").replace('1', "i"), 1)).collect();
+        let shape = Shape::of(&[json!({"a": wide, "z": 1})], 0, 0);
+        assert!(shape.is_truncated && shape.field("$.z").is_some());
     }
 
     #[test]
