@@ -104,5 +104,5 @@ function Saving(props: {
   );
 }
 
-/** The first declaration of a type sets its state, although nobody has changed that. */
+/** A missing `state` counts as "active", the default, so that declaring a type does not look like a change of its state. */
 const comparable = (declaration: JsonObject, key: string) => declaration[key] ?? (key === "state" ? "active" : null);
