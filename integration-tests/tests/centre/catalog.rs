@@ -5,4 +5,5 @@ mod discovery;
 mod figures;
 mod lineage;
 mod permissions;
+mod records;
 mod support;

@@ -81,6 +81,12 @@ impl ConfigStore {
         self.table.lock().under(prefix).cloned().collect()
     }
 
+    /// Like [`ConfigStore::under`], with the part of each key that follows `prefix`.
+    pub fn entries_under(&self, prefix: &str) -> Vec<(String, Value)> {
+        let table = self.table.lock();
+        table.entries_under(prefix).map(|(rest, value)| (rest.to_owned(), value.clone())).collect()
+    }
+
     /// Returns the first result of `select` for the values whose keys start with `prefix`.
     pub fn find<T>(&self, prefix: &str, select: impl FnMut(&Value) -> Option<T>) -> Option<T> {
         self.table.lock().under(prefix).find_map(select)

@@ -1,7 +1,7 @@
 //! The commands for the event bridge. All of them use the HTTP API of a proxy.
 
 mod apply;
-mod catalog;
+pub(crate) mod catalog;
 pub(crate) mod change;
 mod connection;
 mod connector;

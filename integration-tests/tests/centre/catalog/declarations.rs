@@ -49,6 +49,11 @@ fn a_manifest_declares_owners_and_schemas_and_a_second_apply_changes_nothing() {
         );
     }
 
+    assert_eq!(
+        api.call("GET", &format!("/v1/catalog/search?q={}", "a%20".repeat(17)), &Value::Null).0,
+        400
+    );
+
     let shorter = "types: [{channel: 'bus:shop', type: order.paid, summary: New}]\nservices: []";
     let expected = [
         "update type bus:shop/order.paid",

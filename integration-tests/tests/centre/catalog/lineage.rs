@@ -1,6 +1,7 @@
 //! Findings, the graph, loops and the impact of a schema, from real traffic.
 
-use integration_tests::shell::printed;
+use integration_tests::cluster::wait_until;
+use integration_tests::shell::{self, printed};
 use serde_json::{Value, json};
 
 use super::declarations::manifest;
@@ -147,8 +148,55 @@ fn the_rule_that_closes_a_loop_gets_a_warning_and_circling_events_are_seen() {
         certainties()
     });
     assert_eq!(findings(&api, " --ignore undeclaredType"), ["loop bus:audit order.paid"]);
+    api.shell.apply("channels: [{channel: 'bus:shop', owner: sales}]");
+    assert_eq!(
+        findings(&api, " --ignore undeclaredType --owner sales"),
+        ["loop bus:audit order.paid"]
+    );
+    assert_eq!(findings(&api, " --owner finance"), [""; 0]);
     assert!(save("back", "audit", "default")["warnings"].is_null());
     assert_eq!(certainties(), [""; 0]);
+}
+
+#[test]
+fn the_check_of_one_team_does_not_sample_the_types_of_others() {
+    let (server, api) = start();
+    // A broker has room for 1 MiB of shapes for one topic, so some of these types cannot be sampled.
+    let wide: Value = (0..300).map(|n| (format!("{}{n}", "x".repeat(60)), 1)).collect();
+    send(server.0.broker, "checkout", "shop", (0..36).map(|n| (format!("t{n}"), &wide)));
+    send(server.0.broker, "checkout", "orders", [("paid", json!({"id": "1"}))]);
+    api.shell.apply(
+        "types: [{channel: 'topic:orders', type: paid, owner: sales, schema: {properties: {id: {type: integer}}}}]",
+    );
+    assert_eq!(
+        findings(&api, " --owner sales --ignore noConsumer,undeclaredProducer"),
+        ["schemaMismatch topic:orders paid"]
+    );
+    // Sampling errors do not hide the findings.
+    let expected = ["cannot sample `bus:shop/", "schemaMismatch", "could not be sampled"];
+    api.shell.fails("catalog check", "", &expected);
+    let misspelled = api.shell.run("catalog check --owner salse", "");
+    assert!(printed(&misspelled).contains("the team `salse` owns no type"));
+}
+
+#[test]
+fn a_mirror_is_in_the_graph_of_the_topics_that_it_copies() {
+    let ((source, from), (_target, to)) = (start(), shell::start(&[]));
+    send(source.0.broker, "checkout", "orders", [("paid", "{}")]);
+    let mirror = json!({"name": "standby", "from": {"site": "east", "nameserver": from.shell.nameserver}, "to": {"site": "west"}, "topics": ["order*"]});
+    let manifest = json!({ "mirrors": [mirror] }).to_string();
+    wait_until("the mirror", || to.run("apply -f -", &manifest).status.success());
+    let api = Api::new(to);
+    becomes(
+        [r#"mirror:standby topic:orders ["paid"]"#, r#"site:east mirror:standby ["paid"]"#],
+        || {
+            let mut edges =
+                lines(&api.get("/v1/graph?focus=site:east")["edges"], &["from", "to", "types"]);
+            edges.sort();
+            edges
+        },
+    );
+    assert!(to.ok("catalog graph orders", "").contains("mirror:standby"));
 }
 
 #[test]

@@ -45,6 +45,7 @@ fn a_user_sees_only_permitted_channels_and_consumers() {
     assert_eq!(Api::new(anonymous).call("GET", "/v1/catalog/types", &Value::Null).0, 401);
     declarations_need_their_own_permissions(&boss, &ada);
     lineage_names_nothing_hidden(&boss, &ada);
+    a_mirror_needs_its_own_permission(&boss, &ada);
 }
 
 fn declarations_need_their_own_permissions(boss: &Api, ada: &Api) {
@@ -110,4 +111,21 @@ fn lineage_names_nothing_hidden(boss: &Api, ada: &Api) {
         assert!(shown.0 == 200 && !shown.1.to_string().contains("hidden"), "{path}: {shown:?}");
     }
     assert_eq!(ada.call("GET", "/v1/graph?focus=group:hidden-group", &Value::Null).0, 404);
+}
+
+fn a_mirror_needs_its_own_permission(boss: &Api, ada: &Api) {
+    let (_other, other) = shell::start(&[]);
+    let mirror = json!({"name": "out", "from": {"site": "here"}, "to": {"site": "far", "nameserver": other.nameserver}, "topics": ["orders", "hidden-topic"]});
+    boss.shell.apply(&json!({ "mirrors": [mirror] }).to_string());
+    let graph = |api: &Api, focus: &str| api.get(&format!("/v1/graph?focus={focus}")).to_string();
+    assert!(
+        graph(boss, "topic:orders").contains("site:far")
+            && graph(boss, "mirror:out").contains("hidden")
+    );
+    assert!(
+        !graph(ada, "topic:orders").contains("mirror") && graph(ada, "site:far").contains("noSuch")
+    );
+    boss.shell.ok("user allow ada Mirror:out --actions Get", "");
+    becomes(true, || graph(ada, "mirror:out").contains("site:far"));
+    assert!(!graph(ada, "mirror:out").contains("hidden"));
 }

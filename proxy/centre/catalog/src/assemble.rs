@@ -9,7 +9,8 @@ use protocol::body::catalog::{Observed, Sent, Subscribed};
 
 use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind, Flow};
-use crate::declaration::{Declarations, Service};
+use crate::declaration::{Declarations, Service, Unreadable};
+use crate::mirrors::Mirror;
 use crate::shape::Shape;
 use crate::traffic::{Place, Producer, ProducerKind, Traffic};
 use crate::view::{Catalog, ChannelEntry, TypeEntry};
@@ -20,10 +21,12 @@ use crate::{fields, search};
 pub struct Inputs {
     pub now_ms: i64,
     pub declarations: Declarations,
+    pub unreadable: Vec<Unreadable>,
     pub buses: Vec<Bus>,
     /// Each rule with its bus.
     pub rules: Vec<(String, Consumer)>,
     pub flows: Vec<Flow>,
+    pub mirrors: Vec<Mirror>,
     pub schemas: Vec<(Channel, Schema)>,
     /// The observations of each broker, with its name.
     pub observed: Vec<(String, Vec<Observed>)>,
@@ -61,8 +64,18 @@ impl Claims {
 
 impl Catalog {
     pub fn assemble(inputs: Inputs) -> Self {
-        let Inputs { now_ms, declarations, buses, rules, flows, schemas, observed } = inputs;
-        let mut catalog = Self { now_ms, ..Self::default() };
+        let Inputs {
+            now_ms,
+            declarations,
+            unreadable,
+            buses,
+            rules,
+            flows,
+            mirrors,
+            schemas,
+            observed,
+        } = inputs;
+        let mut catalog = Self { now_ms, unreadable, ..Self::default() };
         let mut buses_of = HashMap::<&str, Vec<Channel>>::new();
         for bus in &buses {
             let channel = Channel::Bus(bus.name.clone());
@@ -101,6 +114,7 @@ impl Catalog {
             }
             catalog.flows.push(flow);
         }
+        catalog.add_mirrors(mirrors);
         catalog.complete();
         catalog.mark_forwarded();
         catalog
@@ -110,6 +124,17 @@ impl Catalog {
         self.channels
             .entry(self.resolve(channel))
             .or_insert_with(|| ChannelEntry::new(channel.name()))
+    }
+
+    fn add_mirrors(&mut self, mut mirrors: Vec<Mirror>) {
+        for topic in mirrors.iter().flat_map(Mirror::named_topics) {
+            self.entry(&Channel::Topic(topic));
+        }
+        for mirror in &mut mirrors {
+            let copied = self.channels.iter().filter(|it| mirror.copies(&it.1.topic));
+            mirror.channels = copied.map(|it| it.0.clone()).collect();
+        }
+        self.mirrors = mirrors;
     }
 
     fn declare(&mut self, mut declarations: Declarations, schemas: Vec<(Channel, Schema)>) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+pub use eventbridge::event::message::PLAIN as PLAIN_TYPE;
 use eventbridge::pattern::{Dialect, Pattern};
 use eventbridge::rule::{Rule, State};
 use protocol::body::catalog::Subscribed;
@@ -11,8 +12,6 @@ use serde_json::{Value, json};
 
 use crate::channel::Channel;
 
-/// The type that rules and flows see for a plain message.
-pub const PLAIN_TYPE: &str = "rocketmq.message";
 /// A group whose last member was seen earlier is offline.
 const ONLINE_MS: i64 = 60_000;
 
@@ -139,6 +138,14 @@ impl Selector {
             })
         });
         types.map_or(Self::ANY, |types| Self { types, is_exact: fields.len() == 1 })
+    }
+
+    /// The names that the filter lists, if no type of another name can pass.
+    pub(crate) fn names(&self) -> Option<&BTreeSet<String>> {
+        match &self.types {
+            Types::Tags(names) | Types::Events(names) if !names.contains(PLAIN_TYPE) => Some(names),
+            _ => None,
+        }
     }
 
     /// Whether messages of a type can pass. `is_event` is false for the tag of plain messages.

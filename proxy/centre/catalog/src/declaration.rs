@@ -38,6 +38,28 @@ pub struct Declarations {
     pub types: Vec<TypeDeclaration>,
 }
 
+/// A stored record that this proxy cannot read. A newer release may have saved it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "UnreadableDeclaration")]
+pub struct Unreadable {
+    /// `team`, `service`, `channel` or `type`, or `schema` for the schema of a type on a plain topic.
+    pub kind: &'static str,
+    /// The name, or `CHANNEL/TYPE` for a type or a schema.
+    pub name: String,
+    /// The reason and the remedy.
+    pub message: String,
+}
+
+impl Unreadable {
+    /// The channel that the record belongs to. An unknown form of channel has the empty name, which only a permission
+    /// for all topics covers.
+    pub fn channel(&self) -> Option<Channel> {
+        let text = self.name.split('/').next().unwrap_or_default();
+        let has_channel = ![Team::KIND, Service::KIND].contains(&self.kind);
+        has_channel.then(|| text.parse().unwrap_or_else(|_| Channel::Topic(String::new())))
+    }
+}
+
 /// A group of people who own services, channels and types.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

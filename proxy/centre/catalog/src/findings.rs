@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind, PLAIN_TYPE, Types};
 use crate::declaration::{Service, State, TypeRef};
-use crate::loops::{self, Certainty};
+use crate::loops::{self, Certainty, Loop};
 use crate::shape::{Difference, DifferenceKind};
 use crate::traffic::{Producer, ProducerKind};
 use crate::view::{Catalog, ChannelEntry, TypeEntry};
@@ -39,6 +39,7 @@ pub enum Kind {
     TagsAreIds,
     Loop,
     PossibleLoop,
+    UnreadableDeclaration,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -49,9 +50,24 @@ pub struct Finding {
     pub channel: Option<Channel>,
     #[serde(rename = "type")]
     pub name: Option<String>,
-    /// The team that owns the type or the channel.
+    /// The team that owns the type or the channel. For a loop, it is the first team on the cycle.
     pub owner: Option<String>,
     pub message: String,
+    /// The teams that are concerned besides the owner; `None` stands for all teams.
+    #[serde(skip)]
+    others: Option<Vec<String>>,
+}
+
+impl Finding {
+    fn general(kind: Kind, message: String) -> Self {
+        Self { kind, channel: None, name: None, owner: None, message, others: Some(Vec::new()) }
+    }
+
+    /// Whether a check of this team must report the finding.
+    pub fn concerns(&self, team: &str) -> bool {
+        self.owner.as_deref() == Some(team)
+            || self.others.as_ref().is_none_or(|all| all.iter().any(|it| it == team))
+    }
 }
 
 /// The findings that a viewer may see, for all channels or for one.
@@ -62,32 +78,58 @@ pub fn find(catalog: &Catalog, only: Option<&Channel>, viewer: &dyn Viewer) -> V
     for (channel, entry) in catalog.channels.iter().filter(|it| is_wanted(it.0)) {
         Checks { catalog, channel, entry, viewer, found: &mut all }.run();
     }
-    let general = |kind, message| Finding { kind, channel: None, name: None, owner: None, message };
     for it in catalog
         .services
         .values()
         .filter(|it| only.is_none() && it.revision.is_some() && it.owner.is_none())
     {
-        all.push(general(Kind::NoOwner, format!("the service `{}` has no owner", it.name)));
-    }
-    let loops = loops::find(catalog, viewer);
-    for it in loops.items.iter().filter(|it| it.members.iter().any(|it| is_wanted(&it.0))) {
-        let (kind, words) = match it.certainty {
-            Certainty::Possible => (Kind::PossibleLoop, "can circle"),
-            Certainty::Certain => (Kind::Loop, "will circle"),
-            Certainty::Seen => (Kind::Loop, "have circled until the limit of `ebhops`"),
-        };
-        let (channel, name) =
-            it.steps.first().map(|it| (it.channel.clone(), it.name.clone())).unzip();
-        all.push(Finding { channel, name, ..general(kind, format!("messages {words}: {it}")) });
-    }
-    if loops.is_truncated {
-        all.push(general(
-            Kind::PossibleLoop,
-            "the search for loops ended at its limit, so there may be more".to_owned(),
+        all.push(Finding::general(
+            Kind::NoOwner,
+            format!("the service `{}` has no owner", it.name),
         ));
     }
+    let loops = loops::find(catalog, viewer);
+    let wanted = loops.items.iter().filter(|it| it.members.iter().any(|it| is_wanted(&it.0)));
+    all.extend(wanted.map(|it| of_loop(catalog, it)));
+    if loops.is_truncated {
+        let message = "the search for loops ended at its limit, so there may be more".to_owned();
+        all.push(Finding { others: None, ..Finding::general(Kind::PossibleLoop, message) });
+    }
+    for it in viewer.unreadable(&catalog.unreadable) {
+        let channel = it.channel().map(|it| catalog.resolve(&it));
+        if only.is_none() || only == channel.as_ref() {
+            // Its owner is unknown.
+            let general = Finding::general(Kind::UnreadableDeclaration, it.message);
+            all.push(Finding { channel, others: None, ..general });
+        }
+    }
     all
+}
+
+/// The owner of a type, or else that of its channel.
+fn owner_of<'c>(entry: &'c ChannelEntry, name: Option<&str>) -> Option<&'c String> {
+    let of_type = name.and_then(|name| entry.types.get(name)?.owner.as_ref());
+    of_type.or_else(|| entry.declaration.as_ref()?.owner.as_ref())
+}
+
+/// A loop concerns the owners of all its types, and of the services on its cycle.
+fn of_loop(catalog: &Catalog, it: &Loop) -> Finding {
+    let (kind, words) = match it.certainty {
+        Certainty::Possible => (Kind::PossibleLoop, "can circle"),
+        Certainty::Certain => (Kind::Loop, "will circle"),
+        Certainty::Seen => (Kind::Loop, "have circled until the limit of `ebhops`"),
+    };
+    let of_type =
+        |channel: &Channel, name: &str| owner_of(catalog.channels.get(channel)?, Some(name));
+    let of_steps = it.steps.iter().flat_map(|step| {
+        let service = step.service.as_ref().and_then(|it| catalog.services.get(it));
+        [of_type(&step.channel, &step.name), service.and_then(|it| it.owner.as_ref())]
+    });
+    let of_members = it.members.iter().map(|(channel, name)| of_type(channel, name));
+    let owners: Vec<String> = of_steps.chain(of_members).flatten().cloned().collect();
+    let (channel, name) = it.steps.first().map(|it| (it.channel.clone(), it.name.clone())).unzip();
+    let (owner, message) = (owners.first().cloned(), format!("messages {words}: {it}"));
+    Finding { kind, channel, name, owner, message, others: Some(owners) }
 }
 
 fn listed(items: impl IntoIterator<Item = String>) -> Option<String> {
@@ -127,14 +169,11 @@ struct Checks<'a> {
 
 impl Checks<'_> {
     fn add(&mut self, kind: Kind, name: Option<&str>, message: String) {
-        let of_type = name.and_then(|name| self.entry.types.get(name)?.owner.clone());
-        let owner = of_type.or_else(|| self.entry.declaration.as_ref()?.owner.clone());
         self.found.push(Finding {
-            kind,
             channel: Some(self.channel.clone()),
             name: name.map(str::to_owned),
-            owner,
-            message,
+            owner: owner_of(self.entry, name).cloned(),
+            ..Finding::general(kind, message)
         });
     }
 

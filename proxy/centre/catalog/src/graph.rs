@@ -9,13 +9,15 @@ use serde::Serialize;
 
 use crate::consumer::ConsumerKind;
 use crate::traffic::Traffic;
-use crate::view::Catalog;
+use crate::view::{Catalog, TypeEntry};
 use crate::viewer::Viewer;
 pub use links::NodeKind;
 use links::{Cause, Key, Link};
 
 /// Further nodes are folded.
 const NODES_MAX: usize = 60;
+/// A step shows this many neighbours even if earlier steps have used up the room.
+const NEIGHBOURS_MIN: usize = 4;
 const EDGE_TYPES_MAX: usize = 20;
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -52,7 +54,7 @@ pub struct Edge {
     /// Null if the edge is only declared or configured. Before and after a consumer, it is the traffic of the types
     /// that the consumer selects.
     pub traffic: Option<Traffic>,
-    /// A filter has further conditions, so less than this traffic may pass.
+    /// A filter has further conditions, or a mirror is not the only producer, so less than this traffic may pass.
     pub is_upper_bound: bool,
 }
 
@@ -86,8 +88,16 @@ pub fn around(
 ) -> Result<Graph, NoGraph> {
     let focus = Key::parse(focus).ok_or(NoGraph::InvalidFocus)?;
     let (nodes, placed, edges, counted) = Default::default();
-    let mut walk =
-        Walk { catalog, viewer, only, links: links::all(catalog), nodes, placed, edges, counted };
+    let mut walk = Walk {
+        catalog,
+        viewer,
+        only,
+        links: links::all(catalog, viewer),
+        nodes,
+        placed,
+        edges,
+        counted,
+    };
     let is_listed = match focus.channel() {
         Some(channel) => viewer.may_read(&channel) && catalog.channels.contains_key(&channel),
         None => focus.kind == NodeKind::Service && catalog.services.contains_key(focus.name),
@@ -106,7 +116,8 @@ pub fn around(
         for (sign, frontier, visited) in &mut sides {
             // The later steps need room too.
             let room = NODES_MAX.saturating_sub(walk.placed.len());
-            *frontier = walk.step(frontier, *sign * step as i32, room, room / (depth - step + 2));
+            let [room, share] = [room, room / (depth - step + 2)].map(|it| it.max(NEIGHBOURS_MIN));
+            *frontier = walk.step(frontier, *sign * step as i32, room, share);
             frontier.retain(|it| visited.insert(*it));
         }
     }
@@ -210,7 +221,9 @@ impl<'c> Walk<'c> {
             if placed.is_some() {
                 reached.insert(far);
                 if self.counted.insert(at) {
-                    edge.include(self.links[at].cause, self.only);
+                    let link = &self.links[at];
+                    // All types that the consumer selects become the one that it writes.
+                    edge.include(link.cause, self.only.filter(|it| !link.writes(it)));
                 }
             }
         }
@@ -219,6 +232,13 @@ impl<'c> Walk<'c> {
 }
 
 impl Edge {
+    fn add_type(&mut self, it: &TypeEntry, has_traffic: bool) {
+        self.types.insert(it.name.clone());
+        if let Some(traffic) = it.traffic.filter(|_| has_traffic) {
+            self.traffic = Some(traffic.plus(self.traffic));
+        }
+    }
+
     fn include(&mut self, cause: Cause<'_>, only: Option<&str>) {
         match cause {
             Cause::Sent(_, entry, producer) => {
@@ -231,17 +251,19 @@ impl Edge {
                 let types =
                     entry.types.values().filter(|it| only.is_none_or(|name| name == it.name));
                 for it in types.filter(|it| consumer.selector.selects(&it.name, it.is_event)) {
-                    self.types.insert(it.name.clone());
                     // A group that is offline catches up later.
-                    if let Some(traffic) = it
-                        .traffic
-                        .filter(|_| consumer.is_active || consumer.kind == ConsumerKind::Group)
-                    {
-                        self.traffic = Some(traffic.plus(self.traffic));
-                    }
+                    self.add_type(it, consumer.is_active || consumer.kind == ConsumerKind::Group);
                 }
             }
-            Cause::Outside(_) => {}
+            Cause::Mirrored(mirror, Some((_, entry))) => {
+                // Producers of this cluster may write to the same topic.
+                self.is_upper_bound |= mirror.definition.to.is_local();
+                for it in entry.types.values().filter(|it| only.is_none_or(|name| name == it.name))
+                {
+                    self.add_type(it, mirror.is_active);
+                }
+            }
+            Cause::Outside(_) | Cause::Mirrored(_, None) => {}
         }
     }
 }

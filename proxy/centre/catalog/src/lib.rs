@@ -8,6 +8,7 @@ pub mod fields;
 pub mod findings;
 pub mod graph;
 pub mod loops;
+pub mod mirrors;
 pub mod search;
 pub mod shape;
 #[cfg(test)]

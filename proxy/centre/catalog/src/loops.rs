@@ -17,6 +17,8 @@ use paths::{Edge, Paths};
 
 /// The value of `ebhops` at which rules and flows stop forwarding an event.
 const HOPS_MAX: u32 = 8;
+/// The loops that `closed_by` returns. Each takes a search of its own.
+const CLOSED_MAX: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -178,7 +180,7 @@ pub fn find(catalog: &Catalog, viewer: &dyn Viewer) -> Loops {
     Loops { items, is_truncated: paths.is_truncated }
 }
 
-/// For each of these rules that is part of a certain loop, one such loop. It begins with the rule.
+/// For the first 20 of these rules that are part of a certain loop, one such loop. It begins with the rule.
 pub fn closed_by(catalog: &Catalog, is_wanted: impl Fn(&Channel, &str) -> bool) -> Vec<Loop> {
     let paths = Paths::of(catalog, &Unrestricted);
     let (layer, mut found) = (Layer::new(&paths, Certainty::Certain), BTreeMap::new());
@@ -186,10 +188,8 @@ pub fn closed_by(catalog: &Catalog, is_wanted: impl Fn(&Channel, &str) -> bool) 
         for edge in layer.cyclic(at).filter(|it| {
             it.consumer.kind == ConsumerKind::Rule && is_wanted(node.channel, &it.consumer.name)
         }) {
-            found
-                .entry((node.channel, &edge.consumer.name))
-                .or_insert_with(|| layer.cycle(at, edge));
+            found.entry((node.channel, &edge.consumer.name)).or_insert((at, edge));
         }
     }
-    found.into_values().collect()
+    found.into_values().take(CLOSED_MAX).map(|(at, edge)| layer.cycle(at, edge)).collect()
 }

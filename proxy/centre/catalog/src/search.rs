@@ -7,7 +7,8 @@ use crate::channel::Channel;
 use crate::view::{Catalog, TypeEntry};
 use crate::viewer::Viewer;
 
-const WORDS_MAX: usize = 16;
+/// The words of a query. Further words are ignored, so callers must refuse them.
+pub const WORDS_MAX: usize = 16;
 const FIELDS_SHOWN_MAX: usize = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]

@@ -6,9 +6,10 @@ use protocol::body::catalog::{Observed, ProducerKind, Sampled, Sent, Subscribed}
 use serde_json::{Value, json};
 
 use crate::consumer::{Consumer, Flow};
-use crate::declaration::Declarations;
+use crate::declaration::{Declarations, Unreadable};
 use crate::findings::{self, Kind};
 use crate::loops::{self, Certainty};
+use crate::mirrors::Mirror;
 use crate::shape::Shape;
 use crate::viewer::Unrestricted;
 use crate::{Catalog, Channel, Inputs, graph};
@@ -115,7 +116,7 @@ fn sample(inputs: &mut Inputs, data: Value, hops: u32) {
 type Change = fn(&mut Inputs, bool);
 
 #[rustfmt::skip]
-const CASES: [(Kind, Change); 15] = [
+const CASES: [(Kind, Change); 18] = [
     (Kind::UndeclaredType, |it, hit| shop(it).sent.push(sent(if hit { "Paid" } else { "paid" }, "/till"))),
     (Kind::UndeclaredProducer, |it, hit| {
         it.declarations.services[0].sources.push("/web/*".to_owned());
@@ -149,6 +150,18 @@ const CASES: [(Kind, Change); 15] = [
     (Kind::PossibleLoop, |it, hit| {
         it.declarations.services[0].groups.push("billing".to_owned());
         shop(it).subscribed[0].filter = Some(if hit { "paid" } else { "created" }.to_owned());
+    }),
+    (Kind::PossibleLoop, |it, hit| {
+        it.declarations.services[0].groups.push("billing".to_owned());
+        it.declarations.services[0].sends[0].name = (!hit).then(|| "paid".to_owned());
+        shop(it).subscribed[0].filter = Some("created".to_owned());
+    }),
+    (Kind::Loop, |it, hit| {
+        it.buses.push(serde_json::from_value(json!({"name": "twin", "topic": if hit { "shop" } else { "twin" }})).unwrap());
+        it.rules.push(forward("shop", "r", json!({"type": ["paid"]}), "twin", None));
+    }),
+    (Kind::UnreadableDeclaration, |it, hit| {
+        it.unreadable.extend(hit.then(|| Unreadable { kind: "team", name: "a".to_owned(), message: String::new() }));
     }),
 ];
 
@@ -293,4 +306,98 @@ fn a_crowded_graph_folds_its_rules_and_keeps_the_other_kinds() {
             .iter()
             .all(|it| ids.contains(&it.from.as_str()) && ids.contains(&it.to.as_str()))
     );
+}
+
+#[test]
+fn a_loop_concerns_the_owners_of_all_its_types() {
+    let mut inputs = tidy();
+    let other = json!({"channel": "bus:other", "owner": "audit"});
+    inputs.declarations.channels.push(serde_json::from_value(other).unwrap());
+    inputs.rules.push(forward("shop", "there", json!({"type": ["paid"]}), "other", None));
+    inputs.rules.push(forward("other", "back", Value::Null, "shop", None));
+    let found = findings::find(&Catalog::assemble(inputs), None, &Unrestricted);
+    let [it] = &found[..] else { panic!("{found:?}") };
+    assert_eq!((it.kind, it.owner.as_deref()), (Kind::Loop, Some("audit")));
+    assert_eq!(["audit", "sales", "finance"].map(|team| it.concerns(team)), [true, true, false]);
+}
+
+#[test]
+fn the_search_for_loops_is_complete_for_thousands_of_rules_on_one_bus() {
+    let rule = |n: usize| {
+        let next = format!("t{}", (n + 1) % 2000);
+        forward("a", &format!("r{n}"), json!({"type": [format!("t{n}")]}), "a", Some(&next))
+    };
+    let rules = (0..2000).map(rule).collect();
+    let catalog = Catalog::assemble(Inputs { buses: vec![bus("a")], rules, ..Inputs::default() });
+    let found = loops::find(&catalog, &Unrestricted);
+    let lengths: Vec<_> = found.items.iter().map(|it| it.steps.len()).collect();
+    assert_eq!((found.is_truncated, lengths), (false, vec![2000]));
+    assert_eq!(loops::closed_by(&catalog, |_, _| true).len(), 20);
+}
+
+/// The sorted edges of a graph with their types. `->` has traffic, and `..` has none.
+fn edges(catalog: &Catalog, focus: &str, only: Option<&str>) -> Vec<String> {
+    let graph = graph::around(catalog, focus, only, 2, &Unrestricted).unwrap();
+    let line = |it: &graph::Edge| {
+        let arrow = if it.traffic.is_some() { "->" } else { ".." };
+        format!("{} {arrow} {} {}", it.from, it.to, Vec::from_iter(it.types.clone()).join(","))
+    };
+    Vec::from_iter(graph.edges.iter().map(line).collect::<BTreeSet<_>>())
+}
+
+#[test]
+fn many_producers_leave_room_for_the_consumers() {
+    let mut inputs = tidy();
+    shop(&mut inputs).sent.extend((0..58).map(|n| sent("paid", &format!("/{n}"))));
+    let edges = edges(&Catalog::assemble(inputs), "bus:shop", None);
+    assert!(edges.iter().any(|it| it == "bus:shop -> group:billing paid"), "{edges:?}");
+}
+
+#[test]
+fn the_graph_of_a_type_has_the_rule_that_writes_it() {
+    let mut inputs = tidy();
+    inputs.rules.push(forward("shop", "r", json!({"type": ["paid"]}), "other", Some("booked")));
+    let catalog = Catalog::assemble(inputs);
+    assert_eq!(edges(&catalog, "bus:other", Some("booked")), ["rule:shop/r -> bus:other paid"]);
+    assert_eq!(edges(&catalog, "bus:other", Some("lost")), [""; 0]);
+}
+
+#[test]
+fn a_declared_type_that_no_group_of_the_service_selects_has_its_own_edge() {
+    for (name, is_shown) in [("paid", false), ("lost", true)] {
+        let mut inputs = tidy();
+        let service = json!({"name": "books", "groups": ["billing"], "receives": [{"channel": "bus:shop", "type": name}]});
+        inputs.declarations.services.push(serde_json::from_value(service).unwrap());
+        shop(&mut inputs).subscribed[0].filter = Some("paid".to_owned());
+        let edges = edges(&Catalog::assemble(inputs), "service:books", None);
+        assert_eq!(
+            edges.contains(&format!("bus:shop .. service:books {name}")),
+            is_shown,
+            "{edges:?}"
+        );
+    }
+}
+
+#[test]
+fn a_mirror_connects_the_topics_of_its_patterns_with_other_sites() {
+    let (here, spaced) = (json!({"site": "here"}), json!({"site": "here", "namespace": "n"}));
+    let [east, west] =
+        ["east", "west"].map(|site| json!({"site": site, "nameserver": "host:9876"}));
+    #[rustfmt::skip]
+    let cases: [(&Value, &Value, &str, &str, &[&str]); 6] = [
+        (&here, &east, "sh*", "running", &["bus:shop -> mirror:m paid", "mirror:m -> site:east paid", "service:till -> bus:shop paid"]),
+        (&here, &east, "sh*", "paused", &["bus:shop .. mirror:m paid", "mirror:m .. site:east paid", "service:till -> bus:shop paid"]),
+        (&east, &here, "shop", "running", &["bus:shop -> group:billing paid", "mirror:m -> bus:shop paid", "site:east -> mirror:m paid"]),
+        (&east, &spaced, "shop", "running", &["mirror:m .. topic:n%shop ", "site:east .. mirror:m "]),
+        (&east, &here, "x*", "running", &["site:east .. mirror:m "]),
+        (&east, &west, "*", "running", &["mirror:m .. site:west ", "site:east .. mirror:m "]),
+    ];
+    for (from, to, topic, phase, expected) in cases {
+        let definition = json!({"name": "m", "from": from, "to": to, "topics": [topic]});
+        let mirrors = vec![Mirror::of(&json!({"definition": definition, "phase": phase})).unwrap()];
+        assert_eq!(
+            edges(&Catalog::assemble(Inputs { mirrors, ..tidy() }), "mirror:m", None),
+            expected
+        );
+    }
 }

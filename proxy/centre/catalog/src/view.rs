@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 use eventbridge::schema::Schema;
 
 use crate::channel::Channel;
-use crate::consumer::{Consumer, Flow, PLAIN_TYPE, Types};
-use crate::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration};
+use crate::consumer::{Consumer, Flow};
+use crate::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration, Unreadable};
 use crate::fields::SchemaField;
+use crate::mirrors::Mirror;
 use crate::shape::{Difference, Shape};
 use crate::traffic::{Place, Producer, Traffic};
 
@@ -22,6 +23,9 @@ pub struct Catalog {
     pub teams: BTreeMap<String, Team>,
     /// All flows. Each is also among the consumers of its inputs.
     pub flows: Vec<Flow>,
+    pub mirrors: Vec<Mirror>,
+    /// The stored declarations and schemas that the catalogue lacks.
+    pub unreadable: Vec<Unreadable>,
     /// The first bus of each topic that has one.
     pub bus_of_topic: BTreeMap<String, String>,
 }
@@ -100,13 +104,13 @@ impl ChannelEntry {
     pub(crate) fn index_consumers(&mut self) {
         self.consumers.sort_by(|one, other| (one.kind, &one.name).cmp(&(other.kind, &other.name)));
         for (at, consumer) in self.consumers.iter().enumerate() {
-            match &consumer.selector.types {
-                Types::Tags(names) | Types::Events(names) if !names.contains(PLAIN_TYPE) => {
+            match consumer.selector.names() {
+                Some(names) => {
                     names
                         .iter()
                         .for_each(|name| self.by_name.entry(name.clone()).or_default().push(at));
                 }
-                _ => self.unnamed.push(at),
+                None => self.unnamed.push(at),
             }
         }
     }

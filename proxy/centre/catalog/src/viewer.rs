@@ -2,7 +2,7 @@
 
 use crate::channel::Channel;
 use crate::consumer::Consumer;
-use crate::declaration::Service;
+use crate::declaration::{Service, Unreadable};
 
 /// The permissions of a user. Services and teams are visible to all users.
 pub trait Viewer {
@@ -11,6 +11,14 @@ pub trait Viewer {
 
     /// Whether the user may see the name, the filter and the targets of a consumer of a readable channel.
     fn may_see(&self, channel: &Channel, consumer: &Consumer) -> bool;
+
+    /// Whether the user may see a mirror and the names of its sites.
+    fn may_see_mirror(&self, name: &str) -> bool;
+
+    /// The unreadable records of teams, services and readable channels.
+    fn unreadable(&self, all: &[Unreadable]) -> Vec<Unreadable> {
+        all.iter().filter(|it| it.channel().is_none_or(|it| self.may_read(&it))).cloned().collect()
+    }
 
     /// A service without its references to unreadable channels.
     fn service(&self, service: &Service) -> Service {
@@ -40,6 +48,10 @@ impl Viewer for Unrestricted {
     }
 
     fn may_see(&self, _: &Channel, _: &Consumer) -> bool {
+        true
+    }
+
+    fn may_see_mirror(&self, _: &str) -> bool {
         true
     }
 }

@@ -35,11 +35,12 @@ const TONES: Partial<Record<Kind, Tone>> = {
   deprecatedInUse: "warn",
   tagsAreIds: "warn",
   unsentType: "warn",
+  unreadableDeclaration: "bad",
 };
 
 /** The page on which the cause can be seen or removed. */
 function causeHref({ kind, channel, type }: Finding): string {
-  if (!channel) return listHref(kind === "noOwner" ? "services" : "graph");
+  if (!channel) return listHref(kind === "possibleLoop" ? "graph" : "services");
   if (kind === "loop" || kind === "possibleLoop" || kind === "unsentType") return graphHref(channel);
   if (type == null) return channelHref(channel);
   return typeHref(channel, type, kind === "schemaMismatch" ? "schema" : undefined);

@@ -12,6 +12,10 @@ const PHRASES: [RegExp, string][] = [
     "至少有 $1 个类型，它们看起来像 ID；请将 ID 放入 Key 或 subject",
   ],
   [/^no service lists it under § for (.*)/, "没有服务在 § 中为以下生产者声明此类型：$1"],
+  [
+    /^the stored \w+ § cannot be read \((.*)\); upgrade this proxy, or delete it with §$/,
+    "无法读取已存储的声明 §（$1）；请升级此代理，或使用 § 将其删除",
+  ],
   [/ has no owner$/, " 没有负责团队"],
   [/ selects this type, but no producer has sent it$/, " 订阅了此类型，但没有生产者发送过它"],
   [

@@ -11,12 +11,8 @@ use serde_json::Value;
 use worker::Versioned;
 
 use crate::bridge::{Bridge, CatalogApi, SavedDeclaration};
-use crate::plan::keys::{CATALOG, key};
+use crate::plan::keys::{CATALOG, decode_part, key};
 use crate::problem::Problem;
-
-fn refused(Problem { status, message }: Problem) -> Refused {
-    Refused { status, message }
-}
 
 impl Bridge {
     /// A number that increases whenever the configuration changes.
@@ -27,6 +23,13 @@ impl Bridge {
     /// The records of the catalogue that have one kind, such as `team`.
     pub fn catalog_records(&self, kind: &str) -> Vec<Value> {
         self.configuration.records.under(&key(CATALOG, &[kind, ""]))
+    }
+
+    /// The same records with their names.
+    pub fn named_catalog_records(&self, kind: &str) -> Vec<(String, Value)> {
+        let mut records = self.configuration.records.entries_under(&key(CATALOG, &[kind, ""]));
+        records.iter_mut().for_each(|it| it.0 = decode_part(&it.0));
+        records
     }
 
     pub fn catalog_record_count(&self, kind: &str) -> usize {
@@ -46,7 +49,12 @@ impl Bridge {
         value: Option<Value>,
         revision: Option<i64>,
     ) -> Result<bool, Refused> {
-        self.configuration.replace(&record(kind, name), value, revision).await.map_err(refused)
+        Ok(self.configuration.replace(&record(kind, name), value, revision).await?)
+    }
+
+    /// Deletes a record, if it exists.
+    pub async fn delete_catalog_record(&self, kind: &str, name: &str) -> Result<(), Refused> {
+        Ok(self.configuration.delete(&record(kind, name)).await?)
     }
 
     pub fn all_buses(&self) -> Vec<Bus> {
@@ -68,7 +76,18 @@ impl Bridge {
     }
 
     pub async fn save_schema(&self, saving: &Saving) -> Result<Schema, Refused> {
-        self.control.save_schema(saving).await.map(|(schema, _)| schema).map_err(refused)
+        Ok(self.control.save_schema(saving).await?.0)
+    }
+
+    /// The stored schema, and the one that [`Bridge::save_schema`] would store. The bus need not exist yet.
+    pub fn try_schema(&self, saving: &Saving) -> Result<(Option<Schema>, Schema), Refused> {
+        let trial = self.control.try_schema(saving, true)?;
+        Ok((trial.before, trial.after))
+    }
+
+    /// Fails if a bus has no room for all of these schemas, each of which is given by its bus and its type.
+    pub fn check_schema_room(&self, schemas: &[(&str, &str)]) -> Result<(), Refused> {
+        Ok(self.control.check_room(schemas)?)
     }
 
     /// The name and the description of each event source of Apache's API.
@@ -101,8 +120,7 @@ impl Bridge {
     ) -> Result<Vec<SavedDeclaration>, Problem> {
         let api = self.catalog_api.get().and_then(Weak::upgrade);
         let api = api.ok_or_else(|| Problem::bad("this proxy has no catalogue"))?;
-        let applied = api.apply(manifest, dry_run).await;
-        applied.map_err(|Refused { status, message }| Problem { status, message })
+        Ok(api.apply(manifest, dry_run).await?)
     }
 }
 

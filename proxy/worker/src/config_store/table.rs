@@ -88,8 +88,13 @@ pub(super) struct Table {
 impl Table {
     /// Iterates over the values whose keys start with `prefix`.
     pub(super) fn under(&self, prefix: &str) -> impl Iterator<Item = &Value> {
+        self.entries_under(prefix).map(|(_, value)| value)
+    }
+
+    /// The values whose keys start with `prefix`, each with the rest of its key.
+    pub(super) fn entries_under(&self, prefix: &str) -> impl Iterator<Item = (&str, &Value)> {
         let from = self.entries.range::<str, _>((Included(prefix), Unbounded));
-        from.take_while(move |(key, _)| key.starts_with(prefix)).map(|(_, entry)| &entry.value)
+        from.map_while(move |(key, entry)| Some((key.strip_prefix(prefix)?, &entry.value)))
     }
 
     /// Discards all entries so that the topic is read again. No change is reported until the reload is complete.

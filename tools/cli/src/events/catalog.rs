@@ -2,6 +2,7 @@
 
 mod graph;
 pub(super) mod impact;
+pub(crate) mod kinds;
 mod show;
 
 use std::path::{Path, PathBuf};
@@ -74,7 +75,7 @@ enum CatalogCommand {
     Declarations,
     /// Compare traffic with the declarations, and exit with status 1 if they differ.
     Check(CheckArgs),
-    /// Show where the messages of a topic, bus, service, group, rule or flow come from, and where they go.
+    /// Show where the messages of a topic, bus, service, group, rule, flow or mirror come from, and where they go.
     Graph(GraphArgs),
     /// Show the consumers, owners and stored messages that a new schema affects, without saving it.
     Impact {
@@ -90,7 +91,7 @@ enum CatalogCommand {
 struct CheckArgs {
     /// Check only this topic or bus.
     channel: Option<String>,
-    /// Check only the types and channels that this team owns.
+    /// Check only the types and channels that this team owns, and the loops that it takes part in.
     #[arg(long)]
     owner: Option<String>,
     /// Kinds of findings to leave out, such as `undeclaredType,possibleLoop`.
@@ -100,7 +101,7 @@ struct CheckArgs {
 
 #[derive(Debug, Clone, Args)]
 struct GraphArgs {
-    /// A topic, or `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME` or `flow:NAME`.
+    /// A topic, or `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `flow:NAME` or `mirror:NAME`.
     focus: String,
     /// Show only the edges that can carry this type.
     #[arg(long)]
@@ -139,6 +140,7 @@ fn get(server: &Server, path: &str) -> Result<Value> {
         let [broker, error] = ["broker", "error"].map(|field| text(&it[field]));
         notice(&format!("warning: the catalogue lacks the broker `{broker}`: {error}"));
     }
+    kinds::warn_of_unreadable(&answer);
     Ok(answer)
 }
 
@@ -159,11 +161,11 @@ fn exact(server: &Server, path: &str) -> Result<String> {
     Ok(super::flows::exact::send(server, "GET", path, "")?.text)
 }
 
-/// Runs a whole round of sampling, and returns the number of sampled types.
-fn sample(server: &Server, only: Option<&str>) -> Result<u64> {
+/// Runs a whole round of sampling and prints its errors. Returns the numbers of sampled and of failed types.
+fn sample(server: &Server, only: Option<&str>, owner: Option<&str>) -> Result<(u64, usize)> {
     let _progress = Progress::start("sampling messages");
     let (mut request, mut sampled, mut errors) =
-        (json!({"channel": only.map(channel)}), 0, Vec::new());
+        (json!({"channel": only.map(channel), "owner": owner}), 0, Vec::new());
     loop {
         let mut round = server.query("/v1/catalog/sampling", &request.to_string())?;
         sampled += round["sampled"].as_u64().unwrap_or(0);
@@ -171,14 +173,14 @@ fn sample(server: &Server, only: Option<&str>) -> Result<u64> {
         request["from"] = round["next"].take();
         if request["from"].is_null() {
             errors.iter().for_each(|error| notice(error));
-            ensure!(
-                errors.is_empty(),
-                "{} could not be sampled",
-                counted(&errors.len().into(), "type")
-            );
-            return Ok(sampled);
+            return Ok((sampled, errors.len()));
         }
     }
+}
+
+fn ensure_all_sampled(failed: usize) -> Result<()> {
+    ensure!(failed == 0, "{} could not be sampled", counted(&failed.into(), "type"));
+    Ok(())
 }
 
 fn type_row(it: &Value) -> [String; 9] {
@@ -223,7 +225,9 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
             &exact(server, &format!("/v1/catalog/samples?{}&limit={limit}", name.query()))?,
         ),
         CatalogCommand::Sample { channel } => {
-            let sampled = json!({"sampled": sample(server, channel.as_deref())?});
+            let (sampled, failed) = sample(server, channel.as_deref(), None)?;
+            ensure_all_sampled(failed)?;
+            let sampled = json!({ "sampled": sampled });
             server.out.tell(&sampled, || {
                 say(&format!("sampled {}", counted(&sampled["sampled"], "type")))
             })
@@ -242,9 +246,10 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
 
 fn check(server: &Server, CheckArgs { channel, owner, ignore }: &CheckArgs) -> Result<()> {
     const PATH: &str = "/v1/catalog/findings";
-    if !ignore.iter().any(|it| it == "schemaMismatch") {
-        sample(server, channel.as_deref())?;
-    }
+    let (_, failed) = match ignore.iter().any(|it| it == "schemaMismatch") {
+        true => (0, 0),
+        false => sample(server, channel.as_deref(), owner.as_deref())?,
+    };
     let ignored: String = ignore.iter().map(|kind| parameter("ignore", Some(kind))).collect();
     let query = only_channel(channel.as_deref()) + &parameter("owner", owner.as_deref()) + &ignored;
     let (found, is_complete) = all(server, PATH, &query)?;
@@ -257,6 +262,14 @@ fn check(server: &Server, CheckArgs { channel, owner, ignore }: &CheckArgs) -> R
         };
         server.out.table(["FINDING", "CHANNEL", "TYPE", "OWNER", "DETAILS"], &found, row)?;
     }
+    if let Some(team) = owner {
+        // A misspelled name must not pass unnoticed.
+        let owned = server.get(&format!("/v1/catalog/types?limit=1&owner={}", encoded(team)))?;
+        if list(&owned["items"]).next().is_none() {
+            notice(&format!("warning: the team `{team}` owns no type that you may see"));
+        }
+    }
+    ensure_all_sampled(failed)?;
     ensure!(count == 0, "the catalogue has {}", counted(&count.into(), "finding"));
     ensure!(is_complete, "the check is incomplete, because the catalogue lacks a broker");
     Ok(())

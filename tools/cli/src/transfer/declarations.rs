@@ -7,22 +7,17 @@ use admin::setup::Kind;
 use anyhow::{Context as _, Result, bail, ensure};
 use eventbridge::json::{self, Json, Value};
 
+use crate::events::catalog::kinds::{DeclarationKind, KINDS, warn_of_unreadable};
 use crate::events::flows::exact::{self, cell, indented, items};
-use crate::events::server::{JSON, Server, encoded, has_status};
-
-/// Each kind, with the fields that identify a declaration.
-const KINDS: [(&str, &[&str]); 4] = [
-    ("team", &["name"]),
-    ("service", &["name"]),
-    ("channel", &["channel"]),
-    ("type", &["channel", "type"]),
-];
+use crate::events::server::{JSON, Server, has_status};
 
 const TYPE_OF_BUS: &str = "type/bus:";
 
 /// The key of a declaration in the file, such as `type/topic:orders/paid`.
-fn key(kind: &str, fields: &[&str], declaration: &Json<'_>) -> String {
-    fields.iter().fold(kind.to_owned(), |key, field| key + "/" + cell(declaration, field).as_str())
+fn key(kind: DeclarationKind, declaration: &Json<'_>) -> String {
+    kind.fields
+        .iter()
+        .fold(kind.name.to_owned(), |key, field| key + "/" + cell(declaration, field).as_str())
 }
 
 pub(super) fn load(proxy: &Server) -> Result<BTreeMap<String, String>> {
@@ -32,13 +27,14 @@ pub(super) fn load(proxy: &Server) -> Result<BTreeMap<String, String>> {
         response => response?,
     };
     let (lists, mut all) = (response.json()?, BTreeMap::new());
-    for (kind, fields) in KINDS {
-        for mut declaration in items(&lists, &format!("{kind}s")).iter().cloned() {
+    warn_of_unreadable(&response.value);
+    for kind in KINDS {
+        for mut declaration in items(&lists, kind.list).iter().cloned() {
             // Another cluster has other revisions.
             if let Value::Object(members) = &mut declaration.value {
                 members.retain(|member| member.key != "revision");
             }
-            all.insert(key(kind, fields, &declaration), indented(&declaration.to_text()));
+            all.insert(key(kind, &declaration), indented(&declaration.to_text()));
         }
     }
     Ok(all)
@@ -49,19 +45,15 @@ fn request<'p>(plan: &'p ImportPlan, name: &str) -> Result<(&'static str, String
     let desired = plan.desired.declarations.get(name);
     let text = desired.or_else(|| plan.current.declarations.get(name));
     let declaration = json::parse(text.map_or("", String::as_str).as_bytes())?;
-    let Some((kind, fields)) = KINDS.into_iter().find(|it| name.split('/').next() == Some(it.0))
-    else {
+    let Some(kind) = KINDS.into_iter().find(|it| name.split('/').next() == Some(it.name)) else {
         bail!("the key must begin with `team/`, `service/`, `channel/` or `type/`");
     };
-    let expected = key(kind, fields, &declaration);
+    let expected = key(kind, &declaration);
     ensure!(name == expected, "the key of this declaration must be `{expected}`");
-    let path = format!("/v1/catalog/{kind}s");
-    if let Some(body) = desired {
-        return Ok(("PUT", path, body.as_str()));
-    }
-    let parameter = |field: &&str| format!("{field}={}", encoded(&cell(&declaration, field)));
-    let query: Vec<String> = fields.iter().map(parameter).collect();
-    Ok(("DELETE", format!("{path}?{}", query.join("&")), ""))
+    Ok(match desired {
+        Some(body) => ("PUT", kind.path(), body.as_str()),
+        None => ("DELETE", kind.path_of(&name[kind.name.len() + 1..]), ""),
+    })
 }
 
 fn for_each_change(plan: &ImportPlan, send: impl Fn(&str) -> Result<()>) -> Result<()> {

@@ -47,6 +47,10 @@ impl Viewer for Access<'_> {
                 ConsumerKind::Flow => self.0.may(Kind::Flow, name, GET),
             }
     }
+
+    fn may_see_mirror(&self, name: &str) -> bool {
+        self.0.may(Kind::Mirror, name, GET)
+    }
 }
 
 impl Access<'_> {

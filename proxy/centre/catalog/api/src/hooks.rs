@@ -1,6 +1,6 @@
 //! The parts that the catalogue adds to routes of the event bridge: manifests, and warnings about loops.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use api::Caller;
 use catalog::consumer::Consumer;
@@ -81,10 +81,9 @@ fn reachable(
     buses.extend(new_buses);
     let (flows, mut rules) =
         (inputs::flows(bridge), Vec::from_iter(new.iter().map(|it| inputs::rule(bridge, it))));
+    let topics: HashMap<&String, &str> = buses.iter().map(|it| (&it.name, it.topic())).collect();
     let topic_of = |channel: &Channel| match channel {
-        Channel::Bus(name) => {
-            buses.iter().find(|it| it.name == *name).map_or(name.as_str(), Bus::topic).to_owned()
-        }
+        Channel::Bus(name) => topics.get(name).map_or_else(|| name.clone(), |it| (*it).to_owned()),
         Channel::Topic(name) => name.clone(),
     };
     let written = |it: &Consumer| {

@@ -6,6 +6,7 @@ use api::{Missing, Result};
 use catalog::Inputs;
 use catalog::consumer::{Consumer, Flow};
 use catalog::declaration::Service;
+use catalog::mirrors::Mirror;
 use eventbridge::rule::Rule;
 use protocol::body::catalog::{ObservationsReply, ObservationsRequest, Observed};
 use protocol::reply::ReplyCode;
@@ -17,7 +18,7 @@ use crate::store;
 /// A page has about 2 MiB, and a broker keeps less than 40 MiB.
 const PAGES_MAX: usize = 64;
 
-type ByBroker = Vec<(String, Vec<Observed>)>;
+pub(crate) type ByBroker = Vec<(String, Vec<Observed>)>;
 
 /// The observations of each master, and the broker groups that have contributed none.
 pub(crate) async fn observations(admin: &Admin) -> Result<(ByBroker, Vec<Missing>)> {
@@ -82,6 +83,7 @@ pub(crate) fn declared(bridge: &Bridge) -> Inputs {
         declarations,
         buses: bridge.all_buses(),
         schemas: store::schemas(bridge),
+        unreadable: store::unreadable(bridge),
         ..Inputs::default()
     }
 }
@@ -101,9 +103,14 @@ pub(crate) fn flows(bridge: &Bridge) -> Vec<Flow> {
     flows.collect()
 }
 
+fn mirrors(bridge: &Bridge) -> Vec<Mirror> {
+    let records = bridge.mirror_records().borrow().clone();
+    records.values().filter_map(|record| Mirror::of(record)).collect()
+}
+
 /// The whole configuration.
 pub(crate) fn configured(bridge: &Bridge) -> Inputs {
-    let mut inputs = Inputs { flows: flows(bridge), ..declared(bridge) };
+    let mut inputs = Inputs { flows: flows(bridge), mirrors: mirrors(bridge), ..declared(bridge) };
     for bus in &inputs.buses {
         bridge.visit_rules(&bus.name, |it| inputs.rules.push(rule(bridge, it)));
     }

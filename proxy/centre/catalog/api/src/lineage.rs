@@ -19,7 +19,8 @@ pub(crate) struct FindingsQuery {
     list: ListQuery,
     /// Only the findings of this topic or bus: `topic:NAME` or `bus:NAME`.
     channel: Option<Channel>,
-    /// Only the findings about the types and channels of this team.
+    /// Only the findings about the types and channels of this team, the loops that it takes part in, and the findings
+    /// that make a check incomplete.
     owner: Option<String>,
     /// A kind of finding to leave out. Repeat the parameter for several kinds.
     #[serde(default)]
@@ -28,7 +29,8 @@ pub(crate) struct FindingsQuery {
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct GraphQuery {
-    /// `topic:NAME`, `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `flow:NAME` or `producer:KIND/NAME`.
+    /// `topic:NAME`, `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `flow:NAME`, `mirror:NAME`, `site:NAME`
+    /// or `producer:KIND/NAME`.
     focus: String,
     /// Only the edges that can carry this type.
     #[serde(rename = "type")]
@@ -60,7 +62,9 @@ pub(crate) async fn findings(
             only.and_then(|it| Some(it.first()?.0)),
             &access,
         );
-        found.retain(|it| !ignore.contains(&it.kind) && (owner.is_none() || it.owner == *owner));
+        found.retain(|it| {
+            !ignore.contains(&it.kind) && owner.as_ref().is_none_or(|team| it.concerns(team))
+        });
         let named = found.into_iter().map(|it| {
             let channel = it.channel.as_ref().map(Channel::to_string).unwrap_or_default();
             (
@@ -100,7 +104,7 @@ pub(crate) async fn graph(
             Err(NoGraph::UnknownFocus) => Err(Error::no_such("node", &focus)),
             Err(NoGraph::InvalidFocus) => Err(Error::invalid_parameter(
                 "focus",
-                "the focus must be topic:NAME, bus:NAME, service:NAME, group:NAME, rule:BUS/NAME, flow:NAME or producer:KIND/NAME",
+                "the focus must be topic:NAME, bus:NAME, service:NAME, group:NAME, rule:BUS/NAME, flow:NAME, mirror:NAME, site:NAME or producer:KIND/NAME",
             )),
         }
     })

@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use api::{Call, Json, ListQuery, Missing, Page, Result, Sort};
-use catalog::declaration::{ChannelDeclaration, Service, Team, TypeRef};
-use catalog::search::Hit;
+use api::{Call, Error, Json, ListQuery, Missing, Page, Result, Sort};
+use catalog::declaration::{ChannelDeclaration, Service, Team, TypeRef, Unreadable};
+use catalog::search::{Hit, WORDS_MAX};
 use catalog::traffic::Traffic;
 use catalog::view::ChannelEntry;
 use catalog::viewer::Viewer as _;
@@ -15,6 +15,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
 use crate::state::{Catalogs, blocking};
+
+/// One page of a list of the catalogue.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "{T}Page")]
+pub(crate) struct CatalogPage<T> {
+    #[serde(flatten)]
+    page: Page<T>,
+    /// The stored records that the catalogue lacks. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unreadable: Vec<Unreadable>,
+}
+
+impl<T> CatalogPage<T> {
+    pub(crate) fn new(page: Page<T>, catalog: &Catalog, access: Access<'_>) -> Self {
+        Self { page, unreadable: access.unreadable(&catalog.unreadable) }
+    }
+}
 
 /// A topic or bus that has traffic, a consumer or a declaration.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -70,7 +87,7 @@ pub(crate) struct CatalogHits {
 pub(crate) async fn channels(
     catalogs: Arc<Catalogs>,
     call: Call<ListQuery>,
-) -> Result<Json<Page<CatalogChannel>>> {
+) -> Result<Json<CatalogPage<CatalogChannel>>> {
     type Listed<'c> = (String, &'c Channel, &'c ChannelEntry);
     let view = catalogs.view().await?;
     let readable = Access(&call.caller).channels(&view.catalog, None)?;
@@ -87,13 +104,17 @@ pub(crate) async fn channels(
         traffic: entry.traffic(),
         other: entry.other,
     });
-    Ok(Json(page.with_missing(view.missing.clone())))
+    Ok(Json(CatalogPage::new(
+        page.with_missing(view.missing.clone()),
+        &view.catalog,
+        Access(&call.caller),
+    )))
 }
 
 pub(crate) async fn services(
     catalogs: Arc<Catalogs>,
     call: Call<ListQuery>,
-) -> Result<Json<Page<CatalogService>>> {
+) -> Result<Json<CatalogPage<CatalogService>>> {
     let view = catalogs.view().await?;
     blocking(move || {
         let access = Access(&call.caller);
@@ -104,7 +125,7 @@ pub(crate) async fn services(
             observed_receives: BTreeSet::new(),
         });
         add_observed(&view.catalog, access, &mut page.items);
-        Ok(Json(page.with_missing(view.missing.clone())))
+        Ok(Json(CatalogPage::new(page.with_missing(view.missing.clone()), &view.catalog, access)))
     })
     .await
 }
@@ -130,7 +151,7 @@ fn add_observed(catalog: &Catalog, access: Access<'_>, services: &mut [CatalogSe
 pub(crate) async fn teams(
     catalogs: Arc<Catalogs>,
     call: Call<ListQuery>,
-) -> Result<Json<Page<CatalogTeam>>> {
+) -> Result<Json<CatalogPage<CatalogTeam>>> {
     let (view, mut counts) = (catalogs.view().await?, HashMap::<String, [usize; 2]>::new());
     for owner in view.catalog.services.values().filter_map(|it| it.owner.clone()) {
         counts.entry(owner).or_default()[0] += 1;
@@ -141,16 +162,21 @@ pub(crate) async fn teams(
         }
     }
     let page = call.query.page(view.catalog.teams.values().collect(), |it| &it.name, &[])?;
-    Ok(Json(page.map(|team| {
+    let page = page.map(|team| {
         let [service_count, type_count] = counts.get(&team.name).copied().unwrap_or_default();
         CatalogTeam { declaration: team.clone(), service_count, type_count }
-    })))
+    });
+    Ok(Json(CatalogPage::new(page, &view.catalog, Access(&call.caller))))
 }
 
 pub(crate) async fn search(
     catalogs: Arc<Catalogs>,
     call: Call<SearchQuery>,
 ) -> Result<Json<CatalogHits>> {
+    if call.query.q.split_whitespace().count() > WORDS_MAX {
+        let message = format!("the parameter `q` can have at most {WORDS_MAX} words; use fewer");
+        return Err(Error::invalid_parameter("q", message));
+    }
     let view = catalogs.view().await?;
     blocking(move || {
         let SearchQuery { q, limit } = &call.query;

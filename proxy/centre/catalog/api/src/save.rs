@@ -6,14 +6,14 @@ use std::sync::Arc;
 use api::{Call, Deleted, Error, Json, Result, UPDATE};
 use catalog::Channel;
 use catalog::declaration::{
-    ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration,
+    ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use catalog::viewer::Viewer as _;
 use eventbridge::schema::{NotSaved, Saving, Schema};
 use remoting::clock;
 use runtime::{Bridge, SavedDeclaration};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::access::Access;
@@ -42,6 +42,11 @@ type Change<T> = (Option<T>, T);
 
 fn contended() -> Error {
     Error::conflict("too many concurrent changes to the same declaration; try again")
+}
+
+/// An unreadable record is never replaced, because it may have fields that a newer release has saved.
+fn kept(kind: &'static str, key: &str, error: &serde_json::Error) -> Error {
+    Error::conflict(store::report(kind, key, error).message)
 }
 
 /// Validates the declarations of one kind that a request saves.
@@ -93,6 +98,8 @@ async fn save<D: Declaration>(bridge: &Bridge, mut after: D, dry_run: bool) -> R
     let (kind, key, expected) = (D::KIND, after.key(), after.revision().take());
     for _ in 0..ATTEMPTS_MAX {
         let record = bridge.catalog_record(kind, &key);
+        let before = record.as_ref().map(|it| store::decode::<D>(&it.value));
+        let before = before.transpose().map_err(|error| kept(kind, &key, &error))?;
         let revision = record.as_ref().and_then(|it| it.value["revision"].as_i64()).unwrap_or(0);
         if let Some(expected) = expected.filter(|it| *it != revision) {
             let message = format!(
@@ -100,7 +107,6 @@ async fn save<D: Declaration>(bridge: &Bridge, mut after: D, dry_run: bool) -> R
             );
             return Err(Error::conflict(message));
         }
-        let before = record.as_ref().and_then(|it| store::decode::<D>(&it.value));
         let mut saved = after.clone();
         *saved.revision() = Some(revision);
         if before.as_ref() == Some(&saved) {
@@ -136,24 +142,34 @@ async fn save_schema(
         compatibility,
         ..Saving::default()
     };
-    let (key, is_bus) = (given.key(), matches!(channel, Channel::Bus(_)));
+    let key = given.key();
+    let is_same = |before: &Option<Schema>, after: &Schema| {
+        before.as_ref().is_some_and(|it| {
+            (&it.versions, it.compatibility) == (&after.versions, after.compatibility)
+        })
+    };
+    if let Channel::Bus(_) = channel {
+        let (before, mut after) = bridge
+            .try_schema(&saving)
+            .map_err(|it| Error::new(it.status, format!("type `{key}`: {}", it.message)))?;
+        if !dry_run && !is_same(&before, &after) {
+            after = Box::pin(bridge.save_schema(&saving)).await?;
+        }
+        return Ok(Some((before, after)));
+    }
     for _ in 0..ATTEMPTS_MAX {
-        let revision = bridge.catalog_record(SCHEMA, &key).map(|it| it.revision);
-        let before = store::schema(bridge, given);
+        let record = bridge.catalog_record(SCHEMA, &key);
+        let before = record.as_ref().map(|it| Schema::deserialize(&it.value));
+        let before = before.transpose().map_err(|error| kept(SCHEMA, &key, &error))?;
+        let revision = record.map(|it| it.revision);
         let after = saving.apply(before.clone(), clock::now_ms()).map_err(|error| match error {
             NotSaved::Invalid(_) => Error::invalid(format!("type `{key}`: {error}")),
             _ => Error::conflict(format!("type `{key}`: {error}")),
         })?;
-        let is_same = before.as_ref().is_some_and(|it| {
-            (&it.versions, it.compatibility) == (&after.versions, after.compatibility)
-        });
-        if dry_run || is_same {
-            return Ok(Some((before, after)));
-        }
-        if is_bus {
-            return Ok(Some((before, Box::pin(bridge.save_schema(&saving)).await?)));
-        }
-        if bridge.replace_catalog_record(SCHEMA, &key, Some(json!(after)), revision).await? {
+        if dry_run
+            || is_same(&before, &after)
+            || bridge.replace_catalog_record(SCHEMA, &key, Some(json!(after)), revision).await?
+        {
             return Ok(Some((before, after)));
         }
     }
@@ -227,31 +243,34 @@ pub(crate) async fn put_type(
     Ok(Json(Box::pin(save_type(bridge, &call.body, call.dry_run)).await?.1))
 }
 
-async fn remove(bridge: &Bridge, kind: &str, key: &str) -> Result<()> {
-    for _ in 0..ATTEMPTS_MAX {
-        let revision = bridge.catalog_record(kind, key).map(|it| it.revision);
-        if bridge.replace_catalog_record(kind, key, None, revision).await? {
-            return Ok(());
-        }
-    }
-    Err(contended())
-}
-
+/// `named` has only the fields that identify the declaration. A dry run returns it in place of an unreadable record.
 async fn delete<D: Declaration>(
     catalogs: &Catalogs,
-    key: &str,
+    named: D,
     dry_run: bool,
 ) -> Result<Deleted<D>> {
-    let bridge = catalogs.current_bridge().await?;
-    let stored = bridge.catalog_record(D::KIND, key).and_then(|it| store::decode::<D>(&it.value));
-    let stored = stored.ok_or_else(|| Error::no_such(&format!("declared {}", D::KIND), key))?;
+    let (bridge, key) = (catalogs.current_bridge().await?, named.key());
+    let record = bridge.catalog_record(D::KIND, &key);
+    let has_schema =
+        D::KIND == TypeDeclaration::KIND && bridge.catalog_record(SCHEMA, &key).is_some();
+    if record.is_none() && !has_schema {
+        return Err(Error::no_such(&format!("declared {}", D::KIND), &key));
+    }
     if dry_run {
-        return Ok(Deleted::DryRun(stored));
+        let stored = record.and_then(|it| store::decode(&it.value).ok());
+        return Ok(Deleted::DryRun(stored.unwrap_or(named)));
     }
-    if D::KIND == TypeDeclaration::KIND {
-        Box::pin(remove(bridge, SCHEMA, key)).await?;
+    if has_schema {
+        Box::pin(bridge.delete_catalog_record(SCHEMA, &key)).await?;
     }
-    Box::pin(remove(bridge, D::KIND, key)).await.map(|()| Deleted::Done)
+    Box::pin(bridge.delete_catalog_record(D::KIND, &key)).await?;
+    Ok(Deleted::Done)
+}
+
+/// A declaration that has only one field.
+fn bare<D: Declaration>(field: &str, value: &str) -> Result<D> {
+    let text = json!({ field: value }).to_string();
+    serde_json::from_str(&text).map_err(|error| Error::invalid_parameter(field, error.to_string()))
 }
 
 /// Deletes a team or a service.
@@ -259,7 +278,7 @@ pub(crate) async fn delete_named<D: Declaration>(
     catalogs: Arc<Catalogs>,
     call: Call<NameQuery>,
 ) -> Result<Deleted<D>> {
-    delete(&catalogs, &call.query.name, call.dry_run).await
+    delete(&catalogs, bare("name", &call.query.name)?, call.dry_run).await
 }
 
 pub(crate) async fn delete_channel(
@@ -267,7 +286,7 @@ pub(crate) async fn delete_channel(
     call: Call<ChannelQuery>,
 ) -> Result<Deleted<ChannelDeclaration>> {
     Access(&call.caller).require(&call.query.channel, UPDATE)?;
-    delete(&catalogs, &call.query.channel.to_string(), call.dry_run).await
+    delete(&catalogs, bare("channel", &call.query.channel.to_string())?, call.dry_run).await
 }
 
 pub(crate) async fn delete_type(
@@ -275,15 +294,24 @@ pub(crate) async fn delete_type(
     call: Call<TypeQuery>,
 ) -> Result<Deleted<TypeDeclaration>> {
     Access(&call.caller).require(&call.query.channel, UPDATE)?;
-    let key = TypeDeclaration::new(call.query.channel, call.query.name).key();
-    delete(&catalogs, &key, call.dry_run).await
+    delete(&catalogs, TypeDeclaration::new(call.query.channel, call.query.name), call.dry_run).await
+}
+
+/// The declarations in the form of a manifest.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct StoredDeclarations {
+    #[serde(flatten)]
+    readable: Declarations,
+    /// The records that the lists lack. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unreadable: Vec<Unreadable>,
 }
 
 /// The stored declarations that the caller may see, with the newest version of each schema.
 pub(crate) async fn declarations(
     catalogs: Arc<Catalogs>,
     call: Call,
-) -> Result<Json<Declarations>> {
+) -> Result<Json<StoredDeclarations>> {
     let (bridge, access) = (catalogs.current_bridge().await?, Access(&call.caller));
     let Declarations { teams, services, mut channels, types } = store::declarations(bridge);
     channels.retain(|it| access.may_read(&it.channel));
@@ -292,7 +320,11 @@ pub(crate) async fn declarations(
         it.with_schema(schema.as_ref())
     });
     let services = services.iter().map(|it| access.service(it)).collect();
-    Ok(Json(Declarations { teams, services, channels, types: types.collect() }))
+    let readable = Declarations { teams, services, channels, types: types.collect() };
+    Ok(Json(StoredDeclarations {
+        readable,
+        unreadable: access.unreadable(&store::unreadable(bridge)),
+    }))
 }
 
 fn described<D: Declaration>((before, after): Change<D>) -> SavedDeclaration {
@@ -305,10 +337,13 @@ fn described<D: Declaration>((before, after): Change<D>) -> SavedDeclaration {
     SavedDeclaration { kind: D::KIND, name, before: before.map(shown), after: shown(after) }
 }
 
+/// The other lists of a manifest on which its declarations depend.
 #[derive(Deserialize)]
-struct ManifestBuses {
+struct OtherLists {
     #[serde(default)]
     buses: Vec<Named>,
+    #[serde(default)]
+    schemas: Vec<Saving>,
 }
 
 #[derive(Deserialize)]
@@ -329,7 +364,7 @@ pub(crate) async fn apply(
     let Declarations { teams, services, channels, types } =
         serde_json::from_slice(manifest).map_err(invalid)?;
     if dry_run {
-        let ManifestBuses { buses } = serde_json::from_slice(manifest).map_err(invalid)?;
+        let OtherLists { buses, schemas } = serde_json::from_slice(manifest).map_err(invalid)?;
         let buses: Vec<String> = buses.into_iter().map(|it| it.name).collect();
         check::<Team>(bridge, &teams)?;
         check::<Service>(bridge, &services)?;
@@ -338,6 +373,11 @@ pub(crate) async fn apply(
         check_channels(bridge, &channels, |it| &it.channel)?;
         check_channels(bridge, &types, |it| &it.channel)?;
         types.iter().try_for_each(|it| check_bus(bridge, it, &buses))?;
+        let declared =
+            types.iter().filter(|it| it.schema.is_some() && matches!(it.channel, Channel::Bus(_)));
+        let declared = declared.map(|it| (it.channel.name(), it.name.as_str()));
+        let listed = schemas.iter().map(|it| (it.bus.as_str(), it.kind.as_str()));
+        bridge.check_schema_room(&Vec::from_iter(declared.chain(listed)))?;
     }
     let mut saved = Vec::new();
     for it in teams {

@@ -36,6 +36,8 @@ const REQUEST_TIME: Duration = Duration::from_secs(10);
 pub(crate) struct SamplingRequest {
     /// Sample all types of this topic or bus. The default is all types that proxies sample periodically.
     channel: Option<Channel>,
+    /// Sample only the types that this team owns.
+    owner: Option<String>,
     /// The value of `next` in the previous answer.
     from: Option<TypeRef>,
 }
@@ -159,7 +161,7 @@ pub(crate) async fn round(
 ) -> Result<Json<SamplingRound>> {
     catalogs.invalidate();
     let (view, started) = (catalogs.view().await?, clock::instant());
-    let (SamplingRequest { channel: only, from }, mut round) =
+    let (SamplingRequest { channel: only, owner, from }, mut round) =
         (&call.body, SamplingRound::default());
     'channels: for (channel, entry) in
         Access(&call.caller).channels(&view.catalog, only.as_ref())?
@@ -169,7 +171,7 @@ pub(crate) async fn round(
         } else {
             watched(channel, entry, view.catalog.now_ms)
         };
-        types.retain(|it| is_outdated(it));
+        types.retain(|it| is_outdated(it) && (owner.is_none() || it.owner == *owner));
         for it in types {
             let place = TypeRef { channel: channel.clone(), name: Some(it.name.clone()) };
             if from.as_ref().is_some_and(|from| place < *from) {

@@ -11,9 +11,9 @@ use remoting::clock;
 use runtime::Bridge;
 use tokio::sync::Semaphore;
 
-use crate::inputs;
+use crate::inputs::{self, ByBroker};
 
-/// A view of this age is used without asking the brokers.
+/// Observations of this age are used without asking the brokers.
 const FRESH: Duration = Duration::from_secs(1);
 /// A view that took longer to assemble is renewed in the background, while requests use the old one.
 const SLOW_ASSEMBLY: Duration = Duration::from_millis(100);
@@ -41,9 +41,41 @@ pub struct Catalogs {
 pub(crate) struct View {
     pub(crate) catalog: Catalog,
     pub(crate) missing: Vec<Missing>,
+    /// A view of a newer configuration is assembled from the same observations.
+    observed: Arc<ByBroker>,
+    /// When the first view of these observations was ready.
+    observed_at: Instant,
+    /// The value of `Catalogs::changes` before the observations were read.
+    changes: u64,
+    /// The version of the configuration.
     version: u64,
-    built: Instant,
     assembly: Duration,
+}
+
+/// What a request does with the cached view.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Serve,
+    ServeAndRenew,
+    /// Assemble a view from the cached observations.
+    Assemble,
+    AskBrokers,
+}
+
+impl Step {
+    /// `age` is that of the observations. `is_current` means that the configuration has not changed.
+    fn of(age: Duration, assembly: Duration, is_current: bool) -> Self {
+        let age_max = if assembly > SLOW_ASSEMBLY { AGE_MAX } else { FRESH };
+        if age >= age_max {
+            Self::AskBrokers
+        } else if !is_current {
+            Self::Assemble
+        } else if age > FRESH.max(assembly * 4) {
+            Self::ServeAndRenew
+        } else {
+            Self::Serve
+        }
+    }
 }
 
 /// Runs work that can take longer than a request may block its thread.
@@ -91,47 +123,62 @@ impl Catalogs {
         if let Some(bridge) = &self.bridge {
             bridge.catch_up().await;
         }
-        let version = self.version();
+        let (version, changes) = (self.version(), self.changes.load(Ordering::Relaxed));
         let cached = || {
-            self.view
-                .lock()
-                .clone()
-                .filter(|it| it.version >= version && it.built.elapsed() < AGE_MAX)
+            let view = self.view.lock().clone().filter(|it| it.changes >= changes)?;
+            Some((
+                Step::of(view.observed_at.elapsed(), view.assembly, view.version >= version),
+                view,
+            ))
         };
-        if let Some(view) = cached().filter(|it| it.assembly > SLOW_ASSEMBLY) {
-            if view.built.elapsed() > FRESH.max(view.assembly * 4)
+        if let Some((step @ (Step::Serve | Step::ServeAndRenew), view)) = cached() {
+            if step == Step::ServeAndRenew
                 && let Ok(guard) = self.building.clone().try_lock_owned()
             {
                 // If this fails, the request that finds the view expired reports the error.
-                tokio::spawn(self.clone().build(guard));
+                tokio::spawn(self.clone().build(guard, None));
             }
             return Ok(view);
         }
         let guard = self.building.clone().lock_owned().await;
-        match cached().filter(|it| it.built.elapsed() < FRESH) {
-            Some(view) => Ok(view),
-            None => self.clone().build(guard).await,
+        match cached() {
+            Some((Step::Serve | Step::ServeAndRenew, view)) => Ok(view),
+            Some((Step::Assemble, view)) => self.clone().build(guard, Some(view)).await,
+            Some((Step::AskBrokers, _)) | None => self.clone().build(guard, None).await,
         }
     }
 
     fn version(&self) -> u64 {
-        self.changes.load(Ordering::Relaxed)
-            + self.bridge.as_ref().map_or(0, |it| it.configuration_changes())
+        self.bridge.as_ref().map_or(0, |it| it.configuration_changes())
     }
 
-    async fn build(self: Arc<Self>, guard: tokio::sync::OwnedMutexGuard<()>) -> Result<Arc<View>> {
-        let version = self.version();
-        let (observed, missing) = Box::pin(inputs::observations(self.context.admin()?)).await?;
+    /// Uses the observations of `old`, or else asks the brokers.
+    async fn build(
+        self: Arc<Self>,
+        guard: tokio::sync::OwnedMutexGuard<()>,
+        old: Option<Arc<View>>,
+    ) -> Result<Arc<View>> {
+        let (changes, observed, missing) = match &old {
+            Some(old) => (old.changes, old.observed.clone(), old.missing.clone()),
+            None => {
+                let changes = self.changes.load(Ordering::Relaxed);
+                let (observed, missing) =
+                    Box::pin(inputs::observations(self.context.admin()?)).await?;
+                (changes, Arc::new(observed), missing)
+            }
+        };
         blocking(move || {
-            let started = clock::instant();
+            let (started, version) = (clock::instant(), self.version());
             let configured = self.bridge.as_deref().map(inputs::configured).unwrap_or_default();
-            let catalog =
-                Catalog::assemble(Inputs { now_ms: clock::now_ms(), observed, ..configured });
+            let inputs =
+                Inputs { now_ms: clock::now_ms(), observed: observed.to_vec(), ..configured };
             let view = Arc::new(View {
-                catalog,
+                catalog: Catalog::assemble(inputs),
                 missing,
+                observed,
+                observed_at: old.map_or_else(clock::instant, |it| it.observed_at),
+                changes,
                 version,
-                built: clock::instant(),
                 assembly: started.elapsed(),
             });
             let _old = self.view.lock().replace(view.clone());
@@ -139,5 +186,27 @@ impl Catalogs {
             Ok(view)
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_the_configuration_keeps_the_observations_until_they_expire() {
+        for (age_ms, assembly_ms, is_current, expected) in [
+            (900, 1, true, Step::Serve),
+            (900, 1, false, Step::Assemble),
+            (1000, 1, true, Step::AskBrokers),
+            (1000, 1, false, Step::AskBrokers),
+            (1900, 500, true, Step::Serve),
+            (2100, 500, true, Step::ServeAndRenew),
+            (19_000, 500, false, Step::Assemble),
+            (20_000, 500, false, Step::AskBrokers),
+        ] {
+            let [age, assembly] = [age_ms, assembly_ms].map(Duration::from_millis);
+            assert_eq!(Step::of(age, assembly, is_current), expected, "{age:?} {assembly:?}");
+        }
     }
 }

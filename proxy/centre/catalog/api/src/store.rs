@@ -1,11 +1,13 @@
 //! The stored form of declarations, and of the schemas of plain topics.
 
 use catalog::Channel;
-use catalog::declaration::{Declaration, Declarations, TypeDeclaration};
+use catalog::declaration::{
+    ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
+};
 use eventbridge::schema::Schema;
 use runtime::Bridge;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
-use tracing::debug;
 
 /// The kind of the records that hold the schemas of plain topics.
 pub(crate) const SCHEMA: &str = "schema";
@@ -15,19 +17,46 @@ pub(crate) fn encode(declaration: &impl Declaration, revision: i64) -> Value {
     json!({"revision": revision, "definition": serde_json::to_string(declaration).unwrap_or_default()})
 }
 
-pub(crate) fn decode<D: Declaration>(record: &Value) -> Option<D> {
-    let decoded = serde_json::from_str::<D>(record["definition"].as_str()?);
-    let decoded =
-        decoded.inspect_err(|error| debug!(kind = D::KIND, %error, "cannot read a declaration"));
-    let mut declaration = decoded.ok()?;
+pub(crate) fn decode<D: Declaration>(record: &Value) -> serde_json::Result<D> {
+    let mut declaration =
+        serde_json::from_str::<D>(record["definition"].as_str().unwrap_or_default())?;
     *declaration.revision() = record["revision"].as_i64();
-    Some(declaration)
+    Ok(declaration)
+}
+
+/// Describes a record that cannot be decoded.
+pub(crate) fn report(kind: &'static str, name: &str, error: &serde_json::Error) -> Unreadable {
+    let list = if kind == SCHEMA { TypeDeclaration::KIND } else { kind };
+    let message = format!(
+        "the stored {kind} `{name}` cannot be read ({error}); upgrade this proxy, or delete it with `DELETE /v1/catalog/{list}s`"
+    );
+    Unreadable { kind, name: name.to_owned(), message }
+}
+
+/// The records that [`declarations`] and [`schemas`] leave out.
+pub(crate) fn unreadable(bridge: &Bridge) -> Vec<Unreadable> {
+    type Fault = fn(&Value) -> Option<serde_json::Error>;
+    let kinds: [(&str, Fault); 5] = [
+        (Team::KIND, |it| decode::<Team>(it).err()),
+        (Service::KIND, |it| decode::<Service>(it).err()),
+        (ChannelDeclaration::KIND, |it| decode::<ChannelDeclaration>(it).err()),
+        (TypeDeclaration::KIND, |it| decode::<TypeDeclaration>(it).err()),
+        (SCHEMA, |it| Schema::deserialize(it).err()),
+    ];
+    let mut found = Vec::new();
+    for (kind, fault) in kinds {
+        for (name, record) in bridge.named_catalog_records(kind) {
+            found.extend(fault(&record).map(|error| report(kind, &name, &error)));
+        }
+    }
+    found
 }
 
 fn all<D: Declaration>(bridge: &Bridge) -> Vec<D> {
-    bridge.catalog_records(D::KIND).iter().filter_map(decode).collect()
+    bridge.catalog_records(D::KIND).iter().filter_map(|it| decode(it).ok()).collect()
 }
 
+/// The readable declarations.
 pub(crate) fn declarations(bridge: &Bridge) -> Declarations {
     Declarations {
         teams: all(bridge),

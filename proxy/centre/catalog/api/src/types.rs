@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, Json, ListQuery, Missing, Page, Result, Sort};
+use api::{Call, Json, ListQuery, Missing, Result, Sort};
 use catalog::Channel;
 use catalog::consumer::Consumer;
 use catalog::declaration::{State, TypeDeclaration};
@@ -16,6 +16,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
+use crate::lists::CatalogPage;
 use crate::shapes;
 use crate::state::{Catalogs, blocking};
 
@@ -121,7 +122,7 @@ type Listed<'c> = (String, &'c Channel, &'c ChannelEntry, &'c TypeEntry);
 pub(crate) async fn list(
     catalogs: Arc<Catalogs>,
     call: Call<TypesQuery>,
-) -> Result<Json<Page<CatalogType>>> {
+) -> Result<Json<CatalogPage<CatalogType>>> {
     let view = catalogs.view().await?;
     blocking(move || {
         let (TypesQuery { list, channel, owner }, mut rows) =
@@ -137,7 +138,8 @@ pub(crate) async fn list(
             ("lastMs", |it| it.3.traffic.map(|it| it.last_ms).into()),
         ];
         let page = list.page(rows, |it| &it.0, &sorts)?;
-        Ok(Json(page.map(|it| row(it.1, it.2, it.3)).with_missing(view.missing.clone())))
+        let page = page.map(|it| row(it.1, it.2, it.3)).with_missing(view.missing.clone());
+        Ok(Json(CatalogPage::new(page, &view.catalog, Access(&call.caller))))
     })
     .await
 }

@@ -1,11 +1,14 @@
 //! All direct connections between the objects of the catalogue.
 
+use std::collections::HashMap;
+
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::channel::Channel;
-use crate::consumer::{Consumer, ConsumerKind};
+use crate::consumer::{Consumer, ConsumerKind, Output, Writes};
 use crate::declaration::TypeRef;
+use crate::mirrors::Mirror;
 use crate::traffic::{Producer, ProducerKind};
 use crate::view::{Catalog, ChannelEntry, TypeEntry};
 use crate::viewer::Viewer;
@@ -24,6 +27,9 @@ pub enum NodeKind {
     Group,
     Rule,
     Flow,
+    Mirror,
+    /// Another cluster, which a mirror reads or writes.
+    Site,
     /// A target that is neither a channel of this cluster nor claimed by a service.
     Target,
 }
@@ -44,8 +50,8 @@ pub(super) struct Link<'c> {
     pub from: Key<'c>,
     pub to: Key<'c>,
     pub cause: Cause<'c>,
-    /// The channel that a target writes to.
-    written: Option<&'c Channel>,
+    /// The target through which the link leaves a rule or flow.
+    output: Option<&'c Output>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +62,8 @@ pub(super) enum Cause<'c> {
     Consumed(&'c Channel, &'c ChannelEntry, &'c Consumer),
     /// The link leads to or from a flow that reads no channel.
     Outside(&'c Consumer),
+    /// The link leads to or from a mirror, with the messages of this channel if it has one.
+    Mirrored(&'c Mirror, Option<(&'c Channel, &'c ChannelEntry)>),
 }
 
 impl NodeKind {
@@ -69,6 +77,8 @@ impl NodeKind {
             Self::Group => "group",
             Self::Rule => "rule",
             Self::Flow => "flow",
+            Self::Mirror => "mirror",
+            Self::Site => "site",
             Self::Target => "target",
         }
     }
@@ -98,9 +108,9 @@ impl<'c> Key<'c> {
 
     /// Parses the id of a node that can be a focus.
     pub(super) fn parse(id: &'c str) -> Option<Self> {
-        use NodeKind::{Bus, Flow, Group, Producer, Rule, Service, Topic};
+        use NodeKind::{Bus, Flow, Group, Mirror, Producer, Rule, Service, Site, Topic};
         let (kind, rest) = id.split_once(':')?;
-        let kind = [Service, Producer, Topic, Bus, Group, Rule, Flow]
+        let kind = [Service, Producer, Topic, Bus, Group, Rule, Flow, Mirror, Site]
             .into_iter()
             .find(|it| it.name() == kind)?;
         let (scope, name) =
@@ -125,7 +135,7 @@ impl<'c> Key<'c> {
 
 impl Link<'_> {
     pub(super) fn is_visible(&self, viewer: &dyn Viewer) -> bool {
-        self.written.is_none_or(|it| viewer.may_read(it))
+        self.output.and_then(|it| it.channel.as_ref()).is_none_or(|it| viewer.may_read(it))
             && match self.cause {
                 Cause::Sent(channel, ..) => viewer.may_read(channel),
                 Cause::Declared(named) => viewer.may_read(&named.channel),
@@ -134,7 +144,18 @@ impl Link<'_> {
                 }
                 // The permission for a flow does not depend on a channel.
                 Cause::Outside(flow) => viewer.may_see(&Channel::Topic(String::new()), flow),
+                Cause::Mirrored(mirror, channel) => {
+                    viewer.may_see_mirror(&mirror.definition.name)
+                        && channel.is_none_or(|it| viewer.may_read(it.0))
+                }
             }
+    }
+
+    /// Whether a rule or flow gives this type to the messages on the link.
+    pub(super) fn writes(&self, name: &str) -> bool {
+        self.output.is_some_and(
+            |it| matches!(&it.writes, Writes::Type(new) | Writes::Tag(new) if new == name),
+        )
     }
 
     /// Whether messages of a type can take this link.
@@ -143,16 +164,23 @@ impl Link<'_> {
             Cause::Sent(_, entry, _) => entry.name == name,
             Cause::Declared(named) => named.name.as_ref().is_none_or(|it| it == name),
             Cause::Consumed(_, entry, consumer) => {
-                consumer.selector.selects(name, entry.types.get(name).is_none_or(|it| it.is_event))
+                self.writes(name)
+                    || consumer
+                        .selector
+                        .selects(name, entry.types.get(name).is_none_or(|it| it.is_event))
             }
             Cause::Outside(_) => true,
+            Cause::Mirrored(_, channel) => channel.is_some_and(|it| it.1.types.contains_key(name)),
         }
     }
 }
 
-pub(super) fn all(catalog: &Catalog) -> Vec<Link<'_>> {
+fn link<'c>(from: Key<'c>, to: Key<'c>, cause: Cause<'c>) -> Link<'c> {
+    Link { from, to, cause, output: None }
+}
+
+pub(super) fn all<'c>(catalog: &'c Catalog, viewer: &dyn Viewer) -> Vec<Link<'c>> {
     let mut links = Vec::new();
-    let link = |from, to, cause| Link { from, to, cause, written: None };
     for (channel, entry) in &catalog.channels {
         let here = Key::of_channel(channel);
         for it in entry.types.values() {
@@ -189,6 +217,21 @@ pub(super) fn all(catalog: &Catalog) -> Vec<Link<'_>> {
             &flow.consumer,
         );
     }
+    add_declared(&mut links, catalog, viewer);
+    catalog.mirrors.iter().for_each(|it| add_mirror(&mut links, catalog, it));
+    links
+}
+
+/// Adds what services are declared to send, and what they are declared to receive unless a consumer already shows it.
+fn add_declared<'c>(links: &mut Vec<Link<'c>>, catalog: &'c Catalog, viewer: &dyn Viewer) {
+    let mut consumers = HashMap::<(&Channel, &String), Vec<&Consumer>>::new();
+    for (channel, entry) in &catalog.channels {
+        for consumer in &entry.consumers {
+            for service in consumer.services() {
+                consumers.entry((channel, service)).or_default().push(consumer);
+            }
+        }
+    }
     for service in catalog.services.values() {
         let key = Key::new(NodeKind::Service, &service.name);
         links.extend(
@@ -197,15 +240,34 @@ pub(super) fn all(catalog: &Catalog) -> Vec<Link<'_>> {
                 .iter()
                 .map(|it| link(key, Key::of_channel(&it.channel), Cause::Declared(it))),
         );
-        for named in &service.receives {
-            let consumers =
-                catalog.channels.get(&named.channel).map_or(&[][..], |it| &it.consumers);
-            if !consumers.iter().flat_map(Consumer::services).any(|it| *it == service.name) {
-                links.push(link(Key::of_channel(&named.channel), key, Cause::Declared(named)));
+        for named @ TypeRef { channel, name } in &service.receives {
+            let selects = |consumer: &Consumer, name: &String| {
+                let known = catalog.channels.get(channel).and_then(|it| it.types.get(name));
+                consumer.selector.selects(name, known.is_none_or(|it| it.is_event))
+            };
+            let shows = |it: &&Consumer| {
+                name.as_ref().is_none_or(|name| selects(it, name)) && viewer.may_see(channel, it)
+            };
+            if !consumers.get(&(channel, &service.name)).is_some_and(|all| all.iter().any(shows)) {
+                links.push(link(Key::of_channel(channel), key, Cause::Declared(named)));
             }
         }
     }
-    links
+}
+
+/// Each side of a mirror is another cluster, or the mirror's channels in this one.
+fn add_mirror<'c>(links: &mut Vec<Link<'c>>, catalog: &'c Catalog, mirror: &'c Mirror) {
+    let (definition, channels) = (&mirror.definition, &mirror.channels);
+    let key = Key::new(NodeKind::Mirror, &definition.name);
+    for channel in channels.iter().map(|it| catalog.channels.get_key_value(it)).chain([None]) {
+        let [from, to] = [&definition.from, &definition.to].map(|side| match side.is_local() {
+            true => channel.map(|it| Key::of_channel(it.0)),
+            false => Some(Key::new(NodeKind::Site, &side.site)),
+        });
+        let cause = Cause::Mirrored(mirror, channel);
+        links.extend(from.map(|from| link(from, key, cause)));
+        links.extend(to.map(|to| link(key, to, cause)));
+    }
 }
 
 /// Adds the link to a consumer, and those that leave it.
@@ -223,6 +285,6 @@ fn add_consumer<'c>(links: &mut Vec<Link<'c>>, input: Link<'c>, consumer: &'c Co
             (_, Some(service)) => Key::new(NodeKind::Service, service),
             _ => Key { kind: NodeKind::Target, part: &output.name, ..from },
         };
-        links.push(Link { from, to, written: output.channel.as_ref(), ..input });
+        links.push(Link { from, to, output: Some(output), ..input });
     }
 }

@@ -53,6 +53,34 @@ enum Exit<'c> {
     Service(&'c str, Rc<BTreeSet<Node<'c>>>),
 }
 
+/// The hops that leave one channel.
+struct Hops<'c> {
+    all: Vec<Hop<'c>>,
+    /// The hops whose filter lists a name, and the others.
+    by_name: HashMap<&'c str, Vec<usize>>,
+    unnamed: Vec<usize>,
+}
+
+impl<'c> Hops<'c> {
+    fn new(all: Vec<Hop<'c>>) -> Self {
+        let (mut by_name, mut unnamed) = (HashMap::<&str, Vec<usize>>::new(), Vec::new());
+        for (at, &Hop { consumer, .. }) in all.iter().enumerate() {
+            match consumer.selector.names() {
+                Some(names) => names.iter().for_each(|it| by_name.entry(it).or_default().push(at)),
+                None => unnamed.push(at),
+            }
+        }
+        Self { all, by_name, unnamed }
+    }
+
+    /// The hops that the messages of a node may take.
+    fn candidates(&self, node: &Node<'c>) -> Vec<&Hop<'c>> {
+        let names = BTreeSet::from([node.name(), node.tag]);
+        let named = names.into_iter().filter_map(|it| self.by_name.get(it)).flatten();
+        named.chain(&self.unnamed).map(|at| &self.all[*at]).collect()
+    }
+}
+
 impl<'c> Node<'c> {
     fn new(channel: &'c Channel, name: &'c str, is_event: bool) -> Self {
         Self { channel, event_type: is_event.then_some(name), tag: name }
@@ -103,14 +131,25 @@ fn sent_by_services(
     all
 }
 
-/// The hops that lie on a cycle of channels. No other hop can be part of a loop.
+/// The hops that lie on a cycle of channels. No other hop can be part of a loop. If the second value is true, there
+/// were too many hops, and some are left out.
 fn cyclic_hops<'c>(
     catalog: &'c Catalog,
     viewer: &dyn Viewer,
-) -> BTreeMap<&'c Channel, Vec<Hop<'c>>> {
+) -> (BTreeMap<&'c Channel, Hops<'c>>, bool) {
     let readable: Vec<&Channel> =
         catalog.channels.keys().filter(|it| viewer.may_read(it)).collect();
+    // Buses can share a topic, and then each gets the events of all.
+    let mut sharing = HashMap::<&String, Vec<&Channel>>::new();
+    for channel in &readable {
+        sharing.entry(&catalog.channels[*channel].topic).or_default().push(channel);
+    }
+    let reached = |to: &Channel| {
+        let entry = catalog.channels.get(to).filter(|_| readable.binary_search(&to).is_ok());
+        entry.and_then(|it| sharing.get(&it.topic)).map_or(&[][..], Vec::as_slice)
+    };
     let (sent, mut hops) = (sent_by_services(catalog), Vec::<Vec<(usize, Hop<'_>)>>::new());
+    let mut count = 0;
     for channel in &readable {
         let mut of_channel = Vec::new();
         for consumer in catalog.channels[*channel]
@@ -118,17 +157,20 @@ fn cyclic_hops<'c>(
             .iter()
             .filter(|it| it.is_active || it.kind == ConsumerKind::Group)
         {
-            let targets = consumer
-                .outputs
-                .iter()
-                .filter_map(|it| Some((it.channel.as_ref()?, Exit::Target(it))));
+            let targets = consumer.outputs.iter().flat_map(|output| {
+                output.channel.iter().flat_map(&reached).map(move |to| (*to, Exit::Target(output)))
+            });
             let services = consumer.services().filter_map(|name| sent.get_key_value(name.as_str()));
             let services = services.flat_map(|(name, sent)| {
                 sent.iter().map(move |(to, nodes)| (*to, Exit::Service(name, nodes.clone())))
             });
-            for (to, exit) in targets.chain(services) {
-                let at =
-                    readable.binary_search(&to).ok().filter(|_| viewer.may_see(channel, consumer));
+            let mut exits = targets.chain(services).peekable();
+            if count > STEPS_MAX || exits.peek().is_none() || !viewer.may_see(channel, consumer) {
+                continue;
+            }
+            for (to, exit) in exits {
+                count += 1;
+                let at = readable.binary_search(&to).ok();
                 of_channel.extend(at.map(|at| (at, Hop { consumer, to, exit })));
             }
         }
@@ -144,7 +186,8 @@ fn cyclic_hops<'c>(
             ),
         )
     });
-    cyclic.filter(|it| !it.1.is_empty()).collect()
+    let cyclic = cyclic.filter(|it| !it.1.is_empty()).map(|(from, all)| (from, Hops::new(all)));
+    (cyclic.collect(), count > STEPS_MAX)
 }
 
 /// The types that a filter names, although no such message may exist yet.
@@ -166,12 +209,12 @@ fn named<'c>(channel: &'c Channel, consumer: &'c Consumer) -> Vec<Node<'c>> {
 
 impl<'c> Paths<'c> {
     pub(super) fn of(catalog: &'c Catalog, viewer: &dyn Viewer) -> Self {
-        let (hops, mut paths) = (cyclic_hops(catalog, viewer), Self::default());
+        let ((hops, lacks_hops), mut paths) = (cyclic_hops(catalog, viewer), Self::default());
         let mut seeds = HashMap::<&Channel, BTreeSet<usize>>::new();
         for (channel, hops) in &hops {
             let known = catalog.channels[*channel].types.values().map(|it| Node::of(channel, it));
             let all = known
-                .chain(hops.iter().flat_map(|it| named(channel, it.consumer)))
+                .chain(hops.all.iter().flat_map(|it| named(channel, it.consumer)))
                 .chain([Node::new(channel, ANY, true)]);
             seeds.insert(channel, all.map(|it| paths.number(it)).collect());
         }
@@ -180,7 +223,8 @@ impl<'c> Paths<'c> {
             let of_channel = hops
                 .get(node.channel)
                 .filter(|_| !paths.is_truncated)
-                .map_or(&[][..], Vec::as_slice);
+                .map(|it| it.candidates(&node))
+                .unwrap_or_default();
             let mut edges = Vec::new();
             for hop in of_channel.iter().filter(|it| node.passes(it.consumer)) {
                 paths.follow(&node, hop, &seeds[hop.to], &mut edges);
@@ -192,6 +236,7 @@ impl<'c> Paths<'c> {
             paths.is_truncated = steps > STEPS_MAX;
             paths.edges.push(edges);
         }
+        paths.is_truncated |= lacks_hops;
         paths
     }
 
@@ -214,8 +259,13 @@ impl<'c> Paths<'c> {
         let output: &'c Output = match &hop.exit {
             Exit::Target(output) => output,
             Exit::Service(name, sent) => {
-                return edges.extend(sent.iter().map(|it| Edge {
-                    to: self.number(it.clone()),
+                let mut ends: Vec<usize> = sent.iter().map(|it| self.number(it.clone())).collect();
+                // A service that is declared without a type can send each type of the channel.
+                if sent.iter().any(|it| it.tag == ANY) {
+                    ends.extend(seeds);
+                }
+                return edges.extend(ends.into_iter().map(|to| Edge {
+                    to,
                     service: Some(name),
                     ..possible
                 }));

@@ -1,6 +1,8 @@
 // Draws a graph. Its nodes are links, and its table has the same content for screen readers.
 import {
+  ArrowRightLeft,
   Boxes,
+  Cloud,
   Database,
   Globe,
   Layers,
@@ -27,6 +29,8 @@ const ICONS: Record<Node["kind"], LucideIcon> = {
   group: Users,
   rule: Split,
   flow: Workflow,
+  mirror: ArrowRightLeft,
+  site: Cloud,
   target: Globe,
 };
 

@@ -23,6 +23,7 @@ export function pageHref({ id, kind, name }: Node): string | undefined {
   if (kind === "topic" || kind === "bus") return channelHref(id);
   if (kind === "rule") return href(["rules", ...nameOf(id).split("/")]);
   if (kind === "flow") return href(["flows", name, "steps"]);
+  if (kind === "mirror") return href(["mirrors", name]);
   return kind === "service" ? serviceHref(name) : kind === "group" ? href(["groups", name]) : undefined;
 }
 

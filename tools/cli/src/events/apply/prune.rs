@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::files::{Files, identity};
+use crate::events::catalog::kinds::KINDS;
 use crate::events::change::warn;
 use crate::events::print::{list, text};
 use crate::events::server::{JSON, Server, encoded, has_status};
@@ -85,25 +86,20 @@ pub(super) fn plan(server: &Server, files: &Files) -> Result<Vec<Deletion>> {
 
 /// Plans the deletions of declarations. Other resources do not depend on them.
 fn of_catalog(server: &Server, files: &Files) -> Result<Vec<Deletion>> {
-    const KINDS: [(&str, &str, &[&str]); 4] = [
-        ("types", "type", &["channel", "type"]),
-        ("channels", "channel", &["channel"]),
-        ("services", "service", &["name"]),
-        ("teams", "team", &["name"]),
-    ];
-    let listed: Vec<_> = KINDS.into_iter().filter(|it| files.has_list(it.0)).collect();
+    let listed: Vec<_> = KINDS.into_iter().rev().filter(|it| files.has_list(it.list)).collect();
     let stored =
         if listed.is_empty() { Value::Null } else { server.get("/v1/catalog/declarations")? };
     let mut deletions = Vec::new();
-    for (key, kind, fields) in listed {
-        let wanted: HashSet<String> = files.entries(key).map(|it| identity(key, it)).collect();
-        for it in list(&stored[key]).filter(|it| !wanted.contains(&identity(key, it))) {
-            let query: Vec<_> = fields
-                .iter()
-                .map(|field| format!("{field}={}", encoded(&text(&it[field]))))
-                .collect();
-            let path = format!("/v1/catalog/{key}?{}", query.join("&"));
-            deletions.push(Deletion { kind, name: identity(key, it), path, losses: Vec::new() });
+    for kind in listed {
+        let wanted: HashSet<String> =
+            files.entries(kind.list).map(|it| identity(kind.list, it)).collect();
+        let readable = list(&stored[kind.list]).map(|it| identity(kind.list, it));
+        let unreadable = list(&stored["unreadable"]).filter(|it| it["kind"] == kind.name);
+        for name in
+            readable.chain(unreadable.map(|it| text(&it["name"]))).filter(|it| !wanted.contains(it))
+        {
+            let path = kind.path_of(&name);
+            deletions.push(Deletion { kind: kind.name, name, path, losses: Vec::new() });
         }
     }
     Ok(deletions)

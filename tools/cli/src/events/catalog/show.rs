@@ -6,6 +6,7 @@ use anyhow::Result;
 use eventbridge::json::{self, Json};
 use serde_json::Value;
 
+use super::kinds::{DeclarationKind, KINDS, warn_of_unreadable};
 use crate::events::flows::exact::items;
 use crate::events::print::{list, say, say_lines, table, text, time};
 use crate::events::server::Server;
@@ -133,13 +134,14 @@ pub(super) fn samples(server: &Server, answer: &str) -> Result<()> {
 /// Prints each declaration on a line, without its revision, so that any cluster accepts the file.
 pub(super) fn declarations(answer: &str) -> Result<()> {
     let parsed = json::parse(answer.as_bytes())?;
+    warn_of_unreadable(&serde_json::from_str(answer).unwrap_or_default());
     let line = |declaration: &Json<'_>| {
         let fields = members(declaration).filter(|it| it.0 != "revision");
         let fields =
             fields.map(|(name, value)| format!("{}:{}", Value::from(name), value.to_text()));
         format!("\n    {{{}}}", fields.collect::<Vec<_>>().join(","))
     };
-    let lists = ["teams", "services", "channels", "types"].map(|key| {
+    let lists = KINDS.map(|DeclarationKind { list: key, .. }| {
         format!(
             "  \"{key}\": [{}\n  ]",
             items(&parsed, key).iter().map(line).collect::<Vec<_>>().join(",")
