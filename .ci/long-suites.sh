@@ -4,6 +4,8 @@
 step "code bindings"
 integration-tests/bindings/install
 foreign 20m centre --ignored bindings::
+step "discovery of official clients, and after a failover"
+foreign 10m centre --ignored catalog::discovery::
 step "object stores"
 foreign 5m remote --ignored
 step "OpenTelemetry Collector"

@@ -46,12 +46,17 @@ fn the_code_of_awkward_schemas_compiles_keeps_values_and_exchanges_events() {
         boss.ok(&format!("user allow ada {permission}"), "");
     }
     let root = tempfile::tempdir().unwrap();
-    let projects = LANGUAGES.map(|(language, compile)| {
+    let chosen = std::env::var("FERROMQ_LANGUAGES").ok();
+    let is_chosen =
+        |name: &str| chosen.as_ref().is_none_or(|all| all.split(',').any(|it| it == name));
+    let languages = LANGUAGES.into_iter().filter(|it| is_chosen(it.0));
+    let projects = Vec::from_iter(languages.map(|(language, compile)| {
         let project = Project::generate(language, root.path(), &cases, boss, ada);
         let programs = compile(&project);
         project.round_trip(&programs[0], &cases);
         (project, programs)
-    });
+    }));
+    assert!(!projects.is_empty(), "FERROMQ_LANGUAGES names no known language");
 
     // The examples use the first type. The consumers must skip events of other types.
     let first = &cases[0];

@@ -1,8 +1,11 @@
 //! Types, producers and consumers appear without any declaration.
 
+mod failover;
+mod official;
+
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ferromq_client::{Filter, Message, Options, Producer, SimpleConsumer};
 use integration_tests::ask;
@@ -21,6 +24,7 @@ const SECRET: &str = "a-value-of-a-body";
 struct Site {
     brokers: [(Process, SocketAddr); 2],
     apis: [Api; 2],
+    started: Instant,
     _others: [Process; 3],
 }
 
@@ -35,7 +39,16 @@ impl Site {
         let [one, other] =
             [(); 2].map(|()| cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap());
         let apis = [one.1, other.1].map(|proxy| Api::new(Shell { nameserver, proxy, user: None }));
-        Self { brokers, apis, _others: [names, one.0, other.0] }
+        Self { brokers, apis, started: clock::instant(), _others: [names, one.0, other.0] }
+    }
+
+    fn stop(mut self) {
+        // A broker writes no observations in its first ten seconds.
+        wait_until("ten seconds", || self.started.elapsed() > Duration::from_secs(11));
+        for (broker, _) in &mut self.brokers {
+            broker.terminate().unwrap();
+            broker.ended().unwrap();
+        }
     }
 }
 
@@ -58,8 +71,8 @@ fn use_grpc(proxy: SocketAddr, until: impl FnOnce()) {
 #[test]
 fn all_protocols_are_discovered_and_every_proxy_shows_the_same_after_a_restart() {
     let data = tempfile::tempdir().unwrap();
-    let mut site = Site::start(data.path());
-    let (api, started) = (site.apis[0].clone(), clock::instant());
+    let site = Site::start(data.path());
+    let api = site.apis[0].clone();
     for (_, broker) in &site.brokers {
         Wire::connect(*broker).unwrap().ask(&ask::topic("orders", 2)).unwrap();
         send(
@@ -108,19 +121,15 @@ fn all_protocols_are_discovered_and_every_proxy_shows_the_same_after_a_restart()
     assert_eq!(hits, ["topic:orders paid", "bus:shop order.paid", "topic:copies order.paid"]);
     assert_eq!(api.shell.run("catalog show orders absent", "").status.code(), Some(3));
 
-    // A broker writes no observations in its first ten seconds.
-    wait_until("ten seconds", || started.elapsed() > Duration::from_secs(11));
-    for (broker, _) in &mut site.brokers {
-        broker.terminate().unwrap();
-        broker.ended().unwrap();
-    }
-    drop(site);
-    assert_records_have_no_values(&data.path().join("a"));
+    site.stop();
+    let observations = stored_observations(&data.path().join("a"));
+    assert!(observations.contains("checkout") && !observations.contains(SECRET), "{observations}");
     let site = Site::start(data.path());
     site.apis.iter().for_each(|api| becomes(expected, || api.summary()));
 }
 
-fn assert_records_have_no_values(store: &Path) {
+/// The text of the observations in the first log file of a broker.
+fn stored_observations(store: &Path) -> String {
     let log = std::fs::read(store.join("commitlog/00000000000000000000")).unwrap();
     let (mut rest, mut observations) = (&log[..], String::new());
     while let Ok((record, length)) = protocol::record::Record::decode(rest) {
@@ -129,7 +138,7 @@ fn assert_records_have_no_values(store: &Path) {
         }
         rest = &rest[length..];
     }
-    assert!(observations.contains("checkout") && !observations.contains(SECRET), "{observations}");
+    observations
 }
 
 #[test]
