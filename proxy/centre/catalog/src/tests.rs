@@ -317,7 +317,8 @@ fn a_loop_concerns_the_owners_of_all_its_types() {
     inputs.rules.push(forward("other", "back", Value::Null, "shop", None));
     let found = findings::find(&Catalog::assemble(inputs), None, &Unrestricted);
     let [it] = &found[..] else { panic!("{found:?}") };
-    assert_eq!((it.kind, it.owner.as_deref()), (Kind::Loop, Some("audit")));
+    assert!(it.message.starts_with("messages will circle: bus:shop/paid"), "{}", it.message);
+    assert_eq!((it.kind, it.owner.as_deref()), (Kind::Loop, Some("sales")));
     assert_eq!(["audit", "sales", "finance"].map(|team| it.concerns(team)), [true, true, false]);
 }
 
