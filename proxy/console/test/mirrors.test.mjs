@@ -34,6 +34,16 @@ const reaches = (name, what, check) =>
 const refresh = (tab) => tab.page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
 const rows = (tab) => tab.page.locator("tbody tr");
 
+test("the graph of the catalogue leads from a site to the page of its mirror", async (t) => {
+  const tab = await open(t, target, "#/catalog?tab=graph&focus=site:beijing");
+  await tab.page.locator('.node[title="topic:audit"]').waitFor();
+  await tab.audit("catalog-graph-mirrors");
+  await tab.click(tab.page.locator(".graph").getByRole("link", { name: "Mirror spare" }));
+  await tab.page.locator(".node[aria-current]", { hasText: "spare" }).waitFor();
+  await tab.click(tab.page.getByRole("link", { name: "Open" }));
+  await tab.page.waitForURL(/#\/mirrors\/spare$/);
+});
+
 test("one form creates a mirror and its connection, and the page shows what is copied", async (t) => {
   const tab = await open(t, target, "#/mirrors");
   await tab.click("New mirror");
