@@ -37,7 +37,8 @@ const NOT_RUN: [(&str, &str); 12] = [
 ];
 
 /// What a page takes for granted, made before its first command.
-const GIVEN: [(&str, &str); 6] = [
+const GIVEN: [(&str, &str); 7] = [
+    ("binary-formats.md", r"printf '\010\007\022\004Lyon' | ferromq pub orders -t paid"),
     (
         "catalog.md",
         r#"ferromq pub orders -t paid '{"coupon": "spring"}'
@@ -346,6 +347,7 @@ fn write_files(folder: &Path, page: &str) {
         ("shop.crt", shop.cert.pem()),
         ("shop.key", shop.signing_key.serialize_pem()),
         ("ferromq.toml", blocks(page, "toml").next().unwrap_or_default().to_owned()),
+        ("order.proto", blocks(page, "proto").next().unwrap_or_default().to_owned()),
         ("flows.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
     ];
     for (name, text) in files {

@@ -3,6 +3,7 @@
 mod declarations;
 mod discovery;
 mod figures;
+mod formats;
 mod lineage;
 mod permissions;
 mod support;

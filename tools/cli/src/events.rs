@@ -9,6 +9,7 @@ mod diff;
 mod event;
 mod flags;
 pub(crate) mod flows;
+mod format_files;
 mod http;
 mod manifest;
 mod merge;

@@ -17,6 +17,8 @@ use crate::view::{self, View};
 
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 const SEARCH_BYTES_MAX: usize = 256 << 20;
+/// The decoded bodies that an export holds at a time.
+const DECODED_BYTES_MAX: usize = 8 << 20;
 
 /// The checked parameters that searches, tails and exports share.
 pub(crate) fn parse(call: &Call<MessageQuery>) -> Result<(Scope, Filter, Option<Cursor>)> {
@@ -44,6 +46,7 @@ pub(crate) async fn search(
     let (admin, (scope, filter, after)) = (state.context.admin()?, parse(&call)?);
     let (view, limit) =
         (View::with_fields(call.query.fields.as_deref())?, view::limit(call.query.limit)?);
+    let view = view.decoding(state.formats(&scope.topic, &call.caller).await);
     let mut key = filter.key().map(str::to_owned);
     if let Some((id, is_explicit)) = filter.id() {
         match admin.locate_message(&scope.topic, id).await {
@@ -71,9 +74,7 @@ pub(crate) async fn search(
         bytes_max: SEARCH_BYTES_MAX,
         patience: PATIENCE,
     };
-    let select = move |broker: &str, record: &Record<'_>| {
-        filter.matches(broker, record, false).then(|| view.of(broker, record))
-    };
+    let select = move |broker: &str, record: &Record<'_>| view.select(&filter, broker, record);
     let _slot = state.searches.take().await?;
     let found = admin.scan::<Message>(&scan, Arc::new(select)).await?;
     Ok(Json(MessagePage {
@@ -95,9 +96,7 @@ pub(crate) async fn search(
 
 /// The result of a search for an id that names at most one message.
 fn page_of_one(located: Option<&Located>, filter: &Filter, view: &View) -> MessagePage {
-    let matches = |Located { broker, message }: &&Located| {
-        filter.matches(&broker.name, &message.record(&message.encoded_properties()), true)
-    };
+    let matches = |it: &&Located| view.matches(filter, it);
     let total = i64::from(located.is_some());
     MessagePage {
         items: Vec::from_iter(located.filter(matches).map(|it| view.of_located(it))),
@@ -112,7 +111,10 @@ fn page_of_one(located: Option<&Located>, filter: &Filter, view: &View) -> Messa
 }
 
 pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>> {
-    Ok(Json(View::WHOLE.of_located(&state.message(&call).await?)))
+    let located = state.message(&call).await?;
+    let view = View::WHOLE.decoding(state.formats(call.param("topic"), &call.caller).await);
+    let shown = tokio::task::spawn_blocking(move || view.of_located(&located)).await;
+    shown.map(Json).map_err(|error| Error::unavailable(error.to_string()))
 }
 
 pub(crate) async fn body(state: Arc<State>, call: Call) -> Result<Download> {
@@ -126,28 +128,48 @@ pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Resul
         let reason = "an export has no cursor; continue it with `broker`, `queue` and `offset`";
         return Err(Error::invalid_parameter("after", reason));
     }
-    let (file_name, filter) = (format!("{}.jsonl", scope.topic), Arc::new(filter));
+    let view = View::WHOLE.decoding(state.formats(&scope.topic, &call.caller).await);
+    let (file_name, selection) = (format!("{}.jsonl", scope.topic), Arc::new((view, filter)));
     let slot = state.transfers.take().await?;
     let export = state.context.admin()?.export_messages(scope, call.query.offset).await?;
-    let batches = stream::try_unfold((export, slot), move |(mut export, slot)| {
-        let filter = filter.clone();
+    let batches = stream::try_unfold((export, None, slot), move |(mut export, rest, slot)| {
+        let selection = selection.clone();
         async move {
-            let Some((broker, messages)) = export.next_batch().await? else { return Ok(None) };
+            let batch = if rest.is_some() { rest } else { export.next_batch().await? };
+            let Some((broker, mut messages)) = batch else { return Ok(None) };
             let select = move || {
-                let view = |message: admin::message::Message| {
-                    let properties = message.encoded_properties();
-                    let record = message.record(&properties);
-                    filter
-                        .matches(&broker, &record, false)
-                        .then(|| Ok(View::WHOLE.of(&broker, &record)))
-                };
-                messages.into_iter().filter_map(view).collect::<Vec<Result<Message>>>()
+                let selected = select_some(&selection.0, &selection.1, &broker, &mut messages);
+                (selected, (!messages.is_empty()).then_some((broker, messages)))
             };
             let selected = tokio::task::spawn_blocking(select).await;
-            let selected = selected.map_err(|error| Error::unavailable(error.to_string()))?;
-            Ok::<_, Error>(Some((stream::iter(selected), (export, slot))))
+            let (selected, rest) =
+                selected.map_err(|error| Error::unavailable(error.to_string()))?;
+            Ok::<_, Error>(Some((stream::iter(selected), (export, rest, slot))))
         }
     });
     let messages = batches.try_flatten().take(call.query.limit.unwrap_or(usize::MAX));
     Ok(Lines::new(messages).saved_as(file_name))
+}
+
+/// Takes messages from the start of a batch until their decoded bodies have the size of [`DECODED_BYTES_MAX`].
+fn select_some(
+    view: &View,
+    filter: &Filter,
+    broker: &str,
+    batch: &mut Vec<admin::message::Message>,
+) -> Vec<Result<Message>> {
+    let (mut selected, mut bytes) = (Vec::new(), 0);
+    batch.retain(|message| {
+        if bytes >= DECODED_BYTES_MAX {
+            return true;
+        }
+        if let Some(it) =
+            view.select(filter, broker, &message.record(&message.encoded_properties()))
+        {
+            bytes += it.decoded.as_ref().and_then(|it| it.json.as_ref()).map_or(0, String::len);
+            selected.push(Ok(it));
+        }
+        false
+    });
+    selected
 }

@@ -84,6 +84,11 @@ impl Filter {
         Ok(rest)
     }
 
+    /// Whether a term looks at the body.
+    pub(crate) fn reads_body(&self) -> bool {
+        self.terms.iter().any(|term| matches!(term, Term::Text(..) | Term::Field(..)))
+    }
+
     /// A key that all matching messages have.
     pub(crate) fn key(&self) -> Option<&str> {
         self.terms

@@ -15,7 +15,7 @@ use crate::types::messages::{ImportQuery, Imported, NewMessage};
 pub(crate) const BYTES_MAX: usize = 32 << 20;
 const MESSAGES_MAX: usize = 100_000;
 /// The fields of an export and of `ferromq sub -o json` that describe the stored copy of a message.
-const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size fields held";
+const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size fields held decoded";
 
 pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result<Json<Imported>> {
     let _slot = state.transfers.take().await?;

@@ -7,6 +7,7 @@ use admin::locate::Located;
 use admin::message::Message;
 use api::{Call, Caller, Context, Error, Kind, Permission, READ, Result};
 use flow_api::Flows;
+use formats::TopicFormats;
 use protocol::name::DEAD_LETTER_PREFIX;
 use protocol::properties::name::RETRY_TOPIC;
 use remoting::http::StatusCode;
@@ -63,6 +64,12 @@ impl State {
             tails: Slots::new("open tails", 64),
             transfers: Slots::new("concurrent exports and imports", 8),
         }
+    }
+
+    /// The binary formats of the topic in a route's path.
+    pub(crate) async fn formats(&self, topic: &str, caller: &Caller) -> Option<TopicFormats> {
+        let formats = self.bridge.as_ref()?.0.formats().await;
+        Some(formats.of_topic(topic, &|origin| caller.may(Kind::Topic, origin, READ)))
     }
 
     /// Finds the message that a route with [`message_permission`] names.

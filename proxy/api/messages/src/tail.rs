@@ -69,9 +69,9 @@ struct Tail {
 pub(crate) async fn tail(state: Arc<State>, call: Call<MessageQuery>) -> Result<Lines<TailLine>> {
     let (admin, (scope, filter, after)) = (state.context.admin()?.clone(), browse::parse(&call)?);
     let view = View::with_fields(call.query.fields.as_deref())?;
-    let select: Arc<Select<Message>> = Arc::new(move |broker: &str, record: &Record<'_>| {
-        filter.matches(broker, record, false).then(|| view.of(broker, record))
-    });
+    let view = view.decoding(state.formats(&scope.topic, &call.caller).await);
+    let select: Arc<Select<Message>> =
+        Arc::new(move |broker: &str, record: &Record<'_>| view.select(&filter, broker, record));
     let mut scan = Scan {
         scope: Scope { from_ms: None, to_ms: None, ..scope },
         last_offset: None,

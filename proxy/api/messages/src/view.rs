@@ -1,16 +1,19 @@
 //! Converts stored messages to the form in which the API returns them.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use admin::locate::{Located, Position, is_held};
 use api::{Error, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use formats::{Decoded, TopicFormats};
 use protocol::name::TRANSACTION_HALF_TOPIC;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 
+use crate::filter::Filter;
 use crate::path::{Path, document};
-use crate::types::messages::{Held, Message};
+use crate::types::messages::{DecodedBody, Held, Message};
 
 /// The part of a body or a field that a list includes.
 pub(crate) const PREVIEW_BYTES: usize = 512;
@@ -21,11 +24,14 @@ const FIELDS_MAX: usize = 16;
 pub(crate) struct View {
     body_bytes_max: usize,
     fields: Vec<(String, Path)>,
+    formats: Option<TopicFormats>,
 }
 
 impl View {
-    pub(crate) const WHOLE: Self = Self { body_bytes_max: usize::MAX, fields: Vec::new() };
-    pub(crate) const PREVIEW: Self = Self { body_bytes_max: PREVIEW_BYTES, fields: Vec::new() };
+    pub(crate) const WHOLE: Self =
+        Self { body_bytes_max: usize::MAX, fields: Vec::new(), formats: None };
+    pub(crate) const PREVIEW: Self =
+        Self { body_bytes_max: PREVIEW_BYTES, fields: Vec::new(), formats: None };
 
     /// A preview with the values at these paths, which are separated by commas.
     pub(crate) fn with_fields(paths: Option<&str>) -> Result<Self> {
@@ -44,8 +50,42 @@ impl View {
         Ok(view)
     }
 
+    /// Makes the view decode Protobuf and Avro bodies.
+    pub(crate) fn decoding(self, formats: Option<TopicFormats>) -> Self {
+        Self { formats, ..self }
+    }
+
+    /// The message, if it matches. The filter sees a decoded body instead of the stored one.
+    pub(crate) fn select(
+        &self,
+        filter: &Filter,
+        broker: &str,
+        record: &Record<'_>,
+    ) -> Option<Message> {
+        let decoded = LazyCell::new(|| self.decode(record));
+        let body =
+            if filter.reads_body() { readable(record, decoded.as_ref()) } else { record.body };
+        let is_match = filter.matches(broker, &Record { body, ..record.clone() }, false);
+        is_match.then(|| self.of(broker, record, decoded.as_ref()))
+    }
+
+    /// Whether a message that has the id in the filter also matches its other terms.
+    pub(crate) fn matches(&self, filter: &Filter, Located { broker, message }: &Located) -> bool {
+        let properties = message.encoded_properties();
+        let record = message.record(&properties);
+        let decoded = self.decode(&record);
+        let body = readable(&record, decoded.as_ref());
+        filter.matches(&broker.name, &Record { body, ..record.clone() }, true)
+    }
+
+    fn decode(&self, record: &Record<'_>) -> Option<Decoded> {
+        self.formats.as_ref()?.decode_message(record.properties, record.body)
+    }
+
     pub(crate) fn of_located(&self, Located { broker, message }: &Located) -> Message {
-        let mut view = self.of(&broker.name, &message.record(&message.encoded_properties()));
+        let properties = message.encoded_properties();
+        let record = message.record(&properties);
+        let mut view = self.of(&broker.name, &record, self.decode(&record).as_ref());
         if is_held(&message.topic)
             && let Some(topic) = message.property(name::REAL_TOPIC)
         {
@@ -59,7 +99,7 @@ impl View {
     }
 
     /// The body of `record` must be decompressed.
-    pub(crate) fn of(&self, broker: &str, record: &Record<'_>) -> Message {
+    fn of(&self, broker: &str, record: &Record<'_>, decoded: Option<&Decoded>) -> Message {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let pairs = properties::pairs(record.properties);
         let properties: BTreeMap<_, _> =
@@ -86,7 +126,13 @@ impl View {
             truncated: record.body.len() > self.body_bytes_max,
             body,
             body_base64,
-            fields: self.fields(record.body),
+            decoded: decoded.map(|Decoded { format, json }| DecodedBody {
+                format: *format,
+                json: json.as_ref().ok().map(|it| start(it, self.body_bytes_max).to_owned()),
+                truncated: json.as_ref().is_ok_and(|it| it.len() > self.body_bytes_max),
+                error: json.as_ref().err().cloned(),
+            }),
+            fields: self.fields(readable(record, decoded)),
             held: None,
         }
     }
@@ -112,6 +158,11 @@ impl View {
         }
         fields
     }
+}
+
+/// The decoded body, or else the stored one.
+fn readable<'a>(record: &Record<'a>, decoded: Option<&'a Decoded>) -> &'a [u8] {
+    decoded.and_then(|it| it.json.as_ref().ok()).map_or(record.body, |json| json.as_bytes())
 }
 
 pub(crate) fn keys(keys: Option<&str>) -> Vec<String> {

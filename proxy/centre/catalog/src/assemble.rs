@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use eventbridge::rule::Bus;
 use eventbridge::schema::Schema;
+use formats::Format;
 use protocol::body::catalog::{Observed, Sent, Subscribed};
 
 use crate::channel::Channel;
@@ -164,6 +165,8 @@ impl Catalog {
         for (channel, entry) in &mut self.channels {
             entry.consumers.iter_mut().for_each(claim);
             entry.index_consumers();
+            let usual_format =
+                entry.declaration.as_ref().and_then(|it| it.format.as_ref()).map(Format::digest);
             for it in entry.types.values_mut() {
                 for producer in &mut it.producers {
                     producer.service = match producer.kind {
@@ -183,6 +186,8 @@ impl Catalog {
                 };
                 let owner = it.declaration.as_ref().and_then(|it| it.owner.clone());
                 it.owner = owner.or_else(|| entry.declaration.as_ref()?.owner.clone());
+                let format = it.declaration.as_ref().and_then(|it| it.format.as_ref());
+                it.format_digest = format.map(Format::digest).or(usual_format);
                 it.text = search::text_of(channel, it);
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use eventbridge::rule::{Invalid, LABEL_NAME_MAX, LABEL_VALUE_MAX, LABELS_MAX};
 use eventbridge::schema::{Checker, Compatibility, Schema};
+use formats::Format;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::channel::Channel;
 
-/// The size of one declaration as JSON, without its schema.
+/// The size of one declaration as JSON, without its schema and its format.
 pub const DECLARATION_BYTES_MAX: usize = 128 * 1024;
 pub const NAME_BYTES_MAX: usize = 256;
 
@@ -103,6 +104,9 @@ pub struct ChannelDeclaration {
     pub description: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The Protobuf or Avro schema of the types that have none of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<Format>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 }
@@ -139,6 +143,9 @@ pub struct TypeDeclaration {
     pub schema: Option<Value>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compatibility: Option<Compatibility>,
+    /// The Protobuf or Avro schema with which its bodies are decoded for reading.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<Format>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<i64>,
 }
@@ -202,6 +209,7 @@ impl TypeDeclaration {
             examples,
             schema,
             compatibility,
+            format: None,
             revision,
         }
     }
@@ -295,7 +303,8 @@ impl Declaration for ChannelDeclaration {
     }
 
     fn check(&self) -> Result<(), Invalid> {
-        check_common(self, self.owner.as_deref(), &self.labels)
+        self.format.as_ref().map(Format::compile).transpose()?;
+        check_common(&Self { format: None, ..self.clone() }, self.owner.as_deref(), &self.labels)
     }
 }
 
@@ -329,6 +338,11 @@ impl Declaration for TypeDeclaration {
             return Err(Invalid::new("sunset", "must be a date such as 2027-03-31"));
         }
         self.schema.as_ref().map(Checker::new).transpose()?;
-        check_common(&Self { schema: None, ..self.clone() }, self.owner.as_deref(), &self.labels)
+        self.format.as_ref().map(Format::compile).transpose()?;
+        check_common(
+            &Self { schema: None, format: None, ..self.clone() },
+            self.owner.as_deref(),
+            &self.labels,
+        )
     }
 }

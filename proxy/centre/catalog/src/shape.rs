@@ -39,6 +39,9 @@ pub struct Shape {
     pub traffic_messages: u64,
     /// When a user last asked for the type; 0 if none has.
     pub opened_ms: i64,
+    /// Identifies the binary format with which the sample was decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub format_digest: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -162,7 +165,7 @@ impl Shape {
     pub fn digest(&self) -> u32 {
         let mut hasher = DefaultHasher::new();
         let flags = (self.not_json > 0, self.misfits > 0, self.schema_version, self.hops);
-        (flags, self.opened_ms / 86_400_000).hash(&mut hasher);
+        (flags, self.opened_ms / 86_400_000, self.format_digest).hash(&mut hasher);
         for field in &self.fields {
             (&field.path, field.messages == self.messages).hash(&mut hasher);
             field.types.keys().for_each(|name| name.hash(&mut hasher));

@@ -61,6 +61,8 @@ pub struct TypeEntry {
     /// The newest message of each producer on each broker, newest first.
     pub places: Vec<Place>,
     pub shape: Option<Shape>,
+    /// The digest of the binary format that applies to it.
+    pub format_digest: Option<u32>,
     /// Its searchable texts in lower case.
     pub(crate) text: String,
 }

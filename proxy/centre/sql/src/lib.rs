@@ -18,5 +18,5 @@ pub use functions::{FUNCTIONS, Function};
 pub use meter::{Meter, READ_BYTES_MAX, Reservation, Totals};
 pub use row::{Content, Delivery, Message, Row};
 pub use run::{MEMORY_BYTES_MAX, Options, Output, ResultColumn, VALUE_BYTES_MAX, run};
-pub use source::{Decoder, Lookup, Order, Rows, Scan, Source};
+pub use source::{Body, Decoder, Lookup, Order, Rows, Scan, Source};
 pub use tables::{Column, TABLES, Table, TableKind, Type};

@@ -29,8 +29,17 @@ pub trait Rows {
 
 /// Converts bodies to JSON for the columns `body` and `data`. It is called only for rows whose body the query uses.
 pub trait Decoder: Send + Sync {
-    /// Returns `None` if the body is damaged or has no known format. The stored body is then used if it is JSON.
-    fn to_json(&self, row: &Row) -> Option<String>;
+    /// Returns `None` if the body has no known format. The stored body is then used if it is JSON.
+    fn to_json(&self, row: &Row) -> Option<Body>;
+}
+
+/// The result of a [`Decoder`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Body {
+    /// Valid JSON, which is not checked again.
+    Json(String),
+    /// The column is NULL. The decoder counts these rows.
+    Damaged,
 }
 
 /// The rows that a query needs from one table. `None` selects all values.

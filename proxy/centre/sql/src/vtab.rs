@@ -23,7 +23,7 @@ use crate::path::{self, Path};
 use crate::plan::{Operator, Plan, Term, check_comparison};
 use crate::rewrite::{self, JsonField};
 use crate::row::{Row, Value};
-use crate::source::{Decoder, Order, Rows, Scan, Source};
+use crate::source::{Body, Decoder, Order, Rows, Scan, Source};
 use crate::tables::{Column, Field, Pushdown, TABLES, Table};
 
 /// The parts of a query that its tables share.
@@ -336,8 +336,11 @@ unsafe impl VTabCursor for Cursor<'_> {
 impl Cursor<'_> {
     fn json<'r>(&self, scan: &OpenScan, current: &'r CurrentRow) -> Option<&'r [u8]> {
         let json = current.json.get_or_init(|| {
-            let decoded = scan.decoder.as_ref().and_then(|it| it.to_json(&current.row));
-            let body = decoded.map(Bytes::from).or_else(|| current.row.body().cloned())?;
+            let body = match scan.decoder.as_ref().and_then(|it| it.to_json(&current.row)) {
+                Some(Body::Json(json)) => return Some(json.into()),
+                Some(Body::Damaged) => return None,
+                None => current.row.body().cloned()?,
+            };
             let is_json = std::str::from_utf8(&body).is_ok_and(path::is_json);
             if !is_json {
                 self.table.environment.meter.count(|totals| totals.not_json += 1);

@@ -66,8 +66,8 @@ impl Source for Memory {
     fn decoder(&self, _: TableKind, name: &str) -> Option<Arc<dyn Decoder>> {
         struct Lengths;
         impl Decoder for Lengths {
-            fn to_json(&self, row: &Row) -> Option<String> {
-                Some(format!("{{\"length\": {}}}", row.body()?.len()))
+            fn to_json(&self, row: &Row) -> Option<sql::Body> {
+                Some(sql::Body::Json(format!("{{\"length\": {}}}", row.body()?.len())))
             }
         }
         (name == "encoded").then(|| Arc::new(Lengths) as _)

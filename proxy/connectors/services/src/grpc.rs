@@ -2,7 +2,6 @@
 
 mod channel;
 mod schema;
-mod simplify;
 
 use std::sync::Arc;
 

@@ -83,6 +83,9 @@ pub trait CatalogApi: Send + Sync {
     /// A warning for each loop that these rules close. The rules and `buses` may not be stored yet. The warnings name
     /// only objects that the caller may see; `None` stands for a super user.
     fn loop_warnings(&self, rules: &[Rule], buses: &[Bus], caller: Option<&Caller>) -> Vec<String>;
+
+    /// The declared Protobuf and Avro formats.
+    fn formats(&self) -> Arc<formats::Formats>;
 }
 
 /// The effect of a manifest on one declaration of the catalogue.

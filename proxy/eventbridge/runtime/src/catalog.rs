@@ -1,7 +1,7 @@
 //! The parts of the event bridge that the catalogue uses: the configuration store, buses, rules and schemas.
 
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use api::Caller;
 use eventbridge::rule::{Bus, Rule};
@@ -82,6 +82,12 @@ impl Bridge {
     /// Adds the catalogue to manifests. Only the first call has an effect.
     pub fn set_catalog_api(&self, api: Weak<dyn CatalogApi>) {
         self.catalog_api.get_or_init(|| api);
+    }
+
+    /// The declared Protobuf and Avro formats. It waits for a broker only until the configuration has been read once.
+    pub async fn formats(&self) -> Arc<formats::Formats> {
+        Box::pin(self.configuration.catch_up_for(eventbridge::rule::DEFAULT_BUS)).await;
+        self.catalog_api.get().and_then(Weak::upgrade).map(|api| api.formats()).unwrap_or_default()
     }
 
     pub(crate) fn loop_warnings(

@@ -1,5 +1,6 @@
 //! The commands for the catalogue.
 
+mod format;
 mod graph;
 pub(super) mod impact;
 mod show;
@@ -70,6 +71,9 @@ enum CatalogCommand {
     },
     /// Print a JSON Schema that the newest messages of a type fit.
     Infer(TypeName),
+    /// Manage the Protobuf and Avro schemas with which SQL, exports and the console decode messages.
+    #[command(subcommand)]
+    Format(format::FormatCommand),
     /// Print all declarations as a JSON file for `ferromq apply`.
     Declarations,
     /// Compare traffic with the declarations, and exit with status 1 if they differ.
@@ -231,6 +235,7 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
         CatalogCommand::Infer(name) => server
             .out
             .show(&server.get(&format!("/v1/catalog/inferred-schema?{}", name.query()))?["schema"]),
+        CatalogCommand::Format(command) => format::run(server, command),
         CatalogCommand::Declarations => {
             show::declarations(&exact(server, "/v1/catalog/declarations")?)
         }

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::connection::include_files;
 use super::flags::json_of;
+use super::format_files;
 use super::print::list;
 
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) fn parse(path: PathBuf, text: String) -> Result<Self> {
+    pub(super) fn parse(path: PathBuf, mut text: String) -> Result<Self> {
         let unreadable = || format!("cannot read {}", path.display());
         let is_yaml = is_yaml(&path, &text);
         let mut lists = match is_yaml {
@@ -29,6 +30,9 @@ impl File {
         };
         let folder = path.parent().unwrap_or(&path);
         let has_included = include_files(&mut lists, folder).with_context(unreadable)?;
+        if format_files::include(&mut lists, folder).with_context(unreadable)? && !is_yaml {
+            text = format_files::spliced(&text, &lists)?;
+        }
         Ok(Self { path, text, is_yaml, lists, has_included })
     }
 }

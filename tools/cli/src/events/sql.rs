@@ -151,6 +151,12 @@ fn report(summary: &Summary, with_totals: bool) {
             "warning: `body` or `data` is NULL where it is not JSON ({not_json} of the messages); use `text` or `bytes`"
         ));
     }
+    if summary.damaged > 0 {
+        notice(&format!(
+            "warning: `body` or `data` is NULL where it does not fit its format ({} of the messages); the first is {}",
+            summary.damaged, summary.first_damage
+        ));
+    }
     if *unreadable > 0 {
         notice(&format!(
             "warning: {unreadable} of the messages cannot be decoded; read them with topic()"

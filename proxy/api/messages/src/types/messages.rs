@@ -38,12 +38,29 @@ pub(crate) struct Message {
     /// The body, if it is not text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body_base64: Option<String>,
+    /// Set if the catalogue has a Protobuf or Avro format for the body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded: Option<DecodedBody>,
     /// The JSON text of each requested field that the body has, by its path. Long values end after 512 bytes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,
     /// Set if the message is not in its topic. Its offset is then -1, and its position is its offset id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Held>,
+}
+
+/// A Protobuf or Avro body as JSON. It has exactly one of `json` and `error`.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub(crate) struct DecodedBody {
+    pub(crate) format: formats::FormatKind,
+    /// The JSON text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) json: Option<String>,
+    /// Whether only the start of the text is included. Lists include at most 512 bytes.
+    pub(crate) truncated: bool,
+    /// The reason why the body is damaged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) error: Option<String>,
 }
 
 /// The reason why a message has not entered its topic.

@@ -1,6 +1,7 @@
 //! The parts that the catalogue adds to routes of the event bridge: manifests, and warnings about loops.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use api::Caller;
 use catalog::consumer::Consumer;
@@ -8,6 +9,7 @@ use catalog::loops::{self, Loop, Step};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
 use eventbridge::rule::{Bus, Rule};
+use formats::Formats;
 use futures_util::future::BoxFuture;
 use remoting::http::Refused;
 use runtime::{Bridge, CatalogApi, SavedDeclaration};
@@ -28,6 +30,10 @@ impl CatalogApi for Catalogs {
         let applying =
             async move { save::apply(self.current_bridge().await?, manifest, dry_run).await };
         Box::pin(async { applying.await.map_err(|it| Refused::new(it.status, it.message)) })
+    }
+
+    fn formats(&self) -> Arc<Formats> {
+        self.bridge.as_ref().map(|bridge| self.formats.current(bridge)).unwrap_or_default()
     }
 
     fn loop_warnings(&self, rules: &[Rule], buses: &[Bus], caller: Option<&Caller>) -> Vec<String> {

@@ -14,9 +14,11 @@ use catalog::view::TypeEntry;
 use eventbridge::event::{DataForm, Event};
 use protocol::perm;
 use protocol::record::Record;
+use runtime::CatalogApi as _;
 use serde_json::Value;
 
-use crate::state::Catalogs;
+use crate::binary::{self, SampleDecoding};
+use crate::state::{Catalogs, blocking};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const QUEUES_MAX: usize = 16;
@@ -36,7 +38,9 @@ pub(crate) struct Stored {
     pub(crate) queue_id: i32,
     pub(crate) offset: i64,
     pub(crate) stored_ms: i64,
+    /// Its data is JSON if it was decoded.
     pub(crate) event: Event,
+    pub(crate) decoding: Option<SampleDecoding>,
 }
 
 impl Stored {
@@ -74,7 +78,7 @@ pub(crate) async fn newest(
         search.topic(topic, entry, count).await?;
         search.found.sort_by_key(|it| Reverse((it.stored_ms, it.offset)));
         search.found.truncate(count);
-        Ok(search.found)
+        decoded(catalogs, topic, search.found).await
     };
     let late = |_| {
         Error::unavailable(format!(
@@ -83,6 +87,27 @@ pub(crate) async fn newest(
         ))
     };
     tokio::time::timeout(TIMEOUT, Box::pin(reading)).await.map_err(late)?
+}
+
+/// Decodes binary data. The sample ends when its JSON has the size of [`BYTES_MAX`].
+async fn decoded(catalogs: &Catalogs, topic: &str, mut found: Vec<Stored>) -> Result<Vec<Stored>> {
+    let formats = catalogs.formats().of_topic(topic, &|_| false);
+    if formats.is_empty() {
+        return Ok(found);
+    }
+    blocking(move || {
+        let mut bytes = 0;
+        found.retain_mut(|it| {
+            let fits = bytes < BYTES_MAX;
+            if fits {
+                it.decoding = binary::decode(&formats, &mut it.event);
+                bytes += it.event.data.as_ref().map_or(0, |data| data.len());
+            }
+            fits
+        });
+        Ok(found)
+    })
+    .await
 }
 
 /// The tag filter that selects at least the messages of a type.
@@ -200,6 +225,7 @@ impl Search<'_> {
                 offset,
                 stored_ms,
                 event,
+                decoding: None,
             });
         }
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::access::Access;
+use crate::binary::SampleDecoding;
 use crate::reader::{self, Stored};
 use crate::state::{Catalogs, blocking};
 use crate::types::TypeQuery;
@@ -54,6 +55,9 @@ struct CatalogSample {
     text: Option<String>,
     /// The paths at which the data violates the newest version of the schema.
     faults: Vec<String>,
+    /// Set for Protobuf and Avro. Unless it has an error, the other fields describe the decoded JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<SampleDecoding>,
 }
 
 /// A schema that the newest messages of a type fit. It is not saved.
@@ -88,7 +92,7 @@ fn shown(
     checker: Option<&Checker>,
     has_sensitive: bool,
 ) -> CatalogSample {
-    let Stored { broker, queue_id, offset, stored_ms, event } = stored;
+    let Stored { broker, queue_id, offset, stored_ms, event, decoding } = stored;
     let bytes = event.data.as_ref().map_or(0, |it| it.len());
     let (data, text) = match event.data_form() {
         _ if bytes > DATA_BYTES_MAX => (None, None),
@@ -117,6 +121,7 @@ fn shown(
         data,
         text,
         faults: faults.collect(),
+        decoded: decoding,
     }
 }
 

@@ -56,12 +56,16 @@ fn is_outdated(it: &TypeEntry) -> bool {
         shape.messages > 0
             && Some(shape.traffic_messages) == it.traffic.map(|it| it.messages)
             && shape.schema_version == it.schema_version()
+            && shape.format_digest == it.format_digest
     };
     it.traffic.is_some() && !it.shape.as_ref().is_some_and(is_current)
 }
 
 fn is_due(it: &TypeEntry, now_ms: i64) -> bool {
-    is_outdated(it) && it.shape.as_ref().is_none_or(|it| now_ms - it.sampled_ms >= RENEWAL_MS)
+    let is_old = |shape: &Shape| {
+        now_ms - shape.sampled_ms >= RENEWAL_MS || shape.format_digest != it.format_digest
+    };
+    is_outdated(it) && it.shape.as_ref().is_none_or(is_old)
 }
 
 /// The types of a channel that are sampled periodically.
@@ -106,8 +110,14 @@ async fn sample(
     });
     let (schema_version, traffic_messages) =
         (it.schema_version(), it.traffic.map_or(0, |it| it.messages));
-    let shape =
-        Shape { sampled_ms: now_ms, schema_version, traffic_messages, opened_ms, ..shape.await? };
+    let shape = Shape {
+        sampled_ms: now_ms,
+        schema_version,
+        traffic_messages,
+        opened_ms,
+        format_digest: it.format_digest,
+        ..shape.await?
+    };
     // A type whose messages have all expired is tried in each period, which must not make an idle broker write.
     if shape.messages == 0 && it.shape.as_ref().is_some_and(|old| old.digest() == shape.digest()) {
         return Ok(shape);

@@ -29,6 +29,7 @@ pub struct Catalogs {
     /// Without the event bridge, the catalogue has only observations.
     pub(crate) bridge: Option<Arc<Bridge>>,
     pub(crate) readers: Semaphore,
+    pub(crate) formats: crate::binary::Index,
     view: Mutex<Option<Arc<View>>>,
     /// One view is built at a time.
     building: Arc<tokio::sync::Mutex<()>>,
@@ -61,6 +62,7 @@ impl Catalogs {
             context: context.clone(),
             bridge,
             readers: Semaphore::new(READERS_MAX),
+            formats: Default::default(),
             view,
             building,
             changes,

@@ -72,6 +72,8 @@ pub(crate) struct CatalogTypeDetail {
     /// The topic that stores the messages.
     topic: String,
     declaration: Option<TypeDeclaration>,
+    /// The binary format of the channel. It applies unless the declaration has one.
+    channel_format: Option<formats::Format>,
     producers: Vec<Producer>,
     /// The first 1,000 consumers that the caller may see.
     consumers: Vec<CatalogReceiver>,
@@ -166,6 +168,7 @@ pub(crate) async fn show(
         row: row(channel, entry, it),
         topic: entry.topic.clone(),
         declaration: it.declaration.clone(),
+        channel_format: entry.declaration.as_ref().and_then(|it| it.format.clone()),
         producers: it.producers.clone(),
         consumers: consumers.into_iter().map(receiver).collect(),
         newest: it.places.first().cloned(),

@@ -14,6 +14,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, timeout};
 
+use crate::binary::Decoding;
 use crate::known::KnownBrokers;
 use crate::output::LineOutput;
 use crate::requests::Requests;
@@ -72,6 +73,10 @@ pub(crate) async fn execute(
         return Err(Error::invalid(message).code("invalidBody").with("field", "timeoutMs"));
     }
     let (slot, meter) = (state.slot().await?, Arc::new(Meter::default()));
+    let formats = match &state.bridge {
+        Some(bridge) => bridge.formats().await,
+        None => Arc::default(),
+    };
     let source = Arc::new(ClusterSource {
         requests: Arc::new(Requests::new(cluster, meter.clone())),
         caller: call.caller,
@@ -79,6 +84,7 @@ pub(crate) async fn execute(
         known: state.known.clone(),
         without_brokers: request.without_brokers.clone().into(),
         seen: Mutex::default(),
+        decoding: Decoding::new(formats),
     });
     let ((to_supervisor, from_query), (to_client, mut lines)) =
         (mpsc::channel(1), mpsc::channel(1));
@@ -131,6 +137,8 @@ fn run(
             read: progress(meter, started),
             not_json: totals.not_json,
             unreadable: totals.unreadable,
+            damaged: source.decoding.damaged(),
+            first_damage: source.decoding.first_damage(),
             brokers: source.seen.lock().brokers.iter().map(ToString::to_string).collect(),
         };
         SqlLine { done: Some(done), ..SqlLine::default() }

@@ -7,8 +7,9 @@ use api::{Caller, Kind, READ};
 use eventbridge::event::Event;
 use parking_lot::Mutex;
 use runtime::{Bridge, tables};
-use sql::{Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
+use sql::{Decoder, Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
 
+use crate::binary::Decoding;
 use crate::decode::DecodedRows;
 use crate::known::KnownBrokers;
 use crate::merge::{Merge, Sequence};
@@ -29,6 +30,7 @@ pub(crate) struct ClusterSource {
     pub(crate) known: Arc<KnownBrokers>,
     pub(crate) without_brokers: Arc<[String]>,
     pub(crate) seen: Mutex<Seen>,
+    pub(crate) decoding: Arc<Decoding>,
 }
 
 /// The facts that a query has learned. Only its thread uses them.
@@ -42,6 +44,15 @@ pub(crate) struct Seen {
 impl Source for ClusterSource {
     fn check(&self, table: TableKind, name: &str) -> Result<(), Error> {
         self.open(table, name).map(drop)
+    }
+
+    fn decoder(&self, table: TableKind, name: &str) -> Option<Arc<dyn Decoder>> {
+        let topic = match table {
+            TableKind::Topic => name.to_owned(),
+            TableKind::Bus | TableKind::DeadLetters => self.bridge.as_ref()?.bus_topic(name)?,
+            TableKind::Deliveries => return None,
+        };
+        self.decoding.decoder(&topic, &|origin| self.caller.may(Kind::Topic, origin, READ))
     }
 
     fn scan(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {

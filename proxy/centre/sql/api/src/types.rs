@@ -99,6 +99,11 @@ pub(crate) struct SqlSummary {
     pub(crate) not_json: u64,
     /// The messages that cannot be decoded as events or delivery attempts.
     pub(crate) unreadable: u64,
+    /// The messages whose `body` or `data` the query used, and which do not fit their Protobuf or Avro format.
+    pub(crate) damaged: u64,
+    /// The position of the first of them, and the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_damage: Option<String>,
     /// The broker groups whose queues the query covered.
     pub(crate) brokers: Vec<String>,
 }

@@ -1,5 +1,7 @@
 //! Finds a method in a Protobuf schema, and encodes its requests.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -7,11 +9,8 @@ use connectors::{Settings, SinkError};
 use eventbridge::json::{self, Json, Value};
 use eventbridge::rule::Invalid;
 use prost::Message as _;
-use prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor};
-use protox::file::{File, FileResolver, GoogleFileResolver};
 
-use super::simplify::simplify;
 use crate::text;
 
 const SCHEMA_BYTES_MAX: usize = 192 * 1024;
@@ -25,18 +24,6 @@ pub(super) struct Method {
     pub(super) input: MessageDescriptor,
     is_json: bool,
     refuses_unknown: bool,
-}
-
-/// Gives the compiler one file and the well-known types, and no access to the file system.
-struct OneFile(FileDescriptorProto);
-
-impl FileResolver for OneFile {
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match name {
-            FILE_NAME => Ok(File::from_file_descriptor_proto(self.0.clone())),
-            _ => GoogleFileResolver::new().open_file(name),
-        }
-    }
 }
 
 impl Method {
@@ -110,20 +97,12 @@ fn pool(settings: &Settings) -> Result<DescriptorPool, Invalid> {
         return Err(Invalid::new(key, format!("must have at most {SCHEMA_BYTES_MAX} bytes")));
     }
     if key == "config.proto" {
-        // Only the debug form of an error names the line.
-        let invalid = |why: protox::Error| Invalid::new(key, format!("{why:?}"));
-        let file = File::from_source(FILE_NAME, schema.trim_start_matches('\u{feff}'));
-        let mut file = FileDescriptorProto::from(file.map_err(invalid)?);
-        simplify(&mut file).map_err(|why| Invalid::new(key, why))?;
-        let mut compiler = protox::Compiler::with_file_resolver(OneFile(file));
-        compiler.open_file(FILE_NAME).map_err(invalid)?;
-        return Ok(compiler.descriptor_pool());
+        let pool = formats::compile_proto(FILE_NAME, schema, &BTreeMap::new());
+        return pool.map_err(|why| Invalid::new(key, why));
     }
     let bytes = BASE64.decode(schema.replace(char::is_whitespace, ""));
     let bytes = bytes.map_err(|_| Invalid::new(key, "must be Base64"))?;
-    let mut set = FileDescriptorSet::decode(&bytes[..]).map_err(|why| Invalid::new(key, why))?;
-    set.file.iter_mut().try_for_each(simplify).map_err(|why| Invalid::new(key, why))?;
-    DescriptorPool::from_file_descriptor_set(set).map_err(|why| Invalid::new(key, why))
+    formats::read_descriptor_set(&bytes).map_err(|why| Invalid::new(key, why))
 }
 
 /// Rejects a number such as `9007199254740993.0` in a 64-bit field, which the decoder would round through a float.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use eventbridge::json::{self, Json};
 use serde_json::Value;
 
-use crate::events::flows::exact::items;
+use crate::events::flows::exact::{items, member};
 use crate::events::print::{list, say, say_lines, table, text, time};
 use crate::events::server::Server;
 
@@ -25,6 +25,11 @@ pub(super) fn print(it: &Value) -> Result<()> {
         ("owner", text(&it["owner"])),
         ("summary", text(&it["summary"])),
         ("schema version", text(&it["schemaVersion"])),
+        (
+            "format",
+            super::format::kind(declaration.get("format").unwrap_or(&it["channelFormat"]))
+                .to_owned(),
+        ),
         ("messages", text(&traffic["messages"])),
         ("first seen", time(&traffic["firstMs"])),
         ("last seen", time(&traffic["lastMs"])),
@@ -125,7 +130,9 @@ pub(super) fn samples(server: &Server, answer: &str) -> Result<()> {
     for sample in items(&parsed, "items") {
         let find = |name: &str| members(sample).find(|it| it.0 == name).map(|it| it.1.to_text());
         let left_out = || format!("({} bytes, not shown)", find("bytes").unwrap_or_default());
-        say(&find("data").or_else(|| find("text")).unwrap_or_else(left_out))?;
+        let error = member(sample, "decoded").and_then(|it| member(it, "error"));
+        let damaged = error.map(|error| format!("(damaged: {})", error.to_text()));
+        say(&damaged.or_else(|| find("data")).or_else(|| find("text")).unwrap_or_else(left_out))?;
     }
     Ok(())
 }

@@ -46,6 +46,8 @@ pub(super) struct Summary {
     pub(super) elapsed_ms: u64,
     pub(super) not_json: u64,
     pub(super) unreadable: u64,
+    pub(super) damaged: u64,
+    pub(super) first_damage: String,
 }
 
 #[derive(Debug, Deserialize)]

@@ -1,0 +1,134 @@
+//! The commands for the Protobuf and Avro formats of types and channels.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde_json::{Map, Value, json};
+
+use crate::events::change::{self, Resource};
+use crate::events::format_files::FormatFiles;
+use crate::events::print::{list, say_lines, text};
+use crate::events::server::{Server, encoded};
+use crate::failure::Failure;
+
+const PATH: &str = "/v1/catalog/formats";
+
+#[derive(Debug, Clone, Subcommand)]
+pub(super) enum FormatCommand {
+    /// List the types and channels that have a format.
+    #[command(visible_alias = "ls")]
+    List,
+    /// Print the schema of a format.
+    Show(Subject),
+    /// Decode the messages of a type or a channel with a .proto or .avsc file.
+    Set(Box<SetArgs>),
+    /// Stop decoding. The rest of the declaration stays.
+    Delete(Subject),
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Subject {
+    /// A topic or bus, as `topic:NAME`, `bus:NAME` or only the name of its topic.
+    channel: String,
+    /// The event type or the tag; `""` stands for messages without a tag [default: the whole channel]
+    r#type: Option<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct SetArgs {
+    #[command(flatten)]
+    subject: Subject,
+    /// A Protobuf file whose name ends in .proto, or an Avro schema whose name ends in .avsc or .json.
+    #[arg(short, long)]
+    file: PathBuf,
+    /// The Protobuf message of the bodies, if the file has several.
+    #[arg(long, value_name = "NAME")]
+    message: Option<String>,
+    /// A folder with imported .proto files. The file's folder and the current folder are searched too. Can be repeated.
+    #[arg(short = 'I', long, value_name = "FOLDER")]
+    import_path: Vec<PathBuf>,
+    /// An Avro schema that defines named types which the file uses. Can be repeated.
+    #[arg(long, value_name = "FILE")]
+    import: Vec<PathBuf>,
+    /// An earlier Avro schema that stored messages were written with. Can be repeated, newest first.
+    #[arg(long, value_name = "FILE")]
+    earlier: Vec<PathBuf>,
+    /// Whether the bodies have a prefix [default: auto]
+    #[arg(long, value_parser = ["auto", "none", "confluent"])]
+    framing: Option<String>,
+}
+
+impl Subject {
+    fn channel(&self) -> String {
+        super::channel(&self.channel)
+    }
+
+    fn name(&self) -> String {
+        let name = self.r#type.as_ref().map(|it| format!("/{it}")).unwrap_or_default();
+        format!("`{}{name}`", self.channel())
+    }
+}
+
+pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
+    match command {
+        FormatCommand::List => {
+            let head = ["CHANNEL", "TYPE", "FORMAT", "MESSAGE", "FRAMING"];
+            server.out.table(head, &server.get(PATH)?["items"], row)
+        }
+        FormatCommand::Show(subject) => {
+            let (all, key) = (server.get(PATH)?, (json!(subject.channel()), json!(subject.r#type)));
+            let found =
+                list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
+            let none = || Failure::NotFound(format!("{} has no format of its own", subject.name()));
+            let format = &found.ok_or_else(none)?["format"];
+            let schema = text(&format[kind(format)]).replace("\r\n", "\n");
+            server.out.tell(format, || say_lines(schema.trim_end()))
+        }
+        FormatCommand::Set(args) => {
+            let SetArgs { subject, .. } = &**args;
+            let body = json!({"channel": subject.channel(), "type": subject.r#type, "format": read(args)?});
+            let action = format!("set the format of {}", subject.name());
+            let saved = change::send(server, "PUT", PATH, &body.to_string(), &action)?;
+            server.out.tell(&saved, || say_lines(&action))
+        }
+        FormatCommand::Delete(subject) => {
+            let name = super::parameter("type", subject.r#type.as_deref());
+            let path = format!("{PATH}?channel={}{name}", encoded(&subject.channel()));
+            Resource::new(server, path, "format of", &subject.name()).delete()
+        }
+    }
+}
+
+/// `protobuf` or `avro`.
+pub(super) fn kind(format: &Value) -> &'static str {
+    ["protobuf", "avro"].into_iter().find(|it| format[it].is_string()).unwrap_or_default()
+}
+
+fn row(it: &Value) -> [String; 5] {
+    let name = match it["type"].as_str() {
+        None => "(all)",
+        Some("") => "(no tag)",
+        Some(name) => name,
+    };
+    let (format, channel) = (&it["format"], text(&it["channel"]));
+    let framing = format["framing"].as_str().unwrap_or("auto");
+    [channel, name.into(), kind(format).into(), text(&format["message"]), framing.into()]
+}
+
+fn read(args: &SetArgs) -> Result<Map<String, Value>> {
+    let SetArgs { file, message, import_path, import, earlier, framing, .. } = args.clone();
+    let mut files =
+        FormatFiles { import_paths: import_path, imports: import, earlier, ..Default::default() };
+    match file.extension().unwrap_or_default().to_string_lossy().to_lowercase().as_str() {
+        "proto" => files.protobuf = Some(file),
+        "avsc" | "json" => files.avro = Some(file),
+        _ => {
+            let reason = "the name of --file must end in .proto, .avsc or .json";
+            return Err(Failure::Wrong(reason.to_owned()).into());
+        }
+    }
+    let given = [("message", message), ("framing", framing)].into_iter();
+    let mut format = given.filter_map(|(key, it)| Some((key.to_owned(), it?.into()))).collect();
+    files.add_to(&mut format, Path::new(".")).map(|()| format)
+}
