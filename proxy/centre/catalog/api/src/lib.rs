@@ -2,6 +2,7 @@
 
 mod access;
 mod binary;
+mod decoding;
 mod hooks;
 mod impact;
 mod inputs;

@@ -17,7 +17,7 @@ use protocol::record::Record;
 use runtime::CatalogApi as _;
 use serde_json::Value;
 
-use crate::binary::{self, SampleDecoding};
+use crate::decoding::{self, SampleDecoding};
 use crate::state::{Catalogs, blocking};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -100,7 +100,7 @@ async fn decoded(catalogs: &Catalogs, topic: &str, mut found: Vec<Stored>) -> Re
         found.retain_mut(|it| {
             let fits = bytes < BYTES_MAX;
             if fits {
-                it.decoding = binary::decode(&formats, &mut it.event);
+                it.decoding = decoding::decode(&formats, &mut it.event);
                 bytes += it.event.data.as_ref().map_or(0, |data| data.len());
             }
             fits

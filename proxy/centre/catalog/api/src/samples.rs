@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::access::Access;
-use crate::binary::SampleDecoding;
+use crate::decoding::SampleDecoding;
 use crate::reader::{self, Stored};
 use crate::state::{Catalogs, blocking};
 use crate::types::TypeQuery;

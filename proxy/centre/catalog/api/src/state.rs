@@ -29,7 +29,7 @@ pub struct Catalogs {
     /// Without the event bridge, the catalogue has only observations.
     pub(crate) bridge: Option<Arc<Bridge>>,
     pub(crate) readers: Semaphore,
-    pub(crate) formats: crate::binary::Index,
+    pub(crate) formats: crate::decoding::Index,
     view: Mutex<Option<Arc<View>>>,
     /// One view is built at a time.
     building: Arc<tokio::sync::Mutex<()>>,
