@@ -129,8 +129,12 @@ def context(subject):
 
 def record_protobuf():
     # Two concatenated messages are one message, whose fields are merged.
-    for parts in [1, 2]:
-        body = b"".join(order().SerializeToString(deterministic=True) for _ in range(parts))
+    first, second = order(), order()
+    # Merged durations could have two signs, which the library refuses to print.
+    second.ClearField("wait")
+    second.parent.ClearField("wait")
+    for parts in [[order()], [first, second]]:
+        body = b"".join(part.SerializeToString(deterministic=True) for part in parts)
         emit_protobuf("order.proto", "none", body, order_pb2.Order, body)
     body = legacy().SerializeToString()
     emit_protobuf("legacy.proto", "none", body, legacy_pb2.Legacy, body)
