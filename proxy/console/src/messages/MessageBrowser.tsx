@@ -206,7 +206,7 @@ function Nothing({ scope, live, complete }: { scope: Scope; live: boolean; compl
 
 /** Offers the fields of the listed bodies as columns. */
 function ColumnMenu({ rows, scope }: { rows: Message[]; scope: Scope }) {
-  const found = rows.slice(0, 10).flatMap((it) => fieldPaths(it.body ?? "", 12));
+  const found = rows.slice(0, 10).flatMap((it) => fieldPaths(it.decoded?.json ?? it.body ?? "", 12));
   const items = [...new Set([...scope.chosen, ...found])].slice(0, 16).map((path) => ({
     label: path,
     icon: scope.columns.includes(path) ? Check : undefined,

@@ -1,8 +1,8 @@
 // One message beside a list: its identity, properties and body, and its state in every consumer.
 import { ChevronDown, ChevronUp } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useMemo, useState } from "preact/hooks";
-import { type BodyField, BodyViewer, visible } from "../body/BodyViewer";
+import { useState } from "preact/hooks";
+import { type BodyField, visible } from "../body/BodyViewer";
 import {
   Badge,
   Button,
@@ -17,7 +17,8 @@ import {
   Panel,
   useGet,
 } from "../kit";
-import { bodyBytes, LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
+import { MessageBody } from "./MessageBody";
+import { LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
 import { SendDialog } from "./SendDialog";
 import { Trace } from "./Trace";
 import { termValue } from "./terms";
@@ -42,7 +43,6 @@ export function MessagePanel({ topic, id, steps, ...props }: Props) {
   const query = useGet("/v1/topics/{topic}/messages/{id}", { path: { topic, id } }, { refreshMs: 0 });
   const [editing, setEditing] = useState(false);
   const message = query.data;
-  const bytes = useMemo(() => message && bodyBytes(message), [message]);
   const actions = steps && (
     <>
       <Button kind="quiet" icon={ChevronUp} label={t.newer} disabled={!steps.newer} onClick={steps.newer} />
@@ -72,14 +72,7 @@ export function MessagePanel({ topic, id, steps, ...props }: Props) {
                 {message.held && !props.children && <Notice>{t.heldBack[message.held]}</Notice>}
                 <Identity message={message} />
               </section>
-              <section>
-                <BodyViewer
-                  bytes={bytes}
-                  fileName={message.id}
-                  marked={props.marked}
-                  fieldActions={props.fieldActions}
-                />
-              </section>
+              <MessageBody message={message} marked={props.marked} fieldActions={props.fieldActions} />
               <Trace topic={topic} id={message.position} />
             </div>
           )}

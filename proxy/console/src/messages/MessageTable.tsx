@@ -32,7 +32,11 @@ export function MessageTable(props: { rows: Message[]; fields: string[]; current
       {
         title: t.body,
         class: fields.length > 0 ? "mono muted fill" : "mono fill",
-        cell: (it) => visible(bodyLine(it)),
+        cell: (it) => (
+          <>
+            {it.decoded?.error && <Badge tone="warn">{t.damagedBadge}</Badge>} {visible(bodyLine(it))}
+          </>
+        ),
       },
       wide && { title: t.size, number: true, optional: true, class: "muted", cell: (it) => format.bytes(it.size) },
       wide && { title: t.queueTitle, number: true, optional: true, class: "muted", cell: (it) => it.queue },

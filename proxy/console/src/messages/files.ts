@@ -1,9 +1,10 @@
 // Reads files of messages for an import, and writes messages as CSV.
+import { toBase64 } from "../body/bytes";
 import { elements, fieldText, isJson, unquote } from "../body/json";
 import { readLines } from "../body/lines";
 import type { Schema } from "../kit";
 import { csvLine } from "./csv";
-import type { Message } from "./message";
+import { bodyBytes, type Message } from "./message";
 import { t } from "./texts";
 
 type NewMessage = Schema<"NewMessage">;
@@ -89,8 +90,10 @@ export const csvHeader = (fields: string[]) => `\ufeff${csvLine([...CSV_COLUMNS,
 
 export function csvRow(message: Message, fields: string[]): string {
   const { topic, broker, queue, offset, id, storedMs, tag, keys, properties, body, bodyBase64 } = message;
-  const values = fields.map((path) => unquote(fieldText(body ?? "", path) ?? ""));
+  const decoded = message.decoded?.json;
+  const values = fields.map((path) => unquote(fieldText(decoded ?? body ?? "", path) ?? ""));
   const storedAt = new Date(storedMs).toISOString();
   const head = [topic, broker, queue, offset, id, storedAt, tag, keys.join(" "), JSON.stringify(properties)];
-  return csvLine([...head, ...values, body, bodyBase64]);
+  const bodies = decoded == null ? [body, bodyBase64] : [decoded, toBase64(bodyBytes(message))];
+  return csvLine([...head, ...values, ...bodies]);
 }

@@ -106,6 +106,13 @@ function Warnings({ run: { done, request, state, rows } }: { run: Run }) {
       )}
       {done && without.length > 0 && <Notice tone="warn">{t.leftOut(format.list(without))}</Notice>}
       {done && done.notJson > 0 && <Notice>{t.notJson(done.notJson)}</Notice>}
+      {done && done.damaged > 0 && (
+        <Notice tone="warn">
+          <p>
+            {t.damaged(done.damaged)} <span translate={false}>{done.firstDamage}</span>
+          </p>
+        </Notice>
+      )}
       {done && done.unreadable > 0 && <Notice>{t.unreadable(done.unreadable)}</Notice>}
     </>
   );

@@ -26,6 +26,8 @@ export default {
   leftOut: (names: string) => `The result lacks the messages of ${names}, as set under Options.`,
   notJson: (messages: number) =>
     `${plural(messages, "message has", "messages have")} a body that is not JSON, which the query read as NULL.`,
+  damaged: (messages: number) =>
+    `${plural(messages, "message has", "messages have")} a body that does not fit its Protobuf or Avro format, which the query read as NULL. The first:`,
   unreadable: (messages: number) =>
     `${plural(messages, "message")} could not be decoded as an event or a delivery attempt.`,
 

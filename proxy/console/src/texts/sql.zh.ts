@@ -26,6 +26,7 @@ export default {
   truncated: (rows) => `结果超过 ${count(rows)} 行。表格、图表和下载只包含前 ${count(rows)} 行。以下命令可导出所有行：`,
   leftOut: (names) => `按照“选项”中的设置，结果不含 ${names} 的消息。`,
   notJson: (messages) => `${count(messages)} 条消息的消息体不是 JSON，查询将其视为 NULL。`,
+  damaged: (messages) => `${count(messages)} 条消息的消息体不符合其 Protobuf 或 Avro 格式，查询将其视为 NULL。第一条：`,
   unreadable: (messages) => `${count(messages)} 条消息无法解析为事件或投递记录。`,
 
   place: (line, column) => `第 ${line} 行第 ${column} 列：`,

@@ -46,12 +46,16 @@ export function Samples({ detail }: { detail: TypeDetail }) {
         {(samples) =>
           samples.length === 0
             ? none
-            : samples.map(({ broker, queueId, offset, storedMs, attributes, bytes, json, text, faults }) => (
+            : samples.map(({ broker, queueId, offset, storedMs, attributes, bytes, json, text, faults, decoded }) => (
                 <div key={`${broker} ${queueId} ${offset}`} class="exhibit">
                   <div class="row wrap">
                     <Time ms={storedMs} millis />
                     <span class="muted mono grow clip">
-                      {[detail.isEvent && attributes.source, attributes.subject ?? attributes.keys, format.bytes(bytes)]
+                      {[
+                        detail.isEvent && attributes.source,
+                        attributes.subject ?? attributes.keys,
+                        format.bytes(decoded?.storedBytes ?? bytes),
+                      ]
                         .filter(Boolean)
                         .join(" · ")}
                     </span>
@@ -63,7 +67,11 @@ export function Samples({ detail }: { detail: TypeDetail }) {
                     )}
                   </div>
                   {faults.length > 0 && <code class="warn">{[...new Set(faults)].join(", ")}</code>}
-                  {(json ?? text) ? (
+                  {decoded?.error ? (
+                    <p>
+                      <Badge tone="warn">{t.binary.damaged}</Badge> <span translate={false}>{decoded.error}</span>
+                    </p>
+                  ) : (json ?? text) ? (
                     <JsonText text={json ?? text ?? ""} />
                   ) : (
                     <p class="muted">{bytes > 0 ? t.dataLeftOut : t.noData}</p>

@@ -18,6 +18,7 @@ import {
 import { declaring, sampleNow, type TypeDetail } from "../model";
 import { Name, Unknown } from "../parts";
 import { t } from "../texts";
+import { FormatCard } from "./Format";
 import { SchemaDialog } from "./SchemaDialog";
 import { Versions } from "./Versions";
 
@@ -119,6 +120,7 @@ export function SchemaTab({ detail }: { detail: TypeDetail }) {
         )}
       </Card>
       {detail.versions.length > 0 && <Versions detail={detail} />}
+      <FormatCard detail={detail} />
       {dialog && <SchemaDialog detail={detail} adopts={dialog === "adopt"} onClose={() => setDialog(undefined)} />}
     </>
   );
