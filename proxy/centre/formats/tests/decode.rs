@@ -219,6 +219,19 @@ fn an_avro_body_whose_prefix_is_unclear_is_not_guessed() {
 }
 
 #[test]
+fn an_earlier_avro_schema_can_have_its_own_version_of_an_imported_type() {
+    let record = |name: &str, field: &str, kind: Value| json!({"type": "record", "name": name, "fields": [{"name": field, "type": kind}]});
+    let fields = json!({
+        "avro": record("A", "place", json!("Place")),
+        "imports": {"place": record("Place", "city", json!("string")).to_string()},
+        "earlier": [record("A", "place", record("Place", "zip", json!("int"))).to_string()],
+    });
+    let decoder = format(fields).compile().unwrap();
+    assert_eq!(decoder.decode(b"\x02x").unwrap(), r#"{"place":{"city":"x"}}"#);
+    assert_eq!(decoder.decode(&long(7)).unwrap(), r#"{"place":{"zip":7}}"#);
+}
+
+#[test]
 fn a_mistake_in_a_format_is_explained() {
     let proto = |text: &str| json!({"protobuf": format!("syntax = 'proto3';\n{text}")});
     let chain = (0..150).map(|at| json!({"type": "record", "name": format!("R{at}"), "fields": [{"name": "f", "type": format!("R{}", (at + 1) % 150)}]}));

@@ -60,7 +60,10 @@ impl Schema {
         for (name, text) in imports {
             parser.document(text).map_err(|why| format!("the import `{name:.200}`: {why}"))?;
         }
+        // An earlier schema may need its own version of an imported type.
+        let imported = std::mem::take(&mut parser.defined);
         let root = parser.document(text)?;
+        parser.defined.extend(imported);
         parser.resolve()?;
         let (mut schema, mut canonical) =
             (Self { nodes: parser.nodes, root, fingerprint: 0 }, String::new());
