@@ -193,6 +193,20 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
 }
 
 #[test]
+fn replacing_an_avro_schema_warns_unless_it_is_kept() {
+    let (_server, api) = start();
+    let [old, new, address] = ["payment-v1.avsc", "payment.avsc", "address.avsc"].map(golden);
+    let newer = format!("{new} --import {address}");
+    for (files, warns) in
+        [(&old, false), (&format!("{newer} --earlier {old}"), false), (&newer, true)]
+    {
+        let output = api.shell.run(&format!("catalog format set orders -f {files}"), "");
+        assert!(output.status.success(), "{}", printed(&output));
+        assert_eq!(printed(&output).contains("removes an Avro schema"), warns, "{files}");
+    }
+}
+
+#[test]
 fn a_format_needs_the_permissions_of_its_channel() {
     let first = r#"{"username":"boss","password":"open-sesame"}"#;
     let (_server, anyone) =

@@ -11,6 +11,7 @@ use crate::events::format_files::FormatFiles;
 use crate::events::print::{list, say_lines, text};
 use crate::events::server::{Server, encoded};
 use crate::failure::Failure;
+use crate::terminal::notice;
 
 const PATH: &str = "/v1/catalog/formats";
 
@@ -68,6 +69,12 @@ impl Subject {
         let name = self.r#type.as_ref().map(|it| format!("/{it}")).unwrap_or_default();
         format!("`{}{name}`", self.channel())
     }
+
+    fn stored(&self, server: &Server) -> Result<Option<Value>> {
+        let (all, key) = (server.get(PATH)?, (json!(self.channel()), json!(self.r#type)));
+        let found = list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
+        Ok(found.map(|it| it["format"].clone()))
+    }
 }
 
 pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
@@ -77,17 +84,23 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
             server.out.table(head, &server.get(PATH)?["items"], row)
         }
         FormatCommand::Show(subject) => {
-            let (all, key) = (server.get(PATH)?, (json!(subject.channel()), json!(subject.r#type)));
-            let found =
-                list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
             let none = || Failure::NotFound(format!("{} has no format of its own", subject.name()));
-            let format = &found.ok_or_else(none)?["format"];
+            let format = &subject.stored(server)?.ok_or_else(none)?;
             let schema = text(&format[kind(format)]).replace("\r\n", "\n");
             server.out.tell(format, || say_lines(schema.trim_end()))
         }
         FormatCommand::Set(args) => {
             let SetArgs { subject, .. } = &**args;
             let body = json!({"channel": subject.channel(), "type": subject.r#type, "format": read(args)?});
+            let kept = avro_schemas(&body["format"]);
+            let before = avro_schemas(&subject.stored(server)?.unwrap_or_default());
+            if before.iter().any(|it| !kept.contains(it)) {
+                notice(&format!(
+                    "warning: this removes an Avro schema of {}; messages that were written with it \
+                     need its file in --earlier",
+                    subject.name()
+                ));
+            }
             let action = format!("set the format of {}", subject.name());
             let saved = change::send(server, "PUT", PATH, &body.to_string(), &action)?;
             server.out.tell(&saved, || say_lines(&action))
@@ -103,6 +116,12 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
 /// `protobuf` or `avro`.
 pub(super) fn kind(format: &Value) -> &'static str {
     ["protobuf", "avro"].into_iter().find(|it| format[it].is_string()).unwrap_or_default()
+}
+
+/// The current and the earlier Avro schemas of a format, parsed so that their layout does not count.
+fn avro_schemas(format: &Value) -> Vec<Value> {
+    let texts = list(&format["earlier"]).chain([&format["avro"]]);
+    texts.filter_map(|it| serde_json::from_str(it.as_str()?).ok()).collect()
 }
 
 fn row(it: &Value) -> [String; 5] {
