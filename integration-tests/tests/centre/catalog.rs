@@ -2,6 +2,7 @@
 
 mod declarations;
 mod discovery;
+mod documents;
 mod figures;
 mod lineage;
 mod permissions;

@@ -49,4 +49,4 @@ pub use target::{TARGETS_MAX, Target};
 pub use templates::{TEMPLATES, Template};
 pub use test_run::{TestResult, run_tests};
 pub use time::parse as parse_time;
-pub use yaml::with_quoting_hint;
+pub use yaml::{read as read_yaml, with_quoting_hint};

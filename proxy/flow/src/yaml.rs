@@ -22,7 +22,7 @@ pub fn with_quoting_hint(mut error: String) -> String {
 }
 
 /// Reads all documents of a text.
-pub(crate) fn read(text: &str) -> Checked<Vec<Node>> {
+pub fn read(text: &str) -> Result<Vec<Node>, DefinitionError> {
     let mut reader =
         Reader { parser: Parser::new_from_str(text), anchors: HashMap::new(), bytes: 0 };
     let mut documents = Vec::new();

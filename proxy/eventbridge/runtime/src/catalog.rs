@@ -11,6 +11,7 @@ use serde_json::Value;
 use worker::Versioned;
 
 use crate::bridge::{Bridge, CatalogApi, SavedDeclaration};
+use crate::control::IfExists;
 use crate::plan::keys::{CATALOG, key};
 use crate::problem::Problem;
 
@@ -51,6 +52,11 @@ impl Bridge {
 
     pub fn all_buses(&self) -> Vec<Bus> {
         self.configuration.plan().buses()
+    }
+
+    /// Creates a bus with its topic. It fails if the bus exists.
+    pub async fn create_bus(&self, bus: Bus) -> Result<Bus, Refused> {
+        self.control.save_bus(bus, IfExists::Fail).await.map_err(refused)
     }
 
     /// Visits the rules of a bus, without blocking changes to them.

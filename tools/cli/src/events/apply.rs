@@ -103,7 +103,7 @@ fn summary(applied: &Value) -> String {
 }
 
 /// A line for each resource that a response creates or updates, followed by the fields that differ.
-fn describe(response: &Value, tense: &str) -> Vec<String> {
+pub(super) fn describe(response: &Value, tense: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for change in list(&response["changes"]).filter(|it| it["change"] != "none") {
         let [kind, name, verb] = ["kind", "name", "change"].map(|field| text(&change[field]));

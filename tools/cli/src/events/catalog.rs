@@ -1,5 +1,6 @@
 //! The commands for the catalogue.
 
+mod documents;
 mod graph;
 pub(super) mod impact;
 mod show;
@@ -72,6 +73,10 @@ enum CatalogCommand {
     Infer(TypeName),
     /// Print all declarations as a JSON file for `ferromq apply`.
     Declarations,
+    /// Print an AsyncAPI or OpenAPI document, as YAML or with `-o json` as JSON.
+    Export(documents::ExportArgs),
+    /// Add the services, channels, types and schemas of an AsyncAPI or OpenAPI document.
+    Import(documents::ImportArgs),
     /// Compare traffic with the declarations, and exit with status 1 if they differ.
     Check(CheckArgs),
     /// Show where the messages of a topic, bus, service, group, rule or flow come from, and where they go.
@@ -234,6 +239,8 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
         CatalogCommand::Declarations => {
             show::declarations(&exact(server, "/v1/catalog/declarations")?)
         }
+        CatalogCommand::Export(args) => documents::export(server, args),
+        CatalogCommand::Import(args) => documents::import(server, args),
         CatalogCommand::Check(args) => check(server, args),
         CatalogCommand::Graph(args) => print_graph(server, args),
         CatalogCommand::Impact { name, file } => print_impact(server, name, file),

@@ -1,8 +1,10 @@
 #![doc = include_str!("../README.md")]
 
 mod access;
+mod export;
 mod hooks;
 mod impact;
+mod import;
 mod inputs;
 mod lineage;
 mod lists;
@@ -51,6 +53,8 @@ pub fn routes(catalogs: &Arc<Catalogs>) -> Table {
     routes.get("/v1/catalog/loops", "List the feedback loops", AnyUser, lineage::loops).id("listCatalogLoops");
     routes.get("/v1/graph", "Show where the messages of a node come from, and where they go", AnyUser, lineage::graph).id("getGraph");
     routes.post("/v1/catalog/impact", "Show the consumers, owners and stored messages that a new schema affects", AnyUser, impact::impact).id("checkCatalogImpact").reads();
+    routes.get("/v1/catalog/export", "Describe a service, a topic, a bus or the whole catalogue in AsyncAPI or OpenAPI", AnyUser, export::export).id("exportCatalog");
+    routes.post("/v1/catalog/import", "Add the declarations of an AsyncAPI or OpenAPI document to the catalogue", SuperUser, import::import).id("importCatalog").dry_run().body_bytes_max(import::BODY_BYTES_MAX);
 
     let update = access::update_channel;
     routes.get("/v1/catalog/declarations", "List the declarations in the form of a manifest", AnyUser, save::declarations).id("listCatalogDeclarations");

@@ -1,0 +1,174 @@
+//! `ferromq catalog export` and `ferromq catalog import`: AsyncAPI and OpenAPI documents.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use clap::{Args, ValueEnum};
+use exchange::{DOCUMENT_BYTES_MAX, FILES_MAX};
+use serde_json::{Value, json};
+
+use crate::events::apply::describe;
+use crate::events::flags::read_text;
+use crate::events::print::{counted, list, say, say_lines, text};
+use crate::events::server::{JSON, Server, encoded};
+use crate::output::Format;
+use crate::progress::Progress;
+use crate::terminal::notice;
+
+const IMPORT: &str = "/v1/catalog/import";
+/// The places that a note lists, unless the format is `wide`.
+const PLACES_MAX: usize = 3;
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum DocumentFormat {
+    /// AsyncAPI 3.0.0
+    Asyncapi,
+    /// AsyncAPI 3.1.0
+    #[value(name = "asyncapi-3.1")]
+    Asyncapi31,
+    /// OpenAPI 3.1.0, for a bus
+    Openapi,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct ExportArgs {
+    /// Only this service, with the types that it sends and receives.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["bus", "topic"])]
+    service: Option<String>,
+    /// Only this bus.
+    #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+    bus: Option<String>,
+    /// Only this topic.
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// The kind of document.
+    #[arg(long, value_enum, default_value = "asyncapi")]
+    format: DocumentFormat,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct ImportArgs {
+    /// An AsyncAPI 2 or 3, or OpenAPI 3.0 or 3.1 document in YAML or JSON; `-` reads standard input.
+    file: PathBuf,
+    /// The name of the service [default: the document's title]
+    #[arg(long, value_name = "NAME")]
+    service: Option<String>,
+    /// Put all types on this bus, instead of the document's channels.
+    #[arg(long, value_name = "NAME", conflicts_with = "topic")]
+    bus: Option<String>,
+    /// Put all types on this topic, instead of the document's channels.
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// Create the topics and buses that do not exist.
+    #[arg(long)]
+    create: bool,
+    /// Replace stored values that differ from the document, and save changed schemas as new versions.
+    #[arg(long)]
+    overwrite: bool,
+}
+
+fn channel(bus: Option<&str>, topic: Option<&str>) -> Option<String> {
+    bus.map(|it| format!("bus:{it}")).or_else(|| topic.map(|it| format!("topic:{it}")))
+}
+
+pub(super) fn export(server: &Server, args: &ExportArgs) -> Result<()> {
+    let format = args.format.to_possible_value().map(|it| it.get_name().to_owned());
+    let syntax = (server.out.format() == Format::Json).then(|| "json".to_owned());
+    let channel = channel(args.bus.as_deref(), args.topic.as_deref());
+    let query = [
+        ("format", &format),
+        ("syntax", &syntax),
+        ("channel", &channel),
+        ("service", &args.service),
+    ];
+    let query =
+        query.iter().filter_map(|(name, it)| Some(format!("{name}={}", encoded(it.as_ref()?))));
+    let answer =
+        super::get(server, &format!("/v1/catalog/export?{}", query.collect::<Vec<_>>().join("&")))?;
+    notes(server, &answer).iter().for_each(|line| notice(line));
+    say_lines(text(&answer["content"]).trim_end())
+}
+
+pub(super) fn import(server: &Server, args: &ImportArgs) -> Result<()> {
+    let (name, document, files) = read(&args.file)?;
+    let body = json!({
+        "document": document, "fileName": name, "files": files, "service": args.service,
+        "channel": channel(args.bus.as_deref(), args.topic.as_deref()),
+        "create": args.create, "overwrite": args.overwrite,
+    })
+    .to_string();
+    let progress = Progress::start("planning the import");
+    let mut answer = server.query(&format!("{IMPORT}?dryRun=true"), &body)?;
+    if server.out.format().is_for_people() {
+        let tense = if server.is_dry_run() { "would be " } else { "will be " };
+        describe(&answer, tense)
+            .iter()
+            .chain(&notes(server, &answer))
+            .try_for_each(|it| say(it))?;
+    }
+    if !server.is_dry_run() && list(&answer["changes"]).next().is_some() {
+        progress.label("importing");
+        answer = server.ask("POST", IMPORT, JSON, &body)?;
+    }
+    let count = |verb: &str| list(&answer["changes"]).filter(|it| it["change"] == verb).count();
+    let ([created, updated], unchanged) = (["create", "update"].map(count), &answer["unchanged"]);
+    let summary = match server.is_dry_run() {
+        true => format!(
+            "dry run, nothing was changed: would create {created} and update {updated} resources"
+        ),
+        false => format!("imported: {created} created, {updated} updated, {unchanged} unchanged"),
+    };
+    server.out.tell(&answer, || say(&summary))
+}
+
+/// A line for each note, followed by its places.
+fn notes(server: &Server, answer: &Value) -> Vec<String> {
+    let shown = if server.out.format() == Format::Wide { usize::MAX } else { PLACES_MAX };
+    let mut lines = Vec::new();
+    for note in list(&answer["notes"]) {
+        lines.push(format!("note: {}", text(&note["message"])));
+        lines.extend(list(&note["places"]).take(shown).map(|it| format!("  {}", text(it))));
+        let more = list(&note["places"]).skip(shown).count();
+        if more > 0 {
+            lines.push(format!(
+                "  and {}; `-o wide` lists all",
+                counted(&more.into(), "more place")
+            ));
+        }
+    }
+    lines
+}
+
+/// The name and the text of a document, and the local files that it refers to, directly or through other files.
+fn read(path: &Path) -> Result<(String, String, BTreeMap<String, String>)> {
+    let mut bytes = 0;
+    let mut load = |path: &Path| {
+        let known = path.metadata().map_or(0, |it| it.len() as usize);
+        let text = if known > DOCUMENT_BYTES_MAX { String::new() } else { read_text(path)? };
+        bytes += known.max(text.len());
+        let limit = DOCUMENT_BYTES_MAX >> 20;
+        ensure!(
+            bytes <= DOCUMENT_BYTES_MAX,
+            "a document with its files can have {limit} MiB; split it"
+        );
+        Ok(text)
+    };
+    let name =
+        path.file_name().filter(|it| *it != "-").unwrap_or_default().to_string_lossy().into_owned();
+    let (document, mut files) = (load(path)?, BTreeMap::new());
+    let mut pending = exchange::referenced_files(&name, &document)?;
+    while let Some(next) = pending.pop_first() {
+        let file = path.with_file_name(&next);
+        // The proxy reports a missing file if the import needs it, with the place of the reference.
+        if next == name || files.contains_key(&next) || !file.is_file() {
+            continue;
+        }
+        ensure!(files.len() < FILES_MAX, "a document can refer to {FILES_MAX} files; merge some");
+        notice(&format!("reading {}", file.display()));
+        let text = load(&file)?;
+        pending.extend(exchange::referenced_files(&next, &text)?);
+        files.insert(next, text);
+    }
+    Ok((name, document, files))
+}
