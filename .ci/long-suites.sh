@@ -4,6 +4,9 @@
 step "code bindings"
 integration-tests/bindings/install
 foreign 20m centre --ignored bindings::
+step "AsyncAPI and OpenAPI"
+integration-tests/asyncapi/install
+foreign 5m centre --ignored catalog::documents::
 step "object stores"
 foreign 5m remote --ignored
 step "OpenTelemetry Collector"

@@ -346,6 +346,7 @@ fn write_files(folder: &Path, page: &str) {
         ("shop.crt", shop.cert.pem()),
         ("shop.key", shop.signing_key.serialize_pem()),
         ("ferromq.toml", blocks(page, "toml").next().unwrap_or_default().to_owned()),
+        ("shipping.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
         ("flows.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
     ];
     for (name, text) in files {

@@ -74,7 +74,9 @@ fn message(kind: Kind, subject: &str) -> String {
         Kind::InvalidSchema => "a schema is left out, because it cannot be used: {}",
         Kind::Reference => "the reference `{}` cannot be converted, so any value is accepted there",
         Kind::Keyword => "the keyword `{}` is left out, because it has no effect in its position",
-        Kind::Annotation => "the annotation `{}` is left out, because it contains a `$ref`",
+        Kind::Annotation => {
+            "the annotation `{}` is left out, because tools would misread a key in it, such as `$ref`"
+        }
         Kind::LaterDraft => {
             "draft 7 cannot express this `{}`, so the schema is in draft 2020-12, which not all tools read"
         }

@@ -79,11 +79,17 @@ pub(crate) fn rounded(value: &Value) -> Value {
     }
 }
 
-/// Whether data contains a `$ref`. Tools resolve it even in an example.
-pub(crate) fn has_reference(value: &Value) -> bool {
+/// Tools resolve a `$ref` even in an example, and the AsyncAPI parser fails on the other two keys.
+pub(crate) const MISLEADING_KEYS: [&str; 3] = ["$ref", "__proto__", "hasOwnProperty"];
+
+/// Whether data contains one of these keys.
+pub(crate) fn misleads_tools(value: &Value) -> bool {
     match value {
-        Value::Object(members) => value["$ref"].is_string() || members.values().any(has_reference),
-        Value::Array(items) => items.iter().any(has_reference),
+        Value::Object(members) => {
+            MISLEADING_KEYS.iter().any(|it| members.contains_key(*it))
+                || members.values().any(misleads_tools)
+        }
+        Value::Array(items) => items.iter().any(misleads_tools),
         _ => false,
     }
 }

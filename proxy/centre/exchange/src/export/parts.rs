@@ -15,7 +15,7 @@ use crate::notes::{Kind, Notes};
 use crate::print::compact;
 use crate::schema::bundle::Target;
 use crate::schema::stored;
-use crate::tree::{self, has_reference, without_empty};
+use crate::tree::{self, misleads_tools, without_empty};
 
 /// The catalogue has no versions of services and channels, but both formats require one.
 pub(super) const VERSION: &str = "1.0.0";
@@ -71,7 +71,7 @@ impl Schemas {
                 "successor": it.successor, "sunset": it.sunset, "labels": labels(&it.labels),
             });
             let parsed = it.examples.iter().map(|it| {
-                let data = tree::exact(it.data.get()).filter(|it| !has_reference(it))?;
+                let data = tree::exact(it.data.get()).filter(|it| !misleads_tools(it))?;
                 Some((it.name.as_str(), data))
             });
             match parsed.collect() {

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use validator::Validator;
 
 use super::dialect::{Role, is_checked_format, keyword};
-use crate::tree::{has_reference, items};
+use crate::tree::{items, misleads_tools};
 
 type Schema = Map<String, Value>;
 /// The error is a keyword that the target cannot express.
@@ -210,7 +210,7 @@ fn to_openapi(schema: &mut Schema) {
     // Validators refuse a default that does not fit its schema.
     if let Some(default) = schema.get("default") {
         let mut whole = Value::Object(schema.clone());
-        let is_simple = !has_reference(&whole) && !schema.contains_key("properties");
+        let is_simple = !misleads_tools(&whole) && !schema.contains_key("properties");
         whole["$schema"] = "http://json-schema.org/draft-07/schema#".into();
         if !(is_simple && Validator::new(&whole).is_ok_and(|it| it.fits(default))) {
             rename(schema, "default", "x-default");

@@ -11,7 +11,7 @@ use crate::files::{CHAIN_MAX, endless};
 use crate::names::{Keys, SEPARATOR};
 use crate::notes::{Kind, Notes};
 use crate::place::Place;
-use crate::tree::{self, OBJECT_BYTES, VALUE_BYTES, has_reference};
+use crate::tree::{self, MISLEADING_KEYS, OBJECT_BYTES, VALUE_BYTES, misleads_tools};
 
 /// Finds the target of the reference that a schema has under a keyword. `None` is a target that cannot be converted.
 pub(crate) type Resolver<'r, 'a> = &'r dyn Fn(&Place<'a>, &str) -> Result<Option<Place<'a>>>;
@@ -125,6 +125,7 @@ impl<'a> Normalizer<'_, 'a> {
         }
         modernize(&mut out, dialect);
         restate_values(&mut out);
+        restate_names(&mut out);
         for reference in references {
             match out.contains_key("$ref") {
                 true => also(&mut out, json!({"$ref": reference})),
@@ -166,7 +167,7 @@ impl<'a> Normalizer<'_, 'a> {
     /// An unknown keyword, or a known one with a wrong value, becomes an extension. Another dialect may define it.
     fn annotate(&mut self, annotation: &Place<'a>, out: &mut Map<String, Value>) -> Result<()> {
         let (key, value) = (annotation.key, self.copy(annotation)?);
-        if has_reference(&value) {
+        if misleads_tools(&value) {
             self.notes.add(Kind::Annotation, key, annotation);
             return Ok(());
         }
@@ -229,9 +230,9 @@ fn modernize(schema: &mut Map<String, Value>, dialect: Dialect) {
     }
 }
 
-/// Rewrites the uses of `const` and `enum` that tools refuse: an empty list, duplicates, and values with a `$ref`.
+/// Rewrites the uses of `const` and `enum` that tools refuse: an empty list, duplicates, and values that mislead them.
 fn restate_values(schema: &mut Map<String, Value>) {
-    if schema.get("const").is_some_and(has_reference)
+    if schema.get("const").is_some_and(misleads_tools)
         && let Some(value) = schema.remove("const")
     {
         also(schema, only(&value));
@@ -241,7 +242,7 @@ fn restate_values(schema: &mut Map<String, Value>) {
     values.retain(|it| seen.insert(it.to_string()));
     let replacement = match values.is_empty() {
         true => json!({"not": {}}),
-        false if values.iter().any(has_reference) => {
+        false if values.iter().any(misleads_tools) => {
             json!({"anyOf": values.iter().map(only).collect::<Value>()})
         }
         false => return,
@@ -250,16 +251,31 @@ fn restate_values(schema: &mut Map<String, Value>) {
     also(schema, replacement);
 }
 
-/// A schema that accepts only this value, and contains no `$ref` with a string.
+/// Describes the properties whose names tools cannot read by patterns instead.
+fn restate_names(schema: &mut Map<String, Value>) {
+    for name in MISLEADING_KEYS {
+        let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+        let Some(property) = properties.and_then(|it| it.remove(name)) else { continue };
+        let pattern = format!("^{}$", name.replace('$', r"\$"));
+        if let Value::Object(all) = schema.entry("patternProperties").or_insert_with(|| json!({})) {
+            let both = all.remove(&pattern).map(|known| json!({"allOf": [known, property]}));
+            all.insert(pattern, both.unwrap_or(property));
+        }
+    }
+}
+
+/// A schema that accepts only this value, and does not mislead tools.
 fn only(value: &Value) -> Value {
     match value {
-        Value::Object(members) if has_reference(value) => {
+        Value::Object(members) if misleads_tools(value) => {
             let properties: Map<_, _> =
                 members.iter().map(|(key, it)| (key.clone(), only(it))).collect();
             let required = Vec::from_iter(members.keys());
-            json!({"type": "object", "required": required, "properties": properties, "additionalProperties": false})
+            let mut schema = json!({"type": "object", "required": required, "properties": properties, "additionalProperties": false});
+            schema.as_object_mut().into_iter().for_each(restate_names);
+            schema
         }
-        Value::Array(items) if has_reference(value) => {
+        Value::Array(items) if misleads_tools(value) => {
             let schemas: Value = items.iter().map(only).collect();
             json!({"type": "array", "minItems": items.len(), "prefixItems": schemas, "items": false})
         }
