@@ -22,6 +22,7 @@ import {
   useQuery,
 } from "../kit";
 import { type Pair, repeatedName } from "../messages/PairList";
+import { ExportMenu } from "./documents";
 import { EditableCard, type FormProps } from "./EditableCard";
 import { findChannel } from "./find";
 import { channelHref, graphHref, listHref } from "./links";
@@ -82,6 +83,7 @@ export function ChannelPage(props: { channel: string }) {
       <Button icon={Network} href={graphHref(channel)}>
         {t.lists.graph}
       </Button>
+      <ExportMenu channel={channel} />
       {row.declaration && (
         <Menu
           items={[

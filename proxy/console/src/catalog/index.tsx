@@ -1,12 +1,14 @@
 // The pages below `#/catalog`.
-import { Plus } from "lucide-preact";
+import { Plus, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { Button, can, common, Page, type PageProps, param, Tabs } from "../kit";
+import { t as documents } from "../texts/documents";
 import { ChannelList, ChannelPage } from "./channels";
+import { ExportMenu, ImportDialog } from "./documents";
 import { Findings } from "./Findings";
 import { GraphView } from "./graph/GraphView";
 import { listHref } from "./links";
-import { declarationsOff } from "./model";
+import { declarationsOff, declaring } from "./model";
 import { ServiceDialog } from "./ServiceDialog";
 import { ServiceList, ServicePage } from "./services";
 import { NewTypeDialog, Types } from "./TypeList";
@@ -50,9 +52,19 @@ function Lists() {
       {t.create[current]}
     </Button>
   );
+  const [isImporting, setImporting] = useState(false);
+  const actions = (
+    <>
+      <ExportMenu />
+      <Button icon={Upload} {...declaring()} onClick={() => setImporting(true)}>
+        {documents.import}
+      </Button>
+      {action}
+    </>
+  );
   const tabs = names.map((id) => ({ id, label: t.lists[id], href: listHref(id === "types" ? undefined : id) }));
   return (
-    <Page title={common.pages.catalog} note={t.note} actions={action}>
+    <Page title={common.pages.catalog} note={t.note} actions={actions}>
       <Tabs current={current} tabs={tabs} />
       <div class="contents roomy">
         <List />
@@ -60,6 +72,7 @@ function Lists() {
       {isOpen && current === "types" && <NewTypeDialog onClose={close} />}
       {isOpen && current === "services" && <ServiceDialog onClose={close} />}
       {isOpen && current === "teams" && <TeamDialog onClose={close} />}
+      {isImporting && <ImportDialog onClose={() => setImporting(false)} />}
     </Page>
   );
 }

@@ -19,6 +19,7 @@ import {
   usePagedList,
   useQuery,
 } from "../kit";
+import { ExportMenu } from "./documents";
 import { findService } from "./find";
 import { channelHref, graphHref, listHref, serviceHref, typeHref } from "./links";
 import { declaring, typeKey, typeLabel } from "./model";
@@ -65,6 +66,7 @@ export function ServicePage({ name }: { name: string }) {
       <Button icon={Network} href={graphHref(`service:${name}`)}>
         {t.lists.graph}
       </Button>
+      <ExportMenu service={name} />
       <Button icon={Pencil} {...declaring()} onClick={() => setDialog("edit")}>
         {t.edit}
       </Button>
