@@ -1,6 +1,8 @@
 //! AsyncAPI and OpenAPI, through the command line and with outside tools.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::process::Command;
 
 use integration_tests::cluster::workspace;
@@ -61,8 +63,12 @@ fn an_import_reads_local_files_and_changes_nothing_if_it_is_refused() {
     let import =
         |flags: &str| format!("catalog import {}/app/a.yaml{flags}", folder.path().display());
     api.shell.fails(&import(""), "", &["a.yaml#/components/", "a file that is missing"]);
-    write("my parts.yaml", "id: {$ref: 'https://schemas.invalid/id.json'}");
+    let remote = TcpListener::bind("127.0.0.1:0").unwrap();
+    remote.set_nonblocking(true).unwrap();
+    let address = remote.local_addr().unwrap();
+    write("my parts.yaml", &format!("id: {{$ref: 'http://{address}/id.json'}}"));
     api.shell.fails(&import(""), "", &["../my parts.yaml#/id", "nothing is fetched"]);
+    assert_eq!(remote.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     assert_eq!(api.get("/v1/catalog/services")["total"], 0);
 
     write("my parts.yaml", "id: {$ref: app/id.json}");

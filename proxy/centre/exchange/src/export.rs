@@ -41,9 +41,11 @@ pub fn export(
     scope: &Scope,
     (format, syntax): (Format, Syntax),
 ) -> Result<Exported> {
-    let (selection, mut schemas) = (Selection::new(catalog, viewer, scope), Schemas::default());
+    let (mut selection, mut schemas) = (Selection::new(catalog, viewer, scope), Schemas::default());
     let (kind, document) = match (format, scope) {
         (Format::OpenApi, Scope::Channel(bus @ Channel::Bus(_))) => {
+            // OpenAPI has no services, so it must not list their teams.
+            selection.services.clear();
             ("openapi", openapi::document(&selection, bus, &mut schemas)?)
         }
         (Format::OpenApi, _) => {

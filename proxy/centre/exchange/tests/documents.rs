@@ -109,6 +109,28 @@ fn awkward_schemas_keep_their_verdicts_and_their_documents() {
 }
 
 #[test]
+fn a_document_has_only_the_teams_that_it_names() {
+    let edge = json!([{"channel": "bus:shop", "type": "paid"}]);
+    let first = declared(&json!({
+        "teams": [{"name": "sales"}],
+        "services": [{"name": "checkout", "owner": "sales", "sends": edge}, {"name": "billing", "receives": edge}],
+    }));
+    for (scope, format, has_team) in [
+        (Scope::Channel(shop()), Format::AsyncApi30, true),
+        (Scope::Channel(shop()), Format::OpenApi, false),
+        (Scope::Service("billing".to_owned()), Format::AsyncApi30, false),
+    ] {
+        let export = |from: &Catalog| {
+            let form = (format, Syntax::Yaml);
+            exchange::export(from, &Unrestricted, &BTreeMap::new(), &scope, form).unwrap().content
+        };
+        let document = export(&first);
+        assert_eq!(document.contains("sales"), has_team, "{document}");
+        assert_eq!(export(&assemble(fresh(&document).declarations)), document);
+    }
+}
+
+#[test]
 fn each_version_has_its_direction() {
     let old = "asyncapi: 2.6.0\ninfo: {title: app}\nchannels:
       in: {publish: {message: {oneOf: [{name: ask}]}}}

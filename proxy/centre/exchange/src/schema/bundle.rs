@@ -131,6 +131,7 @@ fn restore_format(schema: &mut Schema) {
 }
 
 fn to_draft_7(schema: &mut Schema) -> Converted<()> {
+    let has_several_keywords = schema.len() > 1;
     let patterns = schema.get("patternProperties").and_then(Value::as_object);
     let patterns = patterns.into_iter().flat_map(Map::keys).map(String::as_str);
     if patterns.chain(schema.get("pattern").and_then(Value::as_str)).any(has_flags) {
@@ -171,9 +172,7 @@ fn to_draft_7(schema: &mut Schema) -> Converted<()> {
         rename(schema, "x-discriminator", "discriminator");
     }
     // Draft 7 ignores all keywords beside a reference.
-    if schema.len() > 1
-        && let Some(reference) = schema.remove("$ref")
-    {
+    if has_several_keywords && let Some(reference) = schema.remove("$ref") {
         also(schema, json!({"$ref": reference}));
     }
     Ok(())

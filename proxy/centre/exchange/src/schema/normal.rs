@@ -47,6 +47,16 @@ pub(crate) fn normalize<'a>(
             Value::Bool(false) => json!({"not": {}}),
             other => other,
         };
+        // A root is also only a reference if its other keywords have no effect. Its target replaces it, as above.
+        if name.is_empty()
+            && is_only_reference(&schema)
+            && let Some((_, target)) = normalizer.pending.pop_front()
+        {
+            normalizer.names.insert(target.identity(), String::new());
+            normalizer.keys = Keys::default();
+            normalizer.pending.push_back((name, target));
+            continue;
+        }
         schemas.insert(name, schema);
     }
     Ok(Bundle(schemas))
