@@ -113,11 +113,19 @@ impl Schemas {
             Ok(all) => self.all.extend(all.into_iter().map(|(part, it)| (key_of(&part), it))),
             Err(keyword) => {
                 self.notes.add(Kind::LaterDraft, keyword, &name);
-                let all = bundle.convert(Target::Draft2020, &|part| reference(part) + "/schema");
-                for (part, it) in all.unwrap_or_default() {
-                    self.all
-                        .insert(key_of(&part), json!({"schemaFormat": LATER_DRAFT, "schema": it}));
+                // Here the definitions stay inside: the AsyncAPI parser overflows its stack if schemas that each have
+                // a `schemaFormat` refer to one another.
+                let inner = |part: &str| match part {
+                    "" => format!("{}/schema", reference("")),
+                    _ => format!("{}/schema/$defs/{}", reference(""), key_of(part)),
+                };
+                let mut all = bundle.convert(Target::Draft2020, &inner).unwrap_or_default();
+                let mut root = all.remove("").unwrap_or_default();
+                for (part, it) in all {
+                    root["$defs"][key_of(&part)] = it;
                 }
+                self.all
+                    .insert(key.to_owned(), json!({"schemaFormat": LATER_DRAFT, "schema": root}));
             }
         }
         Ok(())
