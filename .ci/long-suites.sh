@@ -6,6 +6,9 @@ integration-tests/bindings/install
 foreign 20m centre --ignored bindings::
 step "discovery of official clients, and after a failover"
 foreign 10m centre --ignored catalog::discovery::
+step "AsyncAPI and OpenAPI"
+integration-tests/asyncapi/install
+foreign 5m centre --ignored catalog::documents::
 step "object stores"
 foreign 5m remote --ignored
 step "OpenTelemetry Collector"

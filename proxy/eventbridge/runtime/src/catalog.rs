@@ -12,6 +12,7 @@ use worker::Versioned;
 
 use crate::bridge::{Bridge, CatalogApi, SavedDeclaration};
 use crate::plan::keys::{CATALOG, decode_part, key};
+use crate::control::IfExists;
 use crate::problem::Problem;
 
 impl Bridge {
@@ -59,6 +60,11 @@ impl Bridge {
 
     pub fn all_buses(&self) -> Vec<Bus> {
         self.configuration.plan().buses()
+    }
+
+    /// Creates a bus with its topic. It fails if the bus exists.
+    pub async fn create_bus(&self, bus: Bus) -> Result<Bus, Refused> {
+        self.control.save_bus(bus, IfExists::Fail).await.map_err(refused)
     }
 
     /// Visits the rules of a bus, without blocking changes to them.
