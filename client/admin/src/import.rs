@@ -307,6 +307,7 @@ fn changes(desired: &Setup, current: &Setup, prune: bool) -> Vec<Change> {
         compare(Kind::Destination, &desired.destinations, &current.destinations, prune),
         compare(Kind::Rule, &desired.rules, &current.rules, prune),
         compare(Kind::Webhook, &desired.webhooks, &current.webhooks, prune),
+        compare(Kind::Archive, &desired.archives, &current.archives, prune),
         compare(Kind::Mirror, &desired.mirrors, &current.mirrors, prune),
         compare(Kind::Declaration, &desired.declarations, &current.declarations, prune),
     ];

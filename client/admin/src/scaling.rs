@@ -2,6 +2,7 @@
 
 mod absent;
 mod add;
+mod archives;
 mod compacted;
 mod copy;
 mod flow_tasks;

@@ -1,5 +1,6 @@
 //! Searches a topic from its newest message backwards, merging all queues. A search commits no offset.
 
+mod copies;
 mod cursor;
 mod export;
 mod lane;

@@ -45,6 +45,9 @@ pub struct Setup {
     /// The webhook sources with their secrets masked. The key is `BUS/NAME`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub webhooks: BTreeMap<String, Definition>,
+    /// The key of an archive is `BUS/NAME`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub archives: BTreeMap<String, Definition>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub mirrors: BTreeMap<String, Mirror>,
     /// The declarations of the catalogue as JSON text, which keeps all digits of numbers. The key is `KIND/NAME`.
@@ -162,18 +165,20 @@ pub enum Kind {
     Destination,
     Rule,
     Webhook,
+    Archive,
     Mirror,
     Declaration,
 }
 
 impl Kind {
     /// The kinds that proxies manage.
-    pub const EVENTS: [Self; 7] = [
+    pub const EVENTS: [Self; 8] = [
         Self::Bus,
         Self::Destination,
         Self::Rule,
         Self::Flow,
         Self::Webhook,
+        Self::Archive,
         Self::Mirror,
         Self::Declaration,
     ];
@@ -184,21 +189,40 @@ impl Kind {
 }
 
 impl Setup {
-    /// Whether the setup contains any buses, destinations, rules, flows, webhook sources, mirrors or declarations.
+    /// Whether the setup contains any buses, destinations, rules, flows, webhook sources, archives, mirrors or declarations.
     pub fn has_events(&self) -> bool {
         !self.flows.is_empty()
             || !self.mirrors.is_empty()
             || !self.declarations.is_empty()
-            || [&self.buses, &self.destinations, &self.rules, &self.webhooks]
+            || [&self.buses, &self.destinations, &self.rules, &self.webhooks, &self.archives]
                 .iter()
                 .any(|it| !it.is_empty())
     }
 
-    /// Takes the buses, destinations, rules, flows, webhook sources, mirrors and declarations from `events`.
+    /// Takes the buses, destinations, rules, flows, webhook sources, archives, mirrors and declarations from `events`.
     pub fn with_events_of(self, events: Self) -> Self {
-        let Self { buses, destinations, rules, flows, webhooks, mirrors, declarations, .. } =
-            events;
-        Self { buses, destinations, rules, flows, webhooks, mirrors, declarations, ..self }
+        let Self {
+            buses,
+            destinations,
+            rules,
+            flows,
+            webhooks,
+            archives,
+            mirrors,
+            declarations,
+            ..
+        } = events;
+        Self {
+            buses,
+            destinations,
+            rules,
+            flows,
+            webhooks,
+            archives,
+            mirrors,
+            declarations,
+            ..self
+        }
     }
 
     /// Removes the event definitions whose names `other` lacks.
@@ -208,6 +232,7 @@ impl Setup {
         self.rules.retain(|name, _| other.rules.contains_key(name));
         self.flows.retain(|name, _| other.flows.contains_key(name));
         self.webhooks.retain(|name, _| other.webhooks.contains_key(name));
+        self.archives.retain(|name, _| other.archives.contains_key(name));
         self.mirrors.retain(|name, _| other.mirrors.contains_key(name));
         self.declarations.retain(|name, _| other.declarations.contains_key(name));
     }

@@ -209,6 +209,9 @@ pub struct Replay {
     #[serde(default = "default_bus")]
     pub bus: String,
     pub name: String,
+    /// The archive of this bus from which the events are read. The default is the bus itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<String>,
     /// The rules that receive the events. The default is all rules.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<String>,

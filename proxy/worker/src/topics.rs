@@ -10,11 +10,12 @@ use backend::{Backend, Entry, Failed, PullResult, SendRequest, SendResult, refus
 use protocol::body::SubscriptionGroupConfig;
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
-use protocol::header::topic::CreateTopic;
+use protocol::header::route::DeleteTopicFromNamesrv;
+use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::json::{self, Dialect};
 use protocol::record::{JavaHash, Record};
 use protocol::reply::ReplyCode;
-use protocol::request::RequestCode;
+use protocol::request::{Request as _, RequestCode};
 use remoting::clock;
 
 /// How long to wait for the route of a new topic.
@@ -65,6 +66,22 @@ pub async fn ensure(backend: &Backend, topic: &str, queues: i32) -> Result<Arc<R
         }
     }
     wait_for_route(backend, topic).await
+}
+
+/// Deletes a topic from these brokers and from the nameservers.
+pub async fn delete(
+    backend: &Backend,
+    brokers: &[impl AsRef<str> + Sync],
+    topic: &str,
+) -> Result<(), Failed> {
+    for broker in brokers {
+        backend.ask(broker.as_ref(), &DeleteTopic { topic: topic.to_owned() }, Vec::new()).await?;
+    }
+    let request = DeleteTopicFromNamesrv { topic: topic.to_owned(), cluster_name: None };
+    let command = Command::request(DeleteTopicFromNamesrv::CODE.to_wire(), &request);
+    // A route that stays behind does no harm, and a standalone broker may have no nameserver.
+    let _ = backend.nameserver(command, true).await;
+    Ok(())
 }
 
 /// Returns those of `brokers` that are drained. Each group has a topic with its own name, which is then read-only.

@@ -1,6 +1,7 @@
 //! The commands for the event bridge. All of them use the HTTP API of a proxy.
 
 mod apply;
+pub(crate) mod archive;
 mod catalog;
 pub(crate) mod change;
 mod connection;
@@ -39,7 +40,7 @@ pub enum Command {
     Flow(flows::FlowArgs),
     /// Manage mirrors, which copy topics and consumer offsets between clusters, and switch to the copy
     Mirror(Box<mirrors::MirrorArgs>),
-    /// Query topics and buses with SQL, or export the result as JSON lines, CSV or Parquet
+    /// Query topics, buses and archives with SQL, or export the result as JSON lines, CSV or Parquet
     Sql(sql::SqlArgs),
     /// Show which event types exist, who owns, sends and receives them, and where they differ from their declarations
     Catalog(catalog::CatalogArgs),
@@ -47,6 +48,8 @@ pub enum Command {
     Event(EventArgs),
     /// Manage event buses, which are topics whose messages are events
     Bus(BusArgs),
+    /// Manage archives, which keep events of a bus for their own retention time, and export them
+    Archive(archive::ArchiveArgs),
     /// Manage rules, which route matching events to targets
     Rule(RuleArgs),
     /// Manage the targets to which a rule delivers events
@@ -59,7 +62,7 @@ pub enum Command {
     Schema(schema::SchemaArgs),
     /// Manage webhook sources, the URLs that verify requests from services such as GitHub and Stripe
     Webhook(Box<webhook::WebhookArgs>),
-    /// Create or update the buses, connections, schemas, rules, flows and mirrors defined in files
+    /// Create or update the buses, connections, schemas, rules, archives, flows and mirrors defined in files
     Apply(ApplyArgs),
 }
 
@@ -71,6 +74,7 @@ pub fn run(command: Command) -> Result<()> {
         Command::Catalog(args) => args.server.watching(|| catalog::run(&args)),
         Command::Event(args) => args.on.server.watching(|| event::run(args.clone())),
         Command::Bus(args) => args.server.watching(|| bus(args.clone())),
+        Command::Archive(args) => args.server.watching(|| archive::run(&args)),
         Command::Rule(args) => args.on.server.watching(|| rule::run(args.clone())),
         Command::Target(args) => args.on.server.watching(|| rule::run_target(args.clone())),
         Command::Connection(args) => args.server.watching(|| connection::run(args.clone())),

@@ -16,6 +16,7 @@ use crate::progress::{self, Progress};
 use crate::terminal::{notice, report};
 use bridge::Pass;
 
+mod archives;
 mod bridge;
 mod declarations;
 mod flows;
@@ -226,6 +227,7 @@ fn confirm(
     let mut losses: Vec<String> = hiding_action(&plan.hidden).into_iter().collect();
     if let Some(proxy) = proxy {
         losses.extend(bridge::dropped_events(proxy, plan)?);
+        losses.extend(archives::check(proxy, plan)?);
         losses.extend(flows::check(proxy, plan, reset_state)?);
         losses.extend(mirrors::check(proxy, plan)?);
     }

@@ -133,6 +133,7 @@ impl RetirePlan {
         static_topics::add_rows(&self.admin, &mover, &mut rows).await?;
         if !self.options.skip_unconsumed {
             static_topics::add_unconsumed(source, &spread.static_topics, &mut rows).await?;
+            super::archives::add_rows(source, &mut rows).await?;
         }
         Ok(RetireReport {
             broker: self.broker.clone(),
@@ -223,7 +224,10 @@ impl RetirePlan {
 
     async fn dependents(&self, source: &Group) -> Result<Dependents, Error> {
         let mut all = source.dependents().await?;
-        all.unconsumed.retain(|_| !self.options.skip_unconsumed);
+        all.unconsumed
+            .retain(|it| !self.options.skip_unconsumed && !archive::copy::has_copies(&it.topic));
+        // The groups of ended replays remain, and never read the rest of an archive.
+        all.unread.retain(|it| it.active || !archive::copy::has_copies(&it.topic));
         if all.unread.iter().any(|it| !it.active && it.group.starts_with("EVENTBRIDGE%")) {
             let stored = Configuration::read(&self.cluster, &self.cluster.info().await?).await?;
             all.unread.retain(|it| it.active || !stored.is_abandoned(&it.group));

@@ -133,7 +133,8 @@ impl<T: Send + 'static> Lane<T> {
             key: key.to_owned(),
             max_num: FOUND_MAX,
             begin_timestamp: from_ms.unwrap_or(0),
-            end_timestamp: to_ms.unwrap_or(i64::MAX),
+            // A copy can be much newer than its original.
+            end_timestamp: to_ms.filter(|_| !shared.scope.is_archive).unwrap_or(i64::MAX),
             index_type: None,
             last_key: None,
         };
@@ -196,6 +197,12 @@ fn sift<T>(
         if !places.contains(&place) {
             return ControlFlow::Continue(());
         }
+        let store_timestamp = if scope.is_archive {
+            archive::copy::stored_ms(record)
+        } else {
+            record.store_timestamp
+        };
+        let record = &Record { store_timestamp, ..record.clone() };
         let age = (record.store_timestamp, record.physical_offset);
         sifted.oldest = Some(sifted.oldest.map_or(age, |oldest| oldest.min(age)));
         sifted.bytes += HEADER_BYTES + record.properties.len() + record.body.len();

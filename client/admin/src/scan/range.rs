@@ -24,6 +24,8 @@ pub struct Scope {
     /// The earliest and the latest store time.
     pub from_ms: Option<i64>,
     pub to_ms: Option<i64>,
+    /// In a search, the copies of an archive have the store times of their originals.
+    pub is_archive: bool,
 }
 
 impl Scope {
@@ -114,11 +116,17 @@ async fn of_queue(
         }
     };
     let last_ms = stats.map(|it| it.last_update_timestamp).filter(|ms| *ms > 0);
+    let narrow = |offsets: Range<i64>, time_ms: i64| async move {
+        match scope.is_archive {
+            true => cluster.original_offset_at(queue, offsets, time_ms).await,
+            false => offset_at(time_ms).await,
+        }
+    };
     if let Some(from_ms) = scope.from_ms.filter(|ms| *ms > 0 && start < end) {
-        start = offset_at(from_ms).await?.max(start);
+        start = narrow(start..end, from_ms).await?.max(start);
     }
     if let Some(to_ms) = scope.to_ms.filter(|ms| start < end && last_ms.is_none_or(|it| *ms < it)) {
-        end = offset_at(to_ms.saturating_add(1).max(0)).await?.min(end);
+        end = narrow(start..end, to_ms.saturating_add(1).max(0)).await?.min(end);
     }
     Ok(QueueRange { queue: queue.clone(), offsets: start.min(end)..end, last_ms })
 }

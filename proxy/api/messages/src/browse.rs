@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use admin::ErrorKind;
 use admin::locate::{Located, PATIENCE};
-use admin::scan::{self, Cursor, Scan, Scope};
+use admin::scan::{self, Cursor, Scan, Scope, Select};
 use api::{Call, Download, Error, Json, Lines, Result};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::record::Record;
@@ -34,7 +34,7 @@ pub(crate) fn parse(call: &Call<MessageQuery>) -> Result<(Scope, Filter, Option<
     let after = after.filter(|it| !it.is_empty()).map(|it| it.parse::<Cursor>()).transpose();
     let after = after.map_err(|error| Error::invalid_parameter("after", error.to_string()))?;
     let (topic, broker) = (call.param("topic").to_owned(), broker.filter(|it| !it.is_empty()));
-    Ok((Scope { topic, broker, queue, from_ms, to_ms }, filter, after))
+    Ok((Scope { topic, broker, queue, from_ms, to_ms, is_archive: false }, filter, after))
 }
 
 pub(crate) async fn search(
@@ -60,9 +60,22 @@ pub(crate) async fn search(
             Err(_) => {}
         }
     }
-    let scan = Scan {
+    let select = move |broker: &str, record: &Record<'_>| {
+        filter.matches(broker, record, false).then(|| view.of(broker, record))
+    };
+    scan_page(&state, new_scan(scope, call.query.offset, key, after, limit), Arc::new(select)).await
+}
+
+pub(crate) fn new_scan(
+    scope: Scope,
+    last_offset: Option<i64>,
+    key: Option<String>,
+    after: Option<Cursor>,
+    limit: usize,
+) -> Scan {
+    Scan {
         scope,
-        last_offset: call.query.offset,
+        last_offset,
         key,
         after,
         since: None,
@@ -70,12 +83,16 @@ pub(crate) async fn search(
         time_max: SEARCH_TIME_MAX,
         bytes_max: SEARCH_BYTES_MAX,
         patience: PATIENCE,
-    };
-    let select = move |broker: &str, record: &Record<'_>| {
-        filter.matches(broker, record, false).then(|| view.of(broker, record))
-    };
+    }
+}
+
+pub(crate) async fn scan_page(
+    state: &State,
+    scan: Scan,
+    select: Arc<Select<Message>>,
+) -> Result<Json<MessagePage>> {
     let _slot = state.searches.take().await?;
-    let found = admin.scan::<Message>(&scan, Arc::new(select)).await?;
+    let found = state.context.admin()?.scan::<Message>(&scan, select).await?;
     Ok(Json(MessagePage {
         items: found.items,
         next: found.next.map(|cursor| cursor.to_string()),

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod archives;
 mod browse;
 mod dead_letters;
 mod filter;
@@ -41,6 +42,10 @@ fn message_routes(state: Arc<State>) -> Table {
     routes.get("/v1/topics/{topic}/messages/{id}/trace", "Trace a message through groups, rules and flows", message_permission(), trace::trace);
     routes.get("/v1/topics/{topic}/tail", "Follow the new messages of a topic", read(), tail::tail);
     routes.get("/v1/topics/{topic}/export", "Export the messages of a topic", read(), browse::export);
+    routes.get("/v1/archives/{archive}/messages", "Search the messages of an archive, newest first", archives::permission(), archives::search)
+        .id("searchArchive");
+    routes.get("/v1/archives/{archive}/messages/{id}", "Show a message of an archive", archives::permission(), archives::show)
+        .id("getArchivedMessage");
     routes.into()
 }
 

@@ -25,8 +25,7 @@ pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// The limit of one result row as JSON.
 const ROW_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 const ONLY_SELECT: &str = "the query must be one SELECT statement";
-const TABLES_ADVICE: &str =
-    "the tables are topic('NAME'), bus('NAME'), deliveries('BUS') and dead_letters('BUS')";
+const TABLES_ADVICE: &str = "the tables are topic('NAME'), bus('NAME'), archive('NAME'), deliveries('BUS') and dead_letters('BUS')";
 
 static MEMORY: MemoryPool = MemoryPool::new(MEMORY_BYTES_MAX);
 

@@ -4,6 +4,7 @@
 pub enum TableKind {
     Topic,
     Bus,
+    Archive,
     Deliveries,
     DeadLetters,
 }
@@ -127,9 +128,10 @@ impl Type {
 }
 
 #[rustfmt::skip]
-pub static TABLES: [Table; 4] = [
+pub static TABLES: [Table; 5] = [
     Table { kind: TableKind::Topic, name: "topic", argument: "topic", description: "The messages of a topic", groups: &[MESSAGE] },
     Table { kind: TableKind::Bus, name: "bus", argument: "bus", description: "The events of a bus", groups: &[INDEXED_EVENT, EVENT, PLACE] },
+    Table { kind: TableKind::Archive, name: "archive", argument: "archive", description: "The events of an archive, with their original store times", groups: &[INDEXED_EVENT, EVENT, PLACE] },
     Table { kind: TableKind::Deliveries, name: "deliveries", argument: "bus", description: "The delivery attempts of the rules of a bus", groups: &[&[STORED_MS, EVENT_ID.pushed(Pushdown::Id)], DELIVERY, ATTEMPT, PLACE] },
     Table { kind: TableKind::DeadLetters, name: "dead_letters", argument: "bus", description: "The events that the rules of a bus could not deliver", groups: &[&[STORED_MS, EVENT_ID], DELIVERY, DEAD_EVENT, EVENT, PLACE] },
 ];

@@ -12,6 +12,7 @@ use handler::Rows;
 pub(crate) mod amazon;
 mod apache;
 mod apply;
+mod archives;
 mod buses;
 mod code;
 mod connections;
@@ -36,6 +37,7 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
         buses::routes,
         rules::routes,
         rules::replay_routes,
+        archives::routes,
         counters::routes,
         preview::routes,
         test::routes,

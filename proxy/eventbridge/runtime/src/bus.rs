@@ -1,6 +1,7 @@
 //! Publishes events to buses, and counts the events of each bus.
 
 pub(crate) mod past;
+pub(crate) mod search;
 pub(crate) mod shown;
 pub(crate) mod stored;
 

@@ -104,6 +104,12 @@ impl Control {
                 format!("the bus `{name}` has {sources} webhook sources: delete them first");
             return Err(Problem::conflict(message));
         }
+        let archives =
+            self.configuration.plan().retaining_archives().filter(|it| it.bus == name).count();
+        if archives > 0 {
+            let message = format!("the bus `{name}` has {archives} archives: delete them first");
+            return Err(Problem::conflict(message));
+        }
         Ok(bus)
     }
 

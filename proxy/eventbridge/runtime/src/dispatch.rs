@@ -10,6 +10,7 @@ use std::sync::Arc;
 use remoting::process::Shutdown;
 use worker::{Queue, Task, Workload};
 
+use crate::archives;
 use crate::bus::Buses;
 use crate::delivery::Deliveries;
 use crate::names::{QUEUES, Reader};
@@ -60,6 +61,9 @@ impl Workload for Dispatcher {
         async move {
             match reader {
                 Reader::Schedules => schedules::run(&buses, &stop).await,
+                Reader::Archive { .. } => {
+                    archives::copier::run(&buses, &reader, &queue, &stop).await
+                }
                 _ => reader::run(&buses, &deliveries, reader, queue, stop).await,
             }
         }

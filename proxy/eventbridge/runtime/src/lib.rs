@@ -3,6 +3,7 @@
 //! pending retries as delayed messages.
 
 mod api;
+mod archives;
 mod bridge;
 mod bus;
 mod catalog;
@@ -23,6 +24,7 @@ mod webhook_counts;
 
 pub use crate::api::routes;
 pub use crate::api::webhook_requests::with_webhooks;
+pub use archives::ArchiveContents;
 pub use bridge::{Bridge, CatalogApi, FlowApi, MirrorApi, SavedDeclaration, SavedMirror, Settings};
 pub use bus::shown::{CloudEvent, sample_event};
 pub use metrics::METRICS;

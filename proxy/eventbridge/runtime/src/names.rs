@@ -44,6 +44,11 @@ pub(crate) enum Reader {
         bus: String,
         replay: String,
     },
+    /// Copies events of a bus to `copy_topic`, or else keeps the retention of the bus raised.
+    Archive {
+        archive: String,
+        copy_topic: Option<String>,
+    },
     /// Reads stored retries, and the deliveries that schedules create.
     Retries,
     /// Fires scheduled rules. It runs on the proxy that is assigned the configuration topic's only queue.
@@ -51,14 +56,14 @@ pub(crate) enum Reader {
 }
 
 impl Reader {
-    /// The bus that this reader consumes, if any.
+    /// The bus to whose rules this reader delivers, if any.
     pub(crate) fn bus(&self) -> Option<&str> {
         match self {
             Self::Bus(bus)
             | Self::Rule { bus, .. }
             | Self::Target { bus, .. }
             | Self::Replay { bus, .. } => Some(bus),
-            Self::Retries | Self::Schedules => None,
+            Self::Archive { .. } | Self::Retries | Self::Schedules => None,
         }
     }
 
@@ -70,6 +75,7 @@ impl Reader {
             Self::Rule { bus, rule } => format!("EVENTBRIDGE%{bus}%{rule}"),
             Self::Target { bus, rule, target } => format!("EVENTBRIDGE%{bus}%{rule}%{target}"),
             Self::Replay { bus, replay } => format!("EVENTBRIDGE%{bus}%%{replay}"),
+            Self::Archive { archive, .. } => format!("EVENTBRIDGE%%ARCHIVE%{archive}"),
             Self::Retries => "EVENTBRIDGE%%RETRY".to_owned(),
             Self::Schedules => "EVENTBRIDGE%%SCHEDULES".to_owned(),
         };

@@ -12,6 +12,7 @@ pub(crate) use configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use archive::{Archive, CompiledArchive};
 use connectors::{CompiledTarget, Connector};
 use eventbridge::event::{Event, REPLAY};
 use eventbridge::filter::{Filter, Language};
@@ -24,7 +25,7 @@ use tracing::warn;
 
 use crate::names::{CONFIG, RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{CLAIM, decode_part};
+use crate::plan::keys::{ARCHIVE, CLAIM, decode_part};
 use crate::plan::tokens::SourceTokens;
 use crate::plan::validator::SchemaValidator;
 use crate::plan::vault::Vault;
@@ -39,6 +40,7 @@ pub(crate) struct Plan {
     connections: HashMap<String, Result<Arc<Connection>, String>>,
     destinations: BTreeMap<String, Destination>,
     replays: BTreeMap<(String, String), CompiledReplay>,
+    pub(crate) archives: BTreeMap<String, Arc<CompiledArchive>>,
     pub(crate) source_tokens: SourceTokens,
     /// Incremented on every change, so that callers can cache results derived from the plan.
     pub(crate) generation: u64,
@@ -134,6 +136,7 @@ impl Plan {
                 }
                 Ok(())
             }),
+            [ARCHIVE, name] => self.change_archive(name, value),
             ["source", _, _] => {
                 self.source_tokens.change(key, value.as_ref());
                 Ok(())
@@ -176,6 +179,15 @@ impl Plan {
         let outcome = decrypted.as_ref().map(|_| ()).map_err(String::clone);
         self.connections.insert(name.to_owned(), decrypted);
         outcome
+    }
+
+    fn change_archive(&mut self, name: &str, value: Option<Value>) -> Result<(), String> {
+        self.archives.remove(name);
+        let Some(value) = value else { return Ok(()) };
+        let archive = Archive::from_record(value).map_err(|error| error.to_string())?;
+        let compiled = CompiledArchive::new(archive).map_err(|invalid| invalid.to_string())?;
+        self.archives.insert(name.to_owned(), Arc::new(compiled));
+        Ok(())
     }
 
     fn change_destination(&mut self, name: &str, destination: Option<Destination>) {
@@ -294,6 +306,26 @@ impl Plan {
         replays.filter(|replay| replay.bus == bus).cloned().collect()
     }
 
+    /// The archives that have a retention.
+    pub(crate) fn retaining_archives(&self) -> impl Iterator<Item = &Archive> {
+        self.archives.values().map(|it| &it.archive).filter(|it| it.retention_days > 0)
+    }
+
+    /// The topic that stores the events of an archive; `None` if its bus has been deleted.
+    pub(crate) fn archive_topic(&self, archive: &Archive) -> Option<String> {
+        let bus = self.bus(&archive.bus)?;
+        Some(archive.copy_topic.clone().unwrap_or_else(|| bus.topic().to_owned()))
+    }
+
+    /// The topic that a replay reads; `None` if its bus or its archive has been deleted.
+    pub(crate) fn replay_topic(&self, replay: &Replay) -> Option<String> {
+        let Some(name) = &replay.archive else {
+            return self.bus(&replay.bus).map(|bus| bus.topic().to_owned());
+        };
+        let compiled = self.archives.get(name).filter(|it| it.archive.bus == replay.bus)?;
+        self.archive_topic(&compiled.archive)
+    }
+
     /// Finds the target of a stored retry, and the state of its rule. Returns `None` if the target was deleted or the
     /// rule no longer matches the event.
     pub(crate) fn retry_target(
@@ -320,6 +352,9 @@ impl Plan {
             Reader::Replay { bus, replay } => {
                 self.replay(bus, replay).is_some_and(|it| !it.ended())
             }
+            Reader::Archive { archive, copy_topic } => {
+                self.archives.get(archive).is_some_and(|it| it.archive.copy_topic == *copy_topic)
+            }
             Reader::Retries | Reader::Schedules => true,
         }
     }
@@ -339,11 +374,16 @@ impl Plan {
             readers.extend(entry.readers.keys().map(|reader| (reader.clone(), topic.clone())));
         }
         for ((bus, name), compiled) in &self.replays {
-            let Some(topic) = topic(bus).filter(|_| !compiled.replay.ended()) else { continue };
+            let topic = self.replay_topic(&compiled.replay);
+            let Some(topic) = topic.filter(|_| !compiled.replay.ended()) else { continue };
             readers.insert(Reader::Replay { bus: bus.clone(), replay: name.clone() }, topic);
         }
         if !readers.is_empty() || self.buses.values().any(|entry| !entry.rules.is_empty()) {
             readers.insert(Reader::Retries, RETRY_TOPIC.to_owned());
+        }
+        for Archive { name, bus, copy_topic, .. } in self.retaining_archives() {
+            let reader = Reader::Archive { archive: name.clone(), copy_topic: copy_topic.clone() };
+            readers.extend(topic(bus).map(|topic| (reader, topic)));
         }
         if self.scheduled().next().is_some() {
             readers.insert(Reader::Schedules, CONFIG.topic.to_owned());
@@ -388,7 +428,7 @@ impl Plan {
                 let rules = rules.iter().filter(wanted).filter(|compiled| compiled.matches(&event));
                 rules.flat_map(|compiled| &compiled.targets).cloned().collect()
             }
-            Reader::Retries | Reader::Schedules => Vec::new(),
+            Reader::Archive { .. } | Reader::Retries | Reader::Schedules => Vec::new(),
         }
     }
 }

@@ -6,12 +6,14 @@ use std::collections::HashSet;
 use crate::decimal::Decimal;
 use crate::json::{self, Json, Value};
 
-/// The document with each such `pattern` as a string, at its top and in its `rules`; none if there is no such pattern.
+/// The document with each such `pattern` as a string, at its top and in its `rules` and `archives`; none if there is no such pattern.
 pub fn keep_exact(document: &[u8]) -> Option<String> {
     let top = json::parse(document).ok()?;
     let mut patterns: Vec<&Json<'_>> = member(&top, "pattern").into_iter().collect();
-    if let Some(Json { value: Value::Array(rules), .. }) = member(&top, "rules") {
-        patterns.extend(rules.iter().filter_map(|rule| member(rule, "pattern")));
+    for list in ["rules", "archives"] {
+        if let Some(Json { value: Value::Array(entries), .. }) = member(&top, list) {
+            patterns.extend(entries.iter().filter_map(|entry| member(entry, "pattern")));
+        }
     }
     patterns.retain(|pattern| !survives(pattern));
     if patterns.is_empty() {

@@ -13,10 +13,9 @@ use protocol::body::TopicConfig;
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::route::DeleteTopicFromNamesrv;
-use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
+use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::reply::ReplyCode;
-use protocol::request::{Request as _, RequestCode};
+use protocol::request::RequestCode;
 use remoting::clock;
 use tokio::sync::OnceCell;
 use worker::topics;
@@ -202,14 +201,7 @@ impl Brokers {
     pub(crate) async fn delete(&self, brokers: &[&String], topic: &str) -> Result<(), Failed> {
         let topic = topic.to_owned();
         self.topics.lock().retain(|(_, known), _| *known != topic);
-        for broker in brokers {
-            self.backend.ask(broker, &DeleteTopic { topic: topic.clone() }, Vec::new()).await?;
-        }
-        let request = DeleteTopicFromNamesrv { topic, cluster_name: None };
-        let command = Command::request(DeleteTopicFromNamesrv::CODE.to_wire(), &request);
-        // A route that stays behind does no harm, and a standalone broker may have no nameserver.
-        let _ = self.backend.nameserver(command, true).await;
-        Ok(())
+        topics::delete(&self.backend, brokers, &topic).await
     }
 }
 

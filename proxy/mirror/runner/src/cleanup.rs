@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use mirror::held::arrivals_topic;
 use mirror::names;
+use worker::topics;
 
 use crate::context::Context;
 use crate::site::Site;
-use crate::table::delete_topic;
 use crate::{discovery, status};
 
 /// The time that other proxies get to stop their tasks, which would create the topics again.
@@ -55,7 +55,7 @@ async fn delete_on(site: &Site, broker: &str, id: &str) -> Result<(), String> {
     let describe = |failed| site.describe(&failed);
     if site.kind(broker).await.map_err(describe)?.stores_copies {
         for topic in topics_on(broker, id) {
-            delete_topic(&*site.backend()?, broker, &topic).await.map_err(describe)?;
+            topics::delete(&*site.backend()?, &[broker], &topic).await.map_err(describe)?;
         }
     }
     Ok(())

@@ -13,13 +13,10 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use mirror::names;
 use parking_lot::Mutex;
-use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
-use protocol::header::route::DeleteTopicFromNamesrv;
-use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
+use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
-use protocol::request::Request as _;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
@@ -283,20 +280,6 @@ impl Table {
     fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> String {
         format!("cannot {verb} the mirror's state on the broker `{}`: {reason}", self.broker)
     }
-}
-
-/// Deletes a topic that only one broker has.
-pub(crate) async fn delete_topic(
-    backend: &Backend,
-    broker: &str,
-    topic: &str,
-) -> Result<(), Failed> {
-    backend.ask(broker, &DeleteTopic { topic: topic.to_owned() }, Vec::new()).await?;
-    let request = DeleteTopicFromNamesrv { topic: topic.to_owned(), cluster_name: None };
-    let command = Command::request(DeleteTopicFromNamesrv::CODE.to_wire(), &request);
-    // A route that stays behind does no harm, and a standalone broker may have no nameserver.
-    let _ = backend.nameserver(command, true).await;
-    Ok(())
 }
 
 fn is_missing(failed: &Failed) -> bool {

@@ -26,7 +26,7 @@ const PATH: &str = "/v1/apply";
 pub struct ApplyArgs {
     #[command(flatten)]
     pub(super) server: Server,
-    /// A JSON or YAML file with `buses`, `connections`, `destinations`, `schemas`, `rules`, `flows`, `mirrors`,
+    /// A JSON or YAML file with `buses`, `connections`, `destinations`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
@@ -58,6 +58,7 @@ pub(super) fn run(
     let deletions = if *prune { prune::plan(server, &files)? } else { Vec::new() };
     let mut losses = flows.losses();
     losses.extend(losses_of_rules(server, &files)?);
+    losses.extend(super::archive::losses(&planned));
     confirm(server, &deletions, losses)?;
     if server.is_dry_run() {
         return Err(dry_run(&planned, flows.plan(server)?, &deletions).into());
@@ -92,13 +93,15 @@ fn summary(applied: &Value) -> String {
     let sources = sources.map(|count| format!(", {count} webhook sources")).unwrap_or_default();
     let mirrors = applied["mirrors"].as_u64().map(|count| format!(", {count} mirrors"));
     let mirrors = mirrors.unwrap_or_default();
+    let archives = applied["archives"].as_u64().map(|count| format!(", {count} archives"));
+    let archives = archives.unwrap_or_default();
     let flows =
         applied["flows"].as_u64().map(|count| format!(", {count} flows")).unwrap_or_default();
     let declarations =
         applied["declarations"].as_u64().map(|count| format!(", {count} declarations"));
     let declarations = declarations.unwrap_or_default();
     format!(
-        "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas{sources}{mirrors}{flows}{declarations}"
+        "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas{sources}{archives}{mirrors}{flows}{declarations}"
     )
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// The top-level fields that a proxy maintains.
-const TIMESTAMPS: [&str; 3] = ["createdMs", "modifiedMs", "scheduledMs"];
+const MAINTAINED: [&str; 4] = ["createdMs", "losses", "modifiedMs", "scheduledMs"];
 
 /// For each differing field, a line with `-` and the old value, and a line with `+` and the new value.
 pub(super) fn lines(before: &Value, after: &Value) -> Vec<String> {
@@ -15,7 +15,7 @@ pub(super) fn lines(before: &Value, after: &Value) -> Vec<String> {
             fields.entry(path.to_owned()).or_default()[side] = Some(value);
         });
     }
-    fields.retain(|path, [old, new]| old != new && !TIMESTAMPS.contains(&path.as_str()));
+    fields.retain(|path, [old, new]| old != new && !MAINTAINED.contains(&path.as_str()));
     let mut lines = Vec::new();
     for (path, [old, new]) in fields {
         lines.extend(old.map(|value| format!("  - {path}: {value}")));

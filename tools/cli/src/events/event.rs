@@ -93,6 +93,9 @@ enum EventCommand {
     Replay {
         /// The name of the replay. Targets receive this name with each replayed event.
         name: String,
+        /// Read the events from this archive, and deliver them to the rules of its bus.
+        #[arg(long)]
+        archive: Option<String>,
         /// Replay the events only to the targets of this rule. Can be repeated.
         #[arg(long = "rule")]
         rules: Vec<String>,
@@ -155,9 +158,13 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
             printed.map(|()| note_limit(&found["deadLetters"], limit))
         }
         EventCommand::Redrive { rule, target } => redrive(server, &base, rule, target),
-        EventCommand::Replay { name, rules, pattern, since, until } => {
+        EventCommand::Replay { name, archive, rules, pattern, since, until } => {
             let (from_ms, until_ms) = (since.or_hours_ago(1), until.at(clock::now_ms()));
-            let replay = json!({"rules": rules, "fromMs": from_ms, "untilMs": until_ms});
+            let mut replay = json!({"rules": rules, "fromMs": from_ms, "untilMs": until_ms});
+            let base = match archive {
+                Some(archive) => replay_archive(server, bus, &archive, &mut replay)?,
+                None => base,
+            };
             let replay = with_pattern(&replay, pattern.as_deref())?;
             let (from, until) = (clock::rfc3339(from_ms), clock::rfc3339(until_ms));
             let noun = format!("the replay {name} of the events from {from} to {until}");
@@ -167,6 +174,16 @@ pub(super) fn run(args: EventArgs) -> Result<()> {
         }
         EventCommand::Counters => counters(server),
     }
+}
+
+/// Adds an archive to a replay, and returns the path of the bus. Without `--bus`, that is the bus of the archive.
+fn replay_archive(server: &Server, bus: &str, archive: &str, replay: &mut Value) -> Result<String> {
+    replay["archive"] = archive.into();
+    let bus = match bus {
+        "default" => text(&server.get(&super::archive::path(archive))?["bus"]),
+        given => given.to_owned(),
+    };
+    Ok(format!("/v1/buses/{}", encoded(&bus)))
 }
 
 fn redrive(

@@ -6,12 +6,12 @@ mod result;
 mod text;
 
 use std::io::{BufReader, IsTerminal as _, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use reqwest::blocking::Response;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::destination::Destination;
 use self::result::{Column, Stream, Summary};
@@ -105,10 +105,7 @@ pub(super) fn run(args: &SqlArgs) -> Result<()> {
     });
     let mut destination = Destination::open(args.file.as_deref())?;
     let server = Server::at(args.proxy.clone(), args.context.clone(), args.encryption.clone());
-    let summary = server.with_endpoint(|endpoint| {
-        let read = |response| write(response, format, &mut destination);
-        endpoint.stream("POST", "/v1/sql", JSON, &request.to_string(), read)
-    })?;
+    let summary = send(&server, &request, |response| write(response, format, &mut destination))?;
     if summary.truncated {
         destination.flush()?;
         bail!(
@@ -119,6 +116,37 @@ pub(super) fn run(args: &SqlArgs) -> Result<()> {
     destination.finish()?;
     report(&summary, args.file.is_some() || std::io::stderr().is_terminal());
     Ok(())
+}
+
+/// Writes the result of a query to a Parquet file, and returns the number of rows.
+pub(super) fn write_parquet(server: &Server, sql: &str, file: &Path) -> Result<u64> {
+    let (request, mut out) =
+        (json!({"sql": sql, "timeoutMs": EXPORT_TIMEOUT_MS}), Destination::open(Some(file))?);
+    let summary = send(server, &request, |response| write(response, Format::Parquet, &mut out))?;
+    out.finish().map(|()| summary.rows)
+}
+
+/// The first row of a query whose columns are integers; empty if there is no row.
+pub(super) fn first_row(server: &Server, sql: &str) -> Result<Vec<i64>> {
+    let (request, mut first) =
+        (json!({"sql": sql, "limit": 1, "timeoutMs": EXPORT_TIMEOUT_MS}), Vec::new());
+    send(server, &request, |response| {
+        Stream::open(response.status().as_u16(), BufReader::new(response))?.0.rows(|row| {
+            first = row.iter().map(|value| value.get().parse()).collect::<Result<_, _>>()?;
+            Ok(())
+        })
+    })?;
+    Ok(first)
+}
+
+fn send(
+    server: &Server,
+    request: &Value,
+    read: impl FnOnce(Response) -> Result<Summary> + Send,
+) -> Result<Summary> {
+    server.with_endpoint(|endpoint| {
+        endpoint.stream("POST", "/v1/sql", JSON, &request.to_string(), read)
+    })
 }
 
 fn write(response: Response, format: Format, out: &mut Destination) -> Result<Summary> {

@@ -74,6 +74,9 @@ pub(super) async fn system_warning(admin: &Admin, topic: &str) -> Result<Option<
     let loss = match topic {
         _ if topic.starts_with(DEAD_LETTER_PREFIX) => "the dead letters of a group",
         _ if topic.starts_with(RETRY_PREFIX) => "the messages that a group has yet to retry",
+        _ if topic.starts_with("EVENTBRIDGE_ARCHIVE") => {
+            "the events or the checkpoints of an archive"
+        }
         _ if topic.starts_with("EVENTBRIDGE_") => "rules, deliveries or dead letters of events",
         _ if protocol::flows::is_of_flows(topic) => "definitions, state or dead letters of flows",
         _ if protocol::mirrors::is_of_mirrors(topic) => "checkpoints or held messages of mirrors",

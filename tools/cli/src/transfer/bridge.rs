@@ -32,6 +32,7 @@ pub(super) fn load(proxy: Option<&Server>) -> Result<Setup> {
         buses,
         destinations: list(proxy, "/v1", "destinations")?,
         rules,
+        archives: super::archives::load(proxy)?,
         flows: super::flows::load(proxy)?,
         mirrors: super::mirrors::load(proxy)?,
         declarations: super::declarations::load(proxy)?,
@@ -116,7 +117,7 @@ pub(super) enum Pass {
     Apply,
 }
 
-/// Sends the plan's changes of buses, destinations, rules and webhook sources to a proxy.
+/// Sends the plan's changes of buses, destinations, rules, webhook sources and archives to a proxy.
 pub(super) fn send(proxy: &Server, plan: &ImportPlan, pass: Pass) -> Result<()> {
     for changes in plan.batches() {
         let kind = changes[0].kind;
@@ -125,6 +126,7 @@ pub(super) fn send(proxy: &Server, plan: &ImportPlan, pass: Pass) -> Result<()> 
             Kind::Destination => &plan.desired.destinations,
             Kind::Rule => &plan.desired.rules,
             Kind::Webhook => &plan.desired.webhooks,
+            Kind::Archive => &plan.desired.archives,
             Kind::Topic
             | Kind::Group
             | Kind::User
@@ -139,7 +141,10 @@ pub(super) fn send(proxy: &Server, plan: &ImportPlan, pass: Pass) -> Result<()> 
         progress.set(0, Some(changes.len() as u64));
         concurrently(&changes, |Change { name, .. }| {
             let (path, definition) = (path(kind, name)?, definitions.get(name));
-            let body = definition.map(|it| Value::Object(it.0.clone()).to_string());
+            let body = definition.map(|it| match kind {
+                Kind::Archive => super::archives::body(name, it),
+                _ => Value::Object(it.0.clone()).to_string(),
+            });
             let done = match (pass, body) {
                 (Pass::Apply, Some(body)) => {
                     proxy.ask("PUT", &path, JSON, &body).map(|it| warn(&it))
@@ -214,6 +219,7 @@ fn path(kind: Kind, name: &str) -> Result<String> {
     Ok(match kind {
         Kind::Bus => format!("/v1/buses/{}", encoded(name)),
         Kind::Destination => format!("/v1/destinations/{}", encoded(name)),
+        Kind::Archive => crate::events::archive::path(super::archives::split(name)?.1),
         Kind::Webhook => {
             let (bus, source) = name.split_once('/').with_context(|| {
                 format!("the name of the webhook source `{name}` must have the form BUS/NAME")

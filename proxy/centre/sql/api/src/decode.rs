@@ -84,7 +84,7 @@ impl<R> DecodedRows<R> {
                         queue: stored.queue,
                         offset: record.queue_offset,
                         part,
-                        stored_ms: record.store_timestamp,
+                        stored_ms: stored.stored_ms,
                         content: content.unwrap_or(Content::Unreadable),
                     });
                 }
@@ -123,7 +123,7 @@ fn contents(
             body: shared(buffer, record.body),
             stored_at: (record.store_host, record.physical_offset),
         }))),
-        TableKind::Bus => add(event(record, buffer).map(Content::Event)),
+        TableKind::Bus | TableKind::Archive => add(event(record, buffer).map(Content::Event)),
         TableKind::DeadLetters => {
             let event = event(record, buffer);
             let letter =

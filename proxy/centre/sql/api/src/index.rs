@@ -43,7 +43,7 @@ pub(crate) fn keys(scan: &Scan) -> Option<Vec<String>> {
         let key = match scan.table {
             TableKind::Topic => value.as_str(),
             TableKind::Deliveries => runtime::tables::history_key(value),
-            TableKind::Bus | TableKind::DeadLetters => first_word(value),
+            TableKind::Bus | TableKind::Archive | TableKind::DeadLetters => first_word(value),
         };
         (!key.is_empty()).then(|| key.to_owned())
     };
@@ -65,13 +65,15 @@ pub(crate) fn find(
     let (total_bytes, mut searches) = (Arc::new(AtomicUsize::new(0)), Vec::new());
     let is_id = matches!(scan.lookup, Some((Lookup::Id, _))) && scan.table != TableKind::Deliveries;
     for of_broker in queues.chunk_by(|a, b| a.broker == b.broker) {
+        // The index of an archive has the times of the copies, which can be much later.
+        let has_copies = archive::copy::has_copies(&of_broker[0].place.queue.topic);
         for key in keys {
             let query = QueryMessage {
                 topic: of_broker[0].place.queue.topic.clone(),
                 key: key.clone(),
                 max_num: PAGE_MESSAGES,
                 begin_timestamp: (*scan.stored_ms.start()).max(0),
-                end_timestamp: *scan.stored_ms.end(),
+                end_timestamp: if has_copies { i64::MAX } else { *scan.stored_ms.end() },
                 index_type: None,
                 last_key: None,
             };
@@ -101,7 +103,7 @@ pub(crate) fn find(
                     return;
                 };
                 let (broker, offsets) = (queue.broker.clone(), queue.offsets.clone());
-                let (stored_ms, queue) = (record.store_timestamp, record.queue_id);
+                let (stored_ms, queue) = (archive::copy::stored_ms(record), record.queue_id);
                 let order = (stored_ms, broker.clone(), queue, record.queue_offset);
                 found.insert(order, Stored { broker, queue, offsets, stored_ms, bytes });
             })?;

@@ -109,7 +109,7 @@ impl Lane {
                 // A pull with a tag filter can pass the end of the chunk.
                 if record.queue_offset < offsets.end {
                     let (broker, offsets) = (broker.clone(), offsets.clone());
-                    let stored_ms = record.store_timestamp;
+                    let stored_ms = archive::copy::stored_ms(record);
                     self.records.push_back(Stored { broker, queue, offsets, stored_ms, bytes });
                 }
             })?;

@@ -49,7 +49,8 @@ pub(crate) fn is_indexed(
         for (broker, reply) in requests.wait_all(some.iter().map(newest))? {
             split(&broker, &reply, |record, bytes| {
                 is_indexed &= record.sys_flag & sys_flag::INNER_BATCH == 0
-                    && (table != TableKind::Bus || are_events_indexed(&bytes));
+                    && (!matches!(table, TableKind::Bus | TableKind::Archive)
+                        || are_events_indexed(&bytes));
             })?;
         }
     }

@@ -148,13 +148,16 @@ pub(crate) fn within_times(
     let narrow = |mut queue: Queue| {
         requests.start(move |cluster| async move {
             let (place, failed) = (&queue.place, |error| unavailable(&queue.broker, error));
-            let offset_at = |ms: i64| cluster.offset_at(&place.address, &place.queue, ms.max(0));
             let Range { mut start, mut end } = queue.offsets.clone();
             if from_ms > 0 {
-                start = start.max(offset_at(from_ms).await.map_err(failed)?);
+                start =
+                    cluster.original_offset_at(place, start..end, from_ms).await.map_err(failed)?;
             }
             if start < end && to_ms < queue.last_ms.unwrap_or(i64::MAX) {
-                end = end.min(offset_at(to_ms + 1).await.map_err(failed)?);
+                end = cluster
+                    .original_offset_at(place, start..end, to_ms + 1)
+                    .await
+                    .map_err(failed)?;
             }
             queue.offsets = start..end;
             Ok(queue)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::{Caller, Kind, READ};
 use eventbridge::event::Event;
 use parking_lot::Mutex;
-use runtime::{Bridge, tables};
+use runtime::{ArchiveContents, Bridge, tables};
 use sql::{Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
 
 use crate::decode::DecodedRows;
@@ -14,7 +14,7 @@ use crate::known::KnownBrokers;
 use crate::merge::{Merge, Sequence};
 use crate::requests::Requests;
 use crate::snapshot::{Queue, Snapshot, within_times};
-use crate::{index, probe};
+use crate::{archives, index, probe};
 
 /// The most topics that one query reads.
 const TOPICS_MAX: usize = 1000;
@@ -35,6 +35,8 @@ pub(crate) struct ClusterSource {
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     snapshots: HashMap<String, Arc<Snapshot>>,
+    /// All scans of an archive use the same definition and the same end of its retention.
+    archives: HashMap<String, ArchiveContents>,
     is_indexed: HashMap<(TableKind, String), bool>,
     pub(crate) brokers: BTreeSet<Arc<str>>,
 }
@@ -45,6 +47,17 @@ impl Source for ClusterSource {
     }
 
     fn scan(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {
+        if scan.table != TableKind::Archive {
+            return self.read(scan);
+        }
+        let contents = self.archive(&scan.name)?;
+        let rows = self.read(&archives::narrowed(scan, &contents))?;
+        Ok(Box::new(archives::ArchiveRows { rows, contents }))
+    }
+}
+
+impl ClusterSource {
+    fn read(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {
         let (snapshot, requests) = (self.open(scan.table, &scan.name)?, &self.requests);
         let (queues, meter) = (snapshot.select(scan)?, &requests.meter);
         self.seen.lock().brokers.extend(queues.iter().map(|queue| queue.broker.clone()));
@@ -68,9 +81,16 @@ impl Source for ClusterSource {
             order => DecodedRows::boxed(Merge::new(requests, queues, tags, order), scan, meter),
         })
     }
-}
 
-impl ClusterSource {
+    fn archive(&self, name: &str) -> Result<ArchiveContents, Error> {
+        if let Some(known) = self.seen.lock().archives.get(name) {
+            return Ok(known.clone());
+        }
+        let contents = archives::open(self.bridge.as_deref(), &self.caller, name)?;
+        self.seen.lock().archives.insert(name.to_owned(), contents.clone());
+        Ok(contents)
+    }
+
     /// Checks the permission for a table, and returns the topic that stores its rows.
     fn resolve(&self, table: TableKind, name: &str) -> Result<String, Error> {
         let require = |kind| {
@@ -93,6 +113,7 @@ impl ClusterSource {
                 Ok(name.to_owned())
             }
             TableKind::Bus => bus_topic(),
+            TableKind::Archive => self.archive(name).map(|contents| contents.topic),
             TableKind::Deliveries => bus_topic().map(|_| tables::HISTORY_TOPIC.to_owned()),
             TableKind::DeadLetters => bus_topic().map(|_| tables::dead_letter_topic(name)),
         }

@@ -112,7 +112,7 @@ pub(crate) struct SqlSchema {
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct SqlTable {
     pub(crate) name: &'static str,
-    /// The kind of object that the table's argument names: `topic` or `bus`.
+    /// The kind of object that the table's argument names: `topic`, `bus` or `archive`.
     pub(crate) argument: &'static str,
     pub(crate) description: &'static str,
     pub(crate) columns: Vec<SqlColumn>,

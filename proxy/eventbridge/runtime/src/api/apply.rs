@@ -1,10 +1,11 @@
-//! Applies a manifest of buses, connections, API destinations, schemas, rules, flows, mirrors and declarations in one request.
+//! Applies a manifest of buses, connections, API destinations, schemas, rules, archives, flows, mirrors and declarations in one request.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use api::Json;
 use api::Permission::SuperUser;
+use archive::Archive;
 use eventbridge::rule::{Bus, Connection, Destination, Rule};
 use eventbridge::schema::{Saving, Schema};
 use eventbridge::webhook::Source;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::handler::{Answer, Rows, body, is_dry_run};
+use crate::archives::changes::{self, Effect};
 use crate::bridge::{Bridge, SavedDeclaration, SavedMirror};
 use crate::control::IfExists;
 use crate::control::references::References;
@@ -39,6 +41,8 @@ struct Manifest {
     rules: Vec<Rule>,
     #[serde(default)]
     webhooks: Vec<Source>,
+    #[serde(default)]
+    archives: Vec<Archive>,
     // The crate `flow-api` reads these from the request body, so that their numbers stay exact.
     #[serde(default)]
     #[schemars(with = "Vec<Value>")]
@@ -78,11 +82,16 @@ struct AppliedManifest {
     /// Likely mistakes in the rules and mirrors. The field is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The archived events that the changes drop. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<String>,
 }
 
 /// The number of resources of each kind in the manifest.
 #[derive(Serialize, JsonSchema)]
 struct ManifestCounts {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archives: Option<usize>,
     buses: usize,
     connections: usize,
     /// The teams, services, channels and types of the catalogue.
@@ -181,6 +190,29 @@ fn check(bridge: &Bridge, manifest: &Manifest) -> Result<Vec<Change>, Problem> {
     Ok(changes)
 }
 
+/// Validates the archives, and adds their changes and warnings. Returns their losses.
+async fn check_archives(
+    bridge: &Bridge,
+    manifest: &Manifest,
+    changes: &mut Vec<Change>,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>, Problem> {
+    let (mut losses, mut seen) = (Vec::new(), HashSet::new());
+    for archive @ Archive { name, .. } in &manifest.archives {
+        if !seen.insert(name) {
+            return Err(Problem::bad(format!("archive `{name}` is listed twice")));
+        }
+        let new_bus = manifest.buses.iter().find(|bus| bus.name == archive.bus);
+        let trying = changes::try_save(&bridge.buses, archive, new_bus).await;
+        let (trial, Effect { losses: lost, warnings: found }) =
+            trying.map_err(of("archive", name))?;
+        changes.push(trial.change("archive", name.clone(), Archive::clone));
+        losses.extend(lost);
+        warnings.extend(found);
+    }
+    Ok(losses)
+}
+
 /// Names the resource in its error.
 fn of(kind: &str, name: &str) -> impl FnOnce(Problem) -> Problem {
     move |Problem { status, message }| Problem::new(status, format!("{kind} `{name}`: {message}"))
@@ -214,6 +246,7 @@ async fn apply(bridge: Arc<Bridge>, request: Request) -> Answer<AppliedManifest>
         bridge.apply_flows(&request.body, true).await?;
     }
     let mut warnings = warnings(&bridge, &manifest, &body(&request)?).await;
+    let losses = check_archives(&bridge, &manifest, &mut changes, &mut warnings).await?;
     let connections: Vec<&str> = manifest.connections.iter().map(|it| it.name.as_str()).collect();
     for mirror in bridge.apply_mirrors(&manifest.mirrors, &connections, true).await? {
         let SavedMirror { name, before, after, warnings: found } = mirror;
@@ -232,6 +265,7 @@ async fn apply(bridge: Arc<Bridge>, request: Request) -> Answer<AppliedManifest>
         }
     }
     let applied = ManifestCounts {
+        archives: Some(manifest.archives.len()).filter(|count| *count > 0),
         declarations: Some(declarations).filter(|count| *count > 0),
         buses: manifest.buses.len(),
         connections: manifest.connections.len(),
@@ -242,9 +276,18 @@ async fn apply(bridge: Arc<Bridge>, request: Request) -> Answer<AppliedManifest>
         schemas: manifest.schemas.len(),
         webhooks: manifest.webhooks.len(),
     };
-    if is_dry_run(&request) {
-        return Ok(Json(AppliedManifest { applied, changes, warnings }));
+    if !is_dry_run(&request) {
+        save(&bridge, manifest, &request, declarations > 0).await?;
     }
+    Ok(Json(AppliedManifest { applied, changes, warnings, losses }))
+}
+
+async fn save(
+    bridge: &Bridge,
+    manifest: Manifest,
+    request: &Request,
+    has_declarations: bool,
+) -> Result<(), Problem> {
     for bus in manifest.buses {
         bridge.control.save_bus(bus, IfExists::Replace).await?;
     }
@@ -260,16 +303,19 @@ async fn apply(bridge: Arc<Bridge>, request: Request) -> Answer<AppliedManifest>
     for rule in manifest.rules {
         bridge.control.save_rule(rule).await?;
     }
+    for archive in &manifest.archives {
+        changes::save(&bridge.buses, &archive.name, &|_| Ok(archive.clone())).await?;
+    }
     if !manifest.flows.is_empty() {
         bridge.apply_flows(&request.body, false).await?;
     }
     bridge.apply_mirrors(&manifest.mirrors, &[], false).await?;
-    if declarations > 0 {
+    if has_declarations {
         bridge.apply_catalog(&request.body, false).await?;
     }
     // Sources come last, so that their first events find the rules.
     for source in &manifest.webhooks {
         bridge.control.save_webhook(source).await?;
     }
-    Ok(Json(AppliedManifest { applied, changes, warnings }))
+    Ok(())
 }

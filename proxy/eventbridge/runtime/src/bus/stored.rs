@@ -47,6 +47,8 @@ pub(crate) fn read_event(
         let id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
         properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
     }
+    // The source of a plain message is its topic.
+    let topic = archive::copy::original_topic(record).unwrap_or(topic);
     let mut event = Event::from_message(topic, &stored, body).map_err(|error| error.to_string())?;
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)

@@ -10,6 +10,7 @@ use worker::offsets;
 use worker::topics::{self, Queue};
 
 use crate::bus::past::queues_of;
+use crate::bus::search;
 use crate::control::references::References;
 use crate::control::trial::Trial;
 use crate::control::{Control, IfExists};
@@ -159,7 +160,7 @@ impl Control {
             Origin::Start(Start::Latest) => offsets::max(backend, queue).await?,
             Origin::Start(Start::Earliest) => offsets::min(backend, queue).await?,
             Origin::Start(Start::Timestamp(at_ms)) => {
-                offsets::at_time(backend, queue, *at_ms).await?
+                search::offset_at(backend, queue, *at_ms).await?
             }
             Origin::Of(other) => match offsets::committed(backend, &other.group(), queue).await? {
                 Some(offset) => offset,
@@ -202,24 +203,28 @@ impl Control {
         self.change_rule(bus, name, set).await
     }
 
-    /// Checks that a replay could start now, and returns its bus.
-    pub(crate) fn try_replay(&self, replay: &Replay) -> Result<Bus, Problem> {
+    /// Checks that a replay could start now, and returns the topic that it reads.
+    pub(crate) fn try_replay(&self, replay: &Replay) -> Result<String, Problem> {
         replay.check()?;
         filter_of(replay)?;
-        let bus = self.configuration.bus(&replay.bus)?;
+        self.configuration.bus(&replay.bus)?;
+        let topic = self.configuration.plan().replay_topic(replay).ok_or_else(|| {
+            let (bus, archive) = (&replay.bus, replay.archive.as_deref().unwrap_or_default());
+            Problem::missing(format!("the bus `{bus}` has no archive `{archive}`"))
+        })?;
         for rule in &replay.rules {
             self.configuration.rule(&replay.bus, rule)?;
         }
         let stored = self.configuration.records.get(&key("replay", &[&replay.bus, &replay.name]));
-        IfExists::Fail.check(stored.is_some(), "replay", &replay.name).map(|()| bus)
+        IfExists::Fail.check(stored.is_some(), "replay", &replay.name).map(|()| topic)
     }
 
     /// Starts a replay, which delivers stored events again.
     pub(crate) async fn start_replay(&self, replay: Replay) -> Result<Replay, Problem> {
-        let bus = self.try_replay(&replay)?;
+        let topic = self.try_replay(&replay)?;
         let reader = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() };
         let record = key("replay", &[&replay.bus, &replay.name]);
-        for queue in queues_of(&self.backend, bus.topic()).await? {
+        for queue in queues_of(&self.backend, &topic).await? {
             self.set_start(&reader, &queue, &Origin::Start(Start::Timestamp(replay.from_ms)))
                 .await?;
         }

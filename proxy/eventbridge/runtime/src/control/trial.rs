@@ -11,13 +11,14 @@ use super::Control;
 use crate::problem::Problem;
 
 /// The fields that the proxy maintains. They do not count as a difference.
-const MAINTAINED: [&str; 5] = ["createdMs", "modifiedMs", "scheduledMs", "ownPosition", "path"];
+const MAINTAINED: [&str; 6] =
+    ["copyTopic", "createdMs", "modifiedMs", "scheduledMs", "ownPosition", "path"];
 
 /// The effect of saving one resource.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "ManifestChange")]
 pub(crate) struct Change {
-    /// `bus`, `connection`, `destination`, `schema`, `rule`, `webhook`, `mirror`, `team`, `service`, `channel` or `type`.
+    /// `bus`, `connection`, `destination`, `schema`, `rule`, `webhook`, `archive`, `mirror`, `team`, `service`, `channel` or `type`.
     kind: &'static str,
     /// The name, as `BUS/NAME` for a resource of a bus.
     name: String,

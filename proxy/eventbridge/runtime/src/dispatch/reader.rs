@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use archive::copy;
 use bytes::Bytes;
 use connectors::Delivery;
 use eventbridge::event::Event;
@@ -37,7 +38,9 @@ pub(super) async fn run(
     let configuration = &buses.configuration;
     let until_ms = match &reader {
         Reader::Replay { bus, replay } => {
-            configuration.plan().replay(bus, replay).map(|replay| replay.until_ms)
+            let ending = stop.run_until_cancelled(replays::until_ms(buses, bus, replay, &queue));
+            let Some(Some(until_ms)) = ending.await else { return };
+            Some(until_ms)
         }
         _ => None,
     };
@@ -91,7 +94,7 @@ fn oldest_ms(plan: &Plan, reader: &Reader) -> Option<i64> {
             start_ms(compiled.rule.start, compiled.rule.created_ms)
         }
         Reader::Replay { bus, replay } => plan.replay(bus, replay).map(|replay| replay.from_ms),
-        Reader::Retries | Reader::Schedules => None,
+        Reader::Archive { .. } | Reader::Retries | Reader::Schedules => None,
     }
 }
 
@@ -121,7 +124,7 @@ impl Router<'_> {
         // Keep the plan locked until this function returns, or a new delivery queue could start with an outdated target.
         let plan = self.buses.configuration.plan();
         let targets = plan.matching(&in_flight.reader, &event);
-        if targets.is_empty() {
+        if targets.is_empty() || !replays::includes(&plan, &in_flight.reader, record, &event) {
             return;
         }
         in_flight.hold(offset, targets.len(), bytes(record, &event));
@@ -140,7 +143,7 @@ impl Router<'_> {
                 fingerprint,
                 has_own_reader,
             );
-            job.version = Some(Delivery::version_of(record.store_timestamp, offset));
+            job.version = Some(Delivery::version_of(copy::stored_ms(record), copy::offset(record)));
             let queue = self.deliveries.queues.get_or_create(&target);
             self.only_queue = (has_own_reader && job.replay.is_none()).then(|| queue.clone());
             queue.submit_new(self.deliveries, job);

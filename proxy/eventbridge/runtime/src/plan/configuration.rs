@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use archive::CompiledArchive;
 use backend::{Backend, Failed};
 use connectors::{CompiledTarget, Connector};
 use eventbridge::rule::{Bus, Connection, Destination, Progress, Replay};
@@ -154,6 +155,11 @@ impl Configuration {
     pub(crate) fn replay(&self, bus: &str, name: &str) -> Result<Replay, Problem> {
         let found = self.plan().replay(bus, name).cloned();
         found.ok_or_else(|| Problem::missing(format!("the bus `{bus}` has no replay `{name}`")))
+    }
+
+    pub(crate) fn archive(&self, name: &str) -> Result<Arc<CompiledArchive>, Problem> {
+        let found = self.plan().archives.get(name).cloned();
+        found.ok_or_else(|| Problem::missing(format!("there is no archive `{name}`")))
     }
 
     /// Marks a running replay as finished or cancelled. A replay that has already ended keeps its state.

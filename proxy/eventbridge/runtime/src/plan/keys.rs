@@ -12,6 +12,9 @@ pub(crate) const MIRROR: &str = "mirror";
 /// The key prefix of the declarations of the catalogue. Releases without a catalogue ignore these records.
 pub(crate) const CATALOG: &str = "catalog";
 
+/// The key prefix of the records of archives.
+pub(crate) const ARCHIVE: &str = "archive";
+
 /// Builds the key of a record, such as `rule/BUS/NAME`.
 pub(crate) fn key(kind: &str, parts: &[&str]) -> String {
     format!("{kind}/{}", parts.join("/"))

@@ -9,14 +9,15 @@ use super::files::{Files, identity};
 use crate::events::change::warn;
 use crate::events::print::{list, text};
 use crate::events::server::{JSON, Server, encoded, has_status};
-use crate::events::{flows, mirrors, waiting};
+use crate::events::{archive, flows, mirrors, waiting};
 use crate::progress::Progress;
 use crate::terminal::notice;
 
 /// The lists with the name of one entry, in the order of deletion. A resource refers only to resources of later lists.
-const LISTS: [(&str, &str); 8] = [
+const LISTS: [(&str, &str); 9] = [
     ("mirrors", "mirror"),
     ("webhooks", "webhook"),
+    ("archives", "archive"),
     ("rules", "rule"),
     ("flows", "flow"),
     ("schemas", "schema"),
@@ -75,6 +76,7 @@ pub(super) fn plan(server: &Server, files: &Files) -> Result<Vec<Deletion>> {
                 "rule" => Vec::from_iter(waiting::dropped(server, &path, &stored, None)?),
                 "flow" => flows::losses_of_deletion(server, &name)?,
                 "mirror" => mirrors::losses_of_deletion(server, &name)?,
+                "archive" => archive::losses_of(server, &name, None)?,
                 _ => Vec::new(),
             };
             deletions.push(Deletion { kind, name, path, losses });
@@ -133,7 +135,7 @@ fn stored(server: &Server, key: &str) -> Result<Vec<(String, Value)>> {
     let mut all = Vec::new();
     for parent in parents {
         let response = match server.get(&format!("{parent}/{key}{query}")) {
-            // A proxy of an earlier release has no flows, mirrors or webhook sources.
+            // A proxy of an earlier release has no flows, mirrors, archives or webhook sources.
             Err(error) if has_status(&error, &[404]) => continue,
             response => response?,
         };

@@ -1,28 +1,18 @@
-//! Archives and replays. A bus already stores its events, so an archive only holds the pattern that selects events for
-//! a replay.
+//! Archives and replays.
 
 use std::sync::Arc;
 
-use eventbridge::pattern::{Dialect, Pattern};
+use archive::{Archive, DAYS_MAX};
+use eventbridge::pattern::Dialect;
 use eventbridge::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
-use remoting::clock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::input::{Input, if_exists, last, milliseconds, page, seconds};
+use crate::archives::{changes, status};
 use crate::bridge::Bridge;
-use crate::plan::keys::{key, replay_details};
+use crate::plan::keys::replay_details;
 use crate::problem::Problem;
-
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Archive {
-    name: String,
-    bus: String,
-    description: String,
-    pattern: Option<String>,
-    created_ms: i64,
-}
 
 /// The fields of `StartReplay` that do not affect the replay.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -43,67 +33,82 @@ pub(super) async fn serve(
     input: &Input,
 ) -> Result<Value, Problem> {
     if operation == "ListArchives" {
-        let prefix = input.text("NamePrefix").unwrap_or_default();
-        let all: Vec<Archive> = bridge.configuration.list(&key("archive", &[prefix]));
-        let wants_state = input.one_of("State", &ARCHIVE_STATES)?.is_none_or(|it| it == "ENABLED");
-        let found = all.iter().filter(|archive| wants_state && input.wants_source(&archive.bus));
-        return page(input, "Archives", found.map(shown));
+        return list(bridge, input).await;
     }
     let name = input.need("ArchiveName")?;
     check_name("ArchiveName", name)?;
-    let known = find(bridge, name);
-    let record = key("archive", &[name]);
     match operation {
-        "DescribeArchive" => Ok(shown(&known?)),
-        "DeleteArchive" => {
-            known?;
-            bridge.configuration.delete(&record).await.map(|()| json!({}))
+        "DescribeArchive" => {
+            let mut described = shown(&bridge.configuration.archive(name)?.archive);
+            add_figures(bridge, &mut described).await?;
+            Ok(described)
         }
-        _ => {
-            if input.0.get("RetentionDays").and_then(Value::as_i64).unwrap_or(0) > 0 {
-                let message = "RetentionDays must be 0: events are kept for as long as the bus's topic keeps messages";
-                return Err(Problem::bad(message));
-            }
-            let settings = ["EventPattern", "RetentionDays", "Description"];
-            if operation == "UpdateArchive" && !settings.iter().any(|it| input.0.contains_key(*it))
-            {
-                return Err(Problem::bad(format!(
-                    "provide at least one of {}",
-                    settings.join(", ")
-                )));
-            }
-            let pattern = input.text("EventPattern").map(str::to_owned);
-            if let Some(pattern) = &pattern {
-                let read = Pattern::parse(pattern, Dialect::Aws);
-                read.map_err(|error| Problem::bad(format!("pattern: {error}")))?;
-            }
-            let mut archive = match (operation, known) {
-                ("CreateArchive", _) => {
-                    let bus = last(input.need("EventSourceArn")?).to_owned();
-                    bridge.configuration.bus(&bus)?;
-                    let (name, created_ms) = (name.to_owned(), clock::now_ms());
-                    Archive { name, bus, created_ms, ..Archive::default() }
-                }
-                (_, known) => known?,
-            };
-            if let Some(description) = input.text("Description") {
-                description.clone_into(&mut archive.description);
-            }
-            archive.pattern = pattern.or(archive.pattern);
-            let save = |before: Option<Archive>| {
-                if_exists(operation).check(before.is_some(), "archive", name)?;
-                Ok(Some(archive.clone()))
-            };
-            bridge.configuration.update(&record, save).await?;
-            Ok(shown(&archive))
-        }
+        "DeleteArchive" => changes::delete(&bridge.buses, name).await.map(|_| json!({})),
+        _ => save(bridge, operation, name, input).await.map(|archive| shown(&archive)),
     }
 }
 
-fn find(bridge: &Bridge, name: &str) -> Result<Archive, Problem> {
-    let mut all = bridge.configuration.list(&key("archive", &[name])).into_iter();
-    let known = all.find(|archive: &Archive| archive.name == name);
-    known.ok_or_else(|| Problem::missing(format!("there is no archive `{name}`")))
+async fn list(bridge: &Bridge, input: &Input) -> Result<Value, Problem> {
+    let prefix = input.text("NamePrefix").unwrap_or_default();
+    let wants_state = input.one_of("State", &ARCHIVE_STATES)?.is_none_or(|it| it == "ENABLED");
+    let all = bridge.all_archives();
+    let found = all.iter().filter(|it| wants_state && it.name.starts_with(prefix));
+    let mut page =
+        page(input, "Archives", found.filter(|it| input.wants_source(&it.bus)).map(shown))?;
+    for listed in page["Archives"].as_array_mut().into_iter().flatten() {
+        add_figures(bridge, listed).await?;
+    }
+    Ok(page)
+}
+
+async fn save(
+    bridge: &Bridge,
+    operation: &str,
+    name: &str,
+    input: &Input,
+) -> Result<Archive, Problem> {
+    let settings = ["EventPattern", "RetentionDays", "Description"];
+    if operation == "UpdateArchive" && !settings.iter().any(|it| input.0.contains_key(*it)) {
+        return Err(Problem::bad(format!("provide at least one of {}", settings.join(", "))));
+    }
+    let days = input.0.get("RetentionDays").filter(|days| !days.is_null());
+    let invalid =
+        || Problem::bad(format!("`RetentionDays` must be an integer from 0 to {DAYS_MAX}"));
+    let days =
+        days.map(|it| it.as_i64().filter(|days| (0..=DAYS_MAX).contains(days)).ok_or_else(invalid));
+    let days = days.transpose()?;
+    let wanted = |before: Option<&Archive>| {
+        if_exists(operation).check(before.is_some(), "archive", name)?;
+        let mut archive = match before {
+            Some(before) => before.clone(),
+            None if operation == "CreateArchive" => {
+                let bus = last(input.need("EventSourceArn")?).to_owned();
+                Archive { name: name.to_owned(), bus, ..Archive::default() }
+            }
+            None => return Err(Problem::missing(format!("there is no archive `{name}`"))),
+        };
+        if let Some(description) = input.text("Description") {
+            description.clone_into(&mut archive.description);
+        }
+        if let Some(pattern) = input.text("EventPattern") {
+            (archive.pattern, archive.dialect) = (Some(pattern.into()), Dialect::Aws);
+        }
+        archive.retention_days = days.unwrap_or(archive.retention_days);
+        Ok(archive)
+    };
+    Ok(changes::save(&bridge.buses, name, &wanted).await?.0)
+}
+
+/// Adds the size of an archive with a retention, unless a pattern selects its events only when they are read.
+async fn add_figures(bridge: &Bridge, shown: &mut Value) -> Result<(), Problem> {
+    let found = bridge.configuration.archive(shown["ArchiveName"].as_str().unwrap_or_default());
+    if let Some(compiled) = found.ok().filter(|it| it.archive.retention_days > 0) {
+        let status = status::of(&bridge.buses, &compiled.archive).await?;
+        if status.is_exact {
+            (shown["EventCount"], shown["SizeBytes"]) = (status.events.into(), status.bytes.into());
+        }
+    }
+    Ok(())
 }
 
 fn replay_out(bridge: &Bridge, replay: &Replay) -> Value {
@@ -111,7 +116,9 @@ fn replay_out(bridge: &Bridge, replay: &Replay) -> Value {
     let ReplayDetails { archive, description } =
         details.ok().and_then(|it| it.0).unwrap_or_default();
     let bus = arn("event-bus", &replay.bus);
-    let source = archive.map_or_else(|| bus.clone(), |archive| arn("archive", &archive));
+    let source = archive
+        .or_else(|| replay.archive.clone())
+        .map_or_else(|| bus.clone(), |archive| arn("archive", &archive));
     let mut destination = json!({ "Arn": bus });
     if !replay.rules.is_empty() {
         destination["FilterArns"] =
@@ -128,7 +135,7 @@ fn replay_out(bridge: &Bridge, replay: &Replay) -> Value {
         "EventEndTime": seconds(replay.until_ms), "ReplayStartTime": seconds(replay.created_ms)})
 }
 
-/// Serves the replay operations. A replay reads the events from the bus itself.
+/// Serves the replay operations.
 pub(super) async fn replays(
     bridge: &Arc<Bridge>,
     operation: &str,
@@ -163,15 +170,22 @@ pub(super) async fn replays(
         let bus = last(destination["Arn"].as_str().unwrap_or(DEFAULT_BUS)).to_owned();
         let source = input.text("EventSourceArn").unwrap_or_default();
         let rules = destination["FilterArns"].as_array().into_iter().flatten();
-        let pattern = pattern(bridge, source, &bus)?;
+        // An archive that is only a pattern can be deleted while its replay continues.
+        let (archive, pattern, dialect) = match source_archive(bridge, source, &bus)? {
+            Some(it) if it.retention_days == 0 && it.from_ms.is_none() => {
+                (None, it.pattern, it.dialect)
+            }
+            found => (found.map(|it| it.name), None, Dialect::Aws),
+        };
         let replay = Replay {
             bus,
             name: name.to_owned(),
+            archive,
             rules: rules.filter_map(Value::as_str).map(|arn| last(arn).to_owned()).collect(),
             from_ms: milliseconds(input.0.get("EventStartTime"), "EventStartTime")?,
             until_ms: milliseconds(input.0.get("EventEndTime"), "EventEndTime")?,
             pattern,
-            dialect: Dialect::Aws,
+            dialect,
             state: Progress::Running,
             created_ms: 0,
         };
@@ -198,11 +212,12 @@ pub(super) async fn replays(
     }
 }
 
-/// The event pattern of the archive that `source` names; `None` if `source` is not the ARN of an archive. The archive
-/// must belong to `bus`, because a replay delivers events only to the rules of their own bus.
-fn pattern(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Value>, Problem> {
+/// The archive that `source` names; `None` if `source` is not the ARN of an archive. The archive must belong to `bus`,
+/// because a replay delivers events only to the rules of their own bus.
+fn source_archive(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Archive>, Problem> {
     let Some((_, name)) = source.split_once(":archive/") else { return Ok(None) };
-    let archive = find(bridge, name).map_err(|problem| Problem::bad(problem.message))?;
+    let found = bridge.configuration.archive(name);
+    let archive = found.map_err(|problem| Problem::bad(problem.message))?.archive.clone();
     bridge.configuration.bus(bus)?;
     if archive.bus != bus {
         return Err(Problem::bad(format!(
@@ -210,11 +225,12 @@ fn pattern(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Value>, Pr
             archive.bus
         )));
     }
-    Ok(archive.pattern.map(Value::String))
+    Ok(Some(archive))
 }
 
 fn shown(archive: &Archive) -> Value {
     json!({"ArchiveName": archive.name, "ArchiveArn": arn("archive", &archive.name), "State": "ENABLED",
         "EventSourceArn": arn("event-bus", &archive.bus), "Description": archive.description,
-        "EventPattern": archive.pattern, "RetentionDays": 0, "CreationTime": seconds(archive.created_ms)})
+        "EventPattern": archive.pattern_text(), "RetentionDays": archive.retention_days,
+        "CreationTime": seconds(archive.created_ms)})
 }

@@ -1,0 +1,163 @@
+//! The definition of an archive, its valid changes, and the events that it contains.
+
+use eventbridge::event::{Event, REPLAY};
+use eventbridge::pattern::{Dialect, Pattern};
+use eventbridge::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{HOUR_MS, copy};
+
+/// The longest retention, which is a hundred years.
+pub const DAYS_MAX: i64 = 36_500;
+
+/// An archive keeps events of a bus for its own retention time.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Archive {
+    /// The name is unique among all buses.
+    pub name: String,
+    #[serde(default = "default_bus")]
+    pub bus: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// An event pattern. Without it, every event matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<Value>,
+    #[serde(default)]
+    pub dialect: Dialect,
+    /// The number of days for which events are kept. With 0, the archive only selects events that its bus still has.
+    #[serde(default)]
+    pub retention_days: i64,
+    /// Events that were stored before this time, in milliseconds since 1970, are left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_ms: Option<i64>,
+    /// The topic with the copies of the events, if there is one. The proxy sets this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy_topic: Option<String>,
+    #[serde(default)]
+    pub created_ms: i64,
+}
+
+fn default_bus() -> String {
+    DEFAULT_BUS.to_owned()
+}
+
+/// The way in which an archive keeps its events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(rename = "ArchiveStorage")]
+pub enum Storage {
+    /// The archive has no retention of its own.
+    None,
+    /// The retention of the bus's topic is raised.
+    Bus,
+    /// Matching events are copied to a topic of the archive.
+    Copies,
+}
+
+impl Archive {
+    /// Parses a configuration record. Earlier releases stored only patterns of Amazon's API, and no dialect.
+    pub fn from_record(mut record: Value) -> Result<Self, serde_json::Error> {
+        if let Some(fields) = record.as_object_mut() {
+            fields.entry("dialect").or_insert_with(|| "aws".into());
+        }
+        serde_json::from_value(record)
+    }
+
+    pub fn storage(&self) -> Storage {
+        match (self.retention_days, &self.copy_topic) {
+            (0, _) => Storage::None,
+            (_, None) => Storage::Bus,
+            (_, Some(_)) => Storage::Copies,
+        }
+    }
+
+    pub fn retention_hours(&self) -> i64 {
+        self.retention_days.saturating_mul(24)
+    }
+
+    /// The earliest original store time of the events that the archive contains at `now_ms`.
+    pub fn oldest_ms(&self, now_ms: i64) -> i64 {
+        let kept_ms = self.retention_hours().saturating_mul(HOUR_MS);
+        let expiry_ms = if kept_ms > 0 { now_ms.saturating_sub(kept_ms) } else { 0 };
+        expiry_ms.max(self.from_ms.unwrap_or(0)).max(0)
+    }
+
+    /// The pattern as JSON text. A pattern that a JSON parser would change is already stored as text.
+    pub fn pattern_text(&self) -> Option<String> {
+        let pattern = self.pattern.as_ref()?;
+        Some(pattern.as_str().map_or_else(|| pattern.to_string(), str::to_owned))
+    }
+
+    /// Validates this definition as the successor of `before`, and sets the fields that the proxy maintains. The
+    /// storage is chosen together with the first retention, so that no later change has to move events.
+    pub fn succeeding(mut self, before: Option<&Self>, now_ms: i64) -> Result<Self, Invalid> {
+        check_name("name", &self.name)?;
+        if !(0..=DAYS_MAX).contains(&self.retention_days) {
+            return Err(Invalid::new("retentionDays", format!("must be from 0 to {DAYS_MAX}")));
+        }
+        if self.description.len() + self.pattern_text().map_or(0, |it| it.len()) > RULE_BYTES_MAX {
+            let reason = format!("the pattern and the description exceed {RULE_BYTES_MAX} bytes");
+            return Err(Invalid::new("pattern", reason));
+        }
+        self.parse_pattern()?;
+        before.map_or(Ok(()), |before| self.check_change(before))?;
+        self.created_ms = before.map_or(now_ms, |before| before.created_ms);
+        self.copy_topic = match before.filter(|before| before.retention_days > 0) {
+            Some(before) => before.copy_topic.clone(),
+            None => (self.retention_days > 0 && self.pattern.is_some())
+                .then(|| copy::topic(&self.name, now_ms)),
+        };
+        Ok(self)
+    }
+
+    fn check_change(&self, before: &Self) -> Result<(), Invalid> {
+        let (field, reason) = if self.bus != before.bus {
+            ("bus", "an archive with this name belongs to another bus; choose another name")
+        } else if self.from_ms != before.from_ms {
+            ("fromMs", "the start of an archive cannot be changed; create another archive")
+        } else if self.retention_days == 0 && before.retention_days > 0 {
+            let reason = "an archive cannot give up its retention; set at least 1 day, or delete the archive";
+            ("retentionDays", reason)
+        } else {
+            return Ok(());
+        };
+        Err(Invalid::new(field, reason))
+    }
+
+    fn parse_pattern(&self) -> Result<Option<Pattern>, Invalid> {
+        let pattern = self.pattern_text().map(|text| Pattern::parse(&text, self.dialect));
+        pattern.transpose().map_err(|error| Invalid::new("pattern", error))
+    }
+}
+
+/// An archive with its parsed pattern.
+#[derive(Debug)]
+pub struct CompiledArchive {
+    pub archive: Archive,
+    pattern: Option<Pattern>,
+}
+
+impl CompiledArchive {
+    pub fn new(archive: Archive) -> Result<Self, Invalid> {
+        Ok(Self { pattern: archive.parse_pattern()?, archive })
+    }
+
+    /// Whether an event of the bus belongs in the archive. A replay can publish an event again, which must not double it.
+    pub fn selects(&self, event: &Event) -> bool {
+        event.attribute(REPLAY).is_none()
+            && self.pattern.as_ref().is_none_or(|it| it.matches(event))
+    }
+
+    /// Whether a message of the archive's topic belongs to the archive, apart from its time. `event` returns `None` if
+    /// the message cannot be decoded. Copies were selected by the pattern that was in effect when they were made.
+    pub fn includes<E: std::borrow::Borrow<Event>>(
+        &self,
+        event: impl FnOnce() -> Option<E>,
+    ) -> bool {
+        self.archive.copy_topic.is_some()
+            || event().map_or(self.pattern.is_none(), |event| self.selects(event.borrow()))
+    }
+}

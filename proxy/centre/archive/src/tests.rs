@@ -1,0 +1,185 @@
+//! Tests of the rules of archives.
+
+use std::net::SocketAddr;
+
+use eventbridge::event::{Event, REPLAY};
+use eventbridge::pattern::Dialect;
+use protocol::properties;
+use protocol::record::Record;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde_json::{Value, json};
+
+use crate::retention::{self, BrokerRetention};
+use crate::{Archive, CompiledArchive, HOUR_MS, Search, Storage, copy};
+
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+fn seeded() -> StdRng {
+    let seed = std::env::var("FERROMQ_SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("FERROMQ_SEED={seed}");
+    StdRng::seed_from_u64(seed)
+}
+
+fn archive(mut fields: Value) -> Archive {
+    fields["name"] = "a.b".into();
+    serde_json::from_value(fields).unwrap()
+}
+
+fn record<'r>(topic: &'r str, properties: &'r [u8], stored_ms: i64, offset: i64) -> Record<'r> {
+    let host = SocketAddr::from(([127, 0, 0, 1], 1));
+    Record {
+        store_timestamp: stored_ms,
+        queue_offset: offset,
+        physical_offset: 77,
+        topic,
+        properties,
+        body: b"{}",
+        store_host: host,
+        born_host: host,
+        born_timestamp: 0,
+        body_crc: 0,
+        queue_id: 0,
+        flag: 0,
+        sys_flag: 0,
+        reconsume_times: 0,
+        prepared_transaction_offset: 0,
+    }
+}
+
+#[test]
+fn a_record_of_an_earlier_release_stays_a_pattern_until_it_gets_a_retention() {
+    for (pattern, storage) in
+        [(json!(r#"{"detail-type": ["a"]}"#), Storage::Copies), (Value::Null, Storage::Bus)]
+    {
+        let stored =
+            json!({"name": "a", "bus": "b", "description": "", "pattern": pattern, "createdMs": 5});
+        let old = Archive::from_record(stored).unwrap();
+        assert_eq!(
+            (old.storage(), old.dialect, old.oldest_ms(DAY_MS)),
+            (Storage::None, Dialect::Aws, 0)
+        );
+        assert_eq!(old.clone().succeeding(Some(&old), 9), Ok(old.clone()));
+        let new = Archive { retention_days: 1, ..old.clone() }.succeeding(Some(&old), 9).unwrap();
+        assert_eq!((new.storage(), new.created_ms), (storage, 5));
+    }
+}
+
+#[test]
+fn the_storage_is_chosen_with_the_first_retention() {
+    let (plain, paid) =
+        (json!({"retentionDays": 1}), json!({"retentionDays": 2, "pattern": {"type": ["paid"]}}));
+    let save = |fields: &Value, before, now_ms| {
+        archive(fields.clone()).succeeding(before, now_ms).unwrap()
+    };
+    let (on_bus, copies) = (save(&plain, None, 1), save(&paid, None, 1));
+    assert_eq!(save(&paid, Some(&on_bus), 2).storage(), Storage::Bus);
+    assert_eq!(save(&plain, Some(&copies), 2).copy_topic, copies.copy_topic);
+    assert_ne!(save(&paid, None, 2).copy_topic, copies.copy_topic);
+    assert_eq!(save(&json!({"retentionDays": 1, "copyTopic": "payroll"}), None, 1), on_bus);
+    let longest =
+        Archive { name: "x.".repeat(32), ..archive(paid) }.succeeding(None, i64::MAX).unwrap();
+    let checkpoints = copy::checkpoint_topic(&longest.copy_topic.unwrap());
+    assert!(protocol::name::check_topic(&checkpoints).is_ok());
+    assert!(copy::is_of_archives(&checkpoints) && !copy::has_copies(&checkpoints));
+}
+
+#[test]
+fn an_invalid_change_names_its_field() {
+    let before = archive(json!({"retentionDays": 7}));
+    for (fields, field) in [
+        (json!({"retentionDays": -1}), "retentionDays"),
+        (json!({"retentionDays": 36_501}), "retentionDays"),
+        (json!({}), "retentionDays"),
+        (json!({"retentionDays": 7, "bus": "other"}), "bus"),
+        (json!({"retentionDays": 7, "fromMs": 1}), "fromMs"),
+        (json!({"retentionDays": 7, "pattern": {"type": "paid"}}), "pattern"),
+        (json!({"retentionDays": 7, "description": "x".repeat(300_000)}), "pattern"),
+    ] {
+        assert_eq!(archive(fields).succeeding(Some(&before), 1).unwrap_err().field, field);
+    }
+}
+
+#[test]
+fn an_archive_leaves_out_old_and_replayed_events() {
+    let kept =
+        archive(json!({"retentionDays": 2, "fromMs": DAY_MS, "pattern": {"type": ["paid"]}}));
+    assert_eq!([0, 4 * DAY_MS].map(|now_ms| kept.oldest_ms(now_ms)), [DAY_MS, 2 * DAY_MS]);
+    let (compiled, mut event) =
+        (CompiledArchive::new(kept).unwrap(), Event::new("1", "/s", "paid"));
+    assert!(compiled.selects(&event) && !compiled.selects(&Event::new("1", "/s", "sent")));
+    event.set(REPLAY, "monday").unwrap();
+    assert!(!compiled.includes(|| Some(&event)) && !compiled.includes(|| None::<Event>));
+}
+
+#[test]
+fn a_copy_has_the_origin_of_its_message_and_is_not_delayed_again() {
+    let given = [("TAGS", "a"), ("DELAY", "3"), ("TRAN_MSG", "true"), ("EB_STORED_MS", "1")];
+    let given = [&properties::encode(given)[..], b"bytes\x01\xff\x02"].concat();
+    let original = record("orders", &given, 500, 7);
+    assert_eq!((copy::stored_ms(&original), copy::original_topic(&original)), (500, None));
+    let (topic, copied) = (copy::topic("audit", 1), copy::properties(&original));
+    let names: Vec<_> =
+        properties::pairs(&copied).map(|it| str::from_utf8(it.0).unwrap()).collect();
+    assert_eq!(names, ["TAGS", "UNIQ_KEY", "EB_STORED_MS", "EB_OFFSET", "EB_TOPIC"]);
+    let stored = record(&topic, &copied, 900, 0);
+    let origin = (copy::stored_ms(&stored), copy::offset(&stored), copy::original_topic(&stored));
+    assert_eq!(origin, (500, 7, Some("orders")));
+}
+
+#[test]
+fn a_search_agrees_with_a_scan_and_reads_few_messages() {
+    let mut random = seeded();
+    for _ in 0..2000 {
+        let mut times: Vec<i64> =
+            (0..random.random_range(0..500)).map(|_| random.random_range(0..300)).collect();
+        times.sort_unstable();
+        let (at_ms, expired) =
+            (random.random_range(-5..305), random.random_range(0..=times.len() / 4));
+        let (mut search, mut reads) = (Search::new(at_ms, 1000..1000 + times.len() as i64), 0);
+        while let Some(offset) = search.probe() {
+            let index = offset as usize - 1000;
+            search.observe((index >= expired).then_some(times[index]));
+            reads += 1;
+        }
+        let expected = times.partition_point(|ms| *ms < at_ms).max(expired);
+        assert_eq!(search.offset(), 1000 + expected as i64);
+        assert!(reads <= if expected == 0 { 1 } else { 13 }, "{reads} reads");
+    }
+}
+
+#[test]
+fn a_retention_beyond_the_log_files_needs_tiered_storage() {
+    let of = |settings: &str| BrokerRetention::of(&protocol::java_properties::read(settings));
+    assert_eq!(of("fileReservedTime=48").check("a", 48), Ok(()));
+    for settings in ["tieredStoreFilePath=", "objectStoreBucket=b\ntieredStorageLevel=DISABLE"] {
+        assert!(of(settings).check("a", 96).unwrap_err().contains("tieredStoreFilePath"));
+    }
+    assert_eq!(of("tieredStoreFilePath=/a").check("a", 9600), Ok(()));
+    let minus_one = [(retention::ATTRIBUTE.to_owned(), "-1".to_owned())].into();
+    assert_eq!(of("tieredStoreFilePath=/a").effective(retention::attribute(&minus_one)), 72);
+}
+
+#[test]
+fn changes_of_archives_never_shorten_what_another_archive_or_the_operator_keeps() {
+    let mut random = seeded();
+    for _ in 0..500 {
+        let broker = BrokerRetention { local: 0, tiered: Some(24 * random.random_range(1..6)) };
+        let chosen = random.random_bool(0.5).then(|| 24 * random.random_range(0..8));
+        let (mut attribute, mut recorded, mut archives) = (chosen, None, [None; 3]);
+        for step in (0..20).rev() {
+            let managed = archives.into_iter().max().flatten();
+            // The last steps delete all archives.
+            let is_kept = step >= 3 && random.random_bool(0.6);
+            archives[step % 3] = is_kept.then(|| 24 * random.random_range(1..10));
+            let wanted = archives.into_iter().max().flatten();
+            recorded = retention::own(attribute, managed, recorded);
+            attribute = broker.raised(recorded, wanted);
+            assert_eq!(
+                broker.effective(attribute),
+                broker.effective(chosen).max(wanted.unwrap_or(0))
+            );
+        }
+        assert_eq!(attribute, chosen);
+    }
+}

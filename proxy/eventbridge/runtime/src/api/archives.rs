@@ -1,0 +1,85 @@
+//! The routes for archives. An archive has the permissions of its bus, which the handlers check.
+
+use std::sync::Arc;
+
+use api::{Call, DELETE, Deleted, Json, Kind, LIST, Permission, READ, SUBSCRIBE, UPDATE};
+use archive::Archive;
+use remoting::http::Method;
+use schemars::JsonSchema;
+use serde::{Deserialize as _, Serialize};
+use serde_json::Value;
+
+use super::handler::{Answer, Named, Rows, is_dry_run, named};
+use crate::archives::changes::{self, Effect};
+use crate::archives::status::{self, ArchiveStatus};
+use crate::bridge::Bridge;
+use crate::problem::Problem;
+
+#[rustfmt::skip]
+pub(super) fn routes(rows: &mut Rows) {
+    let (one, checked) = ("/v1/archives/{archive}", |description| Permission::computed(description, |_| Some(Vec::new())));
+    rows.add_list("/v1/archives", "List all archives", Permission::all_or_visible(Kind::Bus), list).id("listArchives");
+    rows.add_with_caller(Method::GET, one, "Show an archive", checked("Sub or Get on the bus of the archive"), show).id("getArchive");
+    rows.add_with_caller(Method::GET, "/v1/archives/{archive}/status", "Count the events of an archive, and those that it has yet to copy", checked("Sub or Get on the bus of the archive"), show_status)
+        .id("getArchiveStatus");
+    rows.add_with_caller(Method::PUT, one, "Create or replace an archive; a dry run counts the events that a shorter retention drops", checked("Update and Sub on the bus of the archive"), save)
+        .id("putArchive").accepts::<Named<Archive>>().dry_run();
+    rows.add_with_caller(Method::DELETE, one, "Delete an archive with its events; a dry run counts them", checked("Delete on the bus of the archive"), delete).id("deleteArchive");
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ArchiveList {
+    archives: Vec<Archive>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SavedArchive {
+    #[serde(flatten)]
+    archive: Archive,
+    #[serde(flatten)]
+    effect: Effect,
+}
+
+fn list(bridge: &Bridge, call: &Call) -> Answer<ArchiveList> {
+    let mut archives = bridge.all_archives();
+    archives.retain(|archive| call.caller.may(Kind::Bus, &archive.bus, LIST));
+    Ok(Json(ArchiveList { archives }))
+}
+
+async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Archive> {
+    Ok(Json(bridge.permitted_archive(&call.caller, call.param("archive"), READ)?.archive.clone()))
+}
+
+async fn show_status(bridge: Arc<Bridge>, call: Call) -> Answer<ArchiveStatus> {
+    let compiled = bridge.permitted_archive(&call.caller, call.param("archive"), READ)?;
+    status::of(&bridge.buses, &compiled.archive).await.map(Json)
+}
+
+async fn save(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Answer<SavedArchive> {
+    let mut given: Value = named(&request, &[("name", request.param("archive"))])?;
+    // A program may send back the answer to its last change.
+    if let Some(fields) = given.as_object_mut() {
+        fields.retain(|field, _| !matches!(field.as_str(), "losses" | "warnings"));
+    }
+    let archive = Archive::deserialize(&given).map_err(|error| Problem::bad(error.to_string()))?;
+    // The bus of an existing archive cannot be changed, so these permissions also cover the stored archive.
+    for any in [UPDATE, SUBSCRIBE] {
+        caller.require(Kind::Bus, &archive.bus, any)?;
+    }
+    let (archive, effect) = if is_dry_run(&request) {
+        let (trial, effect) = changes::try_save(&bridge.buses, &archive, None).await?;
+        (trial.after, effect)
+    } else {
+        changes::save(&bridge.buses, &archive.name, &|_| Ok(archive.clone())).await?
+    };
+    Ok(Json(SavedArchive { archive, effect }))
+}
+
+async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Effect>, Problem> {
+    let archive = &bridge.permitted_archive(&call.caller, call.param("archive"), DELETE)?.archive;
+    if is_dry_run(&call.request) {
+        return changes::try_delete(&bridge.buses, archive).await.map(Deleted::DryRun);
+    }
+    let effect = changes::delete(&bridge.buses, &archive.name).await?;
+    Ok(if effect.warnings.is_empty() { Deleted::Done } else { Deleted::Partly(effect) })
+}

@@ -1,0 +1,63 @@
+//! Archives: their definitions, their topics on the brokers, and the tasks that copy events.
+
+mod brokers;
+pub(crate) mod changes;
+pub(crate) mod checkpoint;
+pub(crate) mod copier;
+pub(crate) mod status;
+
+use std::sync::Arc;
+
+use api::{Action, Caller, Kind, READ};
+use archive::{Archive, CompiledArchive};
+use remoting::clock;
+
+use crate::bridge::Bridge;
+use crate::problem::Problem;
+pub(crate) use brokers::queues;
+
+/// The events that an archive has at one time.
+#[derive(Debug, Clone)]
+pub struct ArchiveContents {
+    pub compiled: Arc<CompiledArchive>,
+    /// The topic that stores the events.
+    pub topic: String,
+    /// Events with an earlier original store time do not belong to the archive.
+    pub oldest_ms: i64,
+}
+
+impl Bridge {
+    pub fn all_archives(&self) -> Vec<Archive> {
+        self.configuration.plan().archives.values().map(|it| it.archive.clone()).collect()
+    }
+
+    /// Finds an archive that the caller may read.
+    pub fn open_archive(&self, caller: &Caller, name: &str) -> api::Result<ArchiveContents> {
+        let compiled = self.permitted_archive(caller, name, READ)?;
+        let bus = self.configuration.bus(&compiled.archive.bus)?;
+        let topic =
+            compiled.archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic()).to_owned();
+        Ok(ArchiveContents {
+            topic,
+            oldest_ms: compiled.archive.oldest_ms(clock::now_ms()),
+            compiled,
+        })
+    }
+
+    /// An archive has the permissions of its bus. A refusal reveals neither that the archive exists nor its bus, unless
+    /// the caller may act on buses in general.
+    pub(crate) fn permitted_archive(
+        &self,
+        caller: &Caller,
+        name: &str,
+        any: &[Action],
+    ) -> Result<Arc<CompiledArchive>, Problem> {
+        let found = self.configuration.archive(name);
+        if !found.as_ref().is_ok_and(|it| caller.may(Kind::Bus, &it.archive.bus, any)) {
+            caller.require(Kind::Bus, "", any)?;
+        }
+        let compiled = found?;
+        caller.require(Kind::Bus, &compiled.archive.bus, any)?;
+        Ok(compiled)
+    }
+}

@@ -1,0 +1,115 @@
+//! The topics of archives on each broker, and their retention.
+
+use archive::retention::{self, ATTRIBUTE, BrokerRetention};
+use archive::{Archive, copy};
+use backend::{Backend, Failed};
+use protocol::body::TopicConfig;
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::topic::{CreateTopic, GetTopicConfig};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use protocol::{java_properties, json};
+use worker::Queue;
+
+/// The configuration of a topic on one broker; `None` if the broker lacks the topic.
+pub(super) async fn config(
+    backend: &Backend,
+    broker: &str,
+    topic: &str,
+) -> Result<Option<TopicConfig>, Failed> {
+    match backend.ask(broker, &GetTopicConfig { topic: topic.to_owned() }, Vec::new()).await {
+        Ok((_, reply)) => {
+            json::read(&reply.body).map(Some).map_err(|it| Failed::Unreadable(it.to_string()))
+        }
+        Err(Failed::Refused { code, .. }) if code == ReplyCode::TopicNotExist.to_wire() => Ok(None),
+        Err(failed) => Err(failed),
+    }
+}
+
+/// The brokers that have a topic, with its configuration there. A cached route could still lack a broker.
+pub(super) async fn holders(
+    backend: &Backend,
+    topic: &str,
+) -> Result<Vec<(String, TopicConfig)>, Failed> {
+    let mut holders = Vec::new();
+    for broker in backend.brokers().await? {
+        holders.extend(config(backend, &broker, topic).await?.map(|config| (broker, config)));
+    }
+    Ok(holders)
+}
+
+/// The queues of a topic on all brokers that have a master.
+pub(crate) async fn queues(backend: &Backend, topic: &str) -> Result<Vec<Queue>, Failed> {
+    let mut queues = Vec::new();
+    for (broker, config) in holders(backend, topic).await? {
+        let queue = |id| Queue { topic: topic.to_owned(), broker: broker.clone(), id };
+        queues.extend((0..config.read_queue_nums).map(queue));
+    }
+    Ok(queues)
+}
+
+pub(super) async fn retention(backend: &Backend, broker: &str) -> Result<BrokerRetention, Failed> {
+    let request = Command::request(RequestCode::GetBrokerConfig.to_wire(), &Empty {});
+    let reply = backend.command(broker, request).await?;
+    Ok(BrokerRetention::of(&java_properties::read(&String::from_utf8_lossy(&reply.body))))
+}
+
+/// Sets or removes the attribute `reserve.time` of an existing topic, and keeps its other settings.
+pub(super) async fn set_attribute(
+    backend: &Backend,
+    broker: &str,
+    config: &TopicConfig,
+    hours: Option<i64>,
+) -> Result<(), Failed> {
+    if retention::attribute(&config.attributes) == hours {
+        return Ok(());
+    }
+    let change = hours.map_or_else(|| format!("-{ATTRIBUTE}"), |it| format!("+{ATTRIBUTE}={it}"));
+    let request = CreateTopic {
+        write_queue_nums: config.write_queue_nums,
+        perm: config.perm,
+        topic_filter_type: config.topic_filter_type.name().to_owned(),
+        topic_sys_flag: Some(config.topic_sys_flag),
+        order: config.order,
+        attributes: Some(change),
+        ..CreateTopic::plain(&config.topic_name, config.read_queue_nums)
+    };
+    backend.ask(broker, &request, Vec::new()).await.map(drop)
+}
+
+/// Makes a broker keep the events of an archive for its retention. `bus` is the topic of the bus on that broker.
+pub(super) async fn prepare(
+    backend: &Backend,
+    broker: &str,
+    archive: &Archive,
+    bus: &TopicConfig,
+) -> Result<(), Failed> {
+    let hours = archive.retention_hours();
+    let Some(topic) = &archive.copy_topic else {
+        let current = retention::attribute(&bus.attributes);
+        let raised = retention(backend, broker).await?.raised(current, Some(hours));
+        return set_attribute(backend, broker, bus, raised).await;
+    };
+    match config(backend, broker, topic).await? {
+        Some(copies) if copies.read_queue_nums >= bus.read_queue_nums => {
+            set_attribute(backend, broker, &copies, Some(hours)).await?;
+        }
+        _ => {
+            let attributes = Some(format!("+{ATTRIBUTE}={hours}"));
+            let request =
+                CreateTopic { attributes, ..CreateTopic::plain(topic, bus.read_queue_nums.max(1)) };
+            backend.ask(broker, &request, Vec::new()).await?;
+        }
+    }
+    let checkpoints = copy::checkpoint_topic(topic);
+    if config(backend, broker, &checkpoints).await?.is_none() {
+        let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
+        let request = CreateTopic { attributes, ..CreateTopic::plain(&checkpoints, 1) };
+        // A compacted topic cannot be created twice, and another task may have been faster.
+        if let Err(failed) = backend.ask(broker, &request, Vec::new()).await {
+            config(backend, broker, &checkpoints).await?.ok_or(failed)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,322 @@
+//! Saves and deletes archives, and finds the events that a change would drop.
+
+use archive::retention::{self, BrokerRetention};
+use archive::{Archive, HOUR_MS, Storage, copy};
+use backend::append::AppendError;
+use backend::{Backend, Failed};
+use eventbridge::rule::{Bus, Progress};
+use protocol::body::TopicConfig;
+use protocol::header::group::DeleteSubscriptionGroup;
+use remoting::clock;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use worker::topics;
+
+use super::{brokers, status};
+use crate::bus::Buses;
+use crate::control::trial::Trial;
+use crate::names::{CONFIG, QUEUES, Reader};
+use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
+use crate::plan::keys::{ARCHIVE, key};
+use crate::problem::Problem;
+
+/// The limit of archives with a retention. Each has a task for every queue of its bus.
+const RETAINING_MAX: usize = 1000;
+/// The key prefix of the records with the `reserve.time` that a topic had before archives raised it.
+const OWN_RETENTION: &str = "own-retention";
+
+/// The consequences of a change of an archive.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "ArchiveEffect")]
+pub(crate) struct Effect {
+    /// In a dry run, the events that the change would drop. The field is absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) losses: Vec<String>,
+    /// The field is absent if there are no warnings.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Computes the requested definition from the stored one. It is called again after a conflict.
+type Wanted<'a> = &'a (dyn Fn(Option<&Archive>) -> Result<Archive, Problem> + Sync);
+
+fn stored(buses: &Buses, name: &str) -> Result<(Option<Archive>, Option<i64>), Problem> {
+    let (record, revision) = buses.configuration.get::<Value>(&key(ARCHIVE, &[name]))?;
+    let malformed =
+        |error| Problem::conflict(format!("the stored archive `{name}` is malformed: {error}"));
+    Ok((record.map(Archive::from_record).transpose().map_err(malformed)?, revision))
+}
+
+/// Checks that an archive could be saved now. `new_bus` is its bus, if the same request saves that.
+pub(crate) async fn try_save(
+    buses: &Buses,
+    archive: &Archive,
+    new_bus: Option<&Bus>,
+) -> Result<(Trial<Archive>, Effect), Problem> {
+    let (before, now_ms) = (stored(buses, &archive.name)?.0, clock::now_ms());
+    let after = archive.clone().succeeding(before.as_ref(), now_ms)?;
+    let bus = new_bus.cloned().map_or_else(|| buses.configuration.bus(&after.bus), Ok)?;
+    check(buses, before.as_ref(), &after, &bus).await?;
+    let mut effect = Effect::default();
+    if let Some(before) = &before {
+        let (from_ms, until_ms) = (before.oldest_ms(now_ms), after.oldest_ms(now_ms));
+        let older = format!(" that are older than {} days", after.retention_days);
+        effect.losses.extend(loss(buses, before, &bus, (from_ms, until_ms), &older).await?);
+        effect.warnings.extend(pattern_warning(before, &after));
+    }
+    Ok((Trial { before, after }, effect))
+}
+
+/// Creates or changes an archive.
+pub(crate) async fn save(
+    buses: &Buses,
+    name: &str,
+    wanted: Wanted<'_>,
+) -> Result<(Archive, Effect), Problem> {
+    let Buses { backend, configuration, .. } = buses;
+    for _ in 0..WRITE_ATTEMPTS_MAX {
+        let (before, revision) = stored(buses, name)?;
+        let after = wanted(before.as_ref())?.succeeding(before.as_ref(), clock::now_ms())?;
+        let bus = configuration.bus(&after.bus)?;
+        check(buses, before.as_ref(), &after, &bus).await?;
+        let days_before = before.as_ref().map_or(0, |it| it.retention_days);
+        let (managed, others) = hours_on(buses, bus.topic(), name);
+        let needed = others.max(Some(after.retention_hours()));
+        if after.retention_days > days_before {
+            topics::ensure(backend, bus.topic(), QUEUES).await?;
+            // The tasks of a saved archive raise the attribute too, and its previous value would then be unknown.
+            if after.storage() == Storage::Bus {
+                set_bus_retention(buses, bus.topic(), managed, needed).await?;
+            }
+        }
+        if !configuration.replace(&key(ARCHIVE, &[name]), Some(&after), revision).await? {
+            continue;
+        }
+        let mut effect = Effect::default();
+        effect.warnings.extend(before.and_then(|before| pattern_warning(&before, &after)));
+        let adjusted = match after.storage() {
+            Storage::Bus if after.retention_days < days_before => {
+                set_bus_retention(buses, bus.topic(), managed, needed).await
+            }
+            Storage::Copies if after.retention_days != days_before => {
+                prepare_all(backend, &after, &bus).await
+            }
+            _ => Ok(()),
+        };
+        if let Err(Problem { message, .. }) = adjusted {
+            effect.warnings.push(format!(
+                "the archive is saved, but not every broker has its new retention: {message}"
+            ));
+        }
+        return Ok((after, effect));
+    }
+    Err(contended())
+}
+
+async fn prepare_all(backend: &Backend, archive: &Archive, bus: &Bus) -> Result<(), Problem> {
+    for (broker, config) in brokers::holders(backend, bus.topic()).await? {
+        brokers::prepare(backend, &broker, archive, &config).await?;
+    }
+    Ok(())
+}
+
+/// Refuses a longer retention that the brokers of the bus cannot give.
+async fn check(
+    buses: &Buses,
+    before: Option<&Archive>,
+    after: &Archive,
+    bus: &Bus,
+) -> Result<(), Problem> {
+    let (backend, days_before) = (&buses.backend, before.map_or(0, |it| it.retention_days));
+    if after.retention_days <= days_before {
+        return Ok(());
+    }
+    if days_before == 0 && buses.configuration.plan().retaining_archives().count() >= RETAINING_MAX
+    {
+        let message = format!(
+            "the cluster has the limit of {RETAINING_MAX} archives with a retention; delete one"
+        );
+        return Err(Problem::bad(message));
+    }
+    if backend.route(bus.topic()).await?.is_some_and(|route| route.is_static) {
+        return Err(Problem::bad(
+            "bus: a bus on a static topic cannot have an archive with a retention",
+        ));
+    }
+    let holders = brokers::holders(backend, bus.topic()).await?;
+    let names = if holders.is_empty() {
+        backend.brokers().await?
+    } else {
+        holders.into_iter().map(|it| it.0).collect()
+    };
+    for broker in &names {
+        let refusal =
+            brokers::retention(backend, broker).await?.check(broker, after.retention_hours());
+        refusal.map_err(|reason| Problem::bad(format!("retentionDays: {reason}")))?;
+        // Any request for a key shows whether the broker has conditional appends.
+        if after.copy_topic.is_some()
+            && backend.read_key(broker, CONFIG.topic, ARCHIVE).await
+                == Err(AppendError::Unsupported)
+        {
+            return Err(Problem::bad(format!(
+                "the broker `{broker}` cannot store the copies of an archive, which need a current FerroMQ broker; \
+                 upgrade it, or leave out the pattern"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn pattern_warning(before: &Archive, after: &Archive) -> Option<String> {
+    let is_same = before.pattern == after.pattern
+        && (before.dialect == after.dialect || after.pattern.is_none());
+    let effect = match before.storage() {
+        _ if is_same => return None,
+        Storage::None => return None,
+        Storage::Bus => "also applies to earlier events, and hides those that it does not match",
+        Storage::Copies => "applies only to events that have not been examined yet",
+    };
+    Some(format!("the new pattern of the archive `{}` {effect}", after.name))
+}
+
+/// Describes the events of an archive between two original store times, unless there are none.
+async fn loss(
+    buses: &Buses,
+    archive: &Archive,
+    bus: &Bus,
+    (from_ms, until_ms): (i64, i64),
+    which: &str,
+) -> Result<Option<String>, Failed> {
+    if from_ms >= until_ms {
+        return Ok(None);
+    }
+    let topic = archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic());
+    let count = status::count(&buses.backend, topic, from_ms, until_ms).await?;
+    let bound = if status::is_exact(archive) { "" } else { "up to " };
+    let noun = if count == 1 { "event" } else { "events" };
+    Ok((count > 0)
+        .then(|| format!("{bound}{count} {noun} of the archive `{}`{which}", archive.name)))
+}
+
+/// The hours for which archives keep the topic of a bus: all of them, and all except the one with this name.
+fn hours_on(buses: &Buses, topic: &str, name: &str) -> (Option<i64>, Option<i64>) {
+    let plan = buses.configuration.plan();
+    let is_on_topic = |it: &&Archive| plan.archive_topic(it).is_some_and(|it| it == topic);
+    let all: Vec<&Archive> = plan.retaining_archives().filter(is_on_topic).collect();
+    let others = all.iter().filter(|it| it.name != name);
+    (all.iter().map(|it| it.retention_hours()).max(), others.map(|it| it.retention_hours()).max())
+}
+
+/// The topic of a bus on one broker.
+struct Holder {
+    broker: String,
+    config: TopicConfig,
+    retention: BrokerRetention,
+    /// The attribute `reserve.time` that the topic would have without archives.
+    own: Option<i64>,
+}
+
+async fn bus_holders(
+    buses: &Buses,
+    topic: &str,
+    managed: Option<i64>,
+) -> Result<Vec<Holder>, Problem> {
+    let recorded = buses.configuration.get(&key(OWN_RETENTION, &[topic]))?.0;
+    let mut holders = Vec::new();
+    for (broker, config) in brokers::holders(&buses.backend, topic).await? {
+        let own = retention::own(retention::attribute(&config.attributes), managed, recorded);
+        let retention = brokers::retention(&buses.backend, &broker).await?;
+        holders.push(Holder { broker, config, retention, own });
+    }
+    Ok(holders)
+}
+
+/// Changes the retention of a bus's topic, for which archives needed `managed` hours and now need `needed`.
+async fn set_bus_retention(
+    buses: &Buses,
+    topic: &str,
+    managed: Option<i64>,
+    needed: Option<i64>,
+) -> Result<(), Problem> {
+    let holders = bus_holders(buses, topic, managed).await?;
+    let own = holders.iter().map(|it| it.own).max().flatten().filter(|_| needed.is_some());
+    buses.configuration.update(&key(OWN_RETENTION, &[topic]), |_| Ok(own)).await?;
+    for Holder { broker, config, retention, own } in holders {
+        brokers::set_attribute(&buses.backend, &broker, &config, retention.raised(own, needed))
+            .await?;
+    }
+    Ok(())
+}
+
+/// The effect of deleting an archive now.
+pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effect, Problem> {
+    let (mut effect, now_ms) = (Effect::default(), clock::now_ms());
+    let cancelled = |replay| format!("the running replay `{replay}` will be cancelled");
+    effect.warnings.extend(running_replays(buses, archive).into_iter().map(cancelled));
+    if archive.storage() == Storage::None {
+        return Ok(effect);
+    }
+    let (bus, mut until_ms, mut which) =
+        (buses.configuration.bus(&archive.bus)?, i64::MAX, String::new());
+    if archive.storage() == Storage::Bus {
+        let (managed, others) = hours_on(buses, bus.topic(), &archive.name);
+        let holders = bus_holders(buses, bus.topic(), managed).await?;
+        let kept = |it: &Holder| it.retention.effective(it.retention.raised(it.own, others));
+        let hours = holders.iter().map(kept).min().unwrap_or(0);
+        until_ms = now_ms.saturating_sub(hours.saturating_mul(HOUR_MS));
+        which = format!(
+            " that are older than the {hours} hours for which the bus `{}` then keeps events",
+            bus.name
+        );
+    }
+    effect
+        .losses
+        .extend(loss(buses, archive, &bus, (archive.oldest_ms(now_ms), until_ms), &which).await?);
+    Ok(effect)
+}
+
+fn running_replays(buses: &Buses, archive: &Archive) -> Vec<String> {
+    let replays = buses.configuration.plan().replays(&archive.bus).into_iter();
+    replays
+        .filter(|it| !it.ended() && it.archive.as_ref() == Some(&archive.name))
+        .map(|it| it.name)
+        .collect()
+}
+
+/// Deletes an archive with its copies. The warnings name what remains on the brokers.
+pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect, Problem> {
+    let Buses { backend, configuration, .. } = buses;
+    let archive = &configuration.archive(name)?.archive;
+    for replay in running_replays(buses, archive) {
+        configuration.end_replay(&archive.bus, &replay, Progress::Cancelled).await?;
+    }
+    let topic = configuration.plan().archive_topic(archive).unwrap_or_default();
+    let (managed, others) = hours_on(buses, &topic, name);
+    configuration.delete(&key(ARCHIVE, &[name])).await?;
+    let cleaned = match archive.storage() {
+        Storage::None => Ok(()),
+        Storage::Bus => set_bus_retention(buses, &topic, managed, others).await,
+        Storage::Copies => delete_copies(backend, name, &topic).await,
+    };
+    let warning = |Problem { message, .. }| {
+        format!(
+            "the archive is deleted, but a broker keeps its events in the topic `{topic}` until they expire: {message}"
+        )
+    };
+    Ok(Effect { losses: Vec::new(), warnings: Vec::from_iter(cleaned.err().map(warning)) })
+}
+
+async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<(), Problem> {
+    let group_name = Reader::Archive { archive: name.to_owned(), copy_topic: None }.group();
+    let group = DeleteSubscriptionGroup { group_name, clean_offset: true };
+    let brokers = backend.brokers().await?;
+    // Without the checkpoints, a task that is still running can store nothing more.
+    for topic in [&copy::checkpoint_topic(topic), topic] {
+        topics::delete(backend, &brokers, topic).await?;
+    }
+    for broker in &brokers {
+        backend.ask(broker, &group, Vec::new()).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! The record of how far one queue of a bus has been copied. It is stored atomically with the copies.
+
+use archive::copy;
+use backend::append::AppendError;
+use backend::{Backend, Failed};
+use http::StatusCode;
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use serde::{Deserialize, Serialize};
+use worker::{Queue, offsets};
+
+use crate::problem::Problem;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Checkpoint {
+    /// The offset of the next message to examine.
+    pub(super) next: i64,
+    /// The latest store time of the earlier messages. A later time at their offsets shows that they were replaced.
+    pub(super) newest_ms: i64,
+    /// The number of messages that the bus deleted before they were examined.
+    pub(super) missed: i64,
+}
+
+impl From<AppendError> for Problem {
+    fn from(error: AppendError) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+    }
+}
+
+/// The checkpoint of a queue of the bus, with its offset in the checkpoint topic. `topic` holds the copies.
+pub(super) async fn read(
+    backend: &Backend,
+    topic: &str,
+    queue: &Queue,
+) -> Result<Option<(Checkpoint, i64)>, AppendError> {
+    let (topic, key) = (copy::checkpoint_topic(topic), queue.id.to_string());
+    let value = match backend.read_key(&queue.broker, &topic, &key).await {
+        Err(AppendError::Failed(Failed::Refused { code, .. }))
+            if code == ReplyCode::TopicNotExist.to_wire() =>
+        {
+            None
+        }
+        value => value?,
+    };
+    let Some(value) = value else { return Ok(None) };
+    let checkpoint = serde_json::from_slice(&value.body);
+    Ok(Some((checkpoint.map_err(|error| Failed::Unreadable(error.to_string()))?, value.offset)))
+}
+
+/// Whether `topic` has the copies of all events that a queue of the bus stored before `until_ms`.
+pub(crate) async fn has_passed(
+    backend: &Backend,
+    topic: &str,
+    queue: &Queue,
+    until_ms: i64,
+) -> Result<bool, Problem> {
+    if until_ms > clock::now_ms() {
+        return Ok(false);
+    }
+    let end = offsets::at_time(backend, queue, until_ms).await?;
+    Ok(read(backend, topic, queue).await?.is_some_and(|(checkpoint, _)| checkpoint.next >= end))
+}

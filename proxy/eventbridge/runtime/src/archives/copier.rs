@@ -1,0 +1,292 @@
+//! The task of an archive for one queue of its bus. It copies matching events to the same queue of the archive's topic.
+//!
+//! The copies and the new checkpoint are one group append, under the condition that the old checkpoint is unchanged. So
+//! neither a repeated request nor a second proxy can store an event twice.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use archive::{CompiledArchive, copy};
+use backend::append::{AppendError, Condition, GroupEntry};
+use backend::{Failed, PullResult};
+use bytes::Bytes;
+use eventbridge::event::Event;
+use protocol::header::pull::PullMessage;
+use protocol::properties::{self, name};
+use protocol::record::{PROPERTIES_BYTES_MAX, Record, sys_flag};
+use protocol::reply::ReplyCode;
+use remoting::clock;
+use remoting::process::Shutdown;
+use tracing::{debug, warn};
+use worker::{Queue, first_replaced, offsets, topics, unpack};
+
+use super::brokers;
+use super::checkpoint::{self, Checkpoint};
+use crate::bus::Buses;
+use crate::bus::stored::{pack, read_event};
+use crate::names::{GROUP, Reader};
+use crate::problem::Problem;
+
+/// How often a task checks the topics and their retention.
+const UPKEEP_PERIOD: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// A task logs a warning after this many failures in a row.
+const QUIET_FAILURES: u32 = 20;
+const PULL_MESSAGES: i32 = 1024;
+/// How long a pull waits for new messages.
+const POLLING: Duration = Duration::from_secs(15);
+/// How often the checkpoint is stored while it advances without copies.
+const COMMIT_PERIOD: Duration = Duration::from_secs(1);
+/// The limits of one append, which a single copy may exceed.
+const APPEND_BYTES_MAX: usize = 2 << 20;
+const APPEND_MESSAGES_MAX: usize = 8192;
+/// The broker needs room for the properties that it adds.
+const COPY_PROPERTIES_BYTES_MAX: usize = PROPERTIES_BYTES_MAX - 256;
+/// A packed copy keeps its tag, its keys and its id as properties if each is at most this long.
+const PACKED_PROPERTY_BYTES_MAX: usize = 8192;
+
+/// Runs until `stop` is cancelled. After any failure, the task starts again from the stored checkpoint.
+pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Shutdown) {
+    let (mut failures, mut bytes_max) = (0, APPEND_BYTES_MAX);
+    while let Some(outcome) =
+        stop.run_until_cancelled(Box::pin(work(buses, reader, queue, &mut bytes_max))).await
+    {
+        let Err(Problem { message, .. }) = outcome else {
+            failures = 0;
+            continue;
+        };
+        let (group, queue) = (reader.group(), queue.text());
+        failures += 1;
+        if failures == QUIET_FAILURES {
+            warn!(group, queue, message, "cannot archive the events of a queue; retrying");
+        } else {
+            debug!(group, queue, message, "cannot archive the events of a queue");
+        }
+        stop.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await;
+    }
+}
+
+/// The current definition. An event must be matched against every change that was saved before it was published.
+async fn definition(buses: &Buses, reader: &Reader) -> Result<Arc<CompiledArchive>, Problem> {
+    buses.configuration.catch_up().await;
+    match reader {
+        Reader::Archive { archive, .. } if buses.configuration.plan().is_wanted(reader) => {
+            buses.configuration.archive(archive)
+        }
+        _ => Err(Problem::missing("the archive has been deleted")),
+    }
+}
+
+/// Prepares the broker, and copies events for one [`UPKEEP_PERIOD`].
+async fn work(
+    buses: &Buses,
+    reader: &Reader,
+    queue: &Queue,
+    bytes_max: &mut usize,
+) -> Result<(), Problem> {
+    let (backend, started) = (&buses.backend, clock::instant());
+    let archive = &definition(buses, reader).await?.archive;
+    if queue.id == 0 || archive.copy_topic.is_some() {
+        let bus = brokers::config(backend, &queue.broker, &queue.topic).await?;
+        brokers::prepare(backend, &queue.broker, archive, &bus.ok_or_else(topics::no_broker)?)
+            .await?;
+    }
+    let Some(topic) = &archive.copy_topic else {
+        tokio::time::sleep(UPKEEP_PERIOD).await;
+        return Ok(());
+    };
+    let stored = checkpoint::read(backend, topic, queue).await?;
+    let position = match stored {
+        Some((checkpoint, _)) => checkpoint,
+        None => {
+            let oldest_ms = archive.oldest_ms(clock::now_ms());
+            let next = offsets::at_time(backend, queue, oldest_ms).await?;
+            Checkpoint { next, newest_ms: oldest_ms - 1, missed: 0 }
+        }
+    };
+    let mut copier =
+        Copier { buses, reader, queue, topic, position, stored, committed: started, bytes_max };
+    copier.rewind_if_replaced().await?;
+    copier.commit(&[]).await?;
+    if offsets::committed(backend, &reader.group(), queue).await? != Some(copier.position.next) {
+        copier.commit_offset().await?;
+    }
+    while started.elapsed() < UPKEEP_PERIOD {
+        copier.step().await?;
+    }
+    copier.commit(&[]).await
+}
+
+struct Copier<'a> {
+    buses: &'a Buses,
+    reader: &'a Reader,
+    /// The queue of the bus.
+    queue: &'a Queue,
+    /// The topic of the copies.
+    topic: &'a str,
+    position: Checkpoint,
+    /// The last checkpoint in the broker, with its offset.
+    stored: Option<(Checkpoint, i64)>,
+    committed: Instant,
+    /// The size limit of an append. It shrinks if appends do not fit into the log files of the broker.
+    bytes_max: &'a mut usize,
+}
+
+/// The message that is stored for one event.
+struct Copy {
+    flag: i32,
+    sys_flag: i32,
+    body: Bytes,
+    properties: Vec<u8>,
+}
+
+impl Copier<'_> {
+    fn is_committed(&self) -> bool {
+        self.stored.is_some_and(|(checkpoint, _)| checkpoint == self.position)
+    }
+
+    async fn step(&mut self) -> Result<(), Problem> {
+        let (Queue { topic, broker, id }, next) = (self.queue, self.position.next);
+        let request =
+            PullMessage::everything(&self.reader.group(), topic, *id, next, PULL_MESSAGES);
+        let polling = if self.is_committed() { POLLING } else { COMMIT_PERIOD };
+        let pulled = topics::pull(&self.buses.backend, broker, request, polling).await?;
+        let (answered, mut copies) = (clock::instant(), Vec::new());
+        match pulled {
+            PullResult::Found { records, next_offset } => {
+                let records = unpack(records, next).map_err(Failed::Unreadable)?;
+                copies = self.select(
+                    &*definition(self.buses, self.reader).await?,
+                    &records,
+                    next_offset,
+                );
+            }
+            PullResult::Nothing { next_offset } => self.position.next = next.max(next_offset),
+            PullResult::Moved { next_offset } if next_offset > next => {
+                let (group, queue, skipped) =
+                    (self.reader.group(), self.queue.text(), next_offset - next);
+                warn!(group, queue, skipped, "messages were deleted before they were archived");
+                (self.position.next, self.position.missed) =
+                    (next_offset, self.position.missed + skipped);
+            }
+            // A new master may not show its whole queue yet. Going back without proof would copy events again.
+            PullResult::Moved { .. } => {
+                tokio::time::sleep(RETRY_DELAY).await;
+                self.rewind_if_replaced().await?;
+            }
+        }
+        if !copies.is_empty() || self.committed.elapsed() >= COMMIT_PERIOD {
+            self.commit(&copies).await?;
+        }
+        // The append may have reached a new master, which lacks the messages that were pulled.
+        if answered.elapsed() >= COMMIT_PERIOD {
+            self.rewind_if_replaced().await?;
+        }
+        Ok(())
+    }
+
+    /// Goes back if the queue was truncated or created again, and has new messages at offsets that were examined.
+    async fn rewind_if_replaced(&mut self) -> Result<(), Failed> {
+        let Checkpoint { next, newest_ms, .. } = self.position;
+        let replaced =
+            first_replaced(&self.buses.backend, GROUP, self.queue, next, newest_ms).await?;
+        self.position.next = replaced.unwrap_or(next);
+        Ok(())
+    }
+
+    /// Returns the copies for one append, and moves the position past the records that they cover.
+    fn select(
+        &mut self,
+        compiled: &CompiledArchive,
+        records: &Bytes,
+        next_offset: i64,
+    ) -> Vec<Copy> {
+        let (mut copies, mut bytes) = (Vec::new(), 0);
+        let oldest_ms = compiled.archive.oldest_ms(clock::now_ms());
+        self.position.next = next_offset;
+        for record in topics::decode(records) {
+            let event = read_event(&self.queue.topic, &record, records).ok();
+            if let Some(event) =
+                event.filter(|it| record.store_timestamp >= oldest_ms && compiled.selects(it))
+            {
+                let copy = Copy::of(&record, records, &event);
+                bytes += copy.body.len() + copy.properties.len();
+                if bytes > *self.bytes_max && !copies.is_empty()
+                    || copies.len() == APPEND_MESSAGES_MAX
+                {
+                    self.position.next = record.queue_offset;
+                    break;
+                }
+                copies.push(copy);
+            }
+            self.position.newest_ms = self.position.newest_ms.max(record.store_timestamp);
+        }
+        copies
+    }
+
+    /// Stores the copies together with the position.
+    async fn commit(&mut self, copies: &[Copy]) -> Result<(), Problem> {
+        if copies.is_empty() && self.is_committed() {
+            return Ok(());
+        }
+        let (backend, queue) = (&self.buses.backend, self.queue);
+        let (checkpoints, key) = (copy::checkpoint_topic(self.topic), queue.id.to_string());
+        let value = serde_json::json!(self.position).to_string();
+        let keys = properties::encode([(name::KEYS, key.as_str())]);
+        let mut group = Vec::with_capacity(copies.len() + 1);
+        for Copy { flag, sys_flag, body, properties } in copies {
+            let plain = GroupEntry::plain(self.topic, queue.id, body, properties);
+            group.push(GroupEntry { flag: *flag, sys_flag: *sys_flag, ..plain });
+        }
+        group.push(GroupEntry::plain(&checkpoints, 0, value.as_bytes(), &keys));
+        let expected = self.stored.map(|(_, offset)| offset);
+        let condition = Condition { topic: &checkpoints, key: &key, expected };
+        let appended = backend.append_group(&queue.broker, Some(condition), &group).await;
+        if let Err(AppendError::Failed(Failed::Refused { code, .. })) = &appended
+            && *code == ReplyCode::MessageIllegal.to_wire()
+        {
+            *self.bytes_max = group.iter().map(GroupEntry::encoded_bytes).sum::<usize>() / 2;
+        }
+        let appended = appended?;
+        let Some(offset) = appended.key_offset.filter(|_| appended.code == 0) else {
+            let remark = "the flush or the replication of the copies was not confirmed".to_owned();
+            return Err(
+                AppendError::Unknown(Failed::Refused { code: appended.code, remark }).into()
+            );
+        };
+        (self.stored, self.committed) = (Some((self.position, offset)), clock::instant());
+        Ok(self.commit_offset().await?)
+    }
+
+    /// No task resumes from this offset. It shows the backlog as the lag of a group, and delays a retirement.
+    async fn commit_offset(&self) -> Result<(), Failed> {
+        offsets::commit(&self.buses.backend, &self.reader.group(), self.queue, self.position.next)
+            .await
+    }
+}
+
+impl Copy {
+    /// `record` must borrow from `records`, and carry `event`.
+    fn of(record: &Record<'_>, records: &Bytes, event: &Event) -> Self {
+        let (flag, copied) = (record.flag, copy::properties(record));
+        if copied.len() <= COPY_PROPERTIES_BYTES_MAX && !record.body.is_empty() {
+            let sys_flag = record.sys_flag & (sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK);
+            return Self {
+                flag,
+                sys_flag,
+                body: records.slice_ref(record.body),
+                properties: copied,
+            };
+        }
+        // A broker would refuse this message, and the archive could never continue.
+        let (stored, body) = event.to_message();
+        let (mut packed, body) = pack(&stored, &body);
+        for name in [name::TAGS, name::KEYS, name::UNIQ_KEY] {
+            let value =
+                properties::get(&copied, name).filter(|it| it.len() <= PACKED_PROPERTY_BYTES_MAX);
+            value.into_iter().for_each(|value| properties::append(&mut packed, name, value));
+        }
+        copy::mark(&mut packed, record);
+        Self { flag, sys_flag: 0, body, properties: packed }
+    }
+}

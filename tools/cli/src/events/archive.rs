@@ -1,0 +1,199 @@
+//! The commands for archives, which keep events of a bus for their own retention time.
+
+mod export;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::change::{self, Resource};
+use super::flags::{Since, with_pattern};
+use super::print::{list, say, text, time};
+use super::server::{JSON, Server, encoded};
+use crate::failure::Failure;
+
+#[derive(Debug, Clone, Args)]
+pub struct ArchiveArgs {
+    #[command(flatten)]
+    pub(super) server: Server,
+    #[command(subcommand)]
+    command: ArchiveCommand,
+}
+
+#[derive(Debug, Clone, Args)]
+struct Settings {
+    /// The name of the archive, which is unique among all buses.
+    name: String,
+    /// The number of days for which events are kept.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    days: Option<u32>,
+    /// Archive only the events that match this pattern.
+    #[arg(short, long)]
+    pattern: Option<String>,
+    /// A description of the archive.
+    #[arg(long)]
+    description: Option<String>,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum ArchiveCommand {
+    /// List the archives.
+    #[command(visible_alias = "ls")]
+    List,
+    /// Show the settings of an archive, its size, and the events that it has yet to copy.
+    Show {
+        /// The name of the archive.
+        name: String,
+    },
+    /// Create an archive. Without --since, it includes the events that the bus still has.
+    Create {
+        #[command(flatten)]
+        settings: Settings,
+        /// The event bus [default: default]
+        #[arg(short, long)]
+        bus: Option<String>,
+        #[command(flatten)]
+        since: Since,
+    },
+    /// Change the retention, the pattern or the description of an archive.
+    Update(Settings),
+    /// Delete an archive with its events.
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// The name of the archive.
+        name: String,
+    },
+    /// Write the events to Parquet files in one folder for each day. A repeated export adds only the missing events.
+    Export {
+        /// The name of the archive.
+        name: String,
+        /// The folder, which is created if necessary.
+        dir: PathBuf,
+    },
+}
+
+pub(crate) fn path(name: &str) -> String {
+    format!("/v1/archives/{}", encoded(name))
+}
+
+pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
+    match command {
+        ArchiveCommand::List => {
+            let row = |it: &Value| {
+                let days = it["retentionDays"].as_u64().filter(|days| *days > 0);
+                let days = days.map_or_else(|| "-".to_owned(), |days| days.to_string());
+                [
+                    text(&it["name"]),
+                    text(&it["bus"]),
+                    days,
+                    text(&it["pattern"]),
+                    text(&it["description"]),
+                ]
+            };
+            let head = ["ARCHIVE", "BUS", "DAYS", "PATTERN", "DESCRIPTION"];
+            server.out.table(head, &server.get("/v1/archives")?["archives"], row)
+        }
+        ArchiveCommand::Show { name } => show(server, name),
+        ArchiveCommand::Create { settings, bus, since } => {
+            // Only a user with permissions for all buses learns that an archive does not exist.
+            let listed = server.get("/v1/archives?visible=true")?;
+            let before = list(&listed["archives"]).find(|it| it["name"] == *settings.name);
+            if before.is_none() && settings.days.is_none() {
+                return Err(Failure::Wrong(
+                    "a new archive needs a retention; add --days".to_owned(),
+                )
+                .into());
+            }
+            let mut archive = before.cloned().unwrap_or_else(|| json!({}));
+            bus.iter().for_each(|bus| archive["bus"] = json!(bus));
+            since.given().into_iter().for_each(|from_ms| archive["fromMs"] = from_ms.into());
+            save(server, settings, before, archive)
+        }
+        ArchiveCommand::Update(settings) => {
+            let before = server.get(&path(&settings.name))?;
+            save(server, settings, Some(&before), before.clone())
+        }
+        ArchiveCommand::Delete { name } => {
+            let planned = server.validate("DELETE", &path(name), JSON, "")?.unwrap_or_default();
+            if !server.is_dry_run() {
+                change::warn(&planned);
+            }
+            confirm(server, &planned)?;
+            let action = format!("delete the archive {name}");
+            change::warn(&change::send(server, "DELETE", &path(name), "", &action)?);
+            server.out.deleted(&format!("deleted the archive {name}"))
+        }
+        ArchiveCommand::Export { name, dir } => export::run(server, name, dir),
+    }
+}
+
+/// The events that a validated change would drop.
+pub(crate) fn losses(planned: &Value) -> Vec<String> {
+    list(&planned["losses"]).map(text).collect()
+}
+
+/// The events that the replacement of an archive would drop, or its deletion if there is no `body`.
+pub(crate) fn losses_of(server: &Server, name: &str, body: Option<&str>) -> Result<Vec<String>> {
+    let method = if body.is_some() { "PUT" } else { "DELETE" };
+    let planned = server.validate(method, &path(name), JSON, body.unwrap_or_default())?;
+    Ok(losses(&planned.unwrap_or_default()))
+}
+
+fn confirm(server: &Server, planned: &Value) -> Result<()> {
+    let losses = losses(planned);
+    if losses.is_empty() { Ok(()) } else { server.confirm(&format!("drop {}", losses.join(", "))) }
+}
+
+fn save(
+    server: &Server,
+    settings: &Settings,
+    before: Option<&Value>,
+    mut archive: Value,
+) -> Result<()> {
+    let Settings { name, days, pattern, description } = settings;
+    days.iter().for_each(|days| archive["retentionDays"] = json!(days));
+    description.iter().for_each(|description| archive["description"] = json!(description));
+    if let Some(fields) = archive.as_object_mut().filter(|_| pattern.is_some()) {
+        fields.remove("pattern");
+    }
+    let body = with_pattern(&archive, pattern.as_deref())?;
+    if before.is_some() {
+        confirm(server, &server.validate("PUT", &path(name), JSON, &body)?.unwrap_or_default())?;
+    }
+    Resource::new(server, path(name), "archive", name).save(before, &body).map(drop)
+}
+
+fn show(server: &Server, name: &str) -> Result<()> {
+    let mut archive = server.get(&path(name))?;
+    archive["status"] = server.get(&format!("{}/status", path(name)))?;
+    let status = &archive["status"];
+    change::warn(status);
+    let (days, topic) = (&archive["retentionDays"], text(&status["topic"]));
+    let storage = match status["storage"].as_str() {
+        Some("copies") => format!("{days} days, as copies in the topic {topic}"),
+        Some("bus") => format!("{days} days, in the bus's topic {topic}"),
+        _ => "that of the bus".to_owned(),
+    };
+    let bound = if status["isExact"] == true { "" } else { "at most " };
+    let mebibytes = status["bytes"].as_f64().unwrap_or(0.0) / 1_048_576.0;
+    let nonzero =
+        |field: &str| if status[field] == 0 { String::new() } else { text(&status[field]) };
+    let facts = [
+        ("archive", name.to_owned()),
+        ("description", text(&archive["description"])),
+        ("bus", text(&archive["bus"])),
+        ("pattern", text(&archive["pattern"])),
+        ("since", time(&archive["fromMs"])),
+        ("retention", storage),
+        ("events", format!("{bound}{} ({mebibytes:.1} MiB)", status["events"])),
+        ("waiting", nonzero("waiting")),
+        ("missed", nonzero("missed")),
+        ("created", time(&archive["createdMs"])),
+    ];
+    let mut given = facts.iter().filter(|(_, value)| !value.is_empty());
+    server
+        .out
+        .tell(&archive, || given.try_for_each(|(label, value)| say(&format!("{label:13}{value}"))))
+}

@@ -1,0 +1,179 @@
+//! `ferromq archive export`: writes an archive as `day=DATE/BROKER-QUEUE-FIRST-LAST.parquet`.
+//!
+//! A file appears only when it is complete, and its name has its offsets. The names are therefore the whole progress, and
+//! an export continues exactly, whatever the clocks of the brokers say and however far the copying lags.
+
+use std::collections::HashMap;
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use remoting::clock;
+use serde_json::{Value, json};
+
+use crate::events::change::warn;
+use crate::events::print::{counted, list, say, text};
+use crate::events::server::{DryRun, Server, encoded};
+use crate::events::sql::{first_row, write_parquet};
+use crate::terminal::notice;
+
+const DAY_MS: i64 = 86_400_000;
+/// Identifies the exported archive. Spark and Hive skip files whose names begin with an underscore.
+const MARKER: &str = "_archive.json";
+/// The approximate stored size that one query reads, which is well below the limit of a query.
+const QUERY_BYTES: i64 = 1 << 30;
+const QUERY_OFFSETS_MAX: i64 = 1_000_000;
+
+struct Export<'a> {
+    server: &'a Server,
+    dir: &'a Path,
+    /// The table in a query.
+    table: String,
+    /// The most offsets that one query covers.
+    span: i64,
+    events: u64,
+    files: u64,
+}
+
+pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
+    let archive = server.get(&super::path(name))?;
+    let status = server.get(&format!("{}/status", super::path(name)))?;
+    if server.is_dry_run() {
+        let action =
+            format!("export the events of the archive {name} that {} lacks", dir.display());
+        return Err(DryRun::new(action).into());
+    }
+    let table = format!("archive({})", literal(name));
+    // The status omits a broker that is down, but a query fails without it.
+    first_row(server, &format!("SELECT offset FROM {table} WHERE offset < 0"))?;
+    let identity =
+        json!({"archive": name, "topic": status["topic"], "createdMs": archive["createdMs"]});
+    let unusable = || format!("cannot export to {}", dir.display());
+    let _lock = claim(dir, &identity).with_context(unusable)?;
+    let exported = exported(dir).with_context(unusable)?;
+    let number = |value: &Value| value.as_i64().unwrap_or(0);
+    let event_bytes = (number(&status["bytes"]) / number(&status["events"]).max(1)).max(1);
+    let span = (QUERY_BYTES / event_bytes).clamp(1, QUERY_OFFSETS_MAX);
+    let mut export = Export { server, dir, table, span, events: 0, files: 0 };
+    for queue in list(&status["queues"]) {
+        let (broker, id) = (text(&queue["broker"]), number(&queue["queue"]));
+        let done = exported.get(&stem(&broker, id)).copied().unwrap_or(0);
+        let (start, end) = (number(&queue["start"]), number(&queue["end"]));
+        ensure!(
+            done <= end,
+            "queue {id} of the broker `{broker}` is shorter than its exported part; export to a new folder"
+        );
+        export.queue(&broker, id, start.max(done)..end)?;
+    }
+    warn(&status);
+    if number(&status["waiting"]) > 0 {
+        let waiting = counted(&status["waiting"], "event");
+        notice(&format!(
+            "warning: the archive had yet to examine {waiting} of its bus; export again later"
+        ));
+    }
+    let result = json!({"events": export.events, "files": export.files});
+    let (events, files) =
+        (counted(&result["events"], "event"), counted(&result["files"], "new file"));
+    server.out.tell(&result, || say(&format!("exported {events} to {files} in {}", dir.display())))
+}
+
+impl Export<'_> {
+    fn queue(&mut self, broker: &str, id: i64, Range { mut start, end }: Range<i64>) -> Result<()> {
+        let source =
+            format!("FROM {} WHERE broker = {} AND queue = {id}", self.table, literal(broker));
+        while start < end {
+            let limit = end.min(start + self.span);
+            let rows = format!("{source} AND offset >= {start} AND offset < {limit}");
+            let first =
+                first_row(self.server, &format!("SELECT offset, stored_ms {rows} LIMIT 1"))?;
+            let [first, stored_ms] = first[..] else {
+                start = limit;
+                continue;
+            };
+            // The file ends before the first event of a later day.
+            let next_day_ms = (stored_ms.div_euclid(DAY_MS) + 1) * DAY_MS;
+            let later = format!("SELECT offset {rows} AND stored_ms >= {next_day_ms} LIMIT 1");
+            start =
+                first_row(self.server, &later)?.first().copied().unwrap_or(limit).max(first + 1);
+            let folder = self.dir.join(format!("day={:.10}", clock::rfc3339(stored_ms)));
+            fs::create_dir_all(&folder)
+                .with_context(|| format!("cannot create {}", folder.display()))?;
+            let file =
+                folder.join(format!("{}-{first:012}-{:012}.parquet", stem(broker, id), start - 1));
+            // The hidden columns `text` and `bytes` have the data that is not JSON.
+            let query = format!(
+                "SELECT *, iif(data IS NULL, text, NULL) AS text, bytes {source} AND offset >= {first} AND offset < {start}"
+            );
+            self.events += write_parquet(self.server, &query, &file)?;
+            self.files += 1;
+        }
+        Ok(())
+    }
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+/// The beginning of the names of a queue's files.
+fn stem(broker: &str, queue: i64) -> String {
+    format!("{}-{queue}", encoded(broker))
+}
+
+/// Locks the folder, and checks that its offsets are those of this archive.
+fn claim(dir: &Path, identity: &Value) -> Result<File> {
+    fs::create_dir_all(dir)?;
+    let lock = File::open(dir)?;
+    // Some network file systems have no locks.
+    if matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) {
+        bail!("another export is writing to this folder");
+    }
+    let marker = dir.join(MARKER);
+    match fs::read(&marker) {
+        Ok(stored) => ensure!(
+            serde_json::from_slice::<Value>(&stored).is_ok_and(|it| it == *identity),
+            "the folder has the export of another archive, or of an earlier one with this name; choose another folder"
+        ),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            ensure!(
+                exported(dir)?.is_empty(),
+                "the folder has exported files but no {MARKER}; choose another folder"
+            );
+            machine::atomic_file::write_atomically(&marker, format!("{identity}\n").as_bytes())?;
+        }
+        Err(error) => return Err(error.into()),
+    }
+    Ok(lock)
+}
+
+/// The offset after the exported events, by the [`stem`] of each queue. Removes the unfinished files of a killed export.
+fn exported(dir: &Path) -> Result<HashMap<String, i64>> {
+    let mut ends = HashMap::new();
+    for day in fs::read_dir(dir)? {
+        let day = day?;
+        if !day.file_name().to_string_lossy().starts_with("day=") || !day.path().is_dir() {
+            continue;
+        }
+        for file in fs::read_dir(day.path())? {
+            let file = file?;
+            let name = file.file_name().to_string_lossy().into_owned();
+            if name.starts_with('.') && name.ends_with(".partial") {
+                fs::remove_file(file.path())?;
+            } else if let Some((stem, last)) = parse_name(&name) {
+                let end = ends.entry(stem.to_owned()).or_insert(0);
+                *end = last.saturating_add(1).max(*end);
+            }
+        }
+    }
+    Ok(ends)
+}
+
+/// The stem and the last offset in the name of a file.
+fn parse_name(name: &str) -> Option<(&str, i64)> {
+    let (rest, last) = name.strip_suffix(".parquet")?.rsplit_once('-')?;
+    let (stem, first) = rest.rsplit_once('-')?;
+    first.parse::<i64>().ok().and(last.parse().ok()).map(|last| (stem, last))
+}
