@@ -24,6 +24,7 @@ pub struct Inputs {
     /// Each rule with its bus.
     pub rules: Vec<(String, Consumer)>,
     pub flows: Vec<Flow>,
+    pub archives: Vec<crate::view::ArchiveEntry>,
     pub schemas: Vec<(Channel, Schema)>,
     /// The observations of each broker, with its name.
     pub observed: Vec<(String, Vec<Observed>)>,
@@ -61,7 +62,7 @@ impl Claims {
 
 impl Catalog {
     pub fn assemble(inputs: Inputs) -> Self {
-        let Inputs { now_ms, declarations, buses, rules, flows, schemas, observed } = inputs;
+        let Inputs { now_ms, declarations, buses, rules, flows, schemas, observed, .. } = inputs;
         let mut catalog = Self { now_ms, ..Self::default() };
         let mut buses_of = HashMap::<&str, Vec<Channel>>::new();
         for bus in &buses {
@@ -101,6 +102,7 @@ impl Catalog {
             }
             catalog.flows.push(flow);
         }
+        catalog.archives = inputs.archives;
         catalog.complete();
         catalog.mark_forwarded();
         catalog

@@ -225,6 +225,15 @@ impl Edge {
                 self.types.insert(entry.name.clone());
                 self.traffic = Some(producer.traffic.plus(self.traffic));
             }
+            Cause::Archived(entry, archive) => {
+                self.is_upper_bound |= !archive.selector.is_exact;
+                let types =
+                    entry.types.values().filter(|it| only.is_none_or(|name| name == it.name));
+                for it in types.filter(|it| archive.selector.selects(&it.name, it.is_event)) {
+                    self.types.insert(it.name.clone());
+                    self.traffic = it.traffic.map(|it| it.plus(self.traffic)).or(self.traffic);
+                }
+            }
             Cause::Declared(named) => self.types.extend(named.name.clone()),
             Cause::Consumed(_, entry, consumer) => {
                 self.is_upper_bound |= !consumer.selector.is_exact;

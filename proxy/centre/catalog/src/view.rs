@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use eventbridge::schema::Schema;
 
 use crate::channel::Channel;
-use crate::consumer::{Consumer, Flow, PLAIN_TYPE, Types};
+use crate::consumer::{Consumer, Flow, PLAIN_TYPE, Selector, Types};
 use crate::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration};
 use crate::fields::SchemaField;
 use crate::shape::{Difference, Shape};
@@ -22,8 +22,17 @@ pub struct Catalog {
     pub teams: BTreeMap<String, Team>,
     /// All flows. Each is also among the consumers of its inputs.
     pub flows: Vec<Flow>,
+    pub archives: Vec<ArchiveEntry>,
     /// The first bus of each topic that has one.
     pub bus_of_topic: BTreeMap<String, String>,
+}
+
+/// An archive, with the types that it keeps.
+#[derive(Debug)]
+pub struct ArchiveEntry {
+    pub name: String,
+    pub bus: Channel,
+    pub selector: Selector,
 }
 
 /// A topic or bus that has traffic, a consumer or a declaration.

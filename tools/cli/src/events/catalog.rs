@@ -100,7 +100,7 @@ struct CheckArgs {
 
 #[derive(Debug, Clone, Args)]
 struct GraphArgs {
-    /// A topic, or `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME` or `flow:NAME`.
+    /// A topic, or `bus:NAME`, `service:NAME`, `group:NAME`, `archive:NAME`, `rule:BUS/NAME` or `flow:NAME`.
     focus: String,
     /// Show only the edges that can carry this type.
     #[arg(long)]

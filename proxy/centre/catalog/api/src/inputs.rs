@@ -3,9 +3,11 @@
 use admin::Admin;
 use admin::cluster::{Cluster, Master, TIMEOUT};
 use api::{Missing, Result};
+use catalog::Channel;
 use catalog::Inputs;
-use catalog::consumer::{Consumer, Flow};
+use catalog::consumer::{Consumer, Flow, Selector};
 use catalog::declaration::Service;
+use catalog::view::ArchiveEntry;
 use eventbridge::rule::Rule;
 use protocol::body::catalog::{ObservationsReply, ObservationsRequest, Observed};
 use protocol::reply::ReplyCode;
@@ -104,6 +106,10 @@ pub(crate) fn flows(bridge: &Bridge) -> Vec<Flow> {
 /// The whole configuration.
 pub(crate) fn configured(bridge: &Bridge) -> Inputs {
     let mut inputs = Inputs { flows: flows(bridge), ..declared(bridge) };
+    for it in bridge.all_archives() {
+        let selector = Selector::of_pattern(&it.pattern.unwrap_or_default(), it.dialect);
+        inputs.archives.push(ArchiveEntry { name: it.name, bus: Channel::Bus(it.bus), selector });
+    }
     for bus in &inputs.buses {
         bridge.visit_rules(&bus.name, |it| inputs.rules.push(rule(bridge, it)));
     }

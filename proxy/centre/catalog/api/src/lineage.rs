@@ -28,7 +28,7 @@ pub(crate) struct FindingsQuery {
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct GraphQuery {
-    /// `topic:NAME`, `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `flow:NAME` or `producer:KIND/NAME`.
+    /// `topic:NAME`, `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `archive:NAME`, `flow:NAME` or `producer:KIND/NAME`.
     focus: String,
     /// Only the edges that can carry this type.
     #[serde(rename = "type")]
@@ -100,7 +100,7 @@ pub(crate) async fn graph(
             Err(NoGraph::UnknownFocus) => Err(Error::no_such("node", &focus)),
             Err(NoGraph::InvalidFocus) => Err(Error::invalid_parameter(
                 "focus",
-                "the focus must be topic:NAME, bus:NAME, service:NAME, group:NAME, rule:BUS/NAME, flow:NAME or producer:KIND/NAME",
+                "the focus must be topic:NAME, bus:NAME, service:NAME, group:NAME, rule:BUS/NAME, archive:NAME, flow:NAME or producer:KIND/NAME",
             )),
         }
     })

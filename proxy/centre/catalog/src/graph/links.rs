@@ -7,7 +7,7 @@ use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind};
 use crate::declaration::TypeRef;
 use crate::traffic::{Producer, ProducerKind};
-use crate::view::{Catalog, ChannelEntry, TypeEntry};
+use crate::view::{ArchiveEntry, Catalog, ChannelEntry, TypeEntry};
 use crate::viewer::Viewer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, JsonSchema)]
@@ -24,6 +24,7 @@ pub enum NodeKind {
     Group,
     Rule,
     Flow,
+    Archive,
     /// A target that is neither a channel of this cluster nor claimed by a service.
     Target,
 }
@@ -52,6 +53,7 @@ pub(super) struct Link<'c> {
 pub(super) enum Cause<'c> {
     Sent(&'c Channel, &'c TypeEntry, &'c Producer),
     Declared(&'c TypeRef),
+    Archived(&'c ChannelEntry, &'c ArchiveEntry),
     /// The link leads to or from a consumer of this channel.
     Consumed(&'c Channel, &'c ChannelEntry, &'c Consumer),
     /// The link leads to or from a flow that reads no channel.
@@ -69,6 +71,7 @@ impl NodeKind {
             Self::Group => "group",
             Self::Rule => "rule",
             Self::Flow => "flow",
+            Self::Archive => "archive",
             Self::Target => "target",
         }
     }
@@ -100,7 +103,7 @@ impl<'c> Key<'c> {
     pub(super) fn parse(id: &'c str) -> Option<Self> {
         use NodeKind::{Bus, Flow, Group, Producer, Rule, Service, Topic};
         let (kind, rest) = id.split_once(':')?;
-        let kind = [Service, Producer, Topic, Bus, Group, Rule, Flow]
+        let kind = [Service, Producer, Topic, Bus, Group, Rule, Flow, NodeKind::Archive]
             .into_iter()
             .find(|it| it.name() == kind)?;
         let (scope, name) =
@@ -128,6 +131,7 @@ impl Link<'_> {
         self.written.is_none_or(|it| viewer.may_read(it))
             && match self.cause {
                 Cause::Sent(channel, ..) => viewer.may_read(channel),
+                Cause::Archived(_, archive) => viewer.may_read(&archive.bus),
                 Cause::Declared(named) => viewer.may_read(&named.channel),
                 Cause::Consumed(channel, _, consumer) => {
                     viewer.may_read(channel) && viewer.may_see(channel, consumer)
@@ -141,6 +145,9 @@ impl Link<'_> {
     pub(super) fn carries(&self, name: &str) -> bool {
         match self.cause {
             Cause::Sent(_, entry, _) => entry.name == name,
+            Cause::Archived(entry, archive) => {
+                archive.selector.selects(name, entry.types.get(name).is_none_or(|it| it.is_event))
+            }
             Cause::Declared(named) => named.name.as_ref().is_none_or(|it| it == name),
             Cause::Consumed(_, entry, consumer) => {
                 consumer.selector.selects(name, entry.types.get(name).is_none_or(|it| it.is_event))
@@ -189,6 +196,10 @@ pub(super) fn all(catalog: &Catalog) -> Vec<Link<'_>> {
             &flow.consumer,
         );
     }
+    links.extend(catalog.archives.iter().filter_map(|it| {
+        let cause = Cause::Archived(catalog.channels.get(&it.bus)?, it);
+        Some(link(Key::of_channel(&it.bus), Key::new(NodeKind::Archive, &it.name), cause))
+    }));
     for service in catalog.services.values() {
         let key = Key::new(NodeKind::Service, &service.name);
         links.extend(
