@@ -37,6 +37,8 @@ type List = ReturnType<typeof useMessages>;
 
 interface Props {
   topic: string;
+  /** `topic` names an archive, which can only be searched. */
+  isArchive?: boolean;
   /** When the topic last stored a message. */
   lastStoredMs: number | null | undefined;
   /** Changes when the user has sent messages, which starts the search again. */
@@ -45,10 +47,10 @@ interface Props {
   empty: ComponentChildren;
 }
 
-export function MessageBrowser({ topic, lastStoredMs, revision, empty }: Props) {
+export function MessageBrowser({ topic, isArchive, lastStoredMs, revision, empty }: Props) {
   const scope = readScope();
-  const [live, selected] = [param("live") !== "", param("message")];
-  const list = useMessages(topic, scope, live, revision);
+  const [live, selected] = [!isArchive && param("live") !== "", param("message")];
+  const list = useMessages(topic, scope, live, revision, isArchive);
   const [exporting, setExporting] = useState(false);
   const [pointing, setPointing] = useState(false);
   // The rows of a tail stand still while the user points at them or reads one.
@@ -61,6 +63,7 @@ export function MessageBrowser({ topic, lastStoredMs, revision, empty }: Props) 
   const panel = selected && (
     <MessagePanel
       topic={topic}
+      isArchive={isArchive}
       id={selected}
       onClose={() => setParams({ message: null })}
       steps={{ newer: step(rows[index - 1]), older: step(rows[index + 1]) }}
@@ -74,7 +77,9 @@ export function MessageBrowser({ topic, lastStoredMs, revision, empty }: Props) 
   const blank = list.items?.length === 0 && !scope.q && !scope.period && !scope.broker && scope.queue === undefined;
   const actions = (
     <>
-      {!blank && !live && <Legend series={[{ label: t.searched }, { label: t.notSearched, color: "idle" }]} />}
+      {!blank && !live && !isArchive && (
+        <Legend series={[{ label: t.searched }, { label: t.notSearched, color: "idle" }]} />
+      )}
       <ColumnMenu rows={rows} scope={scope} />
       {!live && (
         <Button
@@ -94,16 +99,20 @@ export function MessageBrowser({ topic, lastStoredMs, revision, empty }: Props) 
       <div class="row wrap toolbar">
         <PeriodMenu period={scope.period} />
         <FilterBox scope={scope} onRepeat={list.reload} />
-        <Button
-          icon={live ? Pause : Play}
-          pressed={live}
-          onClick={() => setParams(live ? { live: null } : { live: 1, period: null, offset: null, message: null })}
-        >
-          {t.follow}
-        </Button>
-        <Button icon={Download} onClick={() => setExporting(true)}>
-          {t.export}
-        </Button>
+        {!isArchive && (
+          <>
+            <Button
+              icon={live ? Pause : Play}
+              pressed={live}
+              onClick={() => setParams(live ? { live: null } : { live: 1, period: null, offset: null, message: null })}
+            >
+              {t.follow}
+            </Button>
+            <Button icon={Download} onClick={() => setExporting(true)}>
+              {t.export}
+            </Button>
+          </>
+        )}
       </div>
       <MissingBrokers missing={list.missing} />
       <div class="browser">
@@ -114,7 +123,7 @@ export function MessageBrowser({ topic, lastStoredMs, revision, empty }: Props) 
             actions={actions}
             footer={list.items && !(blank && !live) && <Progress list={list} scope={scope} live={live} held={held} />}
           >
-            {!blank && <SearchedVolume topic={topic} scope={scope} list={list} live={live} />}
+            {!blank && !isArchive && <SearchedVolume topic={topic} scope={scope} list={list} live={live} />}
             <ErrorNote error={list.error} retry={list.reload} />
             <div
               class="rows"

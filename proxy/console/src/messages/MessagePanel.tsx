@@ -11,11 +11,12 @@ import {
   Facts,
   ferromq,
   format,
+  get,
   href,
   Loaded,
   Notice,
   Panel,
-  useGet,
+  useQuery,
 } from "../kit";
 import { bodyBytes, LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
 import { SendDialog } from "./SendDialog";
@@ -26,6 +27,8 @@ import "./messages.css";
 
 interface Props {
   topic: string;
+  /** `topic` names an archive. */
+  isArchive?: boolean;
   /** Either id of the message, or its position. */
   id: string;
   onClose: () => void;
@@ -38,8 +41,12 @@ interface Props {
   children?: ComponentChildren;
 }
 
-export function MessagePanel({ topic, id, steps, ...props }: Props) {
-  const query = useGet("/v1/topics/{topic}/messages/{id}", { path: { topic, id } }, { refreshMs: 0 });
+export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
+  const load = (signal: AbortSignal) =>
+    isArchive
+      ? get("/v1/archives/{archive}/messages/{id}", { path: { archive: topic, id }, signal })
+      : get("/v1/topics/{topic}/messages/{id}", { path: { topic, id }, signal });
+  const query = useQuery([topic, id, isArchive], load, { refreshMs: 0 });
   const [editing, setEditing] = useState(false);
   const message = query.data;
   const bytes = useMemo(() => message && bodyBytes(message), [message]);
@@ -49,7 +56,7 @@ export function MessagePanel({ topic, id, steps, ...props }: Props) {
       <Button kind="quiet" icon={ChevronDown} label={t.older} disabled={!steps.older} onClick={steps.older} />
     </>
   );
-  const footer = message && (
+  const footer = message && !isArchive && (
     <>
       <CopyButton kind="link" text={ferromq("message find", [topic], { id: message.id })}>
         {t.copyCommand}
@@ -70,7 +77,7 @@ export function MessagePanel({ topic, id, steps, ...props }: Props) {
             <div key={message.position} class="message">
               <section class="stack">
                 {message.held && !props.children && <Notice>{t.heldBack[message.held]}</Notice>}
-                <Identity message={message} />
+                <Identity message={message} archive={isArchive ? topic : undefined} />
               </section>
               <section>
                 <BodyViewer
@@ -80,7 +87,7 @@ export function MessagePanel({ topic, id, steps, ...props }: Props) {
                   fieldActions={props.fieldActions}
                 />
               </section>
-              <Trace topic={topic} id={message.position} />
+              {!isArchive && <Trace topic={topic} id={message.position} />}
             </div>
           )}
         </Loaded>
@@ -106,10 +113,12 @@ const exactTime = (ms: number) => (
   <span class="mono">{`${format.date(ms)} ${format.clock(ms)}${format.millis(ms)} ${format.zone(ms)}`}</span>
 );
 
-function Identity({ message }: { message: Message }) {
+function Identity({ message, archive }: { message: Message; archive?: string }) {
   const { topic, broker, queue, offset, keys, tag } = message;
+  const browse = (params: Record<string, string | number>) =>
+    archive ? href(["rules", "archive"], { name: archive, ...params }) : href(["topics", topic], params);
   const search = (q: string, text: string) => (
-    <a class="mono term" href={href(["topics", topic], { q })} title={t.findSame}>
+    <a class="mono term" href={browse({ q })} title={t.findSame}>
       {visible(text)}
     </a>
   );
@@ -138,11 +147,7 @@ function Identity({ message }: { message: Message }) {
           ],
           !message.held && [
             t.place,
-            <a
-              class="term"
-              href={href(["topics", topic], { broker, queue, offset, message: message.position })}
-              title={t.showInQueue}
-            >
+            <a class="term" href={browse({ broker, queue, offset, message: message.position })} title={t.showInQueue}>
               {t.placeOf(broker, queue, format.count(offset))}
             </a>,
           ],

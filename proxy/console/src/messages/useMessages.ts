@@ -29,7 +29,8 @@ export interface Rows {
 
 type Update = (change: Partial<Rows> | ((rows: Rows) => Partial<Rows>)) => void;
 
-export function useMessages(topic: string, scope: Scope, live: boolean, revision: number) {
+export function useMessages(topic: string, scope: Scope, live: boolean, revision: number, isArchive = false) {
+  const source = { topic, isArchive };
   const [rows, setRows] = useState<Rows>({ searching: true });
   const [attempt, setAttempt] = useState(0);
   const visible = useVisible();
@@ -70,7 +71,7 @@ export function useMessages(topic: string, scope: Scope, live: boolean, revision
       fields: scope.columns.join(","),
       ...(!live && { offset, ...range(scope.period) }),
     };
-    start((update, signal) => (live ? follow : search)(topic, shown.query, update, signal));
+    start((update, signal) => (live ? follow : search)(source, shown.query, update, signal));
     return () => task.current?.abort();
   }, [key, attempt, live, live && visible]);
 
@@ -79,7 +80,7 @@ export function useMessages(topic: string, scope: Scope, live: boolean, revision
     stop,
     reload: () => setAttempt((count) => count + 1),
     further: () =>
-      start((update, signal) => search(topic, { ...shown.query, after: rows.page?.next ?? "" }, update, signal)),
+      start((update, signal) => search(source, { ...shown.query, after: rows.page?.next ?? "" }, update, signal)),
   };
 }
 
@@ -87,10 +88,14 @@ type Query = Partial<
   Record<"q" | "broker" | "fields" | "after", string> & Record<"queue" | "offset" | "fromMs" | "toMs", number>
 >;
 
-async function searchOnce(topic: string, query: Query, update: Update, signal: AbortSignal) {
+type Source = { topic: string; isArchive: boolean };
+
+async function searchOnce({ topic, isArchive }: Source, query: Query, update: Update, signal: AbortSignal) {
   const startedMs = Date.now();
   const limited = AbortSignal.any([signal, AbortSignal.timeout(REQUEST_MS_MAX)]);
-  const page = await get("/v1/topics/{topic}/messages", { path: { topic }, query, signal: limited });
+  const page = await (isArchive
+    ? get("/v1/archives/{archive}/messages", { path: { archive: topic }, query, signal: limited })
+    : get("/v1/topics/{topic}/messages", { path: { topic }, query, signal: limited }));
   update((old) => ({
     page,
     missing: page.missing,
@@ -100,21 +105,21 @@ async function searchOnce(topic: string, query: Query, update: Update, signal: A
   return page;
 }
 
-async function search(topic: string, query: Query, update: Update, signal: AbortSignal) {
+async function search(source: Source, query: Query, update: Update, signal: AbortSignal) {
   const deadline = Date.now() + SEARCH_MS_MAX;
-  let page = await searchOnce(topic, query, update, signal);
+  let page = await searchOnce(source, query, update, signal);
   while (page.next && page.items.length === 0 && Date.now() < deadline) {
-    page = await searchOnce(topic, { ...query, after: page.next }, update, signal);
+    page = await searchOnce(source, { ...query, after: page.next }, update, signal);
   }
   update({ searching: false });
 }
 
 /** Shows the newest messages and then each new one. After a lost connection it starts again, so no gap is hidden. */
-async function follow(topic: string, query: Query, update: Update, signal: AbortSignal) {
+async function follow(source: Source, query: Query, update: Update, signal: AbortSignal) {
   while (!signal.aborted) {
     try {
-      const { newest } = await searchOnce(topic, query, update, signal);
-      const options = { path: { topic }, query: { ...query, after: newest }, signal };
+      const { newest } = await searchOnce(source, query, update, signal);
+      const options = { path: { topic: source.topic }, query: { ...query, after: newest }, signal };
       const response = await send("GET", "/v1/topics/{topic}/tail", options);
       update({ searching: false, error: undefined, tail: { received: 0, skipped: 0 } });
       await readTail(response, update);

@@ -1,4 +1,4 @@
-// The list, the details and the dialogs that buses, connections, API destinations, webhook sources and replays share.
+// The list, the details and the dialogs that buses, connections, API destinations, webhook sources, archives and replays share.
 
 import { type LucideIcon, Plus } from "lucide-preact";
 import type { ComponentChildren } from "preact";
@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { DraftForm, useDraft } from "../editor/draft";
 import { exactAt } from "../editor/exact";
 import { Choice, literally, Text } from "../editor/inputs";
-import { firstInvalid, type JsonObject, type Mistake, textOf } from "../editor/json";
+import { firstInvalid, type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
 import { useBuses, VISIBLE } from "../editor/suggestions";
 import { t as shared } from "../editor/texts";
 import {
@@ -53,6 +53,8 @@ export interface Resource {
   isFixed?: boolean;
   /** Lists the rules and flows that use an item. */
   users?: (item: Item, signal: AbortSignal) => Promise<string[]>;
+  /** Says which data saving an item drops, or deleting it. */
+  loss?: (method: "PUT" | "DELETE", item: JsonObject, signal: AbortSignal) => Promise<string>;
   /** Further buttons of the side panel. */
   Actions?: (props: { item: Item }) => ComponentChildren;
 }
@@ -116,7 +118,7 @@ export function Resources({ resource }: { resource: Resource }) {
   ];
   const close = () => {
     setDialog(undefined);
-    setParams({ create: null, rule: null, type: null });
+    setParams({ create: null, rule: null, type: null, archive: null });
   };
   return (
     <Split panel={panel}>
@@ -154,6 +156,7 @@ export function SaveDialog(props: {
   onClose: () => void;
 }) {
   const { resource, saved } = props;
+  const { loss } = resource;
   const [initial] = useState(() => {
     const { createdMs: _, modifiedMs: __, path: ___, ...rest } = saved ?? resource.initial();
     return resource.isOnBus ? { bus: param("bus") || "default", ...rest } : rest;
@@ -187,6 +190,14 @@ export function SaveDialog(props: {
       title={saved ? t.editTitle(saved.name) : t.resources[resource.list].create}
       action={saved ? shared.save : resource.list === "replays" ? t.startReplay : shared.create}
       needs={resource.needs(saved ? "Update" : "Create", draft.root)}
+      dryRun={
+        saved &&
+        loss && {
+          key: stringify(draft.root),
+          load: (signal) => loss("PUT", draft.root, signal),
+          show: (text: string) => text,
+        }
+      }
       run={save}
       command={resource.saveCommand({ name: "NAME", ...draft.root })}
       onDone={done}
@@ -205,20 +216,22 @@ export function SaveDialog(props: {
   );
 }
 
-function BusChoice() {
+export function BusChoice() {
   return <Choice name="bus" label={t.bus} options={literally(...useBuses())} always />;
 }
 
 function DeleteDialog({ resource, item, onClose }: { resource: Resource; item: Item; onClose: () => void }) {
   const { route, path } = routeOf(resource, item);
-  const { users } = resource;
+  const { users, loss } = resource;
   const show = (names: string[]) => (names.length ? t.usedBy(names.length, names.slice(0, 20).join(", ")) : t.unused);
+  const load = async (signal: AbortSignal) =>
+    loss ? await loss("DELETE", item, signal) : show((await users?.(item, signal)) ?? []);
   return (
     <ActionDialog
       title={t.deleteTitle(item.name)}
       action={shared.delete}
       confirmName={item.name}
-      dryRun={users && { key: path, load: (signal) => users(item, signal), show }}
+      dryRun={(users || loss) && { key: path, load, show: (text: string) => text }}
       run={() => exactAt("DELETE", route, { path })}
       command={resource.deleteCommand(item)}
       onDone={() => toast(t.deleted(item.name))}

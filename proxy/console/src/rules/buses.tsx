@@ -9,6 +9,7 @@ import { Code, Text } from "../editor/inputs";
 import { items, type Json, type JsonObject, stringify, textOf } from "../editor/json";
 import { list } from "../editor/notations";
 import { TimeInput } from "../editor/Start";
+import { VISIBLE } from "../editor/suggestions";
 import { t as shared } from "../editor/texts";
 import {
   Badge,
@@ -24,6 +25,7 @@ import {
   request,
   Status,
   useAction,
+  useGet,
   useQuery,
 } from "../kit";
 import { sqlHref } from "../sql/link";
@@ -39,11 +41,21 @@ export const created = ({ createdMs }: Item) =>
 export const onBus = (action: string, item: JsonObject) => [action, `Bus:${textOf(item.bus)}`] as const;
 
 const topicOf = (bus: Item) => textOf(bus.topic) || bus.name;
-const link = (to: string, text: string) => (
+export const link = (to: string, text: string) => (
   <a class="link" href={to} translate={false}>
     {text}
   </a>
 );
+
+function useArchives(bus: string): string[] | undefined {
+  const archives = useGet("/v1/archives", VISIBLE, { refreshMs: 0 }).data?.archives;
+  return archives?.filter((archive) => archive.bus === bus).map(({ name }) => name);
+}
+
+function ArchiveLinks({ bus }: { bus: string }) {
+  const links = useArchives(bus)?.map((name) => link(href(["rules"], { tab: "archives", name }), name));
+  return links?.length ? <span class="row wrap">{links}</span> : data(undefined);
+}
 
 export const buses: Resource = {
   list: "buses",
@@ -55,6 +67,7 @@ export const buses: Resource = {
   facts: (bus) => [
     [shared.targetTypes.rocketmq, link(href(["topics", topicOf(bus)]), topicOf(bus))],
     [common.pages.rules, link(href(["rules"], { bus: bus.name }), t.showRules)],
+    [t.resources.archives.title, <ArchiveLinks key="" bus={bus.name} />],
     [shared.description, data(bus.description)],
     created(bus),
   ],
@@ -121,6 +134,7 @@ export const replays: Resource = {
   facts: (replay) => [
     [shared.state, replayState(replay)],
     [common.period, period(replay)],
+    Boolean(replay.archive) && [t.archive, data(replay.archive)],
     [common.pages.rules, data(ruleNames(replay).join(", ") || t.allRules)],
     [t.filter, <code key="">{filterSummary(replay) || t.allEvents}</code>],
     created(replay),
@@ -129,6 +143,7 @@ export const replays: Resource = {
     name: `replay-${format.date(Date.now())}-${format.clock(Date.now()).replaceAll(":", "")}`,
     fromMs: Date.now() - 3_600_000,
     untilMs: Date.now(),
+    archive: param("archive") || undefined,
     rules: param("rule") ? [param("rule")] : undefined,
   }),
   Form: ReplayForm,
@@ -159,7 +174,9 @@ function ReplayForm() {
   const { fromMs, untilMs, pattern } = replay;
   const bus = textOf(replay.bus);
   const rules = useQuery(bus, (signal) => ofBuses<Rule>("rules", bus, signal), { refreshMs: 0 }).data;
-  const isValid = typeof fromMs === "number" && typeof untilMs === "number";
+  const archives = useArchives(bus);
+  // The count reads the bus, so it would be wrong for an archive.
+  const isValid = typeof fromMs === "number" && typeof untilMs === "number" && !replay.archive;
   const count = (signal: AbortSignal) =>
     exact("POST", "/v1/buses/{bus}/dry-run", {
       path: { bus },
@@ -177,6 +194,9 @@ function ReplayForm() {
         <TimeInput name="fromMs" label={t.from(format.zone())} />
         <TimeInput name="untilMs" label={t.until(format.zone())} />
       </div>
+      {!!archives?.length && (
+        <Text name="archive" label={t.archive} hint={t.replayArchiveHint} suggestions={archives} />
+      )}
       <Text
         name="rules"
         label={common.pages.rules}
@@ -191,7 +211,7 @@ function ReplayForm() {
         placeholder='{"type": ["order.paid"]}'
         hint={t.replayPatternHint}
       />
-      {counted && (
+      {isValid && counted && (
         <Notice tone="warn">{(counted.complete ? t.replayCount : t.replayCountAtLeast)(counted.matched)}</Notice>
       )}
       <ErrorNote error={error} />

@@ -4,6 +4,7 @@ import { BridgeOff } from "../editor/BridgeOff";
 import { isObject, tryParse } from "../editor/json";
 import { newTarget } from "../editor/Target";
 import { common, href, Loaded, Page, type PageProps, param, session, Tabs, useQuery } from "../kit";
+import { ArchivePage, archives } from "./archives";
 import { buses, replays } from "./buses";
 import { connections, destinations } from "./connections";
 import { Detail } from "./Detail";
@@ -14,7 +15,7 @@ import { NewResource, Resources } from "./Resources";
 import { t } from "./texts";
 import { webhooks } from "./webhooks";
 
-const RESOURCES = [buses, connections, destinations, webhooks, replays];
+const RESOURCES = [buses, connections, destinations, webhooks, archives, replays];
 
 export default function Rules({ path: [bus, name, tab] }: PageProps) {
   if (!session.value?.features.events) return <BridgeOff title={common.pages.rules} />;
@@ -22,6 +23,7 @@ export default function Rules({ path: [bus, name, tab] }: PageProps) {
     const [id, key] = [{ bus, name }, `${bus}/${name}`];
     return tab === "edit" ? <SavedEditor key={key} id={id} /> : <Detail key={key} id={id} tab={tab} />;
   }
+  if (bus === "archive") return <ArchivePage key={param("name")} name={param("name")} />;
   return bus === "new" ? <NewEditor /> : <Lists />;
 }
 

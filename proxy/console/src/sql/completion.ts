@@ -1,4 +1,4 @@
-// Completes keywords, tables, columns, functions, the names of topics and buses, and the fields of messages.
+// Completes keywords, tables, columns, functions, the names of topics, buses and archives, and the fields of messages.
 import {
   type Completion,
   type CompletionSource,

@@ -12,9 +12,10 @@ const FIELDS_MAX = 200;
 const SAMPLE_TIMEOUT_MS = 5000;
 const KEEP_MS = 60_000;
 
-/** The names of the topics that contain a text, or of all buses. */
+/** The names of the topics that contain a text, or of all buses or archives. */
 export async function namesOf(kind: string, q: string): Promise<string[]> {
   try {
+    if (kind === "archive") return (await get("/v1/archives", VISIBLE)).archives.map(({ name }) => name);
     const { items } =
       kind === "topic"
         ? await get("/v1/topics", { query: { q, limit: NAMES_MAX } })

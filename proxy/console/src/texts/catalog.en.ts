@@ -292,6 +292,7 @@ export default {
     topic: "Topic",
     bus: "Bus",
     group: "Group",
+    archive: "Archive",
     rule: "Rule",
     flow: "Flow",
     target: "Target",

@@ -280,6 +280,7 @@ export default {
     topic: "主题",
     bus: "事件总线",
     group: "消费者组",
+    archive: "归档",
     rule: "规则",
     flow: "数据流",
     target: "目标",

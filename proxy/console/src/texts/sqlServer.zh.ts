@@ -1,6 +1,6 @@
 // Translates the server's errors and descriptions of SQL by their English text.
 
-const TABLES = "可用的表有 topic('NAME')、bus('NAME')、deliveries('BUS') 和 dead_letters('BUS')。";
+const TABLES = "可用的表有 topic('NAME')、bus('NAME')、archive('NAME')、deliveries('BUS') 和 dead_letters('BUS')。";
 const MATERIALIZE = "WITH t AS MATERIALIZED (SELECT body ->> '$$.id' AS id FROM topic('…')) SELECT …";
 
 const FAILURES: [RegExp, string][] = [
@@ -16,6 +16,7 @@ const FAILURES: [RegExp, string][] = [
   [/^wrong number of arguments to function (.*)$/s, "函数 $1 的参数个数不正确。"],
   [/^the query must be one SELECT statement.*$/s, "查询必须是一条 SELECT 语句。"],
   [/^the topic `(.*)` does not exist$/s, "主题“$1”不存在。"],
+  [/^the archive `(.*)` does not exist$/s, "归档“$1”不存在。"],
   [/^the bus `(.*)` does not exist$/s, "事件总线“$1”不存在。"],
   [
     /^`(\w+)` is a number of milliseconds and .*$/s,
@@ -61,6 +62,7 @@ export function failure(message: string): string | undefined {
 export const descriptions = new Map([
   ["The messages of a topic", "主题的消息"],
   ["The events of a bus", "事件总线的事件"],
+  ["The events of an archive, with their original store times", "归档的事件及其原始存储时间"],
   ["The delivery attempts of the rules of a bus", "事件总线各规则的投递记录"],
   ["The events that the rules of a bus could not deliver", "事件总线各规则未能投递的事件"],
   ["The name of the broker group", "Broker 组的名称"],

@@ -1,5 +1,6 @@
 // Draws a graph. Its nodes are links, and its table has the same content for screen readers.
 import {
+  Archive,
   Boxes,
   Database,
   Globe,
@@ -27,6 +28,7 @@ const ICONS: Record<Node["kind"], LucideIcon> = {
   group: Users,
   rule: Split,
   flow: Workflow,
+  archive: Archive,
   target: Globe,
 };
 

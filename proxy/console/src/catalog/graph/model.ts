@@ -21,6 +21,7 @@ export function focusHref({ id, kind, folded }: Node): string | undefined {
 /** The page of the object that a node stands for. */
 export function pageHref({ id, kind, name }: Node): string | undefined {
   if (kind === "topic" || kind === "bus") return channelHref(id);
+  if (kind === "archive") return href(["rules"], { tab: "archives", name });
   if (kind === "rule") return href(["rules", ...nameOf(id).split("/")]);
   if (kind === "flow") return href(["flows", name, "steps"]);
   return kind === "service" ? serviceHref(name) : kind === "group" ? href(["groups", name]) : undefined;

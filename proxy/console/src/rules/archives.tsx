@@ -1,0 +1,113 @@
+// Archives, and the browser of their events.
+
+import { Archive, Inbox } from "lucide-preact";
+import { applyCommand, exactAt } from "../editor/exact";
+import { filterSummary } from "../editor/Filter";
+import { Code, Text } from "../editor/inputs";
+import { textOf } from "../editor/json";
+import { number } from "../editor/notations";
+import { t as shared } from "../editor/texts";
+import { Button, common, Empty, ErrorNote, ferromq, format, href, Page, useGet } from "../kit";
+import { MessageBrowser } from "../messages/MessageBrowser";
+import { sqlHref } from "../sql/link";
+import { translated } from "../texts/reports";
+import { created, data, link, onBus } from "./buses";
+import { BusChoice, type Item, type Resource, routeOf } from "./Resources";
+import { t } from "./texts";
+
+const retention = ({ retentionDays }: Item) =>
+  Number(retentionDays) ? t.days(Number(retentionDays)) : t.retentionOfBus;
+
+export const archives: Resource = {
+  list: "archives",
+  icon: Archive,
+  columns: () => [
+    { title: t.bus, class: "mono muted", cell: (archive) => data(archive.bus) },
+    { title: t.retention, cell: retention },
+    { title: shared.description, class: "muted fill", cell: (archive) => data(archive.description) },
+  ],
+  facts: (archive) => [
+    [t.bus, link(href(["rules"], { tab: "buses", name: textOf(archive.bus) }), textOf(archive.bus))],
+    [t.filter, <code key="">{filterSummary(archive) || t.allEvents}</code>],
+    [t.retention, retention(archive)],
+    [t.archivedEvents, <Size key={archive.name} name={archive.name} />],
+    [shared.description, data(archive.description)],
+    created(archive),
+  ],
+  initial: () => ({ bus: "default", retentionDays: 3 }),
+  Form: ({ isSaved }) => (
+    <>
+      {!isSaved && <BusChoice />}
+      <Text name="retentionDays" label={t.retentionDays} hint={t.retentionHint} notation={number} />
+      <Code
+        name="pattern"
+        language="json"
+        label={shared.pattern}
+        placeholder='{"type": ["order.paid"]}'
+        hint={isSaved ? undefined : t.archivePatternHint}
+      />
+      <Text name="description" label={shared.description} prose />
+    </>
+  ),
+  needs: (action, archive) => onBus(action === "Delete" ? "Delete" : "Update", archive),
+  saveCommand: (archive) => applyCommand("archives", archive),
+  deleteCommand: (archive) => ferromq("archive delete", [archive.name]),
+  example: "ferromq archive create audit --days 3",
+  loss: async (method, archive, signal) => {
+    const { route, path } = routeOf(archives, archive);
+    const options = { path, query: { dryRun: true }, json: method === "PUT" ? archive : undefined, signal };
+    const [loss] = (await exactAt<{ losses?: string[] }>(method, route, options)).losses ?? [];
+    const [, bound, count] = loss?.match(/^(up to )?(\d+)/) ?? [];
+    const text = format.count(Number(count));
+    return loss ? t.dropsEvents(bound ? t.atMost(text) : text) : t.dropsNoEvents;
+  },
+  Actions: ({ item: { name, bus } }) => (
+    <>
+      <Button compact href={href(["rules", "archive"], { name })}>
+        {t.browse}
+      </Button>
+      <Button compact href={href(["rules"], { tab: "replays", create: true, bus: textOf(bus), archive: name })}>
+        {t.replayArchive}
+      </Button>
+    </>
+  ),
+};
+
+function Size({ name }: { name: string }) {
+  const { data: status, error } = useGet("/v1/archives/{archive}/status", { path: { archive: name } });
+  if (!status) return error ? <ErrorNote error={error} /> : data(undefined);
+  const size = `${format.count(status.events)} (${format.bytes(status.bytes)})`;
+  const notes = [
+    status.waiting > 0 && t.notExamined(format.count(status.waiting)),
+    status.missed > 0 && t.missedEvents(format.count(status.missed)),
+    ...status.warnings.map((warning) => translated(warning)),
+  ];
+  return (
+    <div>
+      {status.isExact ? size : t.atMost(size)}
+      {notes.filter(Boolean).map((note, at) => (
+        <p key={at} class="muted small">
+          {note}
+        </p>
+      ))}
+    </div>
+  );
+}
+
+export function ArchivePage({ name }: { name: string }) {
+  return (
+    <Page
+      title={name}
+      parent={{ label: t.resources.archives.title, href: href(["rules"], { tab: "archives", name }) }}
+      actions={<Button href={sqlHref("archive", name)}>{common.queryWithSql}</Button>}
+    >
+      <MessageBrowser
+        topic={name}
+        isArchive
+        lastStoredMs={undefined}
+        revision={0}
+        empty={<Empty icon={Inbox}>{t.emptyArchive}</Empty>}
+      />
+    </Page>
+  );
+}
