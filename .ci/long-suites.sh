@@ -21,6 +21,8 @@ foreign 5m api --ignored servers::curl::
 own 15m api --ignored servers::messaging::
 step "SQL on tiered storage"
 own 10m centre --ignored sql::random::
+step "archives"
+foreign 15m centre --ignored archives::
 step "runbooks under load"
 foreign 20m runbooks --ignored
 step "stock servers"

@@ -45,6 +45,7 @@ impl Shell {
         let with_proxy = [
             "flow",
             "apply",
+            "archive",
             "bus",
             "export",
             "import",

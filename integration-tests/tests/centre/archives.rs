@@ -1,0 +1,6 @@
+//! Archives, through the command line, the HTTP API and Amazon's API.
+
+mod faults;
+mod management;
+mod reading;
+mod support;

@@ -1,0 +1,128 @@
+//! Creating, changing and deleting archives.
+
+use integration_tests::cluster::wait_until;
+use integration_tests::wire::{Wire, success};
+use integration_tests::{ask, shell};
+use protocol::header::send::Send;
+use protocol::name::EVENT_RULES_TOPIC;
+use protocol::request::RequestCode;
+use serde_json::{Value, json};
+
+use super::support::{PAID, Site, boundary, paid, send_orders, start};
+
+fn reserve_time(site: &Site, topic: &str) -> Value {
+    let export = site.shell.json("export");
+    export["topics"][topic]["attributes"]["reserve.time"].clone()
+}
+
+#[test]
+fn archives_without_a_pattern_raise_the_retention_of_their_bus_and_restore_it() {
+    let data = tempfile::tempdir().unwrap();
+    let (_server, site) = start(data.path(), None, &[]);
+    for (command, hours) in [
+        // The broker's default of 72 hours is longer.
+        ("archive create short -b shop --days 1", None),
+        ("topic update shop --attribute reserve.time=100 --yes", Some("100")),
+        ("archive create month -b shop --days 30", Some("720")),
+        ("archive create year -b shop --days 400", Some("9600")),
+        ("archive update month --days 10", Some("9600")),
+        ("archive delete year", Some("240")),
+        ("archive delete month", Some("100")),
+    ] {
+        site.shell.ok(command, "");
+        assert_eq!(reserve_time(&site, "shop"), json!(hours), "{command}");
+    }
+    site.shell.fails("bus delete shop", "", &["has 1 archives"]);
+    site.shell.fails("archive create short -b default --days 1", "", &["another bus"]);
+}
+
+#[test]
+fn files_manage_archives_and_no_command_drops_events_unasked() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, site) = start(data.path(), None, &[]);
+    send_orders(server.broker, 0..10);
+    let file =
+        "archives:\n- {name: audit, bus: shop, retentionDays: 30, pattern: {type: [paid]}}\n";
+    assert!(site.shell.apply(file).contains("1 archives"));
+    assert!(site.shell.ok("apply -f - --dry-run", file).contains("create 0, update 0"));
+    assert_eq!(site.settled("audit"), 9);
+    assert!(site.shell.ok("archive show audit", "").contains("30 days, as copies"));
+    let exported = site.shell.ok("export", "");
+    assert!(
+        exported.contains("shop/audit") && !exported.contains("EVENTBRIDGE_ARCHIVE"),
+        "{exported}"
+    );
+
+    let loss = ["drop 9 events of the archive `audit`", "--yes"];
+    site.shell.fails("archive delete audit", "", &loss);
+    site.shell.fails("apply -f - --prune", "archives: []", &loss);
+    site.shell.fails("apply -f -", &file.replace("30", "0"), &["cannot give up its retention"]);
+    site.shell.ok("archive delete audit --yes", "");
+    assert!(!site.shell.ok("topic list --all", "").contains("EVENTBRIDGE_ARCHIVE"));
+    assert!(site.try_sql("SELECT 1 FROM archive('audit')").unwrap_err().contains("does not exist"));
+    site.shell.ok("import -", &exported);
+    assert_eq!((site.settled("audit"), site.shell.ok("export", "")), (json!(9), exported));
+}
+
+/// Stores an archive of the bus `shop` as release 4282886 did.
+fn store_old_archive(broker: std::net::SocketAddr, name: &str, pattern: Option<&str>) {
+    let archive =
+        json!({"name": name, "bus": "shop", "description": "", "pattern": pattern, "createdMs": 5});
+    let (key, body) =
+        (format!("KEYS\u{1}archive/{name}\u{2}"), json!({"value": archive}).to_string());
+    let header = Send { properties: Some(&key), ..Send::plain("tests", EVENT_RULES_TOPIC, 0) };
+    let request = ask::send(RequestCode::SendMessageV2, &header, body.into_bytes());
+    success(request.code, Wire::connect(broker).unwrap().call(request).unwrap()).unwrap();
+}
+
+#[test]
+fn an_archive_of_an_earlier_release_is_a_pattern_until_it_gets_a_retention() {
+    let (server, shell) = shell::start(&[]);
+    let site = Site::new(shell);
+    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    send_orders(server.0.broker, 0..10);
+    let pattern = r#"{"detail-type": ["paid"]}"#;
+    store_old_archive(server.0.broker, "all", None);
+    store_old_archive(server.0.broker, "a", Some(pattern));
+    let describe = || site.amazon("DescribeArchive", &json!({"ArchiveName": "a"}));
+    wait_until("the archive", || describe()["EventPattern"] == pattern);
+    assert_eq!(describe()["RetentionDays"], 0);
+    assert_eq!(site.totals("archive('a')"), paid(0..10));
+    assert_eq!(site.totals("archive('all')"), json!([[10, 10, 45]]));
+    site.start_replay("again", "a", 200_000_000_000..boundary());
+    assert_eq!(site.replayed("again"), paid(0..10));
+    let update = |days: Value| {
+        site.amazon("UpdateArchive", &json!({"ArchiveName": "a", "RetentionDays": days}))
+    };
+    for (days, reason) in
+        [(json!(30), "tieredStoreFilePath"), (json!(-1), "0 to 36500"), (json!("3"), "integer")]
+    {
+        assert!(update(days)["message"].as_str().unwrap().contains(reason), "{reason}");
+    }
+    assert_eq!(update(json!(3))["RetentionDays"], 3);
+    assert_eq!(site.settled("a"), 9);
+    let listed = &site.amazon("ListArchives", &json!({}))["Archives"][0];
+    assert!(listed["EventCount"] == 9 && listed["SizeBytes"].as_i64() > Some(900), "{listed}");
+}
+
+#[test]
+fn an_archive_has_the_permissions_of_its_bus() {
+    let first = ("initAuthenticationUser", r#"{"username":"root","password":"secret"}"#);
+    let (_server, shell) = shell::start(&[("auth.enabled", "true"), first]);
+    let root = shell.signed_in("root", "secret");
+    root.apply("buses: [{name: shop}, {name: payroll}]\narchives: [{name: hidden, bus: payroll, retentionDays: 1}]");
+    root.ok("user create clerk", "secret");
+    root.ok("user allow clerk Bus:shop --actions Sub,Update", "");
+    let clerk = Site::new(shell::Shell { user: Some(("clerk", "secret")), ..shell });
+    let create = format!("archive create own --bus shop --days 1 --pattern {PAID}");
+    wait_until("the policy", || clerk.shell.run(&create, "").status.success());
+    assert_eq!(clerk.sql("SELECT count(*) FROM archive('own')"), json!([[0]]));
+    for name in ["hidden", "absent"] {
+        let refusal = clerk.try_sql(&format!("SELECT 1 FROM archive('{name}')")).unwrap_err();
+        assert!(refusal.contains("no permission") && !refusal.contains("payroll"), "{refusal}");
+        assert_eq!(clerk.get(&format!("/v1/archives/{name}/messages"))["code"], "forbidden");
+    }
+    clerk.shell.fails("archive delete own --yes", "", &["no permission"]);
+    clerk.shell.fails("archive create hidden --bus shop --days 2", "", &["another bus"]);
+    clerk.shell.fails("event replay r --bus shop --archive hidden", "", &["has no archive"]);
+}

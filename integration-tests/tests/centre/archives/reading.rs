@@ -1,0 +1,191 @@
+//! Reading archives with SQL, replays, the message browser and exports.
+
+use std::process::Command;
+
+use integration_tests::ask;
+use integration_tests::cluster::{wait_until, workspace};
+use integration_tests::shell::printed;
+use integration_tests::wire::{Wire, success};
+use protocol::header::send::Send;
+use protocol::request::RequestCode;
+use remoting::clock;
+use serde_json::{Value, json};
+
+use super::support::{PAID, boundary, expire_log_files, paid, send_orders, start};
+
+#[test]
+fn an_archive_that_starts_in_the_past_is_read_by_the_original_times() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, site) = start(data.path(), None, &[]);
+    send_orders(server.broker, 0..1000);
+    let from_ms = boundary();
+    send_orders(server.broker, 1000..1100);
+    let until_ms = boundary();
+    send_orders(server.broker, 1100..2000);
+    site.shell.ok(&format!("archive create audit --bus shop --days 400 --pattern {PAID}"), "");
+    site.start_replay("again", "audit", from_ms..until_ms);
+    assert_eq!(site.settled("audit"), 1800);
+    let rows = |table: &str| site.sql(&format!("SELECT * FROM {table} ORDER BY id"));
+    assert_eq!(rows("archive('audit')"), rows("bus('shop') WHERE type = 'paid'"));
+
+    let between =
+        format!("archive('audit') WHERE stored_ms >= {from_ms} AND stored_ms < {until_ms}");
+    assert_eq!(site.totals(&between), paid(1000..1100));
+    for (condition, count) in [("", 90), (" AND id = 'e1001'", 1)] {
+        let (_, done) = site.try_sql(&format!("SELECT id FROM {between}{condition}")).unwrap();
+        assert_eq!([&done["rows"], &done["messages"]], [count, count], "{condition}");
+    }
+    let newest = |table: &str| {
+        site.sql(&format!("SELECT stored_ms FROM {table} ORDER BY stored_ms DESC LIMIT 3"))
+    };
+    assert_eq!(newest("archive('audit')"), newest("bus('shop') WHERE type = 'paid'"));
+
+    let search =
+        format!("/v1/archives/audit/messages?fromMs={from_ms}&toMs={}&limit=500", until_ms - 1);
+    let page = site.get(&search);
+    assert_eq!((page["items"].as_array().unwrap().len(), &page["total"]), (90, &json!(90)));
+    let found = &site.get(&format!("{search}&q=key:e1001"))["items"][0];
+    let shown =
+        site.get(&format!("/v1/archives/audit/messages/{}", found["position"].as_str().unwrap()));
+    assert_eq!((&shown["body"], &shown["storedMs"]), (&json!(r#"{"n":1001}"#), &found["storedMs"]));
+    let other = site.get("/v1/topics/shop/messages?q=key:e1000")["items"][0]["offsetId"].take();
+    let other = site.get(&format!("/v1/archives/audit/messages/{}", other.as_str().unwrap()));
+    assert_eq!(other["code"], "notFound");
+
+    assert_eq!(site.replayed("again"), paid(1000..1100));
+    let graph = site.get("/v1/graph?focus=archive:audit");
+    assert!(
+        graph["edges"].as_array().unwrap().iter().any(|it| it["from"] == "bus:shop"),
+        "{graph}"
+    );
+}
+
+#[test]
+fn unusual_messages_are_archived_once_and_unchanged() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, site) = start(data.path(), None, &[]);
+    site.shell
+        .ok(r#"archive create copied -b shop --days 9 --pattern {"id":[{"exists":true}]}"#, "");
+    site.shell.ok("archive create whole -b shop --days 9", "");
+    let (mut wire, long) = (Wire::connect(server.broker).unwrap(), "x".repeat(32_500));
+    for properties in [
+        "TAGS\u{1}plain\u{2}EB_STORED_MS\u{1}1\u{2}".to_owned(),
+        "TAGS\u{1}delayed\u{2}TIMER_DELAY_MS\u{1}1\u{2}".to_owned(),
+        format!("TAGS\u{1}long\u{2}note\u{1}{long}\u{2}"),
+    ] {
+        let header = Send { properties: Some(&properties), ..Send::plain("tests", "shop", 0) };
+        let request = ask::send(RequestCode::SendMessageV2, &header, b"text".to_vec());
+        success(request.code, wire.call(request).unwrap()).unwrap();
+    }
+    site.shell.ok("event put -b shop --type paid --attribute ebreplay=monday {}", "");
+    wait_until("the delayed message", || {
+        site.sql("SELECT count(*) FROM bus('shop')") == json!([[4]])
+    });
+    assert_eq!(site.settled("copied"), 3);
+    let rows = |table: &str| site.sql(&format!("SELECT *, text FROM {table} ORDER BY id"));
+    let originals = rows("bus('shop') WHERE type != 'paid'");
+    assert!(rows("archive('copied')") == originals && rows("archive('whole')") == originals);
+}
+
+#[test]
+fn an_export_continues_where_it_stopped() {
+    let data = tempfile::tempdir().unwrap();
+    let ((server, site), folder) = (start(data.path(), None, &[]), data.path().join("export"));
+    site.shell.ok(&format!("archive create audit --bus shop --days 9 --pattern {PAID}"), "");
+    site.shell.ok("archive create whole --bus shop --days 9", "");
+    let export = || {
+        site.settled("audit");
+        site.shell.json(&format!("archive export audit {}", folder.display()))["events"].take()
+    };
+    send_orders(server.broker, 0..100);
+    assert_eq!([export(), export()], [90, 0]);
+    // A killed export leaves an unfinished file instead of the last one of its queue.
+    let mut days = std::fs::read_dir(&folder).unwrap().map(|it| it.unwrap().path());
+    let day = days.find(|path| path.is_dir()).unwrap();
+    std::fs::write(day.join(".a.1.partial"), "PAR1").unwrap();
+    send_orders(server.broker, 100..120);
+    assert_eq!(export(), 18);
+    assert!(!day.join(".a.1.partial").exists());
+    site.shell.fails(
+        &format!("archive export whole {}", folder.display()),
+        "",
+        &["another archive"],
+    );
+}
+
+#[test]
+#[ignore = "needs libfaketime and python3, and installs DuckDB"]
+fn old_events_expire_and_each_day_is_exported_to_its_folder() {
+    let (data, settings) = (
+        tempfile::tempdir().unwrap(),
+        [("fileReservedTime", "0"), ("tieredStoreDeleteFileInterval", "1000")],
+    );
+    for (days, numbers) in [(-40, 0..1000), (-20, 1000..2000), (-10, 2000..3000)] {
+        let (mut server, site) = start(data.path(), Some(days), &settings);
+        site.shell.ok(&format!("archive create audit --bus shop --days 30 --pattern {PAID}"), "");
+        site.shell.ok("archive create whole --bus shop --days 25", "");
+        send_orders(server.broker, numbers);
+        site.settled("audit");
+        expire_log_files(server.broker, &data.path().join("data/store"), 262_144);
+        server.process.terminate().unwrap();
+        server.process.ended().unwrap();
+    }
+    let (_server, site) = start(data.path(), None, &settings);
+    let topic = site.get("/v1/archives/audit")["copyTopic"].take();
+    let stored = format!("SELECT count(*) FROM topic('{}')", topic.as_str().unwrap());
+    wait_until("the deletion of old copies", || {
+        site.try_sql(&stored).is_ok_and(|it| it.0 == json!([[1800]]))
+    });
+    // These copies are new, but their originals are not.
+    site.shell.ok(&format!("archive create late --bus shop --days 22 --pattern {PAID}"), "");
+    assert_eq!(site.settled("late"), 1800);
+    for table in ["archive('audit')", "archive('late')", "archive('whole') WHERE type = 'paid'"] {
+        assert_eq!(site.totals(table), paid(1000..3000), "{table}");
+    }
+
+    let folder = data.path().join("export").display().to_string();
+    assert_eq!(
+        site.shell.json(&format!("archive export late {folder}")),
+        json!({"events": 1800, "files": 8})
+    );
+    let query = format!(
+        "SELECT count(*), count(DISTINCT id), sum((data ->> 'n')::INT) FROM '{folder}/*/*.parquet' \
+         WHERE day = make_timestamp(epoch_us(stored_ms))::DATE"
+    );
+    let mut run = Command::new(workspace().join("integration-tests/clients/run"));
+    let read = run.args(["events", "duck", &query]).output().unwrap();
+    assert_eq!(
+        serde_json::from_slice::<Value>(&read.stdout).ok(),
+        Some(paid(1000..3000)),
+        "{}",
+        printed(&read)
+    );
+
+    site.shell.fails(
+        "archive update late --days 15",
+        "",
+        &["drop 900 events", "older than 15 days", "--yes"],
+    );
+    site.shell.fails("archive delete whole", "", &["drop 2000 events", "72 hours"]);
+    site.shell.ok("archive update late --days 15 --yes", "");
+    assert_eq!(
+        (site.totals("archive('late')"), site.settled("late")),
+        (paid(2000..3000), json!(900))
+    );
+    assert_eq!(site.get("/v1/archives/late/messages")["total"], 900);
+    site.start_replay("again", "late", 200_000_000_000..clock::now_ms());
+    assert_eq!(site.replayed("again"), paid(2000..3000));
+}
+
+#[test]
+#[ignore = "needs python3, and installs boto3"]
+fn boto3_creates_an_archive_with_a_retention_and_replays_it() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, site) = start(data.path(), None, &[]);
+    site.shell.ok("topic create again", "");
+    let mut run = Command::new(workspace().join("integration-tests/clients/run"));
+    let ran = run.args(["events", "archives", &server.proxy.to_string()]).output().unwrap();
+    assert!(ran.status.success(), "{}", printed(&ran));
+    let delivered = "SELECT body ->> '$.detail.n' FROM topic('again') ORDER BY 1";
+    assert_eq!(site.sql(delivered), json!([[1], [3], [5], [7], [9]]));
+}
