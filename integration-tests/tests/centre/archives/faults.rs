@@ -8,7 +8,7 @@ use integration_tests::cluster::{self, Process, a_moment, wait_until};
 use integration_tests::shell::Shell;
 use integration_tests::wire::Wire;
 use remoting::clock;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::support::{PAID, Site, expire_log_files, paid, send_orders};
 
@@ -117,14 +117,22 @@ fn each_event_is_archived_once_although_proxies_and_brokers_are_killed() {
     // Deliveries are at least once, so one proxy must do the whole replay, with routes that have all brokers.
     drop(proxies);
     let (_proxy, site) = servers.proxy();
+    replay_and_delete(&site, &expected);
+    println!("replayed them after {:.1?}", started.elapsed());
+}
+
+fn replay_and_delete(site: &Site, expected: &Value) {
     site.start_replay("again", "audit", 200_000_000_000..clock::now_ms());
     while_progressing("the replay", || {
         let delivered =
             || site.get("/v1/event-counters")["targets"][0]["delivered"].as_i64().unwrap_or(0);
         (!site.has_replayed("again")).then(delivered)
     });
-    assert_eq!(site.replayed("again"), expected);
-    println!("replayed them after {:.1?}", started.elapsed());
+    assert_eq!(site.replayed("again"), *expected);
     let plan = site.shell.ok("broker retire c --dry-run", "");
     assert!(plan.contains("the events of an archive cannot move"), "{plan}");
+    site.shell.ok("archive delete audit --yes", "");
+    wait_until("the deletion of the topics", || {
+        !site.shell.ok("topic list --all", "").contains("EVENTBRIDGE_ARCHIVE")
+    });
 }

@@ -1,5 +1,7 @@
 //! The topics of an archive, and the properties of a copy. Clusters store these names, so they must not change.
 
+use protocol::flows::fit;
+use protocol::name::TOPIC_BYTES_MAX;
 use protocol::properties::{self, NAME_END, VALUE_END, name};
 use protocol::record::Record;
 
@@ -34,9 +36,11 @@ pub(crate) fn topic(archive: &str, now_ms: i64) -> String {
     format!("{TOPIC_PREFIX}{}_{now_ms:X}", eventbridge::rule::topic_name(archive))
 }
 
-/// The compacted topic that records, on each broker, how far each queue has been copied to `topic`.
-pub fn checkpoint_topic(topic: &str) -> String {
-    topic.replacen(TOPIC_PREFIX, CHECKPOINT_PREFIX, 1)
+/// The compacted topic that records how far each queue of a broker group has been copied to `topic`. The name differs
+/// for each group, because only one group can have a given compacted topic.
+pub fn checkpoint_topic(topic: &str, broker: &str) -> String {
+    let prefixed = topic.replacen(TOPIC_PREFIX, CHECKPOINT_PREFIX, 1);
+    fit(format!("{prefixed}_{broker}"), TOPIC_BYTES_MAX)
 }
 
 pub fn has_copies(topic: &str) -> bool {

@@ -79,7 +79,9 @@ fn the_storage_is_chosen_with_the_first_retention() {
     assert_eq!(save(&json!({"retentionDays": 1, "copyTopic": "payroll"}), None, 1), on_bus);
     let longest =
         Archive { name: "x.".repeat(32), ..archive(paid) }.succeeding(None, i64::MAX).unwrap();
-    let checkpoints = copy::checkpoint_topic(&longest.copy_topic.unwrap());
+    let topic = longest.copy_topic.unwrap();
+    let checkpoints = copy::checkpoint_topic(&topic, &"北京".repeat(40));
+    assert_ne!(checkpoints, copy::checkpoint_topic(&topic, "broker-b"));
     assert!(protocol::name::check_topic(&checkpoints).is_ok());
     assert!(copy::is_of_archives(&checkpoints) && !copy::has_copies(&checkpoints));
 }

@@ -1,6 +1,6 @@
 //! Archives: their definitions, their topics on the brokers, and the tasks that copy events.
 
-mod brokers;
+pub(crate) mod brokers;
 pub(crate) mod changes;
 pub(crate) mod checkpoint;
 pub(crate) mod copier;
@@ -14,7 +14,6 @@ use remoting::clock;
 
 use crate::bridge::Bridge;
 use crate::problem::Problem;
-pub(crate) use brokers::queues;
 
 /// The events that an archive has at one time.
 #[derive(Debug, Clone)]

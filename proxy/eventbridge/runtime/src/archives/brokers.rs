@@ -102,7 +102,7 @@ pub(super) async fn prepare(
             backend.ask(broker, &request, Vec::new()).await?;
         }
     }
-    let checkpoints = copy::checkpoint_topic(topic);
+    let checkpoints = copy::checkpoint_topic(topic, broker);
     if config(backend, broker, &checkpoints).await?.is_none() {
         let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
         let request = CreateTopic { attributes, ..CreateTopic::plain(&checkpoints, 1) };

@@ -312,9 +312,10 @@ async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<(),
     let group = DeleteSubscriptionGroup { group_name, clean_offset: true };
     let brokers = backend.brokers().await?;
     // Without the checkpoints, a task that is still running can store nothing more.
-    for topic in [&copy::checkpoint_topic(topic), topic] {
-        topics::delete(backend, &brokers, topic).await?;
+    for broker in &brokers {
+        topics::delete(backend, &[broker], &copy::checkpoint_topic(topic, broker)).await?;
     }
+    topics::delete(backend, &brokers, topic).await?;
     for broker in &brokers {
         backend.ask(broker, &group, Vec::new()).await?;
     }

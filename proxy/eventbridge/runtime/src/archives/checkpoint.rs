@@ -34,7 +34,7 @@ pub(super) async fn read(
     topic: &str,
     queue: &Queue,
 ) -> Result<Option<(Checkpoint, i64)>, AppendError> {
-    let (topic, key) = (copy::checkpoint_topic(topic), queue.id.to_string());
+    let (topic, key) = (copy::checkpoint_topic(topic, &queue.broker), queue.id.to_string());
     let value = match backend.read_key(&queue.broker, &topic, &key).await {
         Err(AppendError::Failed(Failed::Refused { code, .. }))
             if code == ReplyCode::TopicNotExist.to_wire() =>

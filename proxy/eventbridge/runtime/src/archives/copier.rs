@@ -230,7 +230,8 @@ impl Copier<'_> {
             return Ok(());
         }
         let (backend, queue) = (&self.buses.backend, self.queue);
-        let (checkpoints, key) = (copy::checkpoint_topic(self.topic), queue.id.to_string());
+        let (checkpoints, key) =
+            (copy::checkpoint_topic(self.topic, &queue.broker), queue.id.to_string());
         let value = serde_json::json!(self.position).to_string();
         let keys = properties::encode([(name::KEYS, key.as_str())]);
         let mut group = Vec::with_capacity(copies.len() + 1);

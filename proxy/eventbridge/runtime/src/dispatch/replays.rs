@@ -7,7 +7,7 @@ use protocol::record::Record;
 use remoting::clock;
 use worker::{Queue, offsets};
 
-use crate::archives::{self, checkpoint};
+use crate::archives::{brokers, checkpoint};
 use crate::bus::{Buses, search};
 use crate::names::Reader;
 use crate::plan::Plan;
@@ -60,12 +60,12 @@ async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool, Problem> {
     let queues = match topic.filter(|topic| copy::has_copies(topic)) {
         None => buses.queues(&replay.bus).await?,
         Some(topic) => {
-            for queue in archives::queues(backend, configuration.bus(&replay.bus)?.topic()).await? {
+            for queue in brokers::queues(backend, configuration.bus(&replay.bus)?.topic()).await? {
                 if !checkpoint::has_passed(backend, &topic, &queue, replay.until_ms).await? {
                     return Ok(false);
                 }
             }
-            archives::queues(backend, &topic).await?
+            brokers::queues(backend, &topic).await?
         }
     };
     let group = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() }.group();
