@@ -52,7 +52,7 @@ fn while_progressing(what: &str, mut remaining: impl FnMut() -> Option<i64>) {
 }
 
 #[test]
-#[ignore = "takes a minute; FERROMQ_ARCHIVE_EVENTS sets the number of events"]
+#[ignore = "takes half a minute; FERROMQ_ARCHIVE_EVENTS sets the number of events"]
 fn each_event_is_archived_once_although_proxies_and_brokers_are_killed() {
     let events: u64 =
         std::env::var("FERROMQ_ARCHIVE_EVENTS").map_or(24_000, |it| it.parse().unwrap());

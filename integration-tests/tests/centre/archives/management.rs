@@ -58,7 +58,7 @@ fn files_manage_archives_and_no_command_drops_events_unasked() {
     site.shell.fails("apply -f - --prune", "archives: []", &loss);
     site.shell.fails("apply -f -", &file.replace("30", "0"), &["cannot give up its retention"]);
     site.shell.ok("archive delete audit --yes", "");
-    assert!(!site.shell.ok("topic list --all", "").contains("EVENTBRIDGE_ARCHIVE"));
+    assert!(!site.shell.ok("topic list --all", "").contains("ARCHIVE"));
     assert!(site.try_sql("SELECT 1 FROM archive('audit')").unwrap_err().contains("does not exist"));
     site.shell.ok("import -", &exported);
     assert_eq!((site.settled("audit"), site.shell.ok("export", "")), (json!(9), exported));
@@ -120,7 +120,9 @@ fn an_archive_has_the_permissions_of_its_bus() {
     for name in ["hidden", "absent"] {
         let refusal = clerk.try_sql(&format!("SELECT 1 FROM archive('{name}')")).unwrap_err();
         assert!(refusal.contains("no permission") && !refusal.contains("payroll"), "{refusal}");
-        assert_eq!(clerk.get(&format!("/v1/archives/{name}/messages"))["code"], "forbidden");
+        for part in ["", "/status", "/messages"] {
+            assert_eq!(clerk.get(&format!("/v1/archives/{name}{part}"))["code"], "forbidden");
+        }
     }
     clerk.shell.fails("archive delete own --yes", "", &["no permission"]);
     clerk.shell.fails("archive create hidden --bus shop --days 2", "", &["another bus"]);

@@ -13,7 +13,6 @@ use archive::{Archive, CompiledArchive};
 use remoting::clock;
 
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 
 /// The events that an archive has at one time.
 #[derive(Debug, Clone)]
@@ -50,7 +49,7 @@ impl Bridge {
         caller: &Caller,
         name: &str,
         any: &[Action],
-    ) -> Result<Arc<CompiledArchive>, Problem> {
+    ) -> api::Result<Arc<CompiledArchive>> {
         let found = self.configuration.archive(name);
         if !found.as_ref().is_ok_and(|it| caller.may(Kind::Bus, &it.archive.bus, any)) {
             caller.require(Kind::Bus, "", any)?;

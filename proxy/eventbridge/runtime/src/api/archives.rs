@@ -46,16 +46,19 @@ fn list(bridge: &Bridge, call: &Call) -> Answer<ArchiveList> {
     Ok(Json(ArchiveList { archives }))
 }
 
-async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Archive> {
+async fn show(bridge: Arc<Bridge>, call: Call) -> api::Result<Json<Archive>> {
     Ok(Json(bridge.permitted_archive(&call.caller, call.param("archive"), READ)?.archive.clone()))
 }
 
-async fn show_status(bridge: Arc<Bridge>, call: Call) -> Answer<ArchiveStatus> {
+async fn show_status(bridge: Arc<Bridge>, call: Call) -> api::Result<Json<ArchiveStatus>> {
     let compiled = bridge.permitted_archive(&call.caller, call.param("archive"), READ)?;
-    status::of(&bridge.buses, &compiled.archive).await.map(Json)
+    Ok(Json(status::of(&bridge.buses, &compiled.archive).await?))
 }
 
-async fn save(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Answer<SavedArchive> {
+async fn save(
+    bridge: Arc<Bridge>,
+    Call { request, caller, .. }: Call,
+) -> api::Result<Json<SavedArchive>> {
     let mut given: Value = named(&request, &[("name", request.param("archive"))])?;
     // A program may send back the answer to its last change.
     if let Some(fields) = given.as_object_mut() {
@@ -75,10 +78,10 @@ async fn save(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Answer
     Ok(Json(SavedArchive { archive, effect }))
 }
 
-async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Effect>, Problem> {
+async fn delete(bridge: Arc<Bridge>, call: Call) -> api::Result<Deleted<Effect>> {
     let archive = &bridge.permitted_archive(&call.caller, call.param("archive"), DELETE)?.archive;
     if is_dry_run(&call.request) {
-        return changes::try_delete(&bridge.buses, archive).await.map(Deleted::DryRun);
+        return Ok(Deleted::DryRun(changes::try_delete(&bridge.buses, archive).await?));
     }
     let effect = changes::delete(&bridge.buses, &archive.name).await?;
     Ok(if effect.warnings.is_empty() { Deleted::Done } else { Deleted::Partly(effect) })

@@ -61,7 +61,8 @@ impl Rows {
     /// Like [`Self::add`], for a handler whose answer depends on the caller's permissions.
     pub(super) fn add_with_caller<
         A: api::Answer,
-        F: Future<Output = Result<A, Problem>> + Send + 'static,
+        E: Into<api::Error>,
+        F: Future<Output = Result<A, E>> + Send + 'static,
     >(
         &mut self,
         method: Method,
@@ -72,7 +73,7 @@ impl Rows {
     ) -> &mut Route {
         let serve = move |bridge: Arc<Bridge>, mut call: Call| async move {
             prepare(&bridge, &mut call.request).await?;
-            handler(bridge, call).await.map_err(api::Error::from)
+            handler(bridge, call).await.map_err(Into::<api::Error>::into)
         };
         let route = self.routes.add(Some(method), path, summary, permission, serve);
         route.body_bytes_max(BYTES_MAX).own_query::<()>()

@@ -319,5 +319,5 @@ async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<(),
     for broker in &brokers {
         backend.ask(broker, &group, Vec::new()).await?;
     }
-    Ok(())
+    Ok(topics::delete(backend, &brokers, &protocol::name::retry_topic(&group.group_name)).await?)
 }
