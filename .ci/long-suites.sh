@@ -28,6 +28,8 @@ step "SQL on tiered storage"
 own 10m centre --ignored sql::random::
 step "Protobuf and Avro from their official libraries"
 foreign 10m centre --ignored catalog::formats::
+step "archives"
+foreign 15m centre --ignored archives::
 step "runbooks under load"
 foreign 20m runbooks --ignored
 step "stock servers"

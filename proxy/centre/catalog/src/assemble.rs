@@ -14,7 +14,7 @@ use crate::declaration::{Declarations, Service, Unreadable};
 use crate::mirrors::Mirror;
 use crate::shape::Shape;
 use crate::traffic::{Place, Producer, ProducerKind, Traffic};
-use crate::view::{Catalog, ChannelEntry, TypeEntry};
+use crate::view::{ArchiveEntry, Catalog, ChannelEntry, TypeEntry};
 use crate::{fields, search};
 
 /// Everything that a catalogue is made from.
@@ -28,6 +28,7 @@ pub struct Inputs {
     pub rules: Vec<(String, Consumer)>,
     pub flows: Vec<Flow>,
     pub mirrors: Vec<Mirror>,
+    pub archives: Vec<ArchiveEntry>,
     pub schemas: Vec<(Channel, Schema)>,
     /// The observations of each broker, with its name.
     pub observed: Vec<(String, Vec<Observed>)>,
@@ -73,10 +74,11 @@ impl Catalog {
             rules,
             flows,
             mirrors,
+            archives,
             schemas,
             observed,
         } = inputs;
-        let mut catalog = Self { now_ms, unreadable, ..Self::default() };
+        let mut catalog = Self { now_ms, unreadable, archives, ..Self::default() };
         let mut buses_of = HashMap::<&str, Vec<Channel>>::new();
         for bus in &buses {
             let channel = Channel::Bus(bus.name.clone());

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use eventbridge::schema::Schema;
 
 use crate::channel::Channel;
-use crate::consumer::{Consumer, Flow};
+use crate::consumer::{Consumer, Flow, PLAIN_TYPE, Selector, Types};
 use crate::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration, Unreadable};
 use crate::fields::SchemaField;
 use crate::mirrors::Mirror;
@@ -26,8 +26,17 @@ pub struct Catalog {
     pub mirrors: Vec<Mirror>,
     /// The stored declarations and schemas that the catalogue lacks.
     pub unreadable: Vec<Unreadable>,
+    pub archives: Vec<ArchiveEntry>,
     /// The first bus of each topic that has one.
     pub bus_of_topic: BTreeMap<String, String>,
+}
+
+/// An archive, with the types that it keeps.
+#[derive(Debug)]
+pub struct ArchiveEntry {
+    pub name: String,
+    pub bus: Channel,
+    pub selector: Selector,
 }
 
 /// A topic or bus that has traffic, a consumer or a declaration.

@@ -319,6 +319,7 @@ export default {
     topic: "Topic",
     bus: "Bus",
     group: "Group",
+    archive: "Archive",
     rule: "Rule",
     flow: "Flow",
     mirror: "Mirror",

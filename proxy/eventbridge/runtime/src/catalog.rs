@@ -11,8 +11,8 @@ use serde_json::Value;
 use worker::Versioned;
 
 use crate::bridge::{Bridge, CatalogApi, SavedDeclaration};
-use crate::plan::keys::{CATALOG, decode_part, key};
 use crate::control::IfExists;
+use crate::plan::keys::{CATALOG, decode_part, key};
 use crate::problem::Problem;
 
 impl Bridge {

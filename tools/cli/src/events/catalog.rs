@@ -1,7 +1,7 @@
 //! The commands for the catalogue.
 
-mod format;
 mod documents;
+mod format;
 mod graph;
 pub(super) mod impact;
 pub(crate) mod kinds;
@@ -110,7 +110,7 @@ struct CheckArgs {
 
 #[derive(Debug, Clone, Args)]
 struct GraphArgs {
-    /// A topic, or `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `flow:NAME` or `mirror:NAME`.
+    /// A topic, or `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `archive:NAME`, `flow:NAME` or `mirror:NAME`.
     focus: String,
     /// Show only the edges that can carry this type.
     #[arg(long)]

@@ -29,7 +29,7 @@ pub(crate) struct FindingsQuery {
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct GraphQuery {
-    /// `topic:NAME`, `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `flow:NAME`, `mirror:NAME`, `site:NAME`
+    /// `topic:NAME`, `bus:NAME`, `service:NAME`, `group:NAME`, `rule:BUS/NAME`, `archive:NAME`, `flow:NAME`, `mirror:NAME`, `site:NAME`
     /// or `producer:KIND/NAME`.
     focus: String,
     /// Only the edges that can carry this type.
@@ -104,7 +104,7 @@ pub(crate) async fn graph(
             Err(NoGraph::UnknownFocus) => Err(Error::no_such("node", &focus)),
             Err(NoGraph::InvalidFocus) => Err(Error::invalid_parameter(
                 "focus",
-                "the focus must be topic:NAME, bus:NAME, service:NAME, group:NAME, rule:BUS/NAME, flow:NAME, mirror:NAME, site:NAME or producer:KIND/NAME",
+                "the focus must be topic:NAME, bus:NAME, service:NAME, group:NAME, rule:BUS/NAME, flow:NAME, mirror:NAME, site:NAME, archive:NAME or producer:KIND/NAME",
             )),
         }
     })

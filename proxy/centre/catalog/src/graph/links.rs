@@ -10,7 +10,7 @@ use crate::consumer::{Consumer, ConsumerKind, Output, Writes};
 use crate::declaration::TypeRef;
 use crate::mirrors::Mirror;
 use crate::traffic::{Producer, ProducerKind};
-use crate::view::{Catalog, ChannelEntry, TypeEntry};
+use crate::view::{ArchiveEntry, Catalog, ChannelEntry, TypeEntry};
 use crate::viewer::Viewer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, JsonSchema)]
@@ -30,6 +30,7 @@ pub enum NodeKind {
     Mirror,
     /// Another cluster, which a mirror reads or writes.
     Site,
+    Archive,
     /// A target that is neither a channel of this cluster nor claimed by a service.
     Target,
 }
@@ -58,6 +59,7 @@ pub(super) struct Link<'c> {
 pub(super) enum Cause<'c> {
     Sent(&'c Channel, &'c TypeEntry, &'c Producer),
     Declared(&'c TypeRef),
+    Archived(&'c ChannelEntry, &'c ArchiveEntry),
     /// The link leads to or from a consumer of this channel.
     Consumed(&'c Channel, &'c ChannelEntry, &'c Consumer),
     /// The link leads to or from a flow that reads no channel.
@@ -79,6 +81,7 @@ impl NodeKind {
             Self::Flow => "flow",
             Self::Mirror => "mirror",
             Self::Site => "site",
+            Self::Archive => "archive",
             Self::Target => "target",
         }
     }
@@ -108,9 +111,9 @@ impl<'c> Key<'c> {
 
     /// Parses the id of a node that can be a focus.
     pub(super) fn parse(id: &'c str) -> Option<Self> {
-        use NodeKind::{Bus, Flow, Group, Mirror, Producer, Rule, Service, Site, Topic};
+        use NodeKind::{Archive, Bus, Flow, Group, Mirror, Producer, Rule, Service, Site, Topic};
         let (kind, rest) = id.split_once(':')?;
-        let kind = [Service, Producer, Topic, Bus, Group, Rule, Flow, Mirror, Site]
+        let kind = [Service, Producer, Topic, Bus, Group, Rule, Flow, Mirror, Site, Archive]
             .into_iter()
             .find(|it| it.name() == kind)?;
         let (scope, name) =
@@ -138,6 +141,7 @@ impl Link<'_> {
         self.output.and_then(|it| it.channel.as_ref()).is_none_or(|it| viewer.may_read(it))
             && match self.cause {
                 Cause::Sent(channel, ..) => viewer.may_read(channel),
+                Cause::Archived(_, archive) => viewer.may_read(&archive.bus),
                 Cause::Declared(named) => viewer.may_read(&named.channel),
                 Cause::Consumed(channel, _, consumer) => {
                     viewer.may_read(channel) && viewer.may_see(channel, consumer)
@@ -162,6 +166,9 @@ impl Link<'_> {
     pub(super) fn carries(&self, name: &str) -> bool {
         match self.cause {
             Cause::Sent(_, entry, _) => entry.name == name,
+            Cause::Archived(entry, archive) => {
+                archive.selector.selects(name, entry.types.get(name).is_none_or(|it| it.is_event))
+            }
             Cause::Declared(named) => named.name.as_ref().is_none_or(|it| it == name),
             Cause::Consumed(_, entry, consumer) => {
                 self.writes(name)
@@ -217,6 +224,10 @@ pub(super) fn all<'c>(catalog: &'c Catalog, viewer: &dyn Viewer) -> Vec<Link<'c>
             &flow.consumer,
         );
     }
+    links.extend(catalog.archives.iter().filter_map(|it| {
+        let cause = Cause::Archived(catalog.channels.get(&it.bus)?, it);
+        Some(link(Key::of_channel(&it.bus), Key::new(NodeKind::Archive, &it.name), cause))
+    }));
     add_declared(&mut links, catalog, viewer);
     catalog.mirrors.iter().for_each(|it| add_mirror(&mut links, catalog, it));
     links

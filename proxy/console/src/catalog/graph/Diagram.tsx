@@ -1,6 +1,7 @@
 // Draws a graph. Its nodes are links, and its table has the same content for screen readers.
 import {
   ArrowRightLeft,
+  Archive,
   Boxes,
   Cloud,
   Database,
@@ -31,6 +32,7 @@ const ICONS: Record<Node["kind"], LucideIcon> = {
   flow: Workflow,
   mirror: ArrowRightLeft,
   site: Cloud,
+  archive: Archive,
   target: Globe,
 };
 
