@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use eventbridge::schema::Schema;
 
 use crate::channel::Channel;
-use crate::consumer::{Consumer, Flow, PLAIN_TYPE, Selector, Types};
+use crate::consumer::{Consumer, Flow, Selector};
 use crate::declaration::{ChannelDeclaration, Service, Team, TypeDeclaration, Unreadable};
 use crate::fields::SchemaField;
 use crate::mirrors::Mirror;

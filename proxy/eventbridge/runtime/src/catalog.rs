@@ -64,7 +64,7 @@ impl Bridge {
 
     /// Creates a bus with its topic. It fails if the bus exists.
     pub async fn create_bus(&self, bus: Bus) -> Result<Bus, Refused> {
-        self.control.save_bus(bus, IfExists::Fail).await.map_err(refused)
+        Ok(self.control.save_bus(bus, IfExists::Fail).await?)
     }
 
     /// Visits the rules of a bus, without blocking changes to them.

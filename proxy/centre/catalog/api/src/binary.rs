@@ -40,7 +40,7 @@ pub(crate) async fn list(catalogs: Arc<Catalogs>, call: Call) -> Result<Json<Dec
 fn stored<D: Declaration>(bridge: &Bridge, of: &FormatQuery) -> Option<D> {
     let read = |channel: &Channel| {
         let (kind, key) = record_of(channel, of.name.as_deref());
-        store::decode::<D>(&bridge.catalog_record(kind, &key)?.value)
+        store::decode::<D>(&bridge.catalog_record(kind, &key)?.value).ok()
     };
     read(&of.channel).or_else(|| {
         let Channel::Bus(bus) = &of.channel else { return None };

@@ -33,11 +33,11 @@ pub(crate) fn declared(bridge: &Bridge) -> Vec<DeclaredFormat> {
         })
     };
     let channels = records(ChannelDeclaration::KIND).filter_map(|record| {
-        let ChannelDeclaration { channel, format, .. } = store::decode(&record)?;
+        let ChannelDeclaration { channel, format, .. } = store::decode(&record).ok()?;
         Some(DeclaredFormat { channel, name: None, format: format? })
     });
     let types = records(TypeDeclaration::KIND).filter_map(|record| {
-        let TypeDeclaration { channel, name, format, .. } = store::decode(&record)?;
+        let TypeDeclaration { channel, name, format, .. } = store::decode(&record).ok()?;
         Some(DeclaredFormat { channel, name: Some(name), format: format? })
     });
     channels.chain(types).collect()
