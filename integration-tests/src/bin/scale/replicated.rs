@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use integration_tests::cluster::{self, Process, until_ok};
 use integration_tests::demo::{GROUP, leading_controller, master_address, replicas};
 use integration_tests::lists::{fill, topic_name};
@@ -47,7 +47,8 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
     nameserver.kill();
     let _nameserver = timed("restart of the nameserver, until it has the last topic", || {
         let process = layout.start_nameserver()?;
-        layout.wait_for_route().map(|()| process)
+        layout.wait_for_route()?;
+        until_ok("the master", || master_address(layout.nameserver)).map(|_| process)
     })?;
     ensure!(master_address(layout.nameserver)? == layout.brokers[0], "the master has changed");
     master.kill();
@@ -57,10 +58,17 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
         layout.wait_until_in_sync().map(|()| process)
     })?;
     drop((replica, restarted));
-    timed("start of both brokers after kill -9, until a send succeeds", || {
-        let _brokers = (layout.start_broker(1)?, layout.start_broker(0)?);
-        layout.wait_for_send(2)
-    })
+    let _brokers = timed("start of both brokers after kill -9, until a send succeeds", || {
+        // A broker is ready only when its group has a master, so neither start may wait for the other.
+        let (first, second) = std::thread::scope(|scope| {
+            let first = scope.spawn(|| layout.start_broker(0));
+            let second = layout.start_broker(1);
+            (first.join().map_err(|_| anyhow!("the start of a broker panicked")), second)
+        });
+        let brokers = (first??, second?);
+        layout.wait_for_send(2).map(|()| brokers)
+    })?;
+    Ok(())
 }
 
 /// Loads the console's overview and its list of topics.
