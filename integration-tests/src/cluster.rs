@@ -61,6 +61,15 @@ impl Process {
         Ok(Self { child, lines, said, name })
     }
 
+    /// Starts `command` and appends its output to a file, which suits long runs. Its lines cannot be read here.
+    pub fn start_with_log(mut command: Command, log: &Path) -> Result<Self> {
+        let name = Path::new(command.get_program()).display().to_string();
+        let log = fs::File::options().create(true).append(true).open(log)?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let child = command.spawn().with_context(|| format!("cannot start {name}"))?;
+        Ok(Self { child, lines: mpsc::channel().1, said: Arc::default(), name })
+    }
+
     /// Waits for a line that `wanted` makes something of, unless one has been said already: lines of the two
     /// pipes come in any order.
     pub fn line<T>(&self, wanted: impl Fn(&str) -> Option<T>) -> Result<T> {
@@ -126,6 +135,17 @@ impl Process {
         Ok(())
     }
 
+    /// SIGCONT, which ends a freeze.
+    pub fn resume(&self) -> Result<()> {
+        kill_process(Pid::from_child(&self.child), Signal::CONT)?;
+        Ok(())
+    }
+
+    /// The exit status, or `None` while the process runs.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        Ok(self.child.try_wait()?)
+    }
+
     /// Waits until it has ended: both its streams, then itself.
     pub fn ended(&mut self) -> Result<ExitStatus> {
         let started = clock::instant();
@@ -167,6 +187,15 @@ pub fn status_bytes(process: u32, name: &str) -> Result<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|rest| rest.split_whitespace().next());
     Ok(kib.with_context(|| format!("no {name}"))?.parse::<u64>()? * 1024)
+}
+
+/// The user and system time of a process, with all its threads.
+pub fn cpu_seconds(process: u32) -> Result<f64> {
+    const TICKS_PER_SECOND: f64 = 100.0;
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
+    let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<f64>);
+    Ok(ticks.sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
 }
 
 impl Drop for Process {

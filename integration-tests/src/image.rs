@@ -5,7 +5,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, ensure};
 use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
@@ -61,6 +61,28 @@ pub fn isolate() -> Result<Isolation> {
     Ok(Isolation::Outside(command))
 }
 
+/// The `main` function of a program that needs images: starts the program again in private namespaces, and calls `run`
+/// there, which returns whether the test passed. `variables` are added to the environment.
+#[expect(clippy::print_stdout, reason = "this is the output of the program")]
+pub fn run_isolated(
+    variables: &[(&str, &str)],
+    run: impl FnOnce(&Scratch) -> Result<bool>,
+) -> Result<ExitCode> {
+    let passed = match isolate()? {
+        Isolation::Inside(scratch) => run(&scratch)?,
+        Isolation::Outside(mut again) => {
+            again.envs(variables.iter().copied());
+            again.args(std::env::args_os().skip(1)).status()?.success()
+        }
+        Isolation::Unavailable(reason) => {
+            println!("skipped: {reason}");
+            // The usual exit status of a skipped test.
+            return Ok(ExitCode::from(77));
+        }
+    };
+    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
 impl Scratch {
     pub fn path(&self) -> &Path {
         &self.0
@@ -83,10 +105,20 @@ pub struct Image {
 
 impl Image {
     pub fn create(scratch: &Scratch, name: &str, file_system: FileSystem) -> Result<Self> {
+        Self::with_size(scratch, name, file_system, IMAGE_BYTES)
+    }
+
+    /// Like [`Image::create`], with a limit for the memory that the image can occupy.
+    pub fn with_size(
+        scratch: &Scratch,
+        name: &str,
+        file_system: FileSystem,
+        bytes: u64,
+    ) -> Result<Self> {
         let mount_point = scratch.0.join(name);
         fs::create_dir(&mount_point)?;
         let image = Self { file: scratch.0.join(format!("{name}.img")), mount_point };
-        File::create_new(&image.file)?.set_len(IMAGE_BYTES)?;
+        File::create_new(&image.file)?.set_len(bytes)?;
         let (program, options): (_, &[&str]) = match file_system {
             FileSystem::Ext4 => ("mkfs.ext4", &["-J", "size=8", "-N", "8192"]),
             FileSystem::Xfs => ("mkfs.xfs", &[]),

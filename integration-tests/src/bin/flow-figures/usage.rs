@@ -1,21 +1,13 @@
 //! The CPU time and the memory of processes, as Linux counts them.
 
-use anyhow::{Context, Result};
-use integration_tests::cluster::status_bytes;
+use anyhow::Result;
+use integration_tests::cluster::{self, status_bytes};
 
-/// The unit of times in `/proc/PID/stat`.
-const TICKS_PER_SECOND: f64 = 100.0;
 pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
 /// The user and system time of each process, with all its threads.
 pub(crate) fn cpu_seconds(processes: [u32; 2]) -> Result<[f64; 2]> {
-    let of = |process: u32| -> Result<f64> {
-        let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-        let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
-        let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<f64>);
-        Ok(ticks.sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
-    };
-    Ok([of(processes[0])?, of(processes[1])?])
+    Ok([cluster::cpu_seconds(processes[0])?, cluster::cpu_seconds(processes[1])?])
 }
 
 /// The CPU time of each process since an earlier call of [`cpu_seconds`].

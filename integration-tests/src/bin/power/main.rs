@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum as _, value_parser};
-use integration_tests::image::{self, FileSystem, Isolation, Scratch};
+use integration_tests::image::{self, FileSystem, Scratch};
 use remoting::clock;
 
 use crate::group::Group;
@@ -63,18 +63,7 @@ type Outcome<'a> = (&'a Round, Option<Figures>);
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    let passed = match image::isolate()? {
-        Isolation::Inside(scratch) => run(&arguments, &scratch)?,
-        Isolation::Outside(mut again) => {
-            again.args(std::env::args_os().skip(1)).status()?.success()
-        }
-        Isolation::Unavailable(reason) => {
-            println!("skipped: {reason}");
-            // The usual exit status of a skipped test.
-            return Ok(ExitCode::from(77));
-        }
-    };
-    Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    image::run_isolated(&[], |scratch| run(&arguments, scratch))
 }
 
 /// Runs the plan and returns whether every round passed.
