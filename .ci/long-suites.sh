@@ -34,3 +34,11 @@ step "mqadmin, and the HTTP API in front of stock servers"
 foreign 10m api --ignored figures::
 foreign 10m api --ignored messages::official::
 foreign 20m mqadmin --ignored
+step "soak"
+status=0
+timeout 20m target/debug/soak --minutes 5 --fault-interval 15 || status=$?
+case $status in
+  0) ;;
+  77) skip "the soak test needs root and loop devices" ;;
+  *) exit $status ;;
+esac

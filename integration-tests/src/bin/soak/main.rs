@@ -79,7 +79,8 @@ fn main() -> Result<ExitCode> {
 fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
     let seed = arguments.seed.unwrap_or_else(rand::random);
     let parent = arguments.logs.clone().unwrap_or_else(std::env::temp_dir);
-    let logs = fs::create_dir_all(&parent).and_then(|()| tempfile::tempdir_in(&parent));
+    let logs = fs::create_dir_all(&parent)
+        .and_then(|()| tempfile::TempDir::with_prefix_in("soak-", &parent));
     let logs =
         logs.with_context(|| format!("cannot create a folder in {}", parent.display()))?.keep();
     println!(

@@ -16,7 +16,7 @@ use integration_tests::shell::{Shell, printed};
 // Every port is free in the network namespace of the run.
 pub(crate) const NAMESERVERS: [u16; 2] = [9876, 9877];
 pub(crate) const CONTROLLERS: [u16; 3] = [9880, 9881, 9882];
-pub(crate) const PROXIES: [u16; 2] = [8081, 8091];
+pub(crate) const PROXIES: [u16; 2] = [8281, 8291];
 const REPLICAS: [u16; 3] = [10_911, 10_921, 10_931];
 const LONE_BROKER: u16 = 10_941;
 pub(crate) const MIRROR_NAMESERVER: u16 = 9976;
