@@ -142,7 +142,7 @@ fn read(run: &Run, path: Path, queue: usize) {
         };
         let count = master.attempt(|wire| reader.pull(wire, Duration::ZERO, check));
         // A reader that is behind gets large answers, and does not pause.
-        if count.is_none_or(|count| count < 32) {
+        if count.is_none_or(|count| count < 16) {
             sleep(READ_PAUSE);
         }
     }

@@ -4,6 +4,7 @@
 #![expect(clippy::print_stdout, reason = "this is the output of the command")]
 
 mod direct;
+mod disk;
 mod faults;
 mod ledger;
 mod paths;
@@ -38,7 +39,7 @@ const RECOVERY_MAX: Duration = Duration::from_secs(120);
 const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// At the default rate or above, a run of this length must read messages from tiered storage.
 const ARCHIVE_READS_AFTER: Duration = Duration::from_secs(300);
-const DEFAULT_RATE: u32 = 10;
+const DEFAULT_RATE: u32 = 5;
 
 /// Run a cluster with every feature under random faults, and check its messages and resources
 #[derive(Debug, Parser)]
@@ -54,7 +55,7 @@ struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u64).range(1..=604_800))]
     fault_interval: u64,
     /// Messages per second from each of the two fastest producers
-    #[arg(long, default_value_t = DEFAULT_RATE, value_parser = value_parser!(u32).range(1..=25))]
+    #[arg(long, default_value_t = DEFAULT_RATE, value_parser = value_parser!(u32).range(1..=10))]
     rate: u32,
     /// Folder in which the run creates the folder for its logs [default: the temporary folder]
     #[arg(long, value_name = "DIR")]
@@ -94,7 +95,11 @@ fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
     if let Err(error) = outcome {
         println!("FAILED at {}: {error:#}", clock::rfc3339(clock::now_ms()));
         for node in &site.nodes {
-            Command::new("cp").arg("-a").arg(node.disk.path()).arg(&logs).status()?;
+            let (data, copy) = (node.disk.path().join("data"), logs.join(&node.name));
+            // A proxy has no data.
+            if data.exists() {
+                Command::new("cp").arg("-a").arg(data).arg(copy).status()?;
+            }
         }
         println!("seed {seed}; the logs, the samples and the stores are in {}", logs.display());
         return Ok(false);
@@ -236,7 +241,7 @@ impl Watch<'_, '_> {
             self.site.check_processes()?;
             self.run.check()?;
             self.usage.sample(self.site, self.started.elapsed())?;
-            if let Some(position) = usage::local_log_start(self.site) {
+            if let Some(position) = self.site.local_log_start() {
                 self.run.local_log_start.store(position, Ordering::Relaxed);
             }
         }

@@ -19,7 +19,7 @@ pub(crate) const PRODUCERS: usize = 2;
 pub(crate) const ARCHIVE_LAG_MS: i64 = 150_000;
 /// An acknowledged message that takes longer is lost.
 const DEADLINE_MS: i64 = 300_000;
-const PADDING_BYTES: usize = 2000;
+const PADDING_BYTES: usize = 4000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Path {

@@ -13,6 +13,8 @@ use integration_tests::demo::{
 use integration_tests::image::{FileSystem, Image, Scratch};
 use integration_tests::shell::{Shell, printed};
 
+use crate::disk::{self, CLEANING_PERCENT, IMAGE_BYTES};
+
 // Every port is free in the network namespace of the run.
 pub(crate) const NAMESERVERS: [u16; 2] = [9876, 9877];
 pub(crate) const CONTROLLERS: [u16; 3] = [9880, 9881, 9882];
@@ -27,13 +29,7 @@ const ADMIN: (&str, &str) = ("admin", "the secret of the administrator");
 pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the application");
 pub(crate) const GUEST: (&str, &str) = ("guest", "the secret of the guest");
 
-const IMAGE_BYTES: u64 = 256 << 20;
 const LOG_FILE_BYTES: u64 = 1 << 20;
-/// Brokers delete their oldest log files above this disk usage. `fileReservedTime` counts hours, and with 0 a broker
-/// would discard open transactions instead of checking them.
-const DISK_PERCENT: u64 = 7;
-/// A store that is larger does not delete its log files.
-pub(crate) const STORE_BYTES_MAX: u64 = 2 * IMAGE_BYTES * DISK_PERCENT / 100;
 
 const DEFINITIONS: &str = include_str!("definitions.yaml");
 
@@ -174,6 +170,12 @@ impl<'a> Site<'a> {
         master_address(address(MIRROR_NAMESERVER)).map(drop)
     }
 
+    /// The first log position that a running replica has on its disk.
+    pub(crate) fn local_log_start(&self) -> Option<u64> {
+        let replicas = self.nodes.iter().filter(|node| node.role == Role::Replica && node.is_up);
+        replicas.filter_map(|node| disk::log_start(node.disk.path())).min()
+    }
+
     /// Fails if a process has ended without a fault.
     pub(crate) fn check_processes(&mut self) -> Result<()> {
         for node in self.nodes.iter_mut().filter(|node| node.is_up) {
@@ -198,7 +200,7 @@ fn arguments(role: Role, port: u16, disk: &Path, archive: &Path) -> Vec<String> 
     let (data, archive) = (disk.join("data"), archive.display());
     let (data, nameservers) = (data.display(), address_list(&NAMESERVERS));
     let store = format!(
-        "mappedFileSizeCommitLog={LOG_FILE_BYTES} diskSpaceCleanForciblyRatio={DISK_PERCENT} fileReservedTime=1"
+        "mappedFileSizeCommitLog={LOG_FILE_BYTES} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
     );
     let broker = format!(
         "{store} listenPort={port} namesrvAddr={nameservers} storePathRootDir={data}/store \

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use integration_tests::cluster::{cpu_seconds, status_bytes};
 
-use crate::site::{Node, Role, STORE_BYTES_MAX, Site};
+use crate::disk::{self, Contents, LOG_BYTES};
+use crate::site::{Node, Site};
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// A run takes at most this many samples of each process.
@@ -25,13 +25,15 @@ enum Limit {
     Fixed(f64),
 }
 
-/// Mapped files do not count as memory, because they are the kernel's page cache. The log grows until it fills its share
-/// of the disk, which takes a slow broker longer than a short run.
-const RESOURCES: [(&str, Limit); 5] = [
+/// Mapped files do not count as memory, because they are the kernel's page cache. Three kinds of files grow to a fixed size
+/// by design, which can take longer than a run: a store replaces its checkpoint at 32 MiB, and a queue file at 64 MiB.
+const RESOURCES: [(&str, Limit); 7] = [
     ("memory in MiB", Limit::Growth(8.0)),
     ("descriptors", Limit::Growth(16.0)),
     ("threads", Limit::Growth(4.0)),
-    ("log files in MiB", Limit::Fixed(STORE_BYTES_MAX as f64 / MIB)),
+    ("log in MiB", Limit::Fixed(2.0 * LOG_BYTES as f64 / MIB)),
+    ("checkpoint in MiB", Limit::Fixed(33.0)),
+    ("queues in MiB", Limit::Fixed(65.0)),
     ("other files in MiB", Limit::Growth(4.0)),
 ];
 
@@ -62,7 +64,7 @@ impl Usage {
         })
     }
 
-    /// Takes a sample if one is due.
+    /// Takes a sample if one is due, and adjusts the ballast of the disks.
     pub(crate) fn sample(&mut self, site: &Site<'_>, elapsed: Duration) -> Result<()> {
         if elapsed < self.next_sample || elapsed >= self.duration {
             return Ok(());
@@ -71,6 +73,7 @@ impl Usage {
         let quarter = (4 * elapsed.as_millis() / self.duration.as_millis()) as usize;
         for (node, samples) in site.nodes.iter().zip(&mut self.samples).filter(|it| it.0.is_up) {
             let sample = measure(node)?;
+            disk::adjust_ballast(node.disk.path())?;
             let values = sample.map(|value| format!("{value:.1}")).join(",");
             writeln!(self.file, "{},{},{values}", elapsed.as_secs(), node.name)?;
             samples[quarter].push(sample);
@@ -95,7 +98,7 @@ impl Usage {
         println!(
             "\nThe figures are the medians of each quarter of the run. Tiered storage holds {:.0} MiB.\n\
              The servers have used {:.0} % of a core. This program has used {:.0} %, and has {:.0} MiB of memory.\n",
-            disk_bytes(&site.archive()) as f64 / MIB,
+            disk::bytes(&site.archive()) as f64 / MIB,
             percent(self.cpu_seconds.values().sum()),
             percent(cpu_seconds(own)?),
             status_bytes(own, "RssAnon:")? as f64 / MIB
@@ -148,37 +151,11 @@ fn percentile(samples: &[Sample], resource: usize, percent: usize) -> Option<f64
 fn measure(node: &Node) -> Result<Sample> {
     let id = node.process.id();
     let entries = |folder| fs::read_dir(format!("/proc/{id}/{folder}")).map(|it| it.count() as f64);
-    let log = disk_bytes(&node.disk.path().join(LOG_FOLDER));
-    let other = disk_bytes(node.disk.path()).saturating_sub(log);
-    let memory = status_bytes(id, "RssAnon:")?;
-    Ok([
-        memory as f64 / MIB,
-        entries("fd")?,
-        entries("task")?,
-        log as f64 / MIB,
-        other as f64 / MIB,
-    ])
-}
-
-const LOG_FOLDER: &str = "data/store/commitlog";
-
-/// The first log position that a replica has on its disk.
-pub(crate) fn local_log_start(site: &Site<'_>) -> Option<u64> {
-    let replicas = site.nodes.iter().filter(|node| node.role == Role::Replica && node.is_up);
-    let files = replicas.flat_map(|node| fs::read_dir(node.disk.path().join(LOG_FOLDER))).flatten();
-    files.filter_map(|file| file.ok()?.file_name().to_str()?.parse().ok()).min()
-}
-
-/// The space that a folder occupies. Files that disappear meanwhile count as empty.
-fn disk_bytes(folder: &Path) -> u64 {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let sizes = entries.filter_map(|entry| {
-        let metadata = entry.metadata().ok()?;
-        Some(
-            metadata.blocks() * 512 + if metadata.is_dir() { disk_bytes(&entry.path()) } else { 0 },
-        )
-    });
-    sizes.sum()
+    let Contents { log, checkpoint, queues, other, .. } = Contents::of(node.disk.path())?;
+    let [memory, log, checkpoint, queues, other] =
+        [status_bytes(id, "RssAnon:")?, log, checkpoint, queues, other]
+            .map(|bytes| bytes as f64 / MIB);
+    Ok([memory, entries("fd")?, entries("task")?, log, checkpoint, queues, other])
 }
 
 #[cfg(test)]
@@ -190,7 +167,7 @@ mod tests {
         let level = [20.0; RESOURCES.len()];
         for (resource, (name, _)) in RESOURCES.iter().enumerate() {
             let mut high = level;
-            high[resource] = 40.0;
+            high[resource] = 70.0;
             assert_eq!(excess(&[level], &[level, high, level]), [""; 0]);
             let findings = excess(&[level], &[high, high, level]);
             assert!(findings.len() == 1 && findings[0].starts_with(name), "{findings:?}");

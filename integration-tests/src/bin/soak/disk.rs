@@ -1,0 +1,76 @@
+//! Measures the disks, and keeps the logs of brokers short.
+//!
+//! `fileReservedTime` counts hours, and with 0 a broker discards open transactions instead of checking them. So the brokers
+//! delete log files when their disks fill, and a ballast file leaves the same room for the log at all times.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use anyhow::Result;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+pub(crate) const IMAGE_BYTES: u64 = 512 << 20;
+/// Brokers delete their oldest log files above this disk usage.
+pub(crate) const CLEANING_PERCENT: u64 = 50;
+pub(crate) const LOG_BYTES: u64 = 16 << 20;
+
+const LOG_FOLDER: &str = "data/store/commitlog";
+const BALLAST: &str = "ballast";
+
+/// The bytes that are in use on a disk, without the ballast.
+#[derive(Debug)]
+pub(crate) struct Contents {
+    pub(crate) log: u64,
+    pub(crate) checkpoint: u64,
+    pub(crate) queues: u64,
+    /// This includes deleted files that are still open.
+    pub(crate) other: u64,
+    capacity: u64,
+}
+
+impl Contents {
+    pub(crate) fn of(disk: &Path) -> Result<Self> {
+        let space = statvfs(disk)?;
+        let used = (space.f_blocks - space.f_bfree) * space.f_frsize;
+        let derived = disk.join("data/store/ferromq");
+        let files = fs::read_dir(&derived).into_iter().flatten().flatten();
+        let checkpoints = files.filter(|it| it.file_name().to_string_lossy().starts_with("state-"));
+        let checkpoint = checkpoints.map(|file| bytes(&file.path())).sum();
+        let (log, queues) = (bytes(&disk.join(LOG_FOLDER)), bytes(&derived.join("queues")));
+        let other = used.saturating_sub(log + checkpoint + queues + bytes(&disk.join(BALLAST)));
+        Ok(Self {
+            log,
+            checkpoint,
+            queues,
+            other,
+            capacity: used + space.f_bavail * space.f_frsize,
+        })
+    }
+}
+
+/// Resizes the ballast on a broker's disk, which needs no memory because it is never written.
+pub(crate) fn adjust_ballast(disk: &Path) -> Result<()> {
+    let Contents { log, checkpoint, queues, other, capacity } = Contents::of(disk)?;
+    if log == 0 {
+        return Ok(());
+    }
+    let needed = LOG_BYTES + checkpoint + queues + other;
+    let size = (capacity * CLEANING_PERCENT / 100).saturating_sub(needed).max(1);
+    let ballast = File::options().create(true).append(true).open(disk.join(BALLAST))?;
+    ballast.set_len(size)?;
+    Ok(fallocate(&ballast, FallocateFlags::empty(), 0, size)?)
+}
+
+/// The first log position on a broker's disk.
+pub(crate) fn log_start(disk: &Path) -> Option<u64> {
+    let files = fs::read_dir(disk.join(LOG_FOLDER)).ok()?;
+    files.filter_map(|file| file.ok()?.file_name().to_str()?.parse().ok()).min()
+}
+
+/// The space that a file or a folder occupies. Files that disappear meanwhile count as empty.
+pub(crate) fn bytes(path: &Path) -> u64 {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let own = fs::symlink_metadata(path).map_or(0, |metadata| metadata.blocks() * 512);
+    own + entries.map(|entry| bytes(&entry.path())).sum::<u64>()
+}
