@@ -13,6 +13,8 @@ use crate::process::{DropGuard, Shutdown};
 
 /// Threads for work that blocks, of all workers together.
 const BLOCKING_THREADS_MAX: usize = 512;
+/// Tokio wakes its idle threads in turn. With its default of 10 s, a few tasks a second keep all threads of a burst alive.
+const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// A runtime wakes itself, which costs a system call and a turn, for each timer that ends before all others. With one
 /// that always ends within a second, the time limits of requests do not.
@@ -51,6 +53,7 @@ impl Workers {
                 .enable_all()
                 .thread_name("worker-blocking")
                 .max_blocking_threads((BLOCKING_THREADS_MAX / count).max(1))
+                .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
                 .build()?;
             let handle = runtime.handle().clone();
             runtime.spawn(async {
