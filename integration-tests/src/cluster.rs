@@ -181,16 +181,6 @@ impl Process {
     }
 }
 
-/// The user and system time of a process, with all its threads.
-pub fn cpu_seconds(process: u32) -> Result<f64> {
-    /// The unit of times in `/proc/PID/stat`.
-    const TICKS_PER_SECOND: f64 = 100.0;
-    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
-    let ticks = fields.split(' ').skip(11).take(2).map(str::parse::<f64>);
-    Ok(ticks.sum::<Result<f64, _>>()? / TICKS_PER_SECOND)
-}
-
 /// A size in the kernel's status of a process.
 pub fn status_bytes(process: u32, name: &str) -> Result<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;

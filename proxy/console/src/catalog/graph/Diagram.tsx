@@ -1,7 +1,7 @@
 // Draws a graph. Its nodes are links, and its table has the same content for screen readers.
 import {
-  ArrowRightLeft,
   Archive,
+  ArrowRightLeft,
   Boxes,
   Cloud,
   Database,
