@@ -188,7 +188,7 @@ fn a_user_begins_with_one_command() {
     let (_, said) = run(&["schema", "list", "--bus", "other"]);
     assert!(said.contains("a/b c") && said.contains("reject"), "{said}");
     let (done, said) = run(&["bus", "delete", "other"]);
-    assert!(!done && said.contains("1 schemas"), "{said}");
+    assert!(!done && said.contains("has 1 schema:"), "{said}");
     assert!(run(&["schema", "delete", "a/b c", "--bus", "other"]).0);
     assert!(run(&["bus", "delete", "other"]).0);
 }

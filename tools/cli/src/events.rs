@@ -15,7 +15,7 @@ mod http;
 mod manifest;
 mod merge;
 pub(crate) mod mirrors;
-mod print;
+pub(crate) mod print;
 mod rule;
 mod schema;
 pub(crate) mod server;

@@ -1,5 +1,6 @@
 //! `ferromq export` and `import`: a cluster's configuration as one file that can be compared and applied again.
 
+use std::collections::BTreeMap;
 use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 
@@ -8,6 +9,7 @@ use admin::setup::{Kind, Setup};
 use admin::{Admin, Partial};
 use serde_json::json;
 
+use crate::events::print::counted;
 use crate::events::server::Server;
 use crate::failure::Failure;
 use crate::manage::common::{Common, hiding_action, warn_of_skipped};
@@ -33,7 +35,7 @@ pub struct Export {
     /// Proxy (host:port) to read event buses, destinations, rules, flows and mirrors from [default: the context's proxy, or one of the cluster's]
     #[arg(long)]
     proxy: Option<String>,
-    /// Leave out event buses, destinations, rules, flows, mirrors, webhook sources and declarations
+    /// Leave out event buses, destinations, rules, archives, flows, mirrors, webhook sources and declarations
     #[arg(long, conflicts_with = "proxy")]
     no_events: bool,
     #[command(flatten)]
@@ -48,7 +50,7 @@ pub struct Export {
 pub struct Import {
     /// File to read; `-` reads standard input
     file: PathBuf,
-    /// Also delete the topics, groups and users that are not in the file; with a named proxy, also the buses, rules, flows, mirrors, webhook sources and declarations
+    /// Also delete the topics, groups and users that are not in the file; with a named proxy, also the buses, rules, archives, flows, mirrors, webhook sources and declarations
     #[arg(long)]
     prune: bool,
     /// Also create existing topics and groups on the brokers that lack them, for example on a newly added broker; compacted topics are not copied
@@ -60,7 +62,7 @@ pub struct Import {
     /// Proxy (host:port) to send event buses, destinations, rules, flows and mirrors to [default: the context's proxy, or one of the cluster's]
     #[arg(long)]
     proxy: Option<String>,
-    /// Ignore the event buses, destinations, rules, flows, mirrors, webhook sources and declarations in the file
+    /// Ignore the event buses, destinations, rules, archives, flows, mirrors, webhook sources and declarations in the file
     #[arg(long, conflicts_with = "proxy")]
     no_events: bool,
     #[command(flatten)]
@@ -235,10 +237,13 @@ fn confirm(
         for Change { kind, name, .. } in deleted.iter().take(LISTED_MAX) {
             notice(&format!("{} `{name}` is not in the file", kind.name()));
         }
-        common.confirm(&format!(
-            "delete {} topics, groups, users, buses, rules and webhook sources that are not in the file (--dry-run lists all)",
-            deleted.len()
-        ))?;
+        let mut counts = BTreeMap::<String, u64>::new();
+        deleted.iter().for_each(|it| *counts.entry(it.kind.name()).or_default() += 1);
+        let counts =
+            Vec::from_iter(counts.iter().map(|(kind, count)| counted(&json!(count), kind)));
+        let deletion =
+            format!("delete {} that the file lacks (--dry-run lists all)", counts.join(", "));
+        losses.insert(0, deletion);
     }
     if !losses.is_empty() {
         let action = losses.join(" and ");

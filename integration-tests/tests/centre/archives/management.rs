@@ -1,6 +1,7 @@
 //! Creating, changing and deleting archives.
 
 use integration_tests::cluster::wait_until;
+use integration_tests::shell::printed;
 use integration_tests::wire::{Wire, success};
 use integration_tests::{ask, shell};
 use protocol::header::send::Send;
@@ -27,12 +28,21 @@ fn archives_without_a_pattern_raise_the_retention_of_their_bus_and_restore_it() 
         ("archive create year -b shop --days 400", Some("9600")),
         ("archive update month --days 10", Some("9600")),
         ("archive delete year", Some("240")),
-        ("archive delete month", Some("100")),
     ] {
         site.shell.ok(command, "");
         assert_eq!(reserve_time(&site, "shop"), json!(hours), "{command}");
     }
-    site.shell.fails("bus delete shop", "", &["has 1 archives"]);
+    let said = printed(&site.shell.run("archive delete month", ""));
+    assert!(said.contains("the bus `shop` keeps its events for 100 hours"), "{said}");
+    assert_eq!(reserve_time(&site, "shop"), "100");
+    site.shell.fails("bus delete shop", "", &["has 1 archive:"]);
+    site.shell.ok("archive create short -b shop --days 1", "");
+    site.shell.fails(
+        "archive create short -b shop --days 3",
+        "",
+        &["already exists", "archive update"],
+    );
+    assert!(site.shell.ok("archive show short", "").contains("1 day, in the bus's topic"));
     site.shell.fails("archive create short -b default --days 1", "", &["another bus"]);
 }
 
@@ -43,7 +53,7 @@ fn files_manage_archives_and_no_command_drops_events_unasked() {
     send_orders(server.broker, 0..10);
     let file =
         "archives:\n- {name: audit, bus: shop, retentionDays: 30, pattern: {type: [paid]}}\n";
-    assert!(site.shell.apply(file).contains("1 archives"));
+    assert!(site.shell.apply(file).contains("1 archive\n"));
     assert!(site.shell.ok("apply -f - --dry-run", file).contains("create 0, update 0"));
     assert_eq!(site.settled("audit"), 9);
     assert!(site.shell.ok("archive show audit", "").contains("30 days, as copies"));
@@ -56,12 +66,30 @@ fn files_manage_archives_and_no_command_drops_events_unasked() {
     let loss = ["drop 9 events of the archive `audit`", "--yes"];
     site.shell.fails("archive delete audit", "", &loss);
     site.shell.fails("apply -f - --prune", "archives: []", &loss);
+    let mut without = site.shell.json("export");
+    without["archives"] = json!({});
+    site.shell.fails("import - --prune", &without.to_string(), &["delete 1 archive that", loss[0]]);
     site.shell.fails("apply -f -", &file.replace("30", "0"), &["cannot give up its retention"]);
     site.shell.ok("archive delete audit --yes", "");
     assert!(!site.shell.ok("topic list --all", "").contains("ARCHIVE"));
     assert!(site.try_sql("SELECT 1 FROM archive('audit')").unwrap_err().contains("does not exist"));
     site.shell.ok("import -", &exported);
     assert_eq!((site.settled("audit"), site.shell.ok("export", "")), (json!(9), exported));
+
+    site.shell.ok("archive create whole -b shop --days 9", "");
+    let narrow = format!("archive update whole --pattern {PAID}");
+    site.shell.fails(&narrow, "", &["up to 10 events", "new pattern does not match", "--yes"]);
+    site.shell.ok(&format!("{narrow} --yes"), "");
+    site.shell.fails("archive update whole --pattern {}", "", &["--no-pattern"]);
+    site.shell.ok("archive update whole --no-pattern", "");
+    assert_eq!(site.totals("archive('whole')"), json!([[10, 10, 45]]));
+    for command in ["topic purge shop", "topic delete shop"] {
+        // The command finds the proxy once that has reported to the broker.
+        wait_until(command, || {
+            printed(&site.shell.run(command, ""))
+                .contains("and empty the archive `whole`; add --yes")
+        });
+    }
 }
 
 /// Stores an archive of the bus `shop` as release 4282886 did.
@@ -124,7 +152,10 @@ fn an_archive_has_the_permissions_of_its_bus() {
             assert_eq!(clerk.get(&format!("/v1/archives/{name}{part}"))["code"], "forbidden");
         }
     }
-    clerk.shell.fails("archive delete own --yes", "", &["no permission"]);
+    let listed = clerk.shell.ok("archive list", "");
+    assert!(listed.contains("own") && !listed.contains("hidden"), "{listed}");
+    clerk.shell.fails("archive show hidden", "", &["Sub or Get on the bus of the archive"]);
+    clerk.shell.fails("archive delete own --yes", "", &["no permission", "Delete on Bus:shop"]);
     clerk.shell.fails("archive create hidden --bus shop --days 2", "", &["another bus"]);
     clerk.shell.fails("event replay r --bus shop --archive hidden", "", &["has no archive"]);
 }

@@ -51,6 +51,8 @@ fn an_archive_that_starts_in_the_past_is_read_by_the_original_times() {
     let other = site.get("/v1/topics/shop/messages?q=key:e1000")["items"][0]["offsetId"].take();
     let other = site.get(&format!("/v1/archives/audit/messages/{}", other.as_str().unwrap()));
     assert_eq!(other["code"], "notFound");
+    let absent = site.get("/v1/archives/audit/messages/absent");
+    assert_eq!(absent["error"], "the archive `audit` has no message `absent`");
 
     assert_eq!(site.replayed("again"), paid(1000..1100));
     let graph = site.get("/v1/graph?focus=archive:audit");
@@ -111,6 +113,33 @@ fn an_export_continues_where_it_stopped() {
         "",
         &["another archive"],
     );
+    let file = folder.join("_archive.json");
+    site.shell.fails(&format!("archive export audit {}", file.display()), "", &["name a folder"]);
+
+    // The format lacks the last field of the first body, which is valid UTF-8. The second body is cut off.
+    let (format, folder) = (data.path().join("order.proto"), data.path().join("whole"));
+    std::fs::write(&format, "syntax = 'proto3'; message O { int64 id = 1; string city = 2; }")
+        .unwrap();
+    site.shell.ok(&format!("catalog format set bus:shop binary -f {}", format.display()), "");
+    let mut wire = Wire::connect(server.broker).unwrap();
+    for body in [&b"\x08\x07\x12\x04Lima\x1a\x06COUPON"[..], b"\x12\x09CUT"] {
+        let header =
+            Send { properties: Some("TAGS\u{1}binary\u{2}"), ..Send::plain("tests", "shop", 0) };
+        let request = ask::send(RequestCode::SendMessageV2, &header, body.to_vec());
+        success(request.code, wire.call(request).unwrap()).unwrap();
+    }
+    site.shell.ok(r#"archive update whole --yes --pattern {"tags":["binary"]}"#, "");
+    let export = format!("archive export whole {}", folder.display());
+    let said = printed(&site.shell.run(&export, ""));
+    assert!(said.contains("exported 2 events") && said.contains("its format (1 event)"), "{said}");
+    let days =
+        std::fs::read_dir(&folder).unwrap().filter_map(|it| it.unwrap().path().read_dir().ok());
+    let written: Vec<u8> =
+        days.flatten().flat_map(|it| std::fs::read(it.unwrap().path()).unwrap()).collect();
+    // Snappy leaves a text that occurs once as it is.
+    assert!(String::from_utf8_lossy(&written).contains("COUPON"));
+    site.shell.ok("archive update whole --no-pattern", "");
+    site.shell.fails(&export, "", &["another pattern"]);
 }
 
 #[test]

@@ -139,7 +139,9 @@ fn a_damaged_body_affects_only_its_own_row() {
         format!("{{\"order_id\":5}}\n(damaged: \"{damage}\")\n{{\"order_id\":9007199254740993}}\n")
     );
     assert_eq!(api.show("topic:orders", "refund")["shape"]["notJson"], 1);
-    api.shell.ok("catalog format delete orders refund", "");
+    api.shell.fails("catalog format delete orders refund", "", &["stop decoding", "--yes"]);
+    api.shell.ok("catalog format delete orders refund --yes", "");
+    assert_eq!(api.get("/v1/catalog/declarations")["types"], json!([]));
     assert!(sql(&api, query).1.contains("not JSON (2 of the messages)"));
     api.shell.fails("catalog format delete orders refund", "", &["topic:orders/refund"]);
 }
@@ -190,20 +192,50 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
     let declarations = api.shell.ok("catalog declarations", "");
     assert!(declarations.contains(r#""data":1.10"#), "{declarations}");
     assert!(!printed(&api.shell.run("apply -f -", &declarations)).contains("updated"));
+
+    for (flags, pointer) in [
+        ("", "/components/messages/shop.refund/contentType"),
+        (
+            " --format openapi",
+            "/components/schemas/_event/oneOf/0/properties/data_base64/contentMediaType",
+        ),
+    ] {
+        let output = api.shell.run(&format!("catalog export --bus shop -o json{flags}"), "");
+        let document: Value = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!(document.pointer(pointer), Some(&json!("application/protobuf")), "{document}");
+        assert!(!document["webhooks"].to_string().contains("application/json"), "{document}");
+        assert!(printed(&output).contains("is not exported"), "{}", printed(&output));
+    }
+    // The first declaration of a bus replaces that of its topic.
+    let manifest = "buses: [{name: orders}]\nchannels: [{channel: 'bus:orders', description: hi}]";
+    assert!(api.shell.ok("apply -f - --dry-run", manifest).contains("- format.avro"));
+    api.shell.ok(&format!("catalog format set orders t -f {}", golden("legacy.proto")), "");
+    api.shell.ok("bus create orders", "");
+    let manifest = "types: [{channel: 'bus:orders', type: t, summary: hi}]";
+    assert!(printed(&api.shell.run("apply -f -", manifest)).contains("- format.protobuf"));
 }
 
 #[test]
-fn replacing_an_avro_schema_warns_unless_it_is_kept() {
+fn replacing_an_avro_schema_asks_unless_it_is_kept() {
     let (_server, api) = start();
     let [old, new, address] = ["payment-v1.avsc", "payment.avsc", "address.avsc"].map(golden);
     let newer = format!("{new} --import {address}");
-    for (files, warns) in
-        [(&old, false), (&format!("{newer} --earlier {old}"), false), (&newer, true)]
-    {
+    for files in [&old, &format!("{newer} --earlier {old}")] {
         let output = api.shell.run(&format!("catalog format set orders -f {files}"), "");
-        assert!(output.status.success(), "{}", printed(&output));
-        assert_eq!(printed(&output).contains("removes an Avro schema"), warns, "{files}");
+        assert!(output.status.success() && output.stderr.is_empty(), "{}", printed(&output));
     }
+    let replace = format!("catalog format set orders -f {newer}");
+    api.shell.fails(&replace, "", &["remove an Avro schema", "--earlier", "--yes"]);
+    api.shell.ok(&format!("{replace} --yes"), "");
+    for channel in ["topic:ordres", "bus:nope"] {
+        let said = printed(&api.shell.run(&format!("catalog format set {channel} -f {old}"), ""));
+        assert!(said.contains(&format!("note: `{channel}` does not exist")), "{said}");
+        api.shell.ok(&format!("catalog format delete {channel} --yes"), "");
+    }
+    assert_eq!(
+        lines(&api.get("/v1/catalog/declarations")["channels"], &["channel"]),
+        ["topic:orders"]
+    );
 }
 
 #[test]

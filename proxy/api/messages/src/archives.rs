@@ -55,12 +55,16 @@ pub(crate) async fn search(
 
 pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>> {
     let (contents, id) = (open(&state, &call)?, call.param("id"));
-    let located = state.context.admin()?.locate_message(&contents.topic, id).await?;
+    let name = &contents.compiled.archive.name;
+    let missing = || Error::not_found(format!("the archive `{name}` has no message `{id}`"));
+    let located = match state.context.admin()?.locate_message(&contents.topic, id).await {
+        Err(admin::Error::NotFound(_)) => return Err(missing()),
+        located => located?,
+    };
     let properties = located.message.encoded_properties();
     let record = located.message.record(&properties);
     if !contains(&contents, &record) {
-        let name = &contents.compiled.archive.name;
-        return Err(Error::not_found(format!("the archive `{name}` has no message `{id}`")));
+        return Err(missing());
     }
     let stored_ms = copy::stored_ms(&record);
     let view = View::WHOLE.decoding(state.formats(&contents.bus_topic, &call.caller).await);

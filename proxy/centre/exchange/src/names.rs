@@ -4,6 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 /// Joins the key of a schema and the name of one of its definitions. No key contains it.
 pub(crate) const SEPARATOR: &str = "__";
+/// The content types of the binary formats.
+pub(crate) const PROTOBUF: &str = "application/protobuf";
+pub(crate) const AVRO: &str = "application/avro";
 const KEY_BYTES_MAX: usize = 120;
 
 /// The ASCII letters and digits of a text. Each gap becomes its first character if `kept` has that, and else `_`.

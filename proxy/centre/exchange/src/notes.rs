@@ -21,6 +21,7 @@ pub enum Kind {
     Keyword,
     Annotation,
     LaterDraft,
+    BinaryFormat,
     Duplicate,
     Unused,
     NoEvent,
@@ -69,7 +70,9 @@ fn message(kind: Kind, subject: &str) -> String {
         Kind::Renamed => {
             "the address is not the name of a topic, so the channel becomes `{}`, without parameters"
         }
-        Kind::SchemaFormat => "a schema in the format `{}` is left out; only JSON Schema is read",
+        Kind::SchemaFormat => {
+            "a schema in the format `{}` is left out; only JSON Schema is read, and `ferromq catalog format set` adds Protobuf or Avro"
+        }
         Kind::ContentType => "the schema for the content type `{}` is left out, as it is not JSON",
         Kind::InvalidSchema => "a schema is left out, because it cannot be used: {}",
         Kind::Reference => "the reference `{}` cannot be converted, so any value is accepted there",
@@ -79,6 +82,9 @@ fn message(kind: Kind, subject: &str) -> String {
         }
         Kind::LaterDraft => {
             "draft 7 cannot express this `{}`, so the schema is in draft 2020-12, which not all tools read"
+        }
+        Kind::BinaryFormat => {
+            "the format for the content type `{}` is not exported; `ferromq catalog format show` prints it"
         }
         Kind::Duplicate => "a second, different definition of `{}` is left out",
         Kind::Unused => "a message that belongs to no channel is left out",

@@ -8,7 +8,7 @@ pub(crate) mod status;
 
 use std::sync::Arc;
 
-use api::{Action, Caller, Kind, READ};
+use api::{Action, Caller, Kind, LIST, READ};
 use archive::{Archive, CompiledArchive};
 use remoting::clock;
 
@@ -46,7 +46,7 @@ impl Bridge {
     }
 
     /// An archive has the permissions of its bus. A refusal reveals neither that the archive exists nor its bus, unless
-    /// the caller may act on buses in general.
+    /// the caller may see the archive, or act on buses in general.
     pub(crate) fn permitted_archive(
         &self,
         caller: &Caller,
@@ -54,11 +54,33 @@ impl Bridge {
         any: &[Action],
     ) -> api::Result<Arc<CompiledArchive>> {
         let found = self.configuration.archive(name);
-        if !found.as_ref().is_ok_and(|it| caller.may(Kind::Bus, &it.archive.bus, any)) {
-            caller.require(Kind::Bus, "", any)?;
-        }
+        let is_known =
+            |it: &&Archive| is_visible(caller, it) || caller.may(Kind::Bus, &it.bus, any);
+        let known = found.as_ref().ok().map(|it| &it.archive).filter(is_known);
+        require(caller, name, known.map_or("", |it| it.bus.as_str()), any)?;
         let compiled = found?;
-        caller.require(Kind::Bus, &compiled.archive.bus, any)?;
+        require(caller, name, &compiled.archive.bus, any)?;
         Ok(compiled)
     }
+}
+
+pub(crate) fn is_visible(caller: &Caller, archive: &Archive) -> bool {
+    [LIST, READ].into_iter().any(|any| caller.may(Kind::Bus, &archive.bus, any))
+}
+
+/// Requires one of the actions on the bus of an archive. An empty `bus` stands for all buses.
+fn require(caller: &Caller, archive: &str, bus: &str, any: &[Action]) -> api::Result<()> {
+    caller.require(Kind::Bus, bus, any).map_err(|mut error| {
+        if error.code != "forbidden" {
+            return error;
+        }
+        let actions = Vec::from_iter(any.iter().map(|it| it.name())).join(" or ");
+        let resource = format!("Bus:{}", if bus.is_empty() { "*" } else { bus });
+        error.message = format!(
+            "user {} has no permission for the archive `{archive}`; this needs {actions} on {}",
+            caller.name().unwrap_or_default(),
+            if bus.is_empty() { "the bus of the archive" } else { resource.as_str() }
+        );
+        error.with("resource", resource)
+    })
 }

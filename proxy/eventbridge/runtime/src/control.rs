@@ -23,7 +23,7 @@ use worker::topics;
 use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::keys::{key, replay_details};
-use crate::problem::Problem;
+use crate::problem::{Problem, counted};
 use references::References;
 
 /// The effect of saving a resource that already exists.
@@ -87,29 +87,19 @@ impl Control {
         if name == DEFAULT_BUS {
             return Err(Problem::bad("the bus `default` cannot be deleted"));
         }
-        let rules = self.configuration.plan().rules(name).len();
-        if rules > 0 {
-            return Err(Problem::conflict(format!(
-                "the bus `{name}` has {rules} rules: delete them first"
-            )));
-        }
-        let schemas = self.schemas(name)?.len();
-        if schemas > 0 {
-            let message = format!("the bus `{name}` has {schemas} schemas: delete them first");
-            return Err(Problem::conflict(message));
-        }
-        let sources = self.webhooks(name)?.len();
-        if sources > 0 {
-            let message =
-                format!("the bus `{name}` has {sources} webhook sources: delete them first");
-            return Err(Problem::conflict(message));
-        }
+        let refuse = |count: usize, noun: &str| {
+            if count == 0 {
+                return Ok(());
+            }
+            let (found, them) = (counted(count, noun), if count == 1 { "it" } else { "them" });
+            Err(Problem::conflict(format!("the bus `{name}` has {found}: delete {them} first")))
+        };
+        refuse(self.configuration.plan().rules(name).len(), "rule")?;
+        refuse(self.schemas(name)?.len(), "schema")?;
+        refuse(self.webhooks(name)?.len(), "webhook source")?;
         let archives =
             self.configuration.plan().retaining_archives().filter(|it| it.bus == name).count();
-        if archives > 0 {
-            let message = format!("the bus `{name}` has {archives} archives: delete them first");
-            return Err(Problem::conflict(message));
-        }
+        refuse(archives, "archive")?;
         Ok(bus)
     }
 

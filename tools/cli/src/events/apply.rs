@@ -11,7 +11,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::flows::apply::PendingFlows;
-use super::print::{list, say, text};
+use super::print::{counted, list, say, text};
 use super::server::{DryRun, JSON, Server, encoded};
 use super::waiting::{self, rule_path};
 use super::{change, diff};
@@ -85,7 +85,7 @@ pub(super) fn run(
     server.out.tell(&applied, || if body.is_some() { say(&summary(&applied)) } else { Ok(()) })
 }
 
-/// Released scripts can match this line, so its nouns stay in the plural.
+/// Released scripts can match this line, so its first four nouns stay in the plural.
 fn summary(applied: &Value) -> String {
     let (buses, rules) = (&applied["buses"], &applied["rules"]);
     let (connections, schemas) = (&applied["connections"], &applied["schemas"]);
@@ -93,7 +93,9 @@ fn summary(applied: &Value) -> String {
     let sources = sources.map(|count| format!(", {count} webhook sources")).unwrap_or_default();
     let mirrors = applied["mirrors"].as_u64().map(|count| format!(", {count} mirrors"));
     let mirrors = mirrors.unwrap_or_default();
-    let archives = applied["archives"].as_u64().map(|count| format!(", {count} archives"));
+    let archives = applied["archives"]
+        .as_u64()
+        .map(|count| format!(", {}", counted(&count.into(), "archive")));
     let archives = archives.unwrap_or_default();
     let flows =
         applied["flows"].as_u64().map(|count| format!(", {count} flows")).unwrap_or_default();

@@ -9,8 +9,9 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::change::{self, Resource};
-use super::flags::{Since, with_pattern};
-use super::print::{list, say, text, time};
+use super::diff;
+use super::flags::{Since, json_of, with_pattern};
+use super::print::{counted, list, say, text, time};
 use super::server::{JSON, Server, encoded};
 use crate::failure::Failure;
 
@@ -58,7 +59,13 @@ enum ArchiveCommand {
         since: Since,
     },
     /// Change the retention, the pattern or the description of an archive.
-    Update(Settings),
+    Update {
+        #[command(flatten)]
+        settings: Settings,
+        /// Remove the pattern, so that all events are archived.
+        #[arg(long, conflicts_with = "pattern")]
+        no_pattern: bool,
+    },
     /// Delete an archive with its events.
     #[command(visible_alias = "rm")]
     Delete {
@@ -73,6 +80,8 @@ enum ArchiveCommand {
         dir: PathBuf,
     },
 }
+
+const VISIBLE: &str = "/v1/archives?visible=true";
 
 pub(crate) fn path(name: &str) -> String {
     format!("/v1/archives/{}", encoded(name))
@@ -93,12 +102,12 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
                 ]
             };
             let head = ["ARCHIVE", "BUS", "DAYS", "PATTERN", "DESCRIPTION"];
-            server.out.table(head, &server.get("/v1/archives")?["archives"], row)
+            server.out.table(head, &server.get(VISIBLE)?["archives"], row)
         }
         ArchiveCommand::Show { name } => show(server, name),
         ArchiveCommand::Create { settings, bus, since } => {
             // Only a user with permissions for all buses learns that an archive does not exist.
-            let listed = server.get("/v1/archives?visible=true")?;
+            let listed = server.get(VISIBLE)?;
             let before = list(&listed["archives"]).find(|it| it["name"] == *settings.name);
             if before.is_none() && settings.days.is_none() {
                 return Err(Failure::Wrong(
@@ -109,12 +118,9 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
             let mut archive = before.cloned().unwrap_or_else(|| json!({}));
             bus.iter().for_each(|bus| archive["bus"] = json!(bus));
             since.given().into_iter().for_each(|from_ms| archive["fromMs"] = from_ms.into());
-            save(server, settings, before, archive)
+            create(server, &settings.name, before, &body(settings, archive)?)
         }
-        ArchiveCommand::Update(settings) => {
-            let before = server.get(&path(&settings.name))?;
-            save(server, settings, Some(&before), before.clone())
-        }
+        ArchiveCommand::Update { settings, no_pattern } => update(server, settings, *no_pattern),
         ArchiveCommand::Delete { name } => {
             let planned = server.validate("DELETE", &path(name), JSON, "")?.unwrap_or_default();
             if !server.is_dry_run() {
@@ -138,7 +144,23 @@ pub(crate) fn losses(planned: &Value) -> Vec<String> {
 pub(crate) fn losses_of(server: &Server, name: &str, body: Option<&str>) -> Result<Vec<String>> {
     let method = if body.is_some() { "PUT" } else { "DELETE" };
     let planned = server.validate(method, &path(name), JSON, body.unwrap_or_default())?;
-    Ok(losses(&planned.unwrap_or_default()))
+    let planned = planned.unwrap_or_default();
+    // The answer to the deletion itself does not repeat these warnings.
+    if body.is_none() {
+        change::warn(&planned);
+    }
+    Ok(losses(&planned))
+}
+
+/// The names of the visible archives that have no copies, and whose bus has this topic.
+pub(crate) fn stored_in(server: &Server, topic: &str) -> Result<Vec<String>> {
+    let (archives, buses) = (server.get(VISIBLE)?, server.get("/v1/buses?visible=true")?);
+    let topic_of = |name: &Value| {
+        let bus = list(&buses["buses"]).find(|it| it["name"] == *name);
+        bus.and_then(|it| it["topic"].as_str()).map_or_else(|| text(name), str::to_owned)
+    };
+    let is_stored = |it: &&Value| it["copyTopic"].is_null() && topic_of(&it["bus"]) == topic;
+    Ok(list(&archives["archives"]).filter(is_stored).map(|it| text(&it["name"])).collect())
 }
 
 fn confirm(server: &Server, planned: &Value) -> Result<()> {
@@ -146,23 +168,54 @@ fn confirm(server: &Server, planned: &Value) -> Result<()> {
     if losses.is_empty() { Ok(()) } else { server.confirm(&format!("drop {}", losses.join(", "))) }
 }
 
-fn save(
-    server: &Server,
-    settings: &Settings,
-    before: Option<&Value>,
+/// The request that saves `archive` with the given settings.
+fn body(
+    Settings { days, pattern, description, .. }: &Settings,
     mut archive: Value,
-) -> Result<()> {
-    let Settings { name, days, pattern, description } = settings;
+) -> Result<String> {
+    if pattern.as_deref().is_some_and(|it| json_of(it, "pattern").is_ok_and(|it| it == json!({}))) {
+        let message = "the pattern is empty; to archive all events, leave out --pattern, \
+                       or run `ferromq archive update NAME --no-pattern`";
+        return Err(Failure::Wrong(message.to_owned()).into());
+    }
     days.iter().for_each(|days| archive["retentionDays"] = json!(days));
     description.iter().for_each(|description| archive["description"] = json!(description));
-    if let Some(fields) = archive.as_object_mut().filter(|_| pattern.is_some()) {
+    if pattern.is_some() {
+        remove_pattern(&mut archive);
+    }
+    with_pattern(&archive, pattern.as_deref())
+}
+
+fn remove_pattern(archive: &mut Value) {
+    if let Some(fields) = archive.as_object_mut() {
         fields.remove("pattern");
     }
-    let body = with_pattern(&archive, pattern.as_deref())?;
-    if before.is_some() {
-        confirm(server, &server.validate("PUT", &path(name), JSON, &body)?.unwrap_or_default())?;
+}
+
+/// Repeating a creation is allowed, but it must not change the archive.
+fn create(server: &Server, name: &str, before: Option<&Value>, body: &str) -> Result<()> {
+    if let Some(before) = before {
+        let after = server.validate("PUT", &path(name), JSON, body)?.unwrap_or_default();
+        if !diff::lines(before, &after).is_empty() {
+            let message = format!(
+                "the archive {name} already exists with other settings; change it with `ferromq archive update`"
+            );
+            return Err(Failure::Wrong(message).into());
+        }
     }
-    Resource::new(server, path(name), "archive", name).save(before, &body).map(drop)
+    Resource::new(server, path(name), "archive", name).save(before, body).map(drop)
+}
+
+fn update(server: &Server, settings: &Settings, no_pattern: bool) -> Result<()> {
+    let resource = Resource::new(server, path(&settings.name), "archive", &settings.name);
+    let before = server.get(&resource.path)?;
+    let mut archive = before.clone();
+    if no_pattern {
+        remove_pattern(&mut archive);
+    }
+    let body = body(settings, archive)?;
+    confirm(server, &server.validate("PUT", &resource.path, JSON, &body)?.unwrap_or_default())?;
+    resource.save(Some(&before), &body).map(drop)
 }
 
 fn show(server: &Server, name: &str) -> Result<()> {
@@ -170,10 +223,10 @@ fn show(server: &Server, name: &str) -> Result<()> {
     archive["status"] = server.get(&format!("{}/status", path(name)))?;
     let status = &archive["status"];
     change::warn(status);
-    let (days, topic) = (&archive["retentionDays"], text(&status["topic"]));
+    let (days, topic) = (counted(&archive["retentionDays"], "day"), text(&status["topic"]));
     let storage = match status["storage"].as_str() {
-        Some("copies") => format!("{days} days, as copies in the topic {topic}"),
-        Some("bus") => format!("{days} days, in the bus's topic {topic}"),
+        Some("copies") => format!("{days}, as copies in the topic {topic}"),
+        Some("bus") => format!("{days}, in the bus's topic {topic}"),
         _ => "that of the bus".to_owned(),
     };
     let bound = if status["isExact"] == true { "" } else { "at most " };

@@ -130,7 +130,7 @@ pub(super) fn table<const N: usize>(
 }
 
 /// A number with its noun, such as `1 bus` or `2 buses`.
-pub(super) fn counted(count: &Value, noun: &str) -> String {
+pub(crate) fn counted(count: &Value, noun: &str) -> String {
     let ending = if noun.ends_with('s') { "es" } else { "s" };
     format!("{count} {noun}{}", if count == 1 { "" } else { ending })
 }

@@ -14,7 +14,8 @@ use reqwest::blocking::Response;
 use serde_json::{Value, json};
 
 use self::destination::Destination;
-use self::result::{Column, Stream, Summary};
+pub(super) use self::result::Summary;
+use self::result::{Column, Stream};
 use super::server::{JSON, Server};
 use crate::failure::Failure;
 use crate::target::Encryption;
@@ -118,12 +119,12 @@ pub(super) fn run(args: &SqlArgs) -> Result<()> {
     Ok(())
 }
 
-/// Writes the result of a query to a Parquet file, and returns the number of rows.
-pub(super) fn write_parquet(server: &Server, sql: &str, file: &Path) -> Result<u64> {
+/// Writes the result of a query to a Parquet file.
+pub(super) fn write_parquet(server: &Server, sql: &str, file: &Path) -> Result<Summary> {
     let (request, mut out) =
         (json!({"sql": sql, "timeoutMs": EXPORT_TIMEOUT_MS}), Destination::open(Some(file))?);
     let summary = send(server, &request, |response| write(response, Format::Parquet, &mut out))?;
-    out.finish().map(|()| summary.rows)
+    out.finish().map(|()| summary)
 }
 
 /// The first row of a query whose columns are integers; empty if there is no row.

@@ -181,8 +181,9 @@ async fn delete(admin: &Admin, common: &Common, topic: &str) -> Result<Output, F
     }
     plan.validate().await?;
     let (messages, groups) = (plan.messages, plan.groups.len());
+    let archives = contents::archives_clause(admin, common, topic).await;
     let action = format!(
-        "delete the topic {topic}, which has {messages} messages and {groups} consumer groups"
+        "delete the topic {topic}, which has {messages} messages and {groups} consumer groups{archives}"
     );
     if !common.confirm(&action)? {
         return Ok(Output::dry_run(&action));

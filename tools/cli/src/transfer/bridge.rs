@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 
 use crate::events::change::warn;
+use crate::events::print::counted;
 use crate::events::server::{JSON, Server, encoded, has_status};
 use crate::events::waiting::{self, rule_path};
 use crate::progress::Progress;
@@ -187,7 +188,8 @@ fn validate_deletion(proxy: &Server, kind: Kind, path: &str) -> Result<()> {
             proxy.get(&format!("{path}/schemas"))?["schemas"].as_array().map_or(0, Vec::len);
         ensure!(
             count == 0,
-            "the bus has {count} schemas, which an import does not delete; delete them first"
+            "the bus has {}, which an import does not delete; delete them first",
+            counted(&count.into(), "schema")
         );
     }
     // Counting the events of a rule is slow, and the confirmation has done it.

@@ -36,21 +36,43 @@ pub(crate) async fn list(catalogs: Arc<Catalogs>, call: Call) -> Result<Json<Dec
     Ok(Json(DeclaredFormats { items }))
 }
 
+/// The declaration that a bus has from its topic, until it gets its own.
+fn inherited<D: Declaration>(bridge: &Bridge, of: &FormatQuery) -> Option<D> {
+    let Channel::Bus(bus) = &of.channel else { return None };
+    store::declaration(bridge, &Channel::Topic(bridge.bus_topic(bus)?), of.name.as_deref())
+}
+
 /// The declaration that applies to a type or a channel, with the revision that a change must name.
 fn stored<D: Declaration>(bridge: &Bridge, of: &FormatQuery) -> Option<D> {
-    let read = |channel: &Channel| {
-        let (kind, key) = record_of(channel, of.name.as_deref());
-        store::decode::<D>(&bridge.catalog_record(kind, &key)?.value).ok()
-    };
-    read(&of.channel).or_else(|| {
-        let Channel::Bus(bus) = &of.channel else { return None };
-        let mut of_topic = read(&Channel::Topic(bridge.bus_topic(bus)?))?;
+    store::declaration(bridge, &of.channel, of.name.as_deref()).or_else(|| {
+        let mut of_topic: D = inherited(bridge, of)?;
         *of_topic.revision() = Some(0);
         Some(of_topic)
     })
 }
 
-/// Changes only the format of a declaration, which is created if necessary. Returns the previous format.
+/// Deletes the stored declaration if `after` says no more than `empty`. Returns whether it did.
+async fn delete_if_empty<D: Declaration>(
+    bridge: &Bridge,
+    of: &FormatQuery,
+    mut after: D,
+    empty: &D,
+) -> Result<bool> {
+    let revision = after.revision().replace(0);
+    // Without the declaration of a bus, that of its topic would apply again.
+    if after != *empty || inherited::<D>(bridge, of).is_some() {
+        return Ok(false);
+    }
+    let (key, is_unchanged) =
+        (after.key(), |it: &serde_json::Value| it["revision"].as_i64() == revision);
+    let Some(record) = bridge.catalog_record(D::KIND, &key).filter(|it| is_unchanged(&it.value))
+    else {
+        return Ok(false);
+    };
+    Ok(Box::pin(bridge.replace_catalog_record(D::KIND, &key, None, Some(record.revision))).await?)
+}
+
+/// Changes only the format of a declaration, which is created if necessary and deleted if it becomes empty. Returns the previous format.
 async fn replace(
     catalogs: Arc<Catalogs>,
     call: Call<FormatQuery, Option<Format>>,
@@ -66,22 +88,32 @@ async fn replace(
         before => Ok(before),
     };
     let Some(name) = of.name.clone() else {
-        let mut body = stored(bridge, &of).unwrap_or_else(|| ChannelDeclaration {
+        let new = ChannelDeclaration {
             channel: channel.clone(),
             owner: None,
             description: String::new(),
             labels: Default::default(),
             format: None,
             revision: Some(0),
-        });
+        };
+        let mut body = stored(bridge, &of).unwrap_or_else(|| new.clone());
         let before = swap(&mut body.format)?;
         body.channel = channel;
+        if !dry_run && delete_if_empty(bridge, &of, body.clone(), &new).await? {
+            return Ok(before);
+        }
         let call = Call { query: (), body, dry_run, caller, request };
         return Box::pin(save::put_channel(catalogs, call)).await.map(|_| before);
     };
     let new = TypeDeclaration { revision: Some(0), ..TypeDeclaration::new(channel.clone(), name) };
-    let mut body = TypeDeclaration { channel, ..stored(bridge, &of).unwrap_or(new) };
+    let mut body =
+        TypeDeclaration { channel, ..stored(bridge, &of).unwrap_or_else(|| new.clone()) };
     let before = swap(&mut body.format)?;
+    // A JSON Schema is exported with its declaration.
+    let has_schema = store::schema(bridge, &body).is_some();
+    if !dry_run && !has_schema && delete_if_empty(bridge, &of, body.clone(), &new).await? {
+        return Ok(before);
+    }
     let call = Call { query: (), body, dry_run, caller, request };
     Box::pin(save::put_type(catalogs, call)).await.map(|_| before)
 }

@@ -349,6 +349,25 @@ struct OtherLists {
 #[derive(Deserialize)]
 struct Named {
     name: String,
+    topic: Option<String>,
+}
+
+/// The first declaration of a bus replaces that of its topic, so the change is described against the latter.
+fn or_inherited<D: Declaration>(
+    bridge: &Bridge,
+    buses: &[Named],
+    (channel, name): (&Channel, Option<&str>),
+    (before, after): Change<D>,
+) -> Change<D> {
+    let inherited = || {
+        let Channel::Bus(bus) = channel else { return None };
+        let listed = || {
+            let Named { name, topic } = buses.iter().find(|it| it.name == *bus)?;
+            Some(topic.as_ref().unwrap_or(name).clone())
+        };
+        store::declaration(bridge, &Channel::Topic(bridge.bus_topic(bus).or_else(listed)?), name)
+    };
+    (before.or_else(inherited), after)
 }
 
 /// Saves the declarations of a manifest. The route for manifests always makes a dry run first.
@@ -363,9 +382,9 @@ pub(crate) async fn apply(
     };
     let Declarations { teams, services, channels, types } =
         serde_json::from_slice(manifest).map_err(invalid)?;
+    let OtherLists { buses, schemas } = serde_json::from_slice(manifest).map_err(invalid)?;
     if dry_run {
-        let OtherLists { buses, schemas } = serde_json::from_slice(manifest).map_err(invalid)?;
-        let buses: Vec<String> = buses.into_iter().map(|it| it.name).collect();
+        let buses: Vec<String> = buses.iter().map(|it| it.name.clone()).collect();
         check::<Team>(bridge, &teams)?;
         check::<Service>(bridge, &services)?;
         check(bridge, &channels)?;
@@ -386,11 +405,13 @@ pub(crate) async fn apply(
     for it in services {
         saved.push(described(Box::pin(save(bridge, it, dry_run)).await?));
     }
-    for it in channels {
-        saved.push(described(Box::pin(save(bridge, it, dry_run)).await?));
+    for it in &channels {
+        let change = Box::pin(save(bridge, it.clone(), dry_run)).await?;
+        saved.push(described(or_inherited(bridge, &buses, (&it.channel, None), change)));
     }
     for it in &types {
-        saved.push(described(Box::pin(save_type(bridge, it, dry_run)).await?));
+        let change = Box::pin(save_type(bridge, it, dry_run)).await?;
+        saved.push(described(or_inherited(bridge, &buses, (&it.channel, Some(&it.name)), change)));
     }
     Ok(saved)
 }

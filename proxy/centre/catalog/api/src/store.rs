@@ -52,6 +52,19 @@ pub(crate) fn unreadable(bridge: &Bridge) -> Vec<Unreadable> {
     found
 }
 
+/// The readable declaration of a type or, without a name, of a channel.
+pub(crate) fn declaration<D: Declaration>(
+    bridge: &Bridge,
+    channel: &Channel,
+    name: Option<&str>,
+) -> Option<D> {
+    let key = match name {
+        Some(name) => TypeDeclaration::new(channel.clone(), name.to_owned()).key(),
+        None => channel.to_string(),
+    };
+    decode(&bridge.catalog_record(D::KIND, &key)?.value).ok()
+}
+
 fn all<D: Declaration>(bridge: &Bridge) -> Vec<D> {
     bridge.catalog_records(D::KIND).iter().filter_map(|it| decode(it).ok()).collect()
 }

@@ -30,8 +30,7 @@ pub(super) fn document(
             (channel_keys.add(channel.name()), Map::new(), HashMap::new());
         for &name in names {
             let key = message_keys.add(&format!("{key}.{name}"));
-            let described =
-                schemas.describe(channel, entry.types.get(name), &key, Target::Draft7)?;
+            let described = schemas.describe((channel, entry), name, &key, Target::Draft7)?;
             messages.insert(key.clone(), message(channel, name, described));
             listed.insert(key.clone(), json!({"$ref": format!("#/components/messages/{key}")}));
             type_keys.insert(name, key);
@@ -95,7 +94,7 @@ fn message(channel: &Channel, name: &str, it: Described<'_>) -> Value {
     });
     let mut message = without_empty(json!({
         "name": name, "summary": it.summary, "description": it.description, "deprecated": it.deprecated,
-        "payload": it.schema, "examples": examples.collect::<Value>(),
+        "contentType": it.binary, "payload": it.schema, "examples": examples.collect::<Value>(),
         "x-rocketmq": {"tag": name}, "x-ferromq": it.extension,
     }));
     if is_event(channel, name) {

@@ -25,9 +25,11 @@ pub(super) fn document(
     // Messages without a tag are not events.
     for name in selection.channels[bus].iter().filter(|it| !it.is_empty()) {
         let key = keys.add(name);
-        let described = schemas.describe(bus, entry.types.get(*name), &key, Target::OpenApi)?;
+        let described = schemas.describe((bus, entry), name, &key, Target::OpenApi)?;
         let mut event = json!({"title": name, "properties": {"type": {"const": name}}});
-        if !described.schema.is_null() {
+        if let Some(content_type) = described.binary {
+            event["properties"]["data_base64"] = json!({"type": "string", "contentEncoding": "base64", "contentMediaType": content_type});
+        } else if !described.schema.is_null() {
             event["properties"]["data"] = described.schema.clone();
             event["required"] = json!(["data"]);
         }
@@ -99,11 +101,12 @@ fn webhook(name: &str, it: Described<'_>) -> Value {
         example["value"] = data;
         (format!("example-{:0width$}", at + 1), example)
     });
+    let content_type = it.binary.unwrap_or("application/json");
     let media =
         without_empty(json!({"schema": it.schema, "examples": examples.collect::<Map<_, _>>()}));
     without_empty(json!({
         "summary": it.summary, "description": it.description, "deprecated": it.deprecated,
-        "parameters": parameters, "requestBody": {"content": {"application/json": media}},
+        "parameters": parameters, "requestBody": {"content": {content_type: media}},
         "responses": {"2XX": {"description": "The target has accepted the event."}},
         "x-ferromq": it.extension,
     }))

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use catalog::Channel;
 use catalog::declaration::State;
-use catalog::view::{ChannelEntry, TypeEntry};
+use catalog::view::ChannelEntry;
 use eventbridge::schema::Compatibility;
 use serde_json::{Map, Value, json};
 
 use super::selection::Selection;
 use crate::error::{Budget, Result};
-use crate::names::SEPARATOR;
+use crate::names::{AVRO, PROTOBUF, SEPARATOR};
 use crate::notes::{Kind, Notes};
 use crate::print::compact;
 use crate::schema::bundle::Target;
@@ -45,6 +45,8 @@ pub(super) struct Described<'c> {
     pub(super) description: &'c str,
     /// True or null.
     pub(super) deprecated: Value,
+    /// The content type, if the type has a binary format.
+    pub(super) binary: Option<&'static str>,
     /// A reference or null.
     pub(super) schema: Value,
     pub(super) examples: Vec<(&'c str, Value)>,
@@ -55,14 +57,20 @@ pub(super) struct Described<'c> {
 impl Schemas {
     pub(super) fn describe<'c>(
         &mut self,
-        channel: &Channel,
-        entry: Option<&'c TypeEntry>,
+        (channel, parent): (&Channel, &'c ChannelEntry),
+        name: &str,
         key: &str,
         target: Target,
     ) -> Result<Described<'c>> {
         let mut out = Described::default();
+        let (entry, name) = (parent.types.get(name), format!("{channel}/{name}"));
+        let own = entry.and_then(|it| it.declaration.as_ref()?.format.as_ref());
+        if let Some(format) = own.or_else(|| parent.declaration.as_ref()?.format.as_ref()) {
+            let content_type = if format.protobuf.is_some() { PROTOBUF } else { AVRO };
+            self.notes.add(Kind::BinaryFormat, content_type, &name);
+            out.binary = Some(content_type);
+        }
         let Some(entry) = entry else { return Ok(out) };
-        let name = format!("{channel}/{}", entry.name);
         if let Some(it) = &entry.declaration {
             (out.summary, out.description) = (&it.summary, &it.description);
             out.deprecated = (it.state == State::Deprecated).then_some(true).into();

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::reader::{Found, Reader};
 use crate::error::Result;
 use crate::files::{CHAIN_MAX, Files, endless};
+use crate::names::{AVRO, PROTOBUF};
 use crate::notes::Kind;
 use crate::place::Place;
 use crate::schema::bundle::Bundle;
@@ -96,7 +97,9 @@ fn json_schema<'a>(
         };
         dialect = named;
     }
-    if let Some(other) = message.content_type.filter(|it| !is_json(it)) {
+    // In an export, the JSON Schema of a type with a binary format describes the decoded body.
+    let is_decoded = |it: &str| reader.is_export && [PROTOBUF, AVRO].contains(&it);
+    if let Some(other) = message.content_type.filter(|it| !is_json(it) && !is_decoded(it)) {
         reader.notes.add(Kind::ContentType, other, &payload);
         return Ok(None);
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, DELETE, Deleted, Json, Kind, LIST, Permission, READ, SUBSCRIBE, UPDATE};
+use api::{Call, DELETE, Deleted, Json, Kind, Permission, READ, SUBSCRIBE, UPDATE};
 use archive::Archive;
 use remoting::http::Method;
 use schemars::JsonSchema;
@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::handler::{Answer, Named, Rows, is_dry_run, named};
 use crate::archives::changes::{self, Effect};
+use crate::archives::is_visible;
 use crate::archives::status::{self, ArchiveStatus};
 use crate::bridge::Bridge;
 use crate::problem::Problem;
@@ -42,7 +43,7 @@ struct SavedArchive {
 
 fn list(bridge: &Bridge, call: &Call) -> Answer<ArchiveList> {
     let mut archives = bridge.all_archives();
-    archives.retain(|archive| call.caller.may(Kind::Bus, &archive.bus, LIST));
+    archives.retain(|archive| is_visible(&call.caller, archive));
     Ok(Json(ArchiveList { archives }))
 }
 

@@ -19,7 +19,7 @@ use crate::control::trial::Trial;
 use crate::names::{CONFIG, QUEUES, Reader};
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
 use crate::plan::keys::{ARCHIVE, key};
-use crate::problem::Problem;
+use crate::problem::{Problem, counted};
 
 /// The limit of archives with a retention. Each has a task for every queue of its bus.
 const RETAINING_MAX: usize = 1000;
@@ -60,9 +60,21 @@ pub(crate) async fn try_save(
     check(buses, before.as_ref(), &after, &bus).await?;
     let mut effect = Effect::default();
     if let Some(before) = &before {
-        let (from_ms, until_ms) = (before.oldest_ms(now_ms), after.oldest_ms(now_ms));
-        let older = format!(" that are older than {} days", after.retention_days);
-        effect.losses.extend(loss(buses, before, &bus, (from_ms, until_ms), &older).await?);
+        let (from_ms, mut until_ms) = (before.oldest_ms(now_ms), after.oldest_ms(now_ms));
+        let older = format!("that are older than {}", counted(after.retention_days, "day"));
+        let (mut which, mut is_exact) = (format!(" {older}"), status::is_exact(before));
+        // Only reading all events would show how many of them the new pattern leaves out.
+        if before.copy_topic.is_none()
+            && after.pattern.is_some()
+            && !has_same_pattern(before, &after)
+        {
+            let or_older = if from_ms < until_ms { format!(" or {older}") } else { String::new() };
+            which = format!(" that the new pattern does not match{or_older}");
+            (until_ms, is_exact) = (i64::MAX, false);
+        }
+        effect
+            .losses
+            .extend(loss(buses, before, &bus, (from_ms, until_ms), is_exact, &which).await?);
         effect.warnings.extend(pattern_warning(before, &after));
     }
     Ok((Trial { before, after }, effect))
@@ -168,12 +180,15 @@ async fn check(
     Ok(())
 }
 
+fn has_same_pattern(before: &Archive, after: &Archive) -> bool {
+    before.pattern == after.pattern && (before.dialect == after.dialect || after.pattern.is_none())
+}
+
 fn pattern_warning(before: &Archive, after: &Archive) -> Option<String> {
-    let is_same = before.pattern == after.pattern
-        && (before.dialect == after.dialect || after.pattern.is_none());
     let effect = match before.storage() {
-        _ if is_same => return None,
+        _ if has_same_pattern(before, after) => return None,
         Storage::None => return None,
+        Storage::Bus if after.pattern.is_none() => return None,
         Storage::Bus => "also applies to earlier events, and hides those that it does not match",
         Storage::Copies => "applies only to events that have not been examined yet",
     };
@@ -186,6 +201,7 @@ async fn loss(
     archive: &Archive,
     bus: &Bus,
     (from_ms, until_ms): (i64, i64),
+    is_exact: bool,
     which: &str,
 ) -> Result<Option<String>, Failed> {
     if from_ms >= until_ms {
@@ -193,10 +209,9 @@ async fn loss(
     }
     let topic = archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic());
     let count = status::count(&buses.backend, topic, from_ms, until_ms).await?;
-    let bound = if status::is_exact(archive) { "" } else { "up to " };
-    let noun = if count == 1 { "event" } else { "events" };
-    Ok((count > 0)
-        .then(|| format!("{bound}{count} {noun} of the archive `{}`{which}", archive.name)))
+    let bound = if is_exact { "" } else { "up to " };
+    let events = counted(count, "event");
+    Ok((count > 0).then(|| format!("{bound}{events} of the archive `{}`{which}", archive.name)))
 }
 
 /// The hours for which archives keep the topic of a bus: all of them, and all except the one with this name.
@@ -269,10 +284,15 @@ pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effec
             " that are older than the {hours} hours for which the bus `{}` then keeps events",
             bus.name
         );
+        effect.warnings.extend((!holders.is_empty()).then(|| format!(
+            "the archive `{}` has no copies; after its deletion, the bus `{}` keeps its events for {}",
+            archive.name, bus.name, counted(hours, "hour")
+        )));
     }
+    let times = (archive.oldest_ms(now_ms), until_ms);
     effect
         .losses
-        .extend(loss(buses, archive, &bus, (archive.oldest_ms(now_ms), until_ms), &which).await?);
+        .extend(loss(buses, archive, &bus, times, status::is_exact(archive), &which).await?);
     Ok(effect)
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::events::change::warn;
 use crate::events::print::{counted, list, say, text};
 use crate::events::server::{DryRun, Server, encoded};
-use crate::events::sql::{first_row, write_parquet};
+use crate::events::sql::{Summary, first_row, write_parquet};
 use crate::terminal::notice;
 
 const DAY_MS: i64 = 86_400_000;
@@ -48,8 +48,13 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     let table = format!("archive({})", literal(name));
     // The status omits a broker that is down, but a query fails without it.
     first_row(server, &format!("SELECT offset FROM {table} WHERE offset < 0"))?;
-    let identity =
+    let mut identity =
         json!({"archive": name, "topic": status["topic"], "createdMs": archive["createdMs"]});
+    // Without copies, the pattern also selects among the offsets that are already exported.
+    if archive["copyTopic"].is_null() && !archive["pattern"].is_null() {
+        identity["pattern"] = archive["pattern"].clone();
+        identity["dialect"] = archive["dialect"].clone();
+    }
     let unusable = || format!("cannot export to {}", dir.display());
     let _lock = claim(dir, &identity).with_context(unusable)?;
     let exported = exported(dir).with_context(unusable)?;
@@ -103,14 +108,34 @@ impl Export<'_> {
                 .with_context(|| format!("cannot create {}", folder.display()))?;
             let file =
                 folder.join(format!("{}-{first:012}-{:012}.parquet", stem(broker, id), start - 1));
-            // The hidden columns `text` and `bytes` have the data that is not JSON.
+            // The hidden columns `text` and `bytes` have the stored body, unless `data` is that body.
             let query = format!(
-                "SELECT *, iif(data IS NULL, text, NULL) AS text, bytes {source} AND offset >= {first} AND offset < {start}"
+                "SELECT *, iif(data IS text, NULL, text) AS text, bytes {source} AND offset >= {first} AND offset < {start}"
             );
-            self.events += write_parquet(self.server, &query, &file)?;
+            let written = write_parquet(self.server, &query, &file)?;
+            warn_of_damage(&written, &file);
+            self.events += written.rows;
             self.files += 1;
         }
         Ok(())
+    }
+}
+
+/// A repeated export does not read a file's events again, so each file is reported as soon as it is complete.
+fn warn_of_damage(Summary { damaged, first_damage, unreadable, .. }: &Summary, file: &Path) {
+    let (file, events) = (file.display(), |count: &u64| counted(&json!(count), "event"));
+    if *damaged > 0 {
+        notice(&format!(
+            "warning: {file}: `data` is NULL where it does not fit its format ({}), and `text` or `bytes` has the \
+             stored body; the first is {first_damage}",
+            events(damaged)
+        ));
+    }
+    if *unreadable > 0 {
+        notice(&format!(
+            "warning: {file}: {} cannot be decoded, so the file has only the position and the store time",
+            events(unreadable)
+        ));
     }
 }
 
@@ -125,6 +150,7 @@ fn stem(broker: &str, queue: i64) -> String {
 
 /// Locks the folder, and checks that its offsets are those of this archive.
 fn claim(dir: &Path, identity: &Value) -> Result<File> {
+    ensure!(dir.is_dir() || !dir.exists(), "this is a file; name a folder");
     fs::create_dir_all(dir)?;
     let lock = File::open(dir)?;
     // Some network file systems have no locks.
@@ -133,10 +159,17 @@ fn claim(dir: &Path, identity: &Value) -> Result<File> {
     }
     let marker = dir.join(MARKER);
     match fs::read(&marker) {
-        Ok(stored) => ensure!(
-            serde_json::from_slice::<Value>(&stored).is_ok_and(|it| it == *identity),
-            "the folder has the export of another archive, or of an earlier one with this name; choose another folder"
-        ),
+        Ok(stored) => {
+            let stored: Value = serde_json::from_slice(&stored).unwrap_or_default();
+            ensure!(
+                ["archive", "topic", "createdMs"].iter().all(|it| stored[it] == identity[it]),
+                "the folder has the export of another archive, or of an earlier one with this name; choose another folder"
+            );
+            ensure!(
+                stored == *identity,
+                "the folder was exported with another pattern, so earlier events would be skipped; choose another folder"
+            );
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => {
             ensure!(
                 exported(dir)?.is_empty(),

@@ -6,10 +6,10 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
-use crate::events::change::{self, Resource};
+use crate::events::change;
 use crate::events::format_files::FormatFiles;
 use crate::events::print::{list, say_lines, text};
-use crate::events::server::{Server, encoded};
+use crate::events::server::{JSON, Server, encoded, has_status};
 use crate::failure::Failure;
 use crate::terminal::notice;
 
@@ -70,6 +70,19 @@ impl Subject {
         format!("`{}{name}`", self.channel())
     }
 
+    /// A format may precede its channel, but the name may also be misspelled.
+    fn note_missing_channel(&self, server: &Server) {
+        let channel = self.channel();
+        let (kind, name) = channel.split_once(':').unwrap_or_default();
+        let path =
+            format!("/v1/{}/{}", if kind == "bus" { "buses" } else { "topics" }, encoded(name));
+        if server.get(&path).is_err_and(|error| has_status(&error, &[404])) {
+            notice(&format!(
+                "note: `{channel}` does not exist; the format applies once it is created"
+            ));
+        }
+    }
+
     fn stored(&self, server: &Server) -> Result<Option<Value>> {
         let (all, key) = (server.get(PATH)?, (json!(self.channel()), json!(self.r#type)));
         let found = list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
@@ -89,28 +102,40 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
             let schema = text(&format[kind(format)]).replace("\r\n", "\n");
             server.out.tell(format, || say_lines(schema.trim_end()))
         }
-        FormatCommand::Set(args) => {
-            let SetArgs { subject, .. } = &**args;
-            let body = json!({"channel": subject.channel(), "type": subject.r#type, "format": read(args)?});
-            let kept = avro_schemas(&body["format"]);
-            let before = avro_schemas(&subject.stored(server)?.unwrap_or_default());
-            if before.iter().any(|it| !kept.contains(it)) {
-                notice(&format!(
-                    "warning: this removes an Avro schema of {}; messages that were written with it \
-                     need its file in --earlier",
-                    subject.name()
-                ));
-            }
-            let action = format!("set the format of {}", subject.name());
-            let saved = change::send(server, "PUT", PATH, &body.to_string(), &action)?;
-            server.out.tell(&saved, || say_lines(&action))
-        }
-        FormatCommand::Delete(subject) => {
-            let name = super::parameter("type", subject.r#type.as_deref());
-            let path = format!("{PATH}?channel={}{name}", encoded(&subject.channel()));
-            Resource::new(server, path, "format of", &subject.name()).delete()
-        }
+        FormatCommand::Set(args) => set(server, args),
+        FormatCommand::Delete(subject) => delete(server, subject),
     }
+}
+
+fn set(server: &Server, args: &SetArgs) -> Result<()> {
+    let (subject, format) = (&args.subject, Value::Object(read(args)?));
+    let body =
+        json!({"channel": subject.channel(), "type": subject.r#type, "format": format}).to_string();
+    let kept = avro_schemas(&format);
+    let before = avro_schemas(&subject.stored(server)?.unwrap_or_default());
+    if before.iter().any(|it| !kept.contains(it)) {
+        server.validate("PUT", PATH, JSON, &body)?;
+        server.confirm(&format!(
+            "remove an Avro schema of {} (messages that were written with it need its file in --earlier)",
+            subject.name()
+        ))?;
+    }
+    subject.note_missing_channel(server);
+    let action = format!("set the format of {}", subject.name());
+    let saved = change::send(server, "PUT", PATH, &body, &action)?;
+    server.out.tell(&saved, || say_lines(&action))
+}
+
+fn delete(server: &Server, subject: &Subject) -> Result<()> {
+    let only = super::parameter("type", subject.r#type.as_deref());
+    let (path, name) =
+        (format!("{PATH}?channel={}{only}", encoded(&subject.channel())), subject.name());
+    server.validate("DELETE", &path, JSON, "")?;
+    server.confirm(&format!(
+        "discard the format of {name}, and stop decoding its messages with it"
+    ))?;
+    change::send(server, "DELETE", &path, "", &format!("delete the format of {name}"))?;
+    server.out.deleted(&format!("deleted the format of {name}"))
 }
 
 /// `protobuf` or `avro`.

@@ -36,8 +36,8 @@ pub(super) enum Type {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Summary {
-    pub(super) rows: u64,
+pub(crate) struct Summary {
+    pub(crate) rows: u64,
     pub(super) truncated: bool,
     pub(super) messages: u64,
     pub(super) bytes: u64,
@@ -45,9 +45,9 @@ pub(super) struct Summary {
     total: u64,
     pub(super) elapsed_ms: u64,
     pub(super) not_json: u64,
-    pub(super) unreadable: u64,
-    pub(super) damaged: u64,
-    pub(super) first_damage: String,
+    pub(crate) unreadable: u64,
+    pub(crate) damaged: u64,
+    pub(crate) first_damage: String,
 }
 
 #[derive(Debug, Deserialize)]
