@@ -22,21 +22,28 @@ const DELAY: Duration = Duration::from_millis(1);
 /// Seconds of load before measuring; a JVM compiles meanwhile.
 const WARMUP: &str = "1";
 const WARMUP_OF_STOCK: &str = "30";
+const DURATION: &str = "4";
 
 /// Measures one group after the other, and has each line of the table said.
 pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
     say(
-        "| brokers | 1 KiB messages a second, 8 × 256 in flight | of one alone | p50 of single sends | errors |",
+        "| brokers | 1 KiB messages a second, 8 × 256 in flight | of one alone | CPU of all servers a message | p50 of single sends | errors |",
     );
-    say("| --- | --- | --- | --- | --- |");
+    say("| --- | --- | --- | --- | --- | --- |");
     let mut alone = None;
     let mut row = |name: &str, broker, warmup| {
-        let many = bench(broker, &["--depth", "256", "--warmup", warmup])?;
-        let single = bench(broker, &["--connections", "1", "--depth", "1"])?;
+        bench(broker, warmup, &["--depth", "256"])?;
+        let before = cpu_of_descendants(std::process::id())?;
+        let many = bench(broker, DURATION, &["--depth", "256"])?;
+        let seconds = cpu_of_descendants(std::process::id())? - before;
+        let cpu = seconds * 1e6 / many["messages"].as_f64().context("no count")?;
+        let single = bench(broker, DURATION, &["--connections", "1", "--depth", "1"])?;
         let rate = many["per_second"].as_f64().context("no rate")?;
         let p50 = single["latency"]["p50"].as_f64().context("no latency")?;
         let (share, errors) = (100.0 * rate / *alone.get_or_insert(rate), &many["errors"]);
-        say(&format!("| {name} | {rate:.0} | {share:.0} % | {p50:.0} µs | {errors} |"));
+        say(&format!(
+            "| {name} | {rate:.0} | {share:.0} % | {cpu:.1} µs | {p50:.0} µs | {errors} |"
+        ));
         anyhow::Ok(())
     };
     {
@@ -62,9 +69,24 @@ pub(crate) fn measure(with_stock: bool, say: fn(&str)) -> Result<()> {
     Ok(())
 }
 
-fn bench(broker: SocketAddr, load: &[&str]) -> Result<Value> {
+/// The CPU time of all running processes that a process has started, directly or indirectly.
+fn cpu_of_descendants(process: u32) -> Result<f64> {
+    let mut seconds = 0.0;
+    for thread in std::fs::read_dir(format!("/proc/{process}/task"))? {
+        // A thread that has ended since the listing has no children.
+        let children = std::fs::read_to_string(thread?.path().join("children")).unwrap_or_default();
+        for child in children.split_whitespace() {
+            let child = child.parse()?;
+            seconds += cluster::cpu_seconds(child)? + cpu_of_descendants(child)?;
+        }
+    }
+    Ok(seconds)
+}
+
+fn bench(broker: SocketAddr, seconds: &str, load: &[&str]) -> Result<Value> {
     let mut command = cluster::ferromq();
-    command.args(["bench", "send", "--json", "--duration", "4", "--broker", &broker.to_string()]);
+    command.args(["bench", "send", "--json", "--warmup", "0", "--duration", seconds]);
+    command.args(["--broker", &broker.to_string()]);
     let output = command.args(load).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let said = String::from_utf8(output.stdout)?;
