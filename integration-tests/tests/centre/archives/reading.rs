@@ -120,7 +120,7 @@ fn an_export_continues_where_it_stopped() {
     let (format, folder) = (data.path().join("order.proto"), data.path().join("whole"));
     std::fs::write(&format, "syntax = 'proto3'; message O { int64 id = 1; string city = 2; }")
         .unwrap();
-    site.shell.ok(&format!("catalog format set bus:shop binary -f {}", format.display()), "");
+    site.shell.ok(&format!("catalog format update bus:shop binary -f {}", format.display()), "");
     let mut wire = Wire::connect(server.broker).unwrap();
     for body in [&b"\x08\x07\x12\x04Lima\x1a\x06COUPON"[..], b"\x12\x09CUT"] {
         let header =

@@ -14,10 +14,10 @@ use super::support::{Api, becomes, lines, send, start};
 
 const EXPORTS: [&str; 5] = [
     "catalog export",
-    "catalog export --service billing --format asyncapi-3.1",
+    "catalog export --service billing --kind asyncapi-3.1",
     "catalog export --topic orders -o json",
     "catalog export --bus shop",
-    "catalog export --bus shop --format openapi",
+    "catalog export --bus shop --kind openapi",
 ];
 
 /// The first document of the manual.
@@ -145,7 +145,7 @@ fn outside_tools_accept_the_exports_of_awkward_schemas() {
     };
     let all = EXPORTS
         .iter()
-        .chain(&["catalog export --service idle", "catalog export --format asyncapi-3.1 -o json"]);
+        .chain(&["catalog export --service idle", "catalog export --kind asyncapi-3.1 -o json"]);
     let mut files = Vec::from_iter(
         all.enumerate().map(|(at, line)| save(format!("{at}"), api.shell.ok(line, ""))),
     );

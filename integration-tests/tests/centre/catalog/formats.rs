@@ -53,7 +53,7 @@ fn check_cases(text: &str) {
         format!("legacy.proto -f {legacy}"),
         format!("payment.avsc -f {payment} --earlier {earlier} --import {address}"),
     ] {
-        api.shell.ok(&format!("catalog format set orders {flags}"), "");
+        api.shell.ok(&format!("catalog format update orders {flags}"), "");
     }
     for some in cases.chunks(200) {
         let draft =
@@ -107,11 +107,11 @@ fn a_damaged_body_affects_only_its_own_row() {
     becomes(json!(2), || api.show("topic:orders", "refund")["shape"]["notJson"].take());
     let file = golden("order.proto");
     api.shell.fails(
-        &format!("catalog format set orders -f {file}"),
+        &format!("catalog format update orders -f {file}"),
         "",
         &["shop.Refund, shop.Order"],
     );
-    api.shell.ok(&format!("catalog format set orders refund -f {file} --message Refund"), "");
+    api.shell.ok(&format!("catalog format update orders refund -f {file} --message Refund"), "");
 
     let query = "SELECT body ->> 'order_id' AS id FROM topic('orders')";
     let (rows, warnings) = sql(&api, query);
@@ -187,7 +187,8 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
     assert_eq!(rows, [json!({"n": 2, "id": 9_007_199_254_740_993_i64})]);
 
     // Changing a format keeps the rest of its declaration, and the declarations can be applied again.
-    api.shell.ok(&format!("catalog format set bus:shop refund -f {}", golden("legacy.proto")), "");
+    api.shell
+        .ok(&format!("catalog format update bus:shop refund -f {}", golden("legacy.proto")), "");
     assert!(api.shell.ok("catalog format show bus:shop refund", "").contains("message Legacy"));
     let declarations = api.shell.ok("catalog declarations", "");
     assert!(declarations.contains(r#""data":1.10"#), "{declarations}");
@@ -209,7 +210,7 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
     // The first declaration of a bus replaces that of its topic.
     let manifest = "buses: [{name: orders}]\nchannels: [{channel: 'bus:orders', description: hi}]";
     assert!(api.shell.ok("apply -f - --dry-run", manifest).contains("- format.avro"));
-    api.shell.ok(&format!("catalog format set orders t -f {}", golden("legacy.proto")), "");
+    api.shell.ok(&format!("catalog format update orders t -f {}", golden("legacy.proto")), "");
     api.shell.ok("bus create orders", "");
     let manifest = "types: [{channel: 'bus:orders', type: t, summary: hi}]";
     assert!(printed(&api.shell.run("apply -f -", manifest)).contains("- format.protobuf"));
@@ -221,14 +222,15 @@ fn replacing_an_avro_schema_asks_unless_it_is_kept() {
     let [old, new, address] = ["payment-v1.avsc", "payment.avsc", "address.avsc"].map(golden);
     let newer = format!("{new} --import {address}");
     for files in [&old, &format!("{newer} --earlier {old}")] {
-        let output = api.shell.run(&format!("catalog format set orders -f {files}"), "");
+        let output = api.shell.run(&format!("catalog format update orders -f {files}"), "");
         assert!(output.status.success() && output.stderr.is_empty(), "{}", printed(&output));
     }
-    let replace = format!("catalog format set orders -f {newer}");
+    let replace = format!("catalog format update orders -f {newer}");
     api.shell.fails(&replace, "", &["remove an Avro schema", "--earlier", "--yes"]);
     api.shell.ok(&format!("{replace} --yes"), "");
     for channel in ["topic:ordres", "bus:nope"] {
-        let said = printed(&api.shell.run(&format!("catalog format set {channel} -f {old}"), ""));
+        let said =
+            printed(&api.shell.run(&format!("catalog format update {channel} -f {old}"), ""));
         assert!(said.contains(&format!("note: `{channel}` does not exist")), "{said}");
         api.shell.ok(&format!("catalog format delete {channel} --yes"), "");
     }
@@ -247,7 +249,7 @@ fn a_format_needs_the_permissions_of_its_channel() {
     boss.ok("user create ada", "her-own-secret\n");
     boss.ok("user allow ada Topic:orders --actions Sub", "");
     let ada = Api::new(Shell { user: Some(("ada", "her-own-secret")), ..anyone });
-    let set = |topic: &str| format!("catalog format set {topic} -f {}", golden("legacy.proto"));
+    let set = |topic: &str| format!("catalog format update {topic} -f {}", golden("legacy.proto"));
     for topic in ["orders", "hidden"] {
         boss.ok(&set(topic), "");
     }

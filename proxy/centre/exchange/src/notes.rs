@@ -71,7 +71,7 @@ fn message(kind: Kind, subject: &str) -> String {
             "the address is not the name of a topic, so the channel becomes `{}`, without parameters"
         }
         Kind::SchemaFormat => {
-            "a schema in the format `{}` is left out; only JSON Schema is read, and `ferromq catalog format set` adds Protobuf or Avro"
+            "a schema in the format `{}` is left out; only JSON Schema is read, and `ferromq catalog format update` adds Protobuf or Avro"
         }
         Kind::ContentType => "the schema for the content type `{}` is left out, as it is not JSON",
         Kind::InvalidSchema => "a schema is left out, because it cannot be used: {}",

@@ -41,7 +41,7 @@ const NOTES_ZH: Record<Note["kind"], string> = {
   noBus: "总线创建之前，不导入 `{}` 的模式",
   renamed: "该地址不是合法的主题名，通道将去掉参数并改为 `{}`",
   schemaFormat:
-    "不导入格式为 `{}` 的模式，只支持 `JSON Schema`；可用 `ferromq catalog format set` 添加 `Protobuf` 或 `Avro` 格式",
+    "不导入格式为 `{}` 的模式，只支持 `JSON Schema`；可用 `ferromq catalog format update` 添加 `Protobuf` 或 `Avro` 格式",
   contentType: "内容类型 `{}` 不是 `JSON`，不导入其模式",
   invalidSchema: "模式无法使用，不予导入：`{}`",
   reference: "无法转换引用 `{}`，该处接受任意值",

@@ -43,8 +43,8 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     /// The kind of document.
-    #[arg(long, value_enum, default_value = "asyncapi")]
-    format: DocumentFormat,
+    #[arg(long, alias = "format", value_enum, default_value = "asyncapi")]
+    kind: DocumentFormat,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -73,7 +73,7 @@ fn channel(bus: Option<&str>, topic: Option<&str>) -> Option<String> {
 }
 
 pub(super) fn export(server: &Server, args: &ExportArgs) -> Result<()> {
-    let format = args.format.to_possible_value().map(|it| it.get_name().to_owned());
+    let format = args.kind.to_possible_value().map(|it| it.get_name().to_owned());
     let syntax = (server.out.format() == Format::Json).then(|| "json".to_owned());
     let channel = channel(args.bus.as_deref(), args.topic.as_deref());
     let query = [

@@ -23,7 +23,7 @@ pub(super) enum FormatCommand {
     /// Print the schema of a format.
     Show(Subject),
     /// Decode the messages of a type or a channel with a .proto or .avsc file.
-    Set(Box<SetArgs>),
+    Update(Box<UpdateArgs>),
     /// Stop decoding. The rest of the declaration stays.
     Delete(Subject),
 }
@@ -37,7 +37,7 @@ pub(super) struct Subject {
 }
 
 #[derive(Debug, Clone, Args)]
-pub(super) struct SetArgs {
+pub(super) struct UpdateArgs {
     #[command(flatten)]
     subject: Subject,
     /// A Protobuf file whose name ends in .proto, or an Avro schema whose name ends in .avsc or .json.
@@ -102,12 +102,12 @@ pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
             let schema = text(&format[kind(format)]).replace("\r\n", "\n");
             server.out.tell(format, || say_lines(schema.trim_end()))
         }
-        FormatCommand::Set(args) => set(server, args),
+        FormatCommand::Update(args) => update(server, args),
         FormatCommand::Delete(subject) => delete(server, subject),
     }
 }
 
-fn set(server: &Server, args: &SetArgs) -> Result<()> {
+fn update(server: &Server, args: &UpdateArgs) -> Result<()> {
     let (subject, format) = (&args.subject, Value::Object(read(args)?));
     let body =
         json!({"channel": subject.channel(), "type": subject.r#type, "format": format}).to_string();
@@ -160,8 +160,8 @@ fn row(it: &Value) -> [String; 5] {
     [channel, name.into(), kind(format).into(), text(&format["message"]), framing.into()]
 }
 
-fn read(args: &SetArgs) -> Result<Map<String, Value>> {
-    let SetArgs { file, message, import_path, import, earlier, framing, .. } = args.clone();
+fn read(args: &UpdateArgs) -> Result<Map<String, Value>> {
+    let UpdateArgs { file, message, import_path, import, earlier, framing, .. } = args.clone();
     let mut files =
         FormatFiles { import_paths: import_path, imports: import, earlier, ..Default::default() };
     match file.extension().unwrap_or_default().to_string_lossy().to_lowercase().as_str() {
