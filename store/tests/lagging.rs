@@ -1,4 +1,5 @@
 //! Reads of old messages, which come from a mapping, from the page cache or from the disk.
+#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 mod common;
 

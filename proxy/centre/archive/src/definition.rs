@@ -158,6 +158,6 @@ impl CompiledArchive {
         event: impl FnOnce() -> Option<E>,
     ) -> bool {
         self.archive.copy_topic.is_some()
-            || event().map_or(self.pattern.is_none(), |event| self.selects(event.borrow()))
+            || event().map_or_else(|| self.pattern.is_none(), |event| self.selects(event.borrow()))
     }
 }

@@ -5,6 +5,7 @@ mod format;
 mod graph;
 pub(super) mod impact;
 pub(crate) mod kinds;
+mod requests;
 mod show;
 
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use self::requests::{all, channel, get, only_channel, parameter};
 use super::flags::{json_of, read_text};
 use super::print::{counted, joined, list, say, say_lines, text, time};
 use super::server::{Server, encoded};
@@ -123,45 +125,9 @@ struct GraphArgs {
     diagram: Option<graph::Diagram>,
 }
 
-fn channel(name: &str) -> String {
-    if name.contains(':') { name.to_owned() } else { format!("topic:{name}") }
-}
-
-/// `&NAME=VALUE` for a query, or nothing without a value.
-fn parameter(name: &str, value: Option<&str>) -> String {
-    value.map(|value| format!("&{name}={}", encoded(value))).unwrap_or_default()
-}
-
-fn only_channel(name: Option<&str>) -> String {
-    parameter("channel", name.map(channel).as_deref())
-}
-
 impl TypeName {
     fn query(&self) -> String {
         format!("channel={}&type={}", encoded(&channel(&self.channel)), encoded(&self.r#type))
-    }
-}
-
-/// Reads an answer of the catalogue, and warns about the brokers that it lacks.
-fn get(server: &Server, path: &str) -> Result<Value> {
-    let answer = server.get(path)?;
-    for it in list(&answer["missing"]) {
-        let [broker, error] = ["broker", "error"].map(|field| text(&it[field]));
-        notice(&format!("warning: the catalogue lacks the broker `{broker}`: {error}"));
-    }
-    kinds::warn_of_unreadable(&answer);
-    Ok(answer)
-}
-
-/// The items of all pages of a list, and whether all brokers have contributed.
-fn all(server: &Server, path: &str, query: &str) -> Result<(Value, bool)> {
-    let path = format!("{path}?limit=1000{query}");
-    let (mut page, mut items, mut is_complete) = (get(server, &path)?, Vec::new(), true);
-    loop {
-        items.extend(list(&page["items"]).cloned());
-        is_complete &= list(&page["missing"]).next().is_none();
-        let Some(next) = page["next"].as_str() else { return Ok((items.into(), is_complete)) };
-        page = server.get(&format!("{path}&after={}", encoded(next)))?;
     }
 }
 

@@ -117,7 +117,8 @@ impl<'a> Walk<'_, '_, 'a> {
         for entry in media.all("examples") {
             let example = files.follow(&entry)?;
             self.reader.leave_rest(&example, "summary value");
-            let name = example.text("summary").or((!self.reader.is_export).then_some(entry.key));
+            let name =
+                example.text("summary").or_else(|| (!self.reader.is_export).then_some(entry.key));
             examples.extend(example.value.get("value").map(|data| (name, data)));
         }
         let mut payloads = vec![media.get("schema")];

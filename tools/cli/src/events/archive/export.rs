@@ -208,5 +208,6 @@ fn exported(dir: &Path) -> Result<HashMap<String, i64>> {
 fn parse_name(name: &str) -> Option<(&str, i64)> {
     let (rest, last) = name.strip_suffix(".parquet")?.rsplit_once('-')?;
     let (stem, first) = rest.rsplit_once('-')?;
-    first.parse::<i64>().ok().and(last.parse().ok()).map(|last| (stem, last))
+    first.parse::<i64>().ok()?;
+    Some((stem, last.parse().ok()?))
 }

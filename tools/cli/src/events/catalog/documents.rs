@@ -84,8 +84,10 @@ pub(super) fn export(server: &Server, args: &ExportArgs) -> Result<()> {
     ];
     let query =
         query.iter().filter_map(|(name, it)| Some(format!("{name}={}", encoded(it.as_ref()?))));
-    let answer =
-        super::get(server, &format!("/v1/catalog/export?{}", query.collect::<Vec<_>>().join("&")))?;
+    let answer = super::requests::get(
+        server,
+        &format!("/v1/catalog/export?{}", query.collect::<Vec<_>>().join("&")),
+    )?;
     notes(server, &answer).iter().for_each(|line| notice(line));
     say_lines(text(&answer["content"]).trim_end())
 }

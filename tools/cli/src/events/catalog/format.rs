@@ -62,7 +62,7 @@ pub(super) struct UpdateArgs {
 
 impl Subject {
     fn channel(&self) -> String {
-        super::channel(&self.channel)
+        super::requests::channel(&self.channel)
     }
 
     fn name(&self) -> String {
@@ -127,7 +127,7 @@ fn update(server: &Server, args: &UpdateArgs) -> Result<()> {
 }
 
 fn delete(server: &Server, subject: &Subject) -> Result<()> {
-    let only = super::parameter("type", subject.r#type.as_deref());
+    let only = super::requests::parameter("type", subject.r#type.as_deref());
     let (path, name) =
         (format!("{PATH}?channel={}{only}", encoded(&subject.channel())), subject.name());
     server.validate("DELETE", &path, JSON, "")?;

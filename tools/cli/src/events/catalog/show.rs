@@ -28,7 +28,7 @@ pub(super) fn print(it: &Value) -> Result<()> {
         ("schema version", text(&it["schemaVersion"])),
         (
             "format",
-            super::format::kind(declaration.get("format").unwrap_or(&it["channelFormat"]))
+            super::format::kind(declaration.get("format").unwrap_or_else(|| &it["channelFormat"]))
                 .to_owned(),
         ),
         ("messages", text(&traffic["messages"])),
