@@ -15,7 +15,8 @@ const GROUP_SIZE: usize = 10;
 pub(crate) fn measure(count: usize) -> Result<()> {
     let data = tempfile::tempdir()?;
     let (_nameserver, names) = cluster::nameserver(&data.path().join("nameserver"))?;
-    let settings = [("httpPort", "off"), ("flushDiskType", "ASYNC_FLUSH")];
+    // All gRPC consumers are in one group, which by default may have only 1,024 waiting requests.
+    let settings = [("httpPort", "off"), ("popPollingSize", "100000")];
     let (broker, broker_address) =
         cluster::broker(&data.path().join("broker"), &names.to_string(), &settings)?;
     Wire::connect(broker_address)?.ask(&ask::topic(TOPIC, 8))?;

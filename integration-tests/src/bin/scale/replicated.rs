@@ -57,6 +57,7 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
         let process = layout.start_broker(0)?;
         layout.wait_until_in_sync().map(|()| process)
     })?;
+    print!("its log:\n{}", restarted.said());
     drop((replica, restarted));
     let _brokers = timed("start of both brokers after kill -9, until a send succeeds", || {
         // A broker is ready only when its group has a master, so neither start may wait for the other.

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::thread;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 
 use super::rows::{load, pulls};
 use super::servers::{Kind, Server, Setting};
@@ -29,13 +29,16 @@ impl Comparison {
         self.warm_up(&server)?;
         fill(&server, load("fresh", 8, 64), self.effort.backlog)?;
         disk::write_back(&self.ground.dir)?;
-        let (fresh, old) = (read_once(&server, "fresh")?, read_once(&server, "old")?);
+        let (fresh, paged_in) = (read_once(&server, "fresh")?, paged_in_mib()?);
+        let old = read_once(&server, "old")?;
         Ok(vec![
             ("fresh backlog, messages/s".to_owned(), fresh.per_second),
             ("fresh backlog, server CPU µs a message".to_owned(), cpu(&fresh)),
             ("backlog 3 GB behind, messages/s".to_owned(), old.per_second),
             ("backlog 3 GB behind, server CPU µs a message".to_owned(), cpu(&old)),
             ("backlog 3 GB behind, CPU relative to fresh".to_owned(), cpu(&old) / cpu(&fresh)),
+            // A kernel that reclaims idle pages turns part of this row into reads from the disk.
+            ("backlog 3 GB behind, MiB read from disk".to_owned(), paged_in_mib()? - paged_in),
         ])
     }
 
@@ -108,6 +111,13 @@ fn read_once(server: &Server, topic: &str) -> Result<Figures> {
 fn paced_sends(server: &Server, duration: f64) -> Result<Figures> {
     let load = send::Load { rate: Some(SENDS_PER_SECOND), duration, ..load("bench", 2, 64) };
     send::run(&send::Args { target: target(server, Header::Binary), load })
+}
+
+/// The data that the machine has read from its disks since it started.
+fn paged_in_mib() -> Result<f64> {
+    let counters = fs::read_to_string("/proc/vmstat").context("cannot read /proc/vmstat")?;
+    let kib = counters.lines().find_map(|line| line.strip_prefix("pgpgin "));
+    Ok(kib.context("/proc/vmstat lacks pgpgin")?.parse::<f64>()? / 1024.0)
 }
 
 fn cpu(figures: &Figures) -> f64 {
