@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The suites that only `.ci/run whole` runs.
 
+step "mirrors from stock servers"
+foreign 60m mirrors --ignored
 step "code bindings"
 integration-tests/bindings/install
 foreign 20m centre --ignored bindings::
