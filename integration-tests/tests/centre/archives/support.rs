@@ -44,8 +44,9 @@ impl Site {
         if !body.is_null() {
             request = request.header("content-type", "application/json").body(body.to_string());
         }
-        let text = request.send().unwrap().text().unwrap();
-        serde_json::Deserializer::from_str(&text).into_iter().map(Result::unwrap).collect()
+        // A query that fails after its first line aborts the connection, so its answer lacks the line `done`.
+        let answer = std::io::BufReader::new(request.send().unwrap());
+        serde_json::Deserializer::from_reader(answer).into_iter().map_while(Result::ok).collect()
     }
 
     pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> Value {
@@ -64,7 +65,7 @@ impl Site {
     pub(super) fn try_sql(&self, sql: &str) -> Result<(Value, Value), String> {
         let lines = self.lines("POST", "/v1/sql", "", &json!({"sql": sql, "timeoutMs": 600_000}));
         let rows = lines.iter().filter_map(|line| line["rows"].as_array()).flatten();
-        match lines.last().unwrap() {
+        match lines.last().unwrap_or(&Value::Null) {
             last if last["done"].is_object() => Ok((rows.cloned().collect(), last["done"].clone())),
             last => Err(last["error"].to_string()),
         }
