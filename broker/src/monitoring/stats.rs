@@ -1,112 +1,22 @@
 //! Counters that operators ask for: sums since the start and rates of the last minute, hour and day.
 
+mod counter;
 mod flow;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-use protocol::body::{BrokerStatsData, BrokerStatsItem};
+use parking_lot::{Mutex, RwLock};
 use protocol::light;
 use remoting::latency::Latencies;
 
 use crate::monitoring::metrics::tiered::Reads;
 use crate::monitoring::metrics::traffic::Traffic;
+pub use counter::Counter;
 pub use flow::{Flow, NotTaken, Sums};
 
-/// Something counted: how much, in how many steps.
-#[derive(Debug, Default)]
-pub struct Counter {
-    sum: AtomicU64,
-    times: AtomicU64,
-    /// The part of `sum` that the history has taken.
-    taken: AtomicU64,
-    samples: Mutex<Samples>,
-}
-
-/// What a counter stood at, and when.
-#[derive(Debug, Clone, Copy, Default)]
-struct Sample {
-    at_ms: i64,
-    sum: u64,
-    times: u64,
-}
-
-/// Past samples: every ten seconds of a minute, every ten minutes of an hour, every hour of a day.
-#[derive(Debug, Default)]
-struct Samples {
-    minute: VecDeque<Sample>,
-    hour: VecDeque<Sample>,
-    day: VecDeque<Sample>,
-}
-
-/// How often samples are taken.
-const SAMPLE_MS: i64 = 10_000;
-const MINUTE: (usize, i64) = (7, 10_000);
-const HOUR: (usize, i64) = (7, 600_000);
-const DAY: (usize, i64) = (25, 3_600_000);
-
-impl Counter {
-    pub fn add(&self, amount: u64) {
-        self.add_steps(amount, 1);
-    }
-
-    /// So much in all, in so many steps.
-    pub fn add_steps(&self, amount: u64, steps: u64) {
-        self.sum.fetch_add(amount, Ordering::Relaxed);
-        self.times.fetch_add(steps, Ordering::Relaxed);
-    }
-
-    pub fn sum(&self) -> u64 {
-        self.sum.load(Ordering::Relaxed)
-    }
-
-    fn now(&self, at_ms: i64) -> Sample {
-        Sample { at_ms, sum: self.sum(), times: self.times.load(Ordering::Relaxed) }
-    }
-
-    /// Called every ten seconds.
-    fn sample(&self, now_ms: i64) {
-        let sample = self.now(now_ms);
-        let mut samples = self.samples.lock();
-        let Samples { minute, hour, day } = &mut *samples;
-        for (list, (length, every)) in [(minute, MINUTE), (hour, HOUR), (day, DAY)] {
-            if list.is_empty() {
-                // Whatever was counted before the first sample was counted since the last one was due.
-                list.push_back(Sample { at_ms: now_ms - SAMPLE_MS, ..Sample::default() });
-            }
-            if list.back().is_none_or(|last| now_ms - last.at_ms >= every * 9 / 10) {
-                list.push_back(sample);
-                if list.len() > length {
-                    list.pop_front();
-                }
-            }
-        }
-    }
-
-    /// How much went by in the last minute, hour and day.
-    pub fn rates(&self, at_ms: i64) -> BrokerStatsData {
-        let now = self.now(at_ms);
-        let samples = self.samples.lock();
-        let item = |list: &VecDeque<Sample>| {
-            let new = Sample { at_ms: at_ms - SAMPLE_MS, ..Sample::default() };
-            let first = list.front().copied().unwrap_or(new);
-            let seconds = (now.at_ms - first.at_ms).max(1) as f64 / 1000.0;
-            let (sum, times) = (now.sum - first.sum, now.times - first.times);
-            Some(BrokerStatsItem {
-                sum: sum as i64,
-                tps: sum as f64 / seconds,
-                avgpt: if times == 0 { 0.0 } else { sum as f64 / times as f64 },
-            })
-        };
-        BrokerStatsData {
-            stats_minute: item(&samples.minute),
-            stats_hour: item(&samples.hour),
-            stats_day: item(&samples.day),
-        }
-    }
-}
+/// The counters of one name, by key.
+type Table = RwLock<HashMap<Box<str>, Arc<Counter>>>;
 
 /// Counters by name and key, under the names that tools ask for.
 #[derive(Debug, Default)]
@@ -116,8 +26,8 @@ pub struct Stats {
     pub latencies: Arc<Latencies>,
     /// What groups got from the object store.
     pub tiered: Reads,
-    /// By name, then by key.
-    table: Mutex<HashMap<&'static str, HashMap<String, Arc<Counter>>>>,
+    /// One table for each name in [`kind::ALL`], so that a pass over the counters of topics does not delay pulls.
+    tables: [Table; kind::ALL.len()],
     /// The keys of the form `topic@group`, in order, so that deleting a topic does not visit every counter.
     group_keys: Mutex<BTreeSet<String>>,
     /// By topic.
@@ -165,15 +75,19 @@ impl Stats {
 
     /// The counter, made when first asked for.
     pub fn counter(&self, kind: &'static str, key: &str) -> Arc<Counter> {
-        let mut table = self.table.lock();
-        let counters = table.entry(kind).or_default();
-        if let Some(counter) = counters.get(key) {
+        let table = self.table(kind).expect("the name is one of `kind::ALL`");
+        if let Some(counter) = table.read().get(key) {
             return counter.clone();
         }
+        let counter = table.write().entry(key.into()).or_default().clone();
         if key.contains('@') {
             self.group_keys.lock().insert(key.to_owned());
         }
-        counters.entry(key.to_owned()).or_default().clone()
+        counter
+    }
+
+    fn table(&self, kind: &str) -> Option<&Table> {
+        kind::ALL.iter().position(|known| *known == kind).map(|index| &self.tables[index])
     }
 
     /// Counts what a group was given of a topic.
@@ -185,28 +99,20 @@ impl Stats {
 
     /// The counter, if anything was ever counted.
     pub fn find(&self, kind: &str, key: &str) -> Option<Arc<Counter>> {
-        let kind = kind::ALL.into_iter().find(|known| *known == kind)?;
-        self.table.lock().get(kind)?.get(key).cloned()
+        self.table(kind)?.read().get(key).cloned()
     }
 
     /// What every counter of a kind stands at, by key.
     pub fn sums(&self, kind: &str) -> BTreeMap<String, u64> {
-        let table = self.table.lock();
-        let counters = table.get(kind).into_iter().flatten();
-        counters.map(|(key, counter)| (key.clone(), counter.sum())).collect()
+        let Some(table) = self.table(kind) else { return BTreeMap::new() };
+        table.read().iter().map(|(key, counter)| (key.to_string(), counter.sum())).collect()
     }
 
     /// The counters of a kind that have grown since the last call, by key, with their increase.
     pub fn take_increases(&self, kind: &str) -> Vec<(String, u64)> {
-        let table = self.table.lock();
-        let increase = |(key, counter): (&String, &Arc<Counter>)| {
-            let (sum, taken) = (counter.sum(), counter.taken.load(Ordering::Relaxed));
-            (sum > taken).then(|| {
-                counter.taken.store(sum, Ordering::Relaxed);
-                (key.clone(), sum - taken)
-            })
-        };
-        table.get(kind).into_iter().flatten().filter_map(increase).collect()
+        let Some(table) = self.table(kind).map(RwLock::read) else { return Vec::new() };
+        let grown = table.iter().filter_map(|(key, it)| Some((key, it.take_increase()?)));
+        grown.map(|(key, increase)| (key.to_string(), increase)).collect()
     }
 
     /// The traffic of a topic, kept over changes of its configuration.
@@ -216,26 +122,22 @@ impl Stats {
 
     /// Called every ten seconds.
     pub fn sample(&self, now_ms: i64) {
-        let counters: Vec<_> = {
-            let table = self.table.lock();
-            // The samples of an unused topic would take more memory than all the rest of it.
-            let all = table.values().flat_map(HashMap::values);
-            all.filter(|counter| counter.times.load(Ordering::Relaxed) > 0).cloned().collect()
-        };
-        for counter in counters {
-            counter.sample(now_ms);
+        for table in &self.tables {
+            let grown: Vec<_> =
+                table.read().values().filter(|it| it.needs_sample()).cloned().collect();
+            grown.iter().for_each(|counter| counter.sample(now_ms));
         }
     }
 
     /// Forgets what belongs to a topic that is gone.
     pub fn forget_topic(&self, topic: &str) {
         self.traffic.lock().remove(topic);
-        let (mut table, mut group_keys) = (self.table.lock(), self.group_keys.lock());
+        let mut group_keys = self.group_keys.lock();
         // `A` follows `@`.
         let of_topic = group_keys.range(format!("{topic}@")..format!("{topic}A"));
         for key in of_topic.cloned().chain([topic.to_owned()]).collect::<Vec<_>>() {
             group_keys.remove(&key);
-            table.values_mut().for_each(|counters| drop(counters.remove(&key)));
+            self.tables.iter().for_each(|table| drop(table.write().remove(key.as_str())));
         }
     }
 }
