@@ -49,7 +49,7 @@ pub(crate) fn step(broker: &Broker) -> Result<(), Refusal> {
     // Before the topics are looked at: what is written to a new one lies behind this.
     let end = store.appended_position();
     let mut queues = Vec::new();
-    for topic in broker.state.topics.all().iter().filter(|topic| topic.is_compacted) {
+    for topic in broker.state.topics.special().iter().filter(|topic| topic.is_compacted) {
         for (queue_id, _) in topic.queues_here(topic.queue_count()) {
             queues.push(topic.queue(store, queue_id)?);
         }

@@ -237,7 +237,7 @@ impl Reconciler {
         let own = &broker.config.load_full().name;
         let for_listing = broker.clone();
         let listing = tokio::task::spawn_blocking(move || {
-            let all = for_listing.state.topics.all();
+            let all = for_listing.state.topics.special();
             all.iter().filter(|it| it.is_compacted).map(|it| it.name.clone()).collect::<Vec<_>>()
         });
         let Ok(compacted) = listing.await else { return false };

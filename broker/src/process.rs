@@ -480,7 +480,13 @@ async fn expire_clients(broker: Arc<Broker>) {
             warn!(reason = %refusal.remark, "cannot record expired queue locks");
         }
         debug_assert!(SAMPLE_PERIOD == EXPIRY_PERIOD, "one tick serves both");
-        broker.stats.sample(clock::now_ms());
+        // A pass over a million topics would delay replication and heartbeats on this thread.
+        let stats = broker.stats.clone();
+        if let Err(defect) =
+            tokio::task::spawn_blocking(move || stats.sample(clock::now_ms())).await
+        {
+            error!(%defect, "the task that samples the counters has panicked");
+        }
     }
 }
 
@@ -500,7 +506,8 @@ async fn write_files(broker: Arc<Broker>, root: PathBuf) {
         let now_ms = clock::now_ms();
         broker.stats.flow.sample(now_ms, clock::utc_offset_ms(now_ms));
         broker.state.offsets.set_time(now_ms);
-        let offsets_every = broker.config.load().flush_offsets_interval.as_secs().max(1);
+        let offsets_every = broker.config.load().flush_offsets_interval.as_secs();
+        let offsets_every = offsets_every.max(writer.offset_periods_min());
         offsets_due += 1;
         let with_offsets = last || u64::from(offsets_due) >= offsets_every;
         if with_offsets {
@@ -541,14 +548,17 @@ fn write_once(
     if writer.tables_are_due(&broker.state) || wants_snapshot || is_last {
         writer.write_tables(&broker.state, root)?;
     }
+    let offsets = if with_offsets || wants_snapshot {
+        writer.write_offsets(&broker.state, root, clock::now_ms())
+    } else {
+        Ok(())
+    };
     let snapshot = if wants_snapshot {
         broker.state.journal.snapshot(&broker.store, now_ms, || broker.state.events())
     } else {
         Ok(())
     };
-    if with_offsets {
-        writer.write_offsets(&broker.state, root, clock::now_ms())?;
-    }
+    offsets?;
     pending?;
     Ok(snapshot?)
 }

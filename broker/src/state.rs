@@ -162,7 +162,15 @@ impl State {
     /// Takes over what has come with the master's log since the last time.
     pub fn read_on(&self) -> Result<(), JournalError> {
         let mut reading = self.reading.lock();
-        self.journal.read_on(&self.store, &mut reading, |event, time| self.apply(event, time))
+        self.journal.read_on(&self.store, &mut reading, |event, time| self.replay(event, time))
+    }
+
+    /// Applies an event that was read from the log. Each snapshot repeats all topics; treating them as changes would
+    /// rebuild the table and register it with the nameservers again.
+    fn replay(&self, event: &Event, time_ms: i64) {
+        if !matches!(event, Event::Topic(config) if self.topics.contains(config)) {
+            self.apply(event, time_ms);
+        }
     }
 
     /// The number of records with state that the log has ever had. It is 0 for a log that only stock brokers wrote.
@@ -192,7 +200,7 @@ impl State {
         self.journal.load(&self.store, |told, time| {
             count += 1;
             match told {
-                Told::Changed(event) => self.apply(&event, time),
+                Told::Changed(event) => self.replay(&event, time),
                 // The files hold what it said, if they are newer; what comes behind it is newer still.
                 Told::Unreadable => {
                     self.take_files(&found, now_ms, |_, written_ms| written_ms >= time);

@@ -49,7 +49,7 @@ pub async fn run(broker: Arc<Broker>) {
 pub fn expire(broker: &Broker, now_ms: i64) -> Result<usize, Refusal> {
     let least_ms = broker.config.load().lite_topic_min_ms;
     let mut count = 0;
-    for parent in broker.state.topics.all().iter().filter(|topic| topic.is_lite()) {
+    for parent in broker.state.topics.special().iter().filter(|topic| topic.is_lite()) {
         let minutes = minutes(parent);
         if minutes <= 0 {
             continue;

@@ -116,7 +116,8 @@ impl Reporter {
         let generation = broker.state.topics.generation();
         if self.topics.as_ref().is_none_or(|(known, _)| *known != generation) {
             let table = broker.state.topics.clone();
-            let list = move || table.all().into_iter().filter(|it| it.has_moved_queues()).collect();
+            let list =
+                move || table.special().into_iter().filter(|it| it.has_moved_queues()).collect();
             let Ok(topics) = tokio::task::spawn_blocking(list).await else { return };
             self.topics = Some((generation, topics));
         }

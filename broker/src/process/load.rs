@@ -44,7 +44,7 @@ pub fn load(
         commits::load(&broker);
         return Ok(Arc::new(broker));
     }
-    for topic in broker.state.topics.all() {
+    for topic in broker.state.topics.special() {
         crate::moved::handover::apply_to_store(&broker, &topic).map_err(std::io::Error::other)?;
     }
     transaction::check::load(&broker).map_err(std::io::Error::from)?;

@@ -182,7 +182,7 @@ impl StockMaster {
             return Ok(());
         }
         let (_, log_end) = log_range(broker, master).await?;
-        for topic in broker.state.topics.all().iter().filter(|topic| topic.is_compacted) {
+        for topic in broker.state.topics.special().iter().filter(|topic| topic.is_compacted) {
             let context = || format!("topic {}", topic.name);
             for (queue, offsets) in queues(broker, master, topic).await.with_context(context)? {
                 let name = (&*topic.name, queue.queue_id);

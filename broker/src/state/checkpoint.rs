@@ -108,6 +108,11 @@ impl Checkpoint {
         age.bytes = std::mem::take(&mut age.since);
     }
 
+    /// Sets the size of the newest snapshot.
+    pub fn set_size(&self, bytes: usize) {
+        self.age.lock().bytes = bytes as u64;
+    }
+
     /// The offset a start reads from: where the newest snapshot begins, if it `is_whole`, or everything there is.
     pub fn start(
         &self,

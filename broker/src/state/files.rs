@@ -299,7 +299,10 @@ fn backup(path: &Path) -> PathBuf {
 pub struct Writer {
     topics: Option<DataVersion>,
     groups: Option<DataVersion>,
-    offsets: (ConsumerOffsetFile, bool),
+    /// The generation of the offsets in their file, the file's version, and its number of entries.
+    offsets: Option<u64>,
+    offsets_version: DataVersion,
+    offset_entries: usize,
     delays: (DelayOffsetFile, bool),
     modes: Option<MessageRequestModeFile>,
     sums: Sums,
@@ -307,7 +310,7 @@ pub struct Writer {
     periods: usize,
 }
 
-/// Topics and groups that lengthen the time between two writes of their files by one period.
+/// The number of entries that lengthen the time between two writes of their files by one period.
 const ENTRIES_PER_PERIOD: usize = 10_000;
 
 impl Writer {
@@ -316,6 +319,11 @@ impl Writer {
         let is_due = self.periods >= (state.topics.len() + state.groups.len()) / ENTRIES_PER_PERIOD;
         self.periods = if is_due { 0 } else { self.periods + 1 };
         is_due
+    }
+
+    /// The least number of periods between two writes of the offsets. It grows with their file.
+    pub fn offset_periods_min(&self) -> u64 {
+        (self.offset_entries / ENTRIES_PER_PERIOD).max(1) as u64
     }
 
     /// Topics and groups; called often, writes seldom.
@@ -342,16 +350,20 @@ impl Writer {
         now_ms: i64,
     ) -> std::io::Result<()> {
         let folder = root.join("config");
-        let offset_table = state.offsets.all();
-        let (last, written) = &mut self.offsets;
-        if !*written || last.offset_table != offset_table {
-            last.offset_table = offset_table;
-            last.data_version.next_version(0, now_ms);
-            self.sums.write_json(&folder, OFFSETS, last)?;
-            if let Some(light) = with_light(last) {
+        let generation = Some(state.offsets.generation());
+        if self.offsets != generation {
+            self.offsets_version.next_version(0, now_ms);
+            let file = ConsumerOffsetFile {
+                data_version: self.offsets_version,
+                offset_table: state.offsets.all(),
+                ..ConsumerOffsetFile::default()
+            };
+            self.offset_entries = file.offset_table.len();
+            self.sums.write_json(&folder, OFFSETS, &file)?;
+            if let Some(light) = with_light(&file) {
                 self.sums.write_json(&folder, LIGHT_OFFSETS, &light)?;
             }
-            *written = true;
+            self.offsets = generation;
         }
         let offset_table: BTreeMap<i32, i64> = state.delay_offsets.lock().clone();
         let (last, written) = &mut self.delays;

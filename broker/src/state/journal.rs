@@ -5,10 +5,11 @@
 //! are written now and then, so that the log may be cut behind them and a start need not read far back.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 
 use parking_lot::Mutex;
-use protocol::record::{Record, RecordError};
+use protocol::record::{Record, RecordError, tags_code};
 use store::{
     Access, AppendError, Appended, Batch, Entry, Limits, NewMessage, QueueRef, Status, Store,
     Stored,
@@ -20,7 +21,7 @@ use crate::state::events::Event;
 
 /// Where the events are.
 pub const TOPIC: &str = "rmq_sys_ferromq_state";
-/// Bytes of events after which a snapshot is written.
+/// Bytes of events after which a snapshot is written, unless the last snapshot was larger.
 const SNAPSHOT_AFTER_BYTES: u64 = 32 * 1024 * 1024;
 /// Bytes of one record; a last event may lead beyond.
 const PART_BYTES: usize = 256 * 1024;
@@ -76,6 +77,7 @@ pub(crate) fn end(store: &Store) -> i64 {
 struct Snapshot {
     parts: Vec<(Event, i64)>,
     since: Vec<(Event, i64)>,
+    bytes: u64,
 }
 
 /// What a start is told of the state, in the order in which it changed.
@@ -280,9 +282,11 @@ impl Journal {
         };
         batch.clear();
         text.clear();
+        let mut bytes = 0;
         for event in state {
             event.write(&mut text);
             if text.len() >= self.part_bytes {
+                bytes += text.len();
                 self.push(store, &mut batch, PART, &text, now_ms)?;
                 store.append_own(&mut batch, now_ms)?;
                 batch.clear();
@@ -292,6 +296,7 @@ impl Journal {
         self.push(store, &mut batch, PART, &text, now_ms)?;
         self.push(store, &mut batch, END, b"", now_ms)?;
         store.append_own(&mut batch, now_ms)?;
+        self.checkpoint.set_size(bytes + text.len());
         Ok(begin)
     }
 
@@ -319,12 +324,13 @@ impl Journal {
         mut apply: impl FnMut(Told, i64),
     ) -> Result<(), JournalError> {
         let from = self.checkpoint.start(store, |from| self.whole_snapshot_at(store, from))?;
-        let (since, written_ms, _) = self.replay(store, from, &mut None, &mut apply)?;
-        self.checkpoint.set(Age { since: since as u64, written_ms, ..Age::default() });
+        let mut reading = Reading { next: from, ..Reading::default() };
+        self.replay(store, &mut reading, &mut apply)?;
+        self.checkpoint.set(reading.age);
         Ok(())
     }
 
-    /// Reads what has come since the last time.
+    /// Reads the records that are new since the last call. The first call starts at the newest whole snapshot.
     pub fn read_on(
         &self,
         store: &Store,
@@ -335,18 +341,37 @@ impl Journal {
         if max <= reading.next {
             return Ok(());
         }
-        let Reading { next, open, age } = reading;
-        let mut changed = |told, time| match told {
-            Told::Changed(event) => apply(&event, time),
-            // A snapshot says nothing new to who has read what came before it.
-            Told::Anew => age.since = 0,
-            Told::Unreadable => {}
-        };
-        let (since, written_ms, end) = self.replay(store, min.max(*next), open, &mut changed)?;
-        age.since += since as u64;
-        age.written_ms = age.written_ms.or(written_ms);
-        *next = end;
-        Ok(())
+        if reading.next == 0 {
+            reading.next = self.newest_snapshot(store, min..max)?.unwrap_or(min);
+        }
+        reading.next = reading.next.max(min);
+        self.replay(store, reading, &mut |told, time| {
+            if let Told::Changed(event) = told {
+                apply(&event, time);
+            }
+        })
+    }
+
+    /// The offset at which the newest whole snapshot begins. The search reads queue entries, which have the tag's hash.
+    fn newest_snapshot(
+        &self,
+        store: &Store,
+        mut offsets: Range<i64>,
+    ) -> Result<Option<i64>, JournalError> {
+        const STEP: i64 = 4096;
+        let begin = tags_code(BEGIN.as_bytes());
+        while !offsets.is_empty() {
+            let from = offsets.start.max(offsets.end - STEP);
+            let (first, units) = store.units(self.queue, from, (offsets.end - from) as usize)?;
+            for (index, unit) in units.iter().enumerate().rev() {
+                let offset = first + index as i64;
+                if unit.tags_code == begin && self.whole_snapshot_at(store, offset)? {
+                    return Ok(Some(offset));
+                }
+            }
+            offsets.end = from;
+        }
+        Ok(None)
     }
 
     /// Takes the place of [`Journal::load`] where everything was read while the log was a copy.
@@ -373,20 +398,19 @@ impl Journal {
         Ok(whole)
     }
 
-    /// Returns the bytes of events behind the last snapshot, when the first record was written, and where to go on.
+    /// Applies all further records, and advances `reading`.
     fn replay(
         &self,
         store: &Store,
-        from: i64,
-        open: &mut Option<Snapshot>,
+        reading: &mut Reading,
         apply: &mut dyn FnMut(Told, i64),
-    ) -> Result<(usize, Option<i64>, i64), JournalError> {
-        let (mut since_snapshot, mut first_ms) = (0, None);
+    ) -> Result<(), JournalError> {
+        let Reading { next, open, age } = reading;
         // A snapshot counts once its end has been seen; until then its lines wait, and what changes
         // meanwhile changes the old state now and the new one then.
-        let next = self.each_record(store, from, &mut |tag, lines, time| {
-            first_ms.get_or_insert(time);
-            since_snapshot += lines.len();
+        *next = self.each_record(store, *next, &mut |tag, lines, time| {
+            age.written_ms.get_or_insert(time);
+            age.since += lines.len() as u64;
             let events = lines.lines().filter_map(Event::read).map(|event| (event, time));
             let Some(tag) = tag else {
                 *open = None;
@@ -395,8 +419,8 @@ impl Journal {
             match tag {
                 BEGIN => *open = Some(Snapshot::default()),
                 END => {
-                    let Some(Snapshot { parts, since }) = open.take() else { return };
-                    since_snapshot = 0;
+                    let Some(Snapshot { parts, since, bytes }) = open.take() else { return };
+                    (age.since, age.bytes) = (0, bytes);
                     apply(Told::Anew, time);
                     let all = parts.into_iter().chain(since);
                     all.for_each(|(event, at)| apply(Told::Changed(event), at));
@@ -404,6 +428,7 @@ impl Journal {
                 PART => {
                     if let Some(snapshot) = open {
                         snapshot.parts.extend(events);
+                        snapshot.bytes += lines.len() as u64;
                     }
                 }
                 _ => {
@@ -416,7 +441,7 @@ impl Journal {
                 }
             }
         })?;
-        Ok((since_snapshot, first_ms, next))
+        Ok(())
     }
 
     fn each_record(
@@ -555,6 +580,44 @@ mod tests {
         append(&store, &journal, PART, &[delayed(2, 2)]);
         append(&store, &journal, END, &[]);
         assert_eq!(loaded(&store, &journal), [delayed(1, 2), delayed(2, 2), delayed(1, 3)]);
+    }
+
+    #[test]
+    fn a_follower_starts_at_the_newest_whole_snapshot() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, journal) = open(dir.path());
+        let read = |reading: &mut Reading| {
+            let mut all = Vec::new();
+            journal.read_on(&store, reading, |event, _| all.push(event.clone())).unwrap();
+            all
+        };
+        let mut running = Reading::default();
+        append(&store, &journal, EVENT, &[delayed(1, 1)]);
+        assert_eq!(read(&mut running), [delayed(1, 1)]);
+        journal.snapshot(&store, 0, || vec![delayed(1, 2)]).unwrap();
+        journal.snapshot(&store, 0, || vec![delayed(1, 3)]).unwrap();
+        (0..5000).for_each(|_| append(&store, &journal, EVENT, &[]));
+        append(&store, &journal, EVENT, &[delayed(1, 4)]);
+        append(&store, &journal, BEGIN, &[]);
+        append(&store, &journal, PART, &[delayed(1, 5)]);
+        assert_eq!(read(&mut Reading::default()), [delayed(1, 3), delayed(1, 4)]);
+        // A follower that already has tables must see every deletion, so it skips nothing.
+        assert_eq!(read(&mut running), [delayed(1, 2), delayed(1, 3), delayed(1, 4)]);
+    }
+
+    #[test]
+    fn a_large_snapshot_is_repeated_only_after_as_many_bytes_of_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, mut journal) = open(dir.path());
+        let pointer = journal.checkpoint.pointer.clone();
+        journal.checkpoint = Checkpoint::new(&store, journal.queue, pointer, 10);
+        journal.snapshot(&store, 0, || vec![delayed(1, 1); 100]).unwrap();
+        journal.record(&store, &vec![delayed(1, 2); 99], 0, || ()).unwrap();
+        assert!(!journal.wants_snapshot(&store, 0));
+        loaded(&store, &journal);
+        assert!(!journal.wants_snapshot(&store, 0), "a start finds the size again");
+        journal.record(&store, &[delayed(1, 3)], 0, || ()).unwrap();
+        assert!(journal.wants_snapshot(&store, 0));
     }
 
     #[test]

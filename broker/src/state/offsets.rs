@@ -22,6 +22,8 @@ type ByTopic = HashMap<String, HashSet<String>>;
 struct Table {
     /// Group, topic, queue.
     committed: ByQueue<Committed>,
+    /// Counts the changes of `committed`.
+    generation: u64,
     /// The time to a second; 0 while the log is replayed.
     now_ms: i64,
     /// Where the last pull began; what tools call the pull offset.
@@ -72,6 +74,7 @@ pub struct Commit {
 impl Table {
     fn set(&mut self, group: &str, topic: &str, queue_id: i32, offset: i64) {
         let queues = queues_mut(&mut self.committed, &mut self.by_topic, group, topic);
+        self.generation += u64::from(queues.get(&queue_id).is_none_or(|it| it.offset != offset));
         let new = Committed { offset: 0, advanced_ms: 0, moved_ms: 0 };
         let committed = queues.entry(queue_id).or_insert(new);
         if offset > committed.offset {
@@ -97,6 +100,7 @@ impl Table {
 
     /// Removes the entries of a group in one topic.
     fn remove(&mut self, group: &str, topic: &str) {
+        self.generation += 1;
         remove(&mut self.committed, group, topic);
         remove(&mut self.pulled, group, topic);
         remove(&mut self.given, group, topic);
@@ -153,6 +157,11 @@ impl Offsets {
     /// Sets the time that commits are stamped with, so that a commit need not read the clock.
     pub fn set_time(&self, now_ms: i64) {
         self.table.lock().now_ms = now_ms;
+    }
+
+    /// A number that changes whenever the result of [`Offsets::all`] does.
+    pub fn generation(&self) -> u64 {
+        self.table.lock().generation
     }
 
     /// The groups that have offsets.
@@ -402,6 +411,21 @@ mod tests {
 
     fn offset(queue_id: i32, offset: i64) -> Event {
         Event::Offset { group: "g".into(), topic: "t".into(), queue_id, offset }
+    }
+
+    #[test]
+    fn the_generation_changes_only_with_the_committed_offsets() {
+        let offsets = Offsets::default();
+        let changes = |change: &dyn Fn()| {
+            let before = offsets.generation();
+            change();
+            offsets.generation() != before
+        };
+        assert!(changes(&|| offsets.popped("g", "t", 0, 0)));
+        assert!(!changes(&|| offsets.popped("g", "t", 0, 0)));
+        assert!(!changes(&|| offsets.set_pulled("g", "t", 0, 9)));
+        assert!(changes(&|| offsets.commit_with_pull("g", "t", 0, 5)));
+        assert!(changes(&|| offsets.apply(&Event::TopicDeleted("t".to_owned()))));
     }
 
     #[test]

@@ -243,6 +243,8 @@ fn is(config: &TopicConfig, attribute: &str, value: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Topics {
     by_name: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
+    /// The compacted, lite and static topics again, so that their background tasks need not visit all topics.
+    special: Mutex<HashMap<Arc<str>, Arc<Topic>>>,
     pub names: Names,
     /// What every light queue is taken for, where there are some.
     light: OnceLock<Topic>,
@@ -347,6 +349,16 @@ impl Topics {
         self.by_name.read().values().cloned().collect()
     }
 
+    /// The compacted, lite and static topics, in no order.
+    pub fn special(&self) -> Vec<Arc<Topic>> {
+        self.special.lock().values().cloned().collect()
+    }
+
+    /// Whether a topic exists with exactly this configuration.
+    pub fn contains(&self, config: &TopicConfig) -> bool {
+        self.by_name.read().get(config.topic_name.as_str()).is_some_and(|it| it.config == *config)
+    }
+
     /// Sets a topic up, or anew.
     pub fn insert(&self, config: TopicConfig, stats: &Stats, now_ms: i64) {
         let mapping = self.made(&config.topic_name).and_then(|known| known.mapping.clone());
@@ -369,9 +381,15 @@ impl Topics {
     ) {
         let known = self.made(&config.topic_name);
         let life = known.map_or_else(Arc::default, |known| known.life.clone());
-        let topic = Topic::new(config, life, mapping, stats);
+        let topic = Arc::new(Topic::new(config, life, mapping, stats));
         let name = topic.name.clone();
-        self.by_name.write().insert(name.clone(), Arc::new(topic));
+        // Compaction must know a topic before a producer can find it.
+        if topic.is_compacted || topic.is_lite() || topic.mapping.is_some() {
+            self.special.lock().insert(name.clone(), topic.clone());
+        } else {
+            self.special.lock().remove(&name);
+        }
+        self.by_name.write().insert(name.clone(), topic);
         self.names.insert(name.clone());
         self.changed(Some(name), now_ms);
     }
@@ -379,6 +397,7 @@ impl Topics {
     pub fn remove(&self, name: &str, now_ms: i64) {
         let removed = self.by_name.write().remove(name);
         if let Some(topic) = removed {
+            self.special.lock().remove(name);
             self.names.remove(name);
             self.changed(Some(topic.name.clone()), now_ms);
         }
@@ -499,6 +518,28 @@ pub fn check_config(config: &TopicConfig) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_list_of_special_topics_follows_every_change() {
+        let (topics, stats) = (Topics::default(), Stats::new("c"));
+        let set = |name, attribute: &str, value: &str| {
+            let attributes = [(attribute.to_owned(), value.to_owned())].into();
+            topics.insert(TopicConfig { attributes, ..plain(name, 1, 6) }, &stats, 1);
+        };
+        let names = || {
+            let mut names: Vec<_> = topics.special().iter().map(|it| it.name.clone()).collect();
+            names.sort();
+            names.join(" ")
+        };
+        set("a", CLEANUP_POLICY, "COMPACTION");
+        set("b", MESSAGE_TYPE, "LITE");
+        set("c", MESSAGE_TYPE, "FIFO");
+        assert_eq!(names(), "a b");
+        topics.map(TopicQueueMappingDetail { topic: "c".into(), ..Default::default() }, &stats, 1);
+        topics.remove("a", 1);
+        set("b", MESSAGE_TYPE, "NORMAL");
+        assert_eq!(names(), "c");
+    }
 
     #[test]
     fn news_name_each_changed_topic_once_as_far_back_as_they_are_remembered() {
