@@ -8,6 +8,8 @@ mod e2e;
 mod figures;
 mod floor;
 mod grpc;
+#[cfg(target_os = "linux")]
+mod instructions;
 mod loopback;
 mod poll;
 mod process;

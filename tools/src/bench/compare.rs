@@ -185,6 +185,7 @@ fn print(args: &Args, effort: Effort, measured: &Measured) -> Result<()> {
         "\nFerroMQ {} and RocketMQ {}; {cores} cores shared with the load generator, Linux {}; \
          1 KiB messages; medians of {} runs of {} s, alternating between servers, after {} s of JVM warm-up.\n\
          Each cell: first server / second = ratio. \"floor\": the CPU time of a bare loop with the same system calls, and the first server's ratio to it. \
+         \"instructions\": those of the server outside the kernel, or a dash if this machine or user cannot count them. \
          \"others\": cores used by anything else.\n",
         env!("CARGO_PKG_VERSION"),
         servers::STOCK,
@@ -271,6 +272,10 @@ impl Comparison {
             all.push(Runs { workload, server, start_ms, ..Runs::default() });
         }
         self.pairs(row, &servers, &mut all)?;
+        #[cfg(target_os = "linux")]
+        for (server, runs) in servers.iter().zip(&mut all) {
+            runs.instructions = self.instructions(row, server, &servers)?;
+        }
         servers.iter().try_for_each(|server| server.process.freeze())?;
         let floor_us = self.floor(row)?;
         all.iter_mut().for_each(|runs| runs.floor_us = floor_us);
@@ -278,6 +283,20 @@ impl Comparison {
         drop(servers);
         kinds.into_iter().try_for_each(|kind| self.ground.clear(kind))?;
         Ok(all)
+    }
+
+    /// The server's instructions for a message, if the machine can count them. This is a run of its own, because counters
+    /// slow down the context switches of a virtual machine.
+    #[cfg(target_os = "linux")]
+    fn instructions(&self, row: &Row, server: &Server, servers: &[Server]) -> Result<Option<f64>> {
+        let Ok(mut counters) = super::instructions::Counters::start(server.process.id()) else {
+            return Ok(None);
+        };
+        self.alone(server, servers)?;
+        let before = counters.total()?;
+        let messages = self.work(row, server, 0.0, self.effort.seconds)?.messages;
+        let count = counters.total()? - before;
+        Ok((messages > 0 && count > 0.0).then(|| count / messages as f64))
     }
 
     /// The duration of a server's warm-up, in seconds.

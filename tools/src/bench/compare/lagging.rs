@@ -1,12 +1,14 @@
 //! Consumers that start far behind. Each backlog is read only once, because a second pass would find its pages mapped.
 
 use std::fs::{self, File};
+use std::io::{self, BufReader, Read as _};
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
 
 use super::rows::{load, pulls};
 use super::servers::{Kind, Server, Setting};
+use super::table::median;
 use super::{Comparison, fill, target};
 use crate::bench::figures::Figures;
 use crate::bench::target::Header;
@@ -17,7 +19,10 @@ const DISTANCE_BYTES: u64 = 3_000_000_000;
 /// The distance is filled with large messages, which take less time to send.
 const FILLER_BYTES: usize = 64 * 1024;
 const TOPICS: usize = 100;
+/// Topics whose numbers differ by this much share no page of the log.
 const TOPIC_STEP: usize = 10;
+/// An upper bound for the size of a message in the log.
+const RECORD_BYTES_MAX: u64 = 1400;
 /// The rate of the sends whose latency is measured beside the reads from the disk.
 const SENDS_PER_SECOND: u64 = 5_000;
 
@@ -29,7 +34,9 @@ impl Comparison {
         self.warm_up(&server)?;
         fill(&server, load("fresh", 8, 64), self.effort.backlog)?;
         disk::write_back(&self.ground.dir)?;
-        let (fresh, paged_in) = (read_once(&server, "fresh")?, paged_in_mib()?);
+        let fresh = read_once(&server, "fresh")?;
+        self.cache_first_backlog(kind)?;
+        let paged_in = paged_in_mib()?;
         let old = read_once(&server, "old")?;
         Ok(vec![
             ("fresh backlog, messages/s".to_owned(), fresh.per_second),
@@ -37,7 +44,6 @@ impl Comparison {
             ("backlog 3 GB behind, messages/s".to_owned(), old.per_second),
             ("backlog 3 GB behind, server CPU µs a message".to_owned(), cpu(&old)),
             ("backlog 3 GB behind, CPU relative to fresh".to_owned(), cpu(&old) / cpu(&fresh)),
-            // A kernel that reclaims idle pages turns part of this row into reads from the disk.
             ("backlog 3 GB behind, MiB read from disk".to_owned(), paged_in_mib()? - paged_in),
         ])
     }
@@ -56,26 +62,26 @@ impl Comparison {
         drop(server);
         let server = self.ground.start(kind, setting)?;
         self.warm_up(&server)?;
-        let alone = paced_sends(&server, self.effort.seconds)?;
         self.evict_log(kind)?;
+        let paged_in = paged_in_mib()?;
         let old = read_once(&server, "old-0")?;
-        self.evict_log(kind)?;
-        // One topic is read too quickly for a p99, so the reader continues with others that lie on different pages.
-        let mut others = (TOPIC_STEP..TOPICS).step_by(TOPIC_STEP);
-        let seconds = (old.seconds * others.len() as f64).min(self.effort.seconds);
-        let beside = thread::scope(|scope| {
-            let sending = scope.spawn(|| paced_sends(&server, seconds));
-            while let Some(number) = others.next().filter(|_| !sending.is_finished()) {
-                read_once(&server, &format!("old-{number}"))?;
-            }
-            sending.join().map_err(|_| anyhow!("the thread that sends messages panicked"))?
-        })?;
-        let (alone, beside) = (alone.latency.p99, beside.latency.p99);
+        let paged_in = paged_in_mib()? - paged_in;
+        // One topic is read too quickly for a p99, so the reader continues with others.
+        let seconds = (old.seconds * (TOPICS / TOPIC_STEP) as f64).min(self.effort.seconds);
+        let mut rounds = Vec::new();
+        for _ in 0..self.effort.pairs {
+            self.evict_log(kind)?;
+            let alone = paced_sends(&server, seconds)?;
+            rounds.push((alone.latency.p99, sends_beside_reads(&server, seconds)?.latency.p99));
+        }
+        let p99 = |of: fn(&(f64, f64)) -> f64| median(rounds.iter().map(of));
         Ok(vec![
             ("one topic among 100 from disk, messages/s".to_owned(), old.per_second),
             ("one topic among 100 from disk, server CPU µs a message".to_owned(), cpu(&old)),
-            ("p99 of sends alone, µs".to_owned(), alone),
-            ("p99 of sends beside the reads from disk, µs".to_owned(), beside),
+            ("one topic among 100 from disk, MiB read from disk".to_owned(), paged_in),
+            ("p99 of sends alone, µs".to_owned(), p99(|it| it.0)),
+            ("p99 of sends beside the reads from disk, µs".to_owned(), p99(|it| it.1)),
+            ("p99 of sends beside the reads, relative to alone".to_owned(), p99(|it| it.1 / it.0)),
         ])
     }
 
@@ -85,6 +91,18 @@ impl Comparison {
         let (duration, once) =
             (self.warmup(server.kind), pulls(target(server, Header::Binary), "bench"));
         pull::run(&pull::Args { passes: None, duration, ..once }).map(drop)
+    }
+
+    /// Reads the start of the log into the page cache, because some kernels reclaim idle pages even with free memory.
+    fn cache_first_backlog(&self, kind: Kind) -> Result<()> {
+        let end = self.effort.backlog * RECORD_BYTES_MAX;
+        for entry in fs::read_dir(self.ground.commit_log(kind))? {
+            let entry = entry?;
+            let Ok(base) = entry.file_name().to_string_lossy().parse() else { continue };
+            let part = File::open(entry.path())?.take(end.saturating_sub(base));
+            io::copy(&mut BufReader::with_capacity(1 << 20, part), &mut io::sink())?;
+        }
+        Ok(())
     }
 
     fn evict_log(&self, kind: Kind) -> Result<()> {
@@ -106,6 +124,17 @@ fn read_once(server: &Server, topic: &str) -> Result<Figures> {
     let read = pull::run(&pulls(target(server, Header::Binary), topic))?;
     ensure!(read.errors.is_empty(), "pulls of {topic} failed with these codes: {:?}", read.errors);
     Ok(read)
+}
+
+fn sends_beside_reads(server: &Server, seconds: f64) -> Result<Figures> {
+    let mut topics = (0..TOPICS).step_by(TOPIC_STEP);
+    thread::scope(|scope| {
+        let sending = scope.spawn(|| paced_sends(server, seconds));
+        while let Some(number) = topics.next().filter(|_| !sending.is_finished()) {
+            read_once(server, &format!("old-{number}"))?;
+        }
+        sending.join().map_err(|_| anyhow!("the thread that sends messages panicked"))?
+    })
 }
 
 fn paced_sends(server: &Server, duration: f64) -> Result<Figures> {

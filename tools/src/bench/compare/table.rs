@@ -16,6 +16,8 @@ pub(super) struct Runs {
     pub(super) others_cores: f64,
     /// The CPU time for a message in a bare loop with the same system calls, in microseconds.
     pub(super) floor_us: Option<f64>,
+    /// The instructions for a message outside the kernel, if the machine can count them.
+    pub(super) instructions: Option<f64>,
     pub(super) runs: Vec<Figures>,
 }
 
@@ -62,7 +64,7 @@ pub(super) fn workloads(all: &[Runs]) -> String {
         let _ = write!(text, " {name} |");
     }
     text.push_str(
-        " floor CPU s per million | start ms | errors | others, cores |\n|---|---|---|---|---|---|---|---|---|---|---|\n",
+        " floor CPU s per million | instructions a message | start ms | errors | others, cores |\n|---|---|---|---|---|---|---|---|---|---|---|---|\n",
     );
     for group in all.chunk_by(|a, b| a.workload == b.workload) {
         let Some((subject, rivals)) = group.split_first() else { continue };
@@ -88,8 +90,9 @@ fn row(subject: &Runs, rival: Option<&Runs>) -> String {
         }
         let _ = writeln!(
             text,
-            " {} | {:.0} | {} | {:.2} |",
+            " {} | {} | {:.0} | {} | {:.2} |",
             floor(subject),
+            instructions(subject, None),
             subject.start_ms,
             errors(subject),
             subject.others_cores
@@ -105,8 +108,9 @@ fn row(subject: &Runs, rival: Option<&Runs>) -> String {
     }
     let _ = writeln!(
         text,
-        " {} | {:.0} / {:.0} = {} | {} / {} | {:.2} |",
+        " {} | {} | {:.0} / {:.0} = {} | {} / {} | {:.2} |",
         floor(subject),
+        instructions(subject, Some(rival)),
         subject.start_ms,
         rival.start_ms,
         ratio(subject.start_ms / rival.start_ms),
@@ -122,6 +126,16 @@ fn floor(runs: &Runs) -> String {
     let Some(floor) = runs.floor_us else { return "–".to_owned() };
     let cost = median(runs.runs.iter().filter_map(|run| Some(run.server?.us_per_message)));
     format!("{}: **{}**", short(floor), ratio(cost / floor))
+}
+
+fn instructions(subject: &Runs, rival: Option<&Runs>) -> String {
+    match (subject.instructions, rival.and_then(|rival| rival.instructions)) {
+        (None, _) => "–".to_owned(),
+        (Some(ours), None) => short(ours),
+        (Some(ours), Some(theirs)) => {
+            format!("{} / {} = **{}**", short(ours), short(theirs), ratio(ours / theirs))
+        }
+    }
 }
 
 /// The other figures: a row for each, a column for each server, and the ratios of each to the last.
@@ -215,6 +229,22 @@ fn short(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn instructions_stand_in_their_column_where_they_were_counted() {
+        for (counts, expected) in [
+            (&[Some(3000.0), Some(6000.0)][..], "3000 / 6000 = **1/2.00**"),
+            (&[Some(3000.0)], "3000"),
+            (&[None, None], "–"),
+        ] {
+            let runs = counts.iter().map(|&instructions| Runs { instructions, ..Runs::default() });
+            let text = workloads(&runs.collect::<Vec<_>>());
+            let lines: Vec<Vec<_>> = text.lines().map(|line| line.split('|').collect()).collect();
+            let column = lines[0].iter().position(|it| it.contains("instructions")).unwrap();
+            assert_eq!(lines[2][column].trim(), expected);
+            assert!(lines.iter().all(|line| line.len() == lines[0].len()), "{text}");
+        }
+    }
 
     #[test]
     fn ratios_read_as_the_goals_are_written() {
