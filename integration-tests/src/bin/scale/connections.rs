@@ -12,7 +12,8 @@ const TOPIC: &str = "bench";
 /// The number of remoting consumers in each group.
 const GROUP_SIZE: usize = 10;
 
-pub(crate) fn measure(count: usize) -> Result<()> {
+/// A remoting client takes two descriptors in the proxy, and a gRPC client one, so their numbers can differ.
+pub(crate) fn measure(count: usize, grpc_count: usize) -> Result<()> {
     let data = tempfile::tempdir()?;
     let (_nameserver, names) = cluster::nameserver(&data.path().join("nameserver"))?;
     // All gRPC consumers are in one group, which by default may have only 1,024 waiting requests.
@@ -42,7 +43,7 @@ pub(crate) fn measure(count: usize) -> Result<()> {
 
     let (proxy, address) = cluster::proxy(names, &[("httpPort", "off")])?;
     let line = format!(
-        "bench grpc-idle --proxy {address} --broker {broker_address} --consumers {count} \
+        "bench grpc-idle --proxy {address} --broker {broker_address} --consumers {grpc_count} \
          --duration 30 --server-pids {}",
         proxy.id()
     );

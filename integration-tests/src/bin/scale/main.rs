@@ -1,4 +1,4 @@
-//! Measures a cluster at its stated limits: `scale cluster TOPICS GROUPS` and `scale connections COUNT`.
+//! Measures a cluster at its stated limits: `scale cluster TOPICS GROUPS` and `scale connections COUNT [GRPC_COUNT]`.
 //!
 //! Each step checks its result. Run a size and a tenth of it to see whether time and memory grow in proportion.
 #![allow(clippy::print_stdout, reason = "this program prints a report")]
@@ -19,8 +19,9 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["cluster", topics, groups] => replicated::measure(topics.parse()?, groups.parse()?),
-        ["connections", count] => connections::measure(count.parse()?),
-        _ => bail!("usage: scale cluster TOPICS GROUPS, or scale connections COUNT"),
+        ["connections", count] => connections::measure(count.parse()?, count.parse()?),
+        ["connections", count, grpc] => connections::measure(count.parse()?, grpc.parse()?),
+        _ => bail!("usage: scale cluster TOPICS GROUPS, or scale connections COUNT [GRPC_COUNT]"),
     }
 }
 

@@ -1,7 +1,8 @@
-//! A master and a replica with many topics and groups: creation, registration, metrics, the console, failover and restarts.
+//! A master and a replica with many topics and groups: creation, registration, metrics, commands, the console, failover and restarts.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use integration_tests::cluster::{self, Process, until_ok};
@@ -12,6 +13,9 @@ use integration_tests::{ask, scrape};
 use protocol::header::route::GetRouteInfo;
 
 use crate::{report_idle, timed};
+
+/// After the creation, the servers get this time for their checkpoints and first samples.
+const SETTLING: Duration = Duration::from_secs(20);
 
 /// The addresses and folders, which stay the same when processes restart.
 struct Layout {
@@ -41,8 +45,10 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
 
     timed("creation", || fill(&mut Wire::connect(layout.brokers[0])?, topics, groups))?;
     timed("registration of the last topic", || layout.wait_for_route())?;
+    std::thread::sleep(SETTLING);
     report_idle(&[("master", &master), ("replica", &replica), ("nameserver", &nameserver)])?;
     timed("metrics", || get(scrape::port(&master)?, "/metrics"))?;
+    commands(&layout, topics, groups)?;
     console(&layout, topics)?;
     nameserver.kill();
     let _nameserver = timed("restart of the nameserver, until it has the last topic", || {
@@ -69,6 +75,31 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
         let brokers = (first??, second?);
         layout.wait_for_send(2).map(|()| brokers)
     })?;
+    Ok(())
+}
+
+/// Runs the commands that visit every topic or group, and one for a single topic.
+fn commands(layout: &Layout, topics: usize, groups: usize) -> Result<()> {
+    let describe = format!("topic describe {}", layout.topic);
+    for (line, marker, lines_min) in [
+        ("topic list", "topic-", topics),
+        ("group list", "group-", groups),
+        (&describe, GROUP, 1),
+        ("export", "[topics.topic-", topics),
+        ("admin topicList", "topic-", topics),
+        ("status", GROUP, 1),
+    ] {
+        timed(&format!("ferromq {line}"), || {
+            let mut command = cluster::ferromq();
+            command.args(line.split(' ')).env("NAMESRV_ADDR", layout.nameserver.to_string());
+            let output = command.output()?;
+            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            let found =
+                String::from_utf8(output.stdout)?.lines().filter(|it| it.contains(marker)).count();
+            ensure!(found >= lines_min, "only {found} of {lines_min} lines contain `{marker}`");
+            Ok(())
+        })?;
+    }
     Ok(())
 }
 
