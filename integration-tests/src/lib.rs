@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod demo;
 pub mod groups;
 pub mod image;
+pub mod kafka;
 pub mod link;
 pub mod lists;
 pub mod pods;

@@ -1,21 +1,17 @@
 //! Kafka's side: one broker that is also the controller, and the programs in `clients/kafka`.
 
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
-use std::net::TcpStream;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use integration_tests::cluster::{Process, until_ok};
-use integration_tests::stock::free_port;
+use integration_tests::kafka;
 use tempfile::TempDir;
 
 use crate::orders::Order;
 use crate::side::{Job, QUEUES, Received, Side};
 
-/// The heap and the collector of Kafka's start script. The heap grows only as needed, which lowers Kafka's memory.
-const JVM: [&str; 4] =
-    ["-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"];
 /// Kafka Streams does not report when a pause has taken effect. It polls and commits every 100 ms.
 const PAUSE_DELAY: Duration = Duration::from_millis(500);
 
@@ -37,23 +33,11 @@ struct Program {
 
 impl Kafka {
     pub(crate) fn start(class_path: &str, job: Job) -> Result<Self> {
-        let java = |arguments: &[&str]| {
-            let mut command = Command::new("java");
-            command.args(JVM).args(["-cp", class_path]).args(arguments);
-            command
-        };
+        let java = |arguments: &[&str]| kafka::java(class_path, arguments);
         let data = tempfile::tempdir()?;
         let folder = |name: &str| data.path().join(name).display().to_string();
-        let (port, file) = (free_port()?, folder("server.properties"));
-        std::fs::write(&file, broker_settings(port, &folder("log")))?;
-        let format =
-            ["kafka.tools.StorageTool", "format", "--standalone", "-t", "figures", "-c", &file];
-        let formatted = java(&format).output().context("cannot run java")?;
-        ensure!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
-        let mut broker = Process::start(java(&["kafka.Kafka", &file]))?;
-        let address = format!("127.0.0.1:{port}");
-        until_ok("the start of Kafka", || Ok(TcpStream::connect(&address)?))
-            .with_context(|| broker.condition())?;
+        let kafka::Broker { process: broker, address } =
+            kafka::Broker::start(class_path, data.path())?;
 
         let (name, count) = match job {
             Job::Project | Job::ProjectInJavascript => ("project", 1),
@@ -149,23 +133,4 @@ impl Drop for Program {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-/// The settings for a single node. Retention by time is off, because the orders have old event times.
-fn broker_settings(port: u16, folder: &str) -> String {
-    let controller = port + 1;
-    format!(
-        "process.roles=broker,controller
-node.id=1
-listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}
-controller.listener.names=CONTROLLER
-controller.quorum.bootstrap.servers=127.0.0.1:{controller}
-log.dirs={folder}
-log.retention.ms=-1
-offsets.topic.replication.factor=1
-transaction.state.log.replication.factor=1
-transaction.state.log.min.isr=1
-group.initial.rebalance.delay.ms=0
-"
-    )
 }
