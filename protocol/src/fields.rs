@@ -138,12 +138,14 @@ pub trait Value<'f>: Sized {
     fn write(&self, name: &str, sink: &mut impl Sink);
 }
 
+#[cold]
 fn unreadable(name: &'static str, text: &[u8]) -> FieldError {
     let shown = &text[..text.len().min(64)];
     FieldError::Unreadable(name, String::from_utf8_lossy(shown).into_owned())
 }
 
 impl<'f> Value<'f> for &'f str {
+    #[inline]
     fn read(name: &'static str, text: Option<&'f [u8]>) -> Result<Self, FieldError> {
         let text = text.ok_or(FieldError::Missing(name))?;
         std::str::from_utf8(text).map_err(|_| unreadable(name, text))
@@ -165,6 +167,7 @@ impl<'f> Value<'f> for String {
 macro_rules! integers {
     ($($ty:ty),*) => {$(
         impl<'f> Value<'f> for $ty {
+            #[inline]
             fn read(name: &'static str, text: Option<&'f [u8]>) -> Result<Self, FieldError> {
                 let text = text.ok_or(FieldError::Missing(name))?;
                 let number = decimal(text).ok_or_else(|| unreadable(name, text))?;

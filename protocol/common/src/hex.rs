@@ -10,12 +10,9 @@ pub fn lower(bytes: &[u8]) -> String {
 }
 
 fn digits(bytes: &[u8], digits: &[u8; 16]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        text.push(char::from(digits[usize::from(byte >> 4)]));
-        text.push(char::from(digits[usize::from(byte & 15)]));
-    }
-    text
+    let pair = |byte: &u8| [digits[usize::from(byte >> 4)], digits[usize::from(byte & 15)]];
+    let pairs: Vec<[u8; 2]> = bytes.iter().map(pair).collect();
+    String::from_utf8(pairs.into_flattened()).expect("the digits are ASCII")
 }
 
 /// The bytes that pairs of digits stand for, large or small; nothing where anything else stands among them.

@@ -93,6 +93,7 @@ pub(super) fn encode(
     out[at..at + 4].copy_from_slice(&len.to_be_bytes());
 }
 
+#[inline]
 pub(super) fn put_field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
     let name = &name.as_bytes()[..name.len().min(i16::MAX as usize)];
     out.extend_from_slice(&(name.len() as i16).to_be_bytes());
@@ -101,6 +102,7 @@ pub(super) fn put_field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
     out.extend_from_slice(value);
 }
 
+#[inline]
 fn length(len: usize) -> i32 {
     i32::try_from(len).expect("headers are below 16 MiB")
 }

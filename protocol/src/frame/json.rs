@@ -1,5 +1,7 @@
 //! The JSON header: read in one pass, escapes undone in place, numbers taken where text is expected.
 
+mod scan;
+
 use std::borrow::Cow;
 
 use super::{Command, Encoding, FieldWriter, FrameError, Head, Pairs, blank};
@@ -137,6 +139,7 @@ impl Parser<'_> {
     }
 
     /// A string, number or boolean as text; `None` for null.
+    #[inline]
     fn scalar(&mut self) -> Result<Option<Span>, FrameError> {
         if self.peek()? == b'"' {
             return self.string().map(Some);
@@ -163,35 +166,41 @@ impl Parser<'_> {
     }
 
     /// A string, unescaped in place (what is unescaped is never longer).
+    #[inline]
     fn string(&mut self) -> Result<Span, FrameError> {
         self.expect(b'"')?;
         let start = self.at;
-        let Some(plain) = self.text[start..].iter().position(|byte| matches!(byte, b'"' | b'\\'))
-        else {
-            return Err(self.error());
-        };
-        self.at += plain;
+        self.skip_plain()?;
+        let end = if self.text[self.at] == b'"' { self.at } else { self.unescape()? };
+        self.at += 1;
+        Ok((start, end - start))
+    }
+
+    /// Advances to the next quote or backslash.
+    #[inline]
+    fn skip_plain(&mut self) -> Result<(), FrameError> {
+        self.at += scan::quote_or_backslash(&self.text[self.at..]).ok_or_else(|| self.error())?;
+        Ok(())
+    }
+
+    /// Unescapes a string from a backslash up to its closing quote. Returns the end of the unescaped text.
+    #[inline(never)]
+    fn unescape(&mut self) -> Result<usize, FrameError> {
         let mut end = self.at;
-        loop {
-            match self.text.get(self.at).copied() {
-                None => return Err(self.error()),
-                Some(b'"') => {
-                    self.at += 1;
-                    return Ok((start, end - start));
-                }
-                Some(b'\\') => {
-                    let mut utf8 = [0; 4];
-                    let unescaped = self.escape()?.encode_utf8(&mut utf8).as_bytes();
-                    self.text[end..end + unescaped.len()].copy_from_slice(unescaped);
-                    end += unescaped.len();
-                }
-                Some(byte) => {
-                    self.text[end] = byte;
-                    end += 1;
-                    self.at += 1;
-                }
+        while self.text[self.at] == b'\\' {
+            // The separators of properties have this form, and every send has several.
+            if let [_, b'u', b'0', b'0', b'0', digit @ b'0'..=b'9', ..] = self.text[self.at..] {
+                self.text[end] = digit - b'0';
+                (end, self.at) = (end + 1, self.at + 6);
+            } else {
+                end += self.escape()?.encode_utf8(&mut self.text[end..]).len();
             }
+            let plain = self.at;
+            self.skip_plain()?;
+            self.text.copy_within(plain..self.at, end);
+            end += self.at - plain;
         }
+        Ok(end)
     }
 
     fn escape(&mut self) -> Result<char, FrameError> {
@@ -297,6 +306,7 @@ pub(super) fn encode(
     out.push(b'}');
 }
 
+#[inline]
 pub(super) fn put_field(out: &mut Vec<u8>, first: bool, name: &str, value: &[u8]) {
     if !first {
         out.push(b',');
@@ -306,7 +316,17 @@ pub(super) fn put_field(out: &mut Vec<u8>, first: bool, name: &str, value: &[u8]
     put_string(out, value);
 }
 
+#[inline]
 fn put_string(out: &mut Vec<u8>, text: &[u8]) {
+    if !scan::is_plain_ascii(text) {
+        return put_escaped(out, text);
+    }
+    out.push(b'"');
+    out.extend_from_slice(text);
+    out.push(b'"');
+}
+
+fn put_escaped(out: &mut Vec<u8>, text: &[u8]) {
     // A field may hold bytes that are not text; JSON may not.
     let text = match std::str::from_utf8(text) {
         Ok(text) => Cow::Borrowed(text),
