@@ -310,6 +310,28 @@ impl Table {
     }
 }
 
+/// The queues of the last records of a log. Producers rotate through the queues of a topic, so one entry would not do.
+#[derive(Debug, Default)]
+pub(crate) struct RecentQueues([Option<QueueRef>; 16]);
+
+impl RecentQueues {
+    /// Like [`Table::intern`], but a recent queue needs neither a lock nor a hash.
+    pub(crate) fn intern(
+        &mut self,
+        table: &Table,
+        topic: &str,
+        queue_id: i32,
+    ) -> Result<QueueRef, TooManyQueues> {
+        let index = queue_id.cast_unsigned() as usize % self.0.len();
+        let is_wanted =
+            |queue: &Queue| queue.queue_id == queue_id && *table.topic(queue).name == *topic;
+        match self.0[index] {
+            Some(recent) if is_wanted(table.queue(recent)) => Ok(recent),
+            _ => Ok(*self.0[index].insert(table.intern(topic, queue_id)?)),
+        }
+    }
+}
+
 /// An append-only list whose elements never move, so it can be read without a lock.
 #[derive(Debug)]
 struct Slab<T> {

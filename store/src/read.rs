@@ -21,6 +21,8 @@ use crate::shared::{Core, Store};
 
 /// The number of queue entries that are read at a time.
 const STEP: usize = 128;
+/// The same for a pull. With the default limit of its size, a pull of small messages then reads its queue file once.
+const CHOICE_STEP: usize = 256;
 
 impl Store {
     pub fn read(
@@ -269,11 +271,14 @@ impl Core {
             bytes.clear();
             let left = limits.scan.saturating_sub(scanned);
             // Read one extra queue entry, to see whether the limit falls inside a batch that is stored as one record.
-            let step = STEP.min(left).min(limits.messages).max(8) + 1;
+            let step = CHOICE_STEP.min(left).min(limits.messages).max(8) + 1;
             let Some(first) = self.units(queue, read.next_offset, step, access, &mut bytes)? else {
                 return Ok(());
             };
             read.next_offset = first;
+            let expected = units(&bytes).len().min(limits.messages.saturating_sub(messages));
+            read.entries.reserve(expected);
+            runs.reserve(expected);
             for unit in units(&bytes) {
                 // A batch stored as one record takes several offsets. A read never ends inside such a batch, because the
                 // next read would return the whole record again.

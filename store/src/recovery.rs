@@ -23,7 +23,7 @@ use crate::log::confirmed::PendingOffset;
 use crate::log::group::Mark;
 use crate::log::segment::{Segment, is_head, sync_dir};
 use crate::queue::deletion;
-use crate::queue::{Queue, QueueRef, Unit};
+use crate::queue::{Queue, QueueRef, RecentQueues, Unit};
 use crate::read::types::Access;
 use crate::shared::Core;
 use group::Found;
@@ -297,8 +297,7 @@ fn next_head(segment: &Segment, from: u64) -> io::Result<u64> {
 /// Adds records of the log to the queues and the key index.
 pub(crate) struct Replay<'a> {
     core: &'a Core,
-    /// The queue of the previous record, cached because the next record is often in the same queue.
-    last: Option<(Box<str>, i32, QueueRef)>,
+    queues: RecentQueues,
     keys: Vec<u32>,
     /// The position of a record that keeps its queue offset although it looks damaged.
     taken_as_is: Option<u64>,
@@ -324,7 +323,7 @@ impl<'a> Replay<'a> {
     pub(crate) fn live(core: &'a Core) -> Self {
         Replay {
             core,
-            last: None,
+            queues: RecentQueues::default(),
             keys: Vec::new(),
             taken_as_is: None,
             stop: u64::MAX,
@@ -454,9 +453,8 @@ impl<'a> Replay<'a> {
             for (_, queue_ref) in self.core.queues.of_topic(topic) {
                 self.forget_lost_end(queue_ref);
             }
-            self.last = None;
         }
-        let queue_ref = self.queue(record)?;
+        let queue_ref = self.queues.intern(&self.core.queues, record.topic, record.queue_id)?;
         let queue = self.core.queues.queue(queue_ref);
         let topic = self.core.queues.topic(queue);
         self.keys.clear();
@@ -496,18 +494,6 @@ impl<'a> Replay<'a> {
                 file.lost_ends.remove(&queue_ref);
             }
         }
-    }
-
-    fn queue(&mut self, record: &Record<'_>) -> Result<QueueRef, OpenError> {
-        if let Some((topic, queue_id, queue)) = &self.last
-            && **topic == *record.topic
-            && *queue_id == record.queue_id
-        {
-            return Ok(*queue);
-        }
-        let queue = self.core.queues.intern(record.topic, record.queue_id)?;
-        self.last = Some((record.topic.into(), record.queue_id, queue));
-        Ok(queue)
     }
 
     fn enter(

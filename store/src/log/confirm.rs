@@ -37,7 +37,6 @@ impl Store {
         };
         let mut queues = Vec::new();
         self.core.raise_ends(&seen, |queue| queues.push(queue));
-        queues.dedup();
         queues.reverse();
         queues
     }
@@ -85,6 +84,9 @@ impl Core {
         }
         for offset in offsets.iter().rev() {
             let queue = self.queues.queue(offset.queue);
+            if queue.max.load(Ordering::Acquire) >= offset.max {
+                continue;
+            }
             let state = queue.state.lock();
             if state.generation == offset.generation {
                 queue.max.fetch_max(offset.max, Ordering::AcqRel);

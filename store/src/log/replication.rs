@@ -21,6 +21,7 @@ use crate::error::AppendError;
 use crate::log::end::Log;
 use crate::log::group;
 use crate::log::segment::Segment;
+use crate::queue::RecentQueues;
 use crate::queue::light::references::entered;
 use crate::read::types::{Access, ReadError};
 use crate::recovery::Replay;
@@ -288,6 +289,7 @@ impl Core {
         }
         let mut rest = &bytes[..];
         let mut at = *position;
+        let mut recent = RecentQueues::default();
         while !rest.is_empty() {
             let (record, size) = Record::decode(rest).map_err(|error| damaged(at, error))?;
             record.check_body().map_err(|error| damaged(at, error))?;
@@ -295,7 +297,7 @@ impl Core {
                 return Err(CopyError::Misplaced { position: at, bytes: size });
             }
             // Create the queues now, so that the queue limit fails the append before anything is written.
-            self.queues.intern(record.topic, record.queue_id).map_err(io::Error::other)?;
+            recent.intern(&self.queues, record.topic, record.queue_id).map_err(io::Error::other)?;
             for (name, _) in entered(&record) {
                 self.queues.intern(name, QUEUE_ID).map_err(io::Error::other)?;
             }
