@@ -548,17 +548,22 @@ fn write_once(
     if writer.tables_are_due(&broker.state) || wants_snapshot || is_last {
         writer.write_tables(&broker.state, root)?;
     }
-    let offsets = if with_offsets || wants_snapshot {
-        writer.write_offsets(&broker.state, root, clock::now_ms())
-    } else {
-        Ok(())
+    let (state, mut files) = (&broker.state, Ok(()));
+    // Large files take seconds, so they can lack deletions from just before the snapshot.
+    let update_files = || {
+        files = writer
+            .write_tables(state, root)
+            .and_then(|()| writer.write_offsets(state, root, clock::now_ms()));
     };
     let snapshot = if wants_snapshot {
-        broker.state.journal.snapshot(&broker.store, now_ms, || broker.state.events())
+        state.journal.snapshot_then(&broker.store, now_ms, || state.events(), update_files)
     } else {
         Ok(())
     };
-    offsets?;
+    if with_offsets {
+        writer.write_offsets(state, root, clock::now_ms())?;
+    }
+    files?;
     pending?;
     Ok(snapshot?)
 }

@@ -122,6 +122,9 @@ impl State {
         }
         if config.follows {
             // The log is another broker's, and says everything; nothing is added to it.
+            if !was_follower {
+                state.reading = state.journal.newest_snapshot(store)?.into();
+            }
             state.read_on()?;
             if !config.replicas.by_controller && state.journal_end() == 0 {
                 // The log is a stock broker's, so only the files have its tables.

@@ -5,7 +5,6 @@
 //! are written now and then, so that the log may be cut behind them and a start need not read far back.
 
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::path::Path;
 
 use parking_lot::Mutex;
@@ -256,7 +255,19 @@ impl Journal {
         now_ms: i64,
         state: impl FnOnce() -> Vec<Event>,
     ) -> Result<(), JournalError> {
-        self.checkpoint.write(store, now_ms, || self.snapshot_parts(store, now_ms, state))
+        self.snapshot_then(store, now_ms, state, || ())
+    }
+
+    /// Like [`Journal::snapshot`]. `written` runs after the last part, while a start would still read the older events.
+    pub fn snapshot_then(
+        &self,
+        store: &Store,
+        now_ms: i64,
+        state: impl FnOnce() -> Vec<Event>,
+        written: impl FnOnce(),
+    ) -> Result<(), JournalError> {
+        let parts = || self.snapshot_parts(store, now_ms, state).inspect(|_| written());
+        self.checkpoint.write(store, now_ms, parts)
     }
 
     /// Returns where the first part is.
@@ -330,7 +341,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Reads the records that are new since the last call. The first call starts at the newest whole snapshot.
+    /// Reads the records that are new since the last call.
     pub fn read_on(
         &self,
         store: &Store,
@@ -341,9 +352,6 @@ impl Journal {
         if max <= reading.next {
             return Ok(());
         }
-        if reading.next == 0 {
-            reading.next = self.newest_snapshot(store, min..max)?.unwrap_or(min);
-        }
         reading.next = reading.next.max(min);
         self.replay(store, reading, &mut |told, time| {
             if let Told::Changed(event) = told {
@@ -352,13 +360,11 @@ impl Journal {
         })
     }
 
-    /// The offset at which the newest whole snapshot begins. The search reads queue entries, which have the tag's hash.
-    fn newest_snapshot(
-        &self,
-        store: &Store,
-        mut offsets: Range<i64>,
-    ) -> Result<Option<i64>, JournalError> {
+    /// Where a follower with empty tables begins to read: at the newest whole snapshot. The search reads queue entries,
+    /// which have the hash of the tag.
+    pub fn newest_snapshot(&self, store: &Store) -> Result<Reading, JournalError> {
         const STEP: i64 = 4096;
+        let mut offsets = store.min_offset(self.queue)..store.max_offset(self.queue);
         let begin = tags_code(BEGIN.as_bytes());
         while !offsets.is_empty() {
             let from = offsets.start.max(offsets.end - STEP);
@@ -366,12 +372,12 @@ impl Journal {
             for (index, unit) in units.iter().enumerate().rev() {
                 let offset = first + index as i64;
                 if unit.tags_code == begin && self.whole_snapshot_at(store, offset)? {
-                    return Ok(Some(offset));
+                    return Ok(Reading { next: offset, ..Reading::default() });
                 }
             }
             offsets.end = from;
         }
-        Ok(None)
+        Ok(Reading::default())
     }
 
     /// Takes the place of [`Journal::load`] where everything was read while the log was a copy.
@@ -600,7 +606,10 @@ mod tests {
         append(&store, &journal, EVENT, &[delayed(1, 4)]);
         append(&store, &journal, BEGIN, &[]);
         append(&store, &journal, PART, &[delayed(1, 5)]);
-        assert_eq!(read(&mut Reading::default()), [delayed(1, 3), delayed(1, 4)]);
+        assert_eq!(
+            read(&mut journal.newest_snapshot(&store).unwrap()),
+            [delayed(1, 3), delayed(1, 4)]
+        );
         // A follower that already has tables must see every deletion, so it skips nothing.
         assert_eq!(read(&mut running), [delayed(1, 2), delayed(1, 3), delayed(1, 4)]);
     }
