@@ -50,6 +50,9 @@ pub(crate) fn step(broker: &Broker, now_ms: i64, is_last: bool, can_write: bool)
     if !broker.config.load().discovery {
         return;
     }
+    if !is_last && !broker.discovery.log.lock().is_pass_due(broker.state.topics.len()) {
+        return broker.discovery.merge();
+    }
     refresh(broker, now_ms);
     if !can_write {
         return;
