@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _};
+use std::os::unix::fs::FileExt as _;
 use std::thread;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -72,16 +73,26 @@ impl Comparison {
         for _ in 0..self.effort.pairs {
             self.evict_log(kind)?;
             let alone = paced_sends(&server, seconds)?;
-            rounds.push((alone.latency.p99, sends_beside_reads(&server, seconds)?.latency.p99));
+            let beside = sends_beside(&server, seconds, |topic| {
+                read_once(&server, &format!("old-{topic}")).map(drop)
+            })?;
+            self.evict_log(kind)?;
+            let floor =
+                sends_beside(&server, seconds, |topic| self.read_without_server(kind, topic))?;
+            rounds.push([alone, beside, floor].map(|sends| sends.latency.p99));
         }
-        let p99 = |of: fn(&(f64, f64)) -> f64| median(rounds.iter().map(of));
+        let p99 = |of: fn(&[f64; 3]) -> f64| median(rounds.iter().map(of));
         Ok(vec![
             ("one topic among 100 from disk, messages/s".to_owned(), old.per_second),
             ("one topic among 100 from disk, server CPU µs a message".to_owned(), cpu(&old)),
             ("one topic among 100 from disk, MiB read from disk".to_owned(), paged_in),
-            ("p99 of sends alone, µs".to_owned(), p99(|it| it.0)),
-            ("p99 of sends beside the reads from disk, µs".to_owned(), p99(|it| it.1)),
-            ("p99 of sends beside the reads, relative to alone".to_owned(), p99(|it| it.1 / it.0)),
+            ("p99 of sends alone, µs".to_owned(), p99(|it| it[0])),
+            ("p99 of sends beside the reads from disk, µs".to_owned(), p99(|it| it[1])),
+            ("p99 of sends beside a bare loop that reads the disk, µs".to_owned(), p99(|it| it[2])),
+            (
+                "p99 of sends beside the reads, relative to alone".to_owned(),
+                p99(|it| it[1] / it[0]),
+            ),
         ])
     }
 
@@ -95,14 +106,40 @@ impl Comparison {
 
     /// Reads the start of the log into the page cache, because some kernels reclaim idle pages even with free memory.
     fn cache_first_backlog(&self, kind: Kind) -> Result<()> {
-        let end = self.effort.backlog * RECORD_BYTES_MAX;
+        for (file, bytes) in self.first_log_files(kind, self.effort.backlog)? {
+            io::copy(&mut BufReader::with_capacity(1 << 20, file.take(bytes)), &mut io::sink())?;
+        }
+        Ok(())
+    }
+
+    /// Reads about as many pieces of the log as a consumer of one topic does. In a virtual machine, such reads alone can
+    /// stall every process.
+    fn read_without_server(&self, kind: Kind, topic: usize) -> Result<()> {
+        // The load sends one message to each of a topic's eight queues, and then turns to the next topic.
+        const PIECE: u64 = 8 * RECORD_BYTES_MAX;
+        let mut buffer = [0; PIECE as usize];
+        for (file, bytes) in self.first_log_files(kind, 3 * self.effort.backlog)? {
+            let starts =
+                (topic as u64 * PIECE..bytes.saturating_sub(PIECE)).step_by(TOPICS * buffer.len());
+            for pull in starts.collect::<Vec<u64>>().chunks(32) {
+                pull.iter().for_each(|at| machine::file::read_ahead(&file, *at..at + PIECE));
+                pull.iter().try_for_each(|at| file.read_exact_at(&mut buffer, *at))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The log files, each with the size of its part that can contain the first messages.
+    fn first_log_files(&self, kind: Kind, messages: u64) -> Result<Vec<(File, u64)>> {
+        let mut files = Vec::new();
         for entry in fs::read_dir(self.ground.commit_log(kind))? {
             let entry = entry?;
             let Ok(base) = entry.file_name().to_string_lossy().parse() else { continue };
-            let part = File::open(entry.path())?.take(end.saturating_sub(base));
-            io::copy(&mut BufReader::with_capacity(1 << 20, part), &mut io::sink())?;
+            let bytes =
+                (messages * RECORD_BYTES_MAX).saturating_sub(base).min(entry.metadata()?.len());
+            files.push((File::open(entry.path())?, bytes));
         }
-        Ok(())
+        Ok(files)
     }
 
     fn evict_log(&self, kind: Kind) -> Result<()> {
@@ -126,12 +163,17 @@ fn read_once(server: &Server, topic: &str) -> Result<Figures> {
     Ok(read)
 }
 
-fn sends_beside_reads(server: &Server, seconds: f64) -> Result<Figures> {
+/// Sends at a fixed rate while `read` is called with the numbers of topics.
+fn sends_beside(
+    server: &Server,
+    seconds: f64,
+    read: impl Fn(usize) -> Result<()>,
+) -> Result<Figures> {
     let mut topics = (0..TOPICS).step_by(TOPIC_STEP);
     thread::scope(|scope| {
         let sending = scope.spawn(|| paced_sends(server, seconds));
         while let Some(number) = topics.next().filter(|_| !sending.is_finished()) {
-            read_once(server, &format!("old-{number}"))?;
+            read(number)?;
         }
         sending.join().map_err(|_| anyhow!("the thread that sends messages panicked"))?
     })
