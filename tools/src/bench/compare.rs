@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Number of alternating runs of each server [default: 3, quick: 1]
     #[arg(long)]
     pairs: Option<usize>,
-    /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run of a RocketMQ server [default: 30, quick: 3]
+    /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run; at most 2 s for FerroMQ [default: 30, quick: 3]
     #[arg(long, value_name = "DURATION", value_parser = cli::time::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
@@ -180,19 +180,15 @@ fn print(args: &Args, effort: Effort, measured: &Measured) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let cores = thread::available_parallelism().map_or(0, usize::from);
+    let stock = args.servers.iter().any(|kind| kind.is_stock());
     writeln!(
         out,
-        "\nFerroMQ {} and RocketMQ {}; {cores} cores shared with the load generator, Linux {}; \
-         1 KiB messages; medians of {} runs of {} s, alternating between servers, after {} s of JVM warm-up.\n\
+        "\n{}; {cores} cores shared with the load generator, Linux {}.\n\
          Each cell: first server / second = ratio. \"floor\": the CPU time of a bare loop with the same system calls, and the first server's ratio to it. \
          \"instructions\": those of the server outside the kernel, or a dash if this machine or user cannot count them. \
          \"others\": cores used by anything else.\n",
-        env!("CARGO_PKG_VERSION"),
-        servers::STOCK,
+        table::heading(effort.pairs, effort.seconds, stock.then_some(effort.warmup)),
         kernel.trim(),
-        effort.pairs,
-        effort.seconds,
-        effort.warmup
     )?;
     if !runs.is_empty() {
         writeln!(out, "{}", table::workloads(runs))?;

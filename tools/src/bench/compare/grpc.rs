@@ -47,7 +47,7 @@ pub(crate) struct Args {
     /// Number of alternating runs of each server [default: 3, quick: 1]
     #[arg(long)]
     pairs: Option<usize>,
-    /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run of a RocketMQ server [default: 30, quick: 3]
+    /// Duration of the warm-up load, in seconds or as in 1m30s, before the first run; at most 2 s for FerroMQ [default: 30, quick: 3]
     #[arg(long, value_name = "DURATION", value_parser = cli::time::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
@@ -161,16 +161,12 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 fn print(args: &Args, comparison: &Comparison, runs: &[Runs], states: &[State]) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let cores = thread::available_parallelism().map_or(0, usize::from);
+    let stock = comparison.shapes.contains(&Shape::Stock);
     writeln!(
         out,
-        "\nFerroMQ {} and RocketMQ {} over gRPC; {cores} cores shared with the load generator; 1 KiB messages; \
-         medians of {} runs of {} s, alternating between servers, after {} s of JVM warm-up.\n\
+        "\n{}; over gRPC; {cores} cores shared with the load generator.\n\
          CPU and RSS are those of broker and proxy together. Each cell: first server / second = ratio.\n",
-        env!("CARGO_PKG_VERSION"),
-        servers::STOCK,
-        comparison.pairs,
-        comparison.seconds,
-        comparison.warmup,
+        table::heading(comparison.pairs, comparison.seconds, stock.then_some(comparison.warmup)),
     )?;
     if !runs.is_empty() {
         writeln!(out, "{}", table::workloads(&opposed(runs)))?;

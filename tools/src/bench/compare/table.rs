@@ -57,6 +57,19 @@ const COLUMNS: [Column; 5] = [
 const SYNC_ONE: &str = "sync-1";
 const MIB: f64 = 1024.0 * 1024.0;
 
+/// Names the versions and the runs. `stock_warmup` is `None` if RocketMQ did not take part.
+pub(super) fn heading(pairs: usize, seconds: f64, stock_warmup: Option<f64>) -> String {
+    let stock = stock_warmup.map_or_else(String::new, |warmup| {
+        format!(" and RocketMQ {} after {warmup} s of JVM warm-up", super::servers::STOCK)
+    });
+    let runs = match pairs {
+        1 => "one run".to_owned(),
+        _ => format!("medians of {pairs} alternating runs"),
+    };
+    let version = env!("CARGO_PKG_VERSION");
+    format!("FerroMQ {version}{stock}; 1 KiB messages; {runs} of {seconds} s for each server")
+}
+
 /// The workloads: a row for each rival of the first server.
 pub(super) fn workloads(all: &[Runs]) -> String {
     let mut text = String::from("| workload | against |");
@@ -210,7 +223,7 @@ fn spread(ratios: &[f64]) -> String {
 fn ratio(value: f64) -> String {
     match value {
         value if !value.is_finite() || value <= 0.0 => "–".to_owned(),
-        value if value >= 1.0 => format!("{value:.2}×"),
+        value if value > 0.995 => format!("{value:.2}×"),
         value => format!("1/{:.2}", 1.0 / value),
     }
 }
@@ -247,8 +260,16 @@ mod tests {
     }
 
     #[test]
+    fn the_heading_names_rocketmq_only_if_it_ran() {
+        let (with, without) = (heading(3, 8.0, Some(30.0)), heading(1, 2.0, None));
+        assert!(with.contains("RocketMQ") && with.contains("30 s of JVM warm-up"), "{with}");
+        assert!(!without.contains("RocketMQ") && without.contains("one run of 2 s"), "{without}");
+    }
+
+    #[test]
     fn ratios_read_as_the_goals_are_written() {
-        for (value, text) in [(12.0, "12.00×"), (0.25, "1/4.00"), (f64::NAN, "–")] {
+        for (value, text) in [(12.0, "12.00×"), (0.25, "1/4.00"), (0.999, "1.00×"), (f64::NAN, "–")]
+        {
             assert_eq!(ratio(value), text);
         }
         assert_eq!(spread(&[2.0, 0.5, 3.0]), "**2.00×** (1/2.00 … 3.00×)");
