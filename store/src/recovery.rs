@@ -30,6 +30,8 @@ use group::Found;
 
 /// The size of one read during replay.
 const CHUNK_BYTES: usize = 4 << 20;
+/// The size of the first read of a log file. After a clean stop, there is nothing to replay.
+const FIRST_CHUNK_BYTES: usize = 64 << 10;
 /// After a failed checkpoint, this many bytes of the log are replayed before the next attempt.
 const CHECKPOINT_AGAIN_BYTES: u64 = 256 << 20;
 /// A gap of up to this many queue offsets is filled with empty entries. A longer gap is skipped without entries.
@@ -84,11 +86,11 @@ impl Core {
         let mut progress = ReplayProgress { end: from, messages: 0, store_timestamp: 0 };
         let mut replay = Replay { opens: true, stop, rebuilt, ..Replay::live(self) };
         let mut checkpoint_from = from;
-        let mut buffer = vec![0; CHUNK_BYTES];
+        let mut buffer = Vec::new();
         let wanted = |segment: &&Arc<Segment>| segment.end() > from && segment.base <= stop;
         'segments: for segment in self.segments.all().iter().filter(wanted) {
             progress.end = progress.end.max(segment.base);
-            let mut ask = CHUNK_BYTES;
+            let mut ask = FIRST_CHUNK_BYTES;
             while segment.end() - progress.end >= BLANK_BYTES as u64 {
                 let left = usize::try_from(segment.end() - progress.end).unwrap_or(usize::MAX);
                 let chunk = ask.min(left);

@@ -36,7 +36,7 @@ fn copy_rest(
 ) -> io::Result<()> {
     let from = position - segment.base;
     each_data(&segment.file, from, segment.bytes, |at, bytes| {
-        let length = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let length = length_without_trailing_zeros(bytes);
         if length == 0 {
             return Ok(());
         }
@@ -55,7 +55,7 @@ fn copy_rest(
 pub(crate) fn save_file(folder: &Path, segment: &Segment) -> io::Result<Option<PathBuf>> {
     let mut empty = true;
     each_data(&segment.file, 0, segment.bytes, |_, bytes| {
-        empty &= bytes.iter().all(|byte| *byte == 0);
+        empty &= length_without_trailing_zeros(bytes) == 0;
         Ok(())
     })?;
     if empty {
@@ -66,6 +66,14 @@ pub(crate) fn save_file(folder: &Path, segment: &Segment) -> io::Result<Option<P
     std::fs::rename(&segment.path, &path)?;
     sync_dir(folder)?;
     Ok(Some(path))
+}
+
+/// Compares whole blocks first, because a start checks the megabytes of zeros that the kernel has read ahead.
+fn length_without_trailing_zeros(mut bytes: &[u8]) -> usize {
+    while let Some(rest) = bytes.strip_suffix(&[0; 4096]) {
+        bytes = rest;
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// Creates a quarantine file that is named after the log position of its first byte.
@@ -123,4 +131,21 @@ fn written(file: &File, from: u64, end: u64) -> Vec<(u64, u64)> {
         parts.push((start, at));
     }
     parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_trailing_zeros_are_left_out() {
+        let lengths = [0, 1, 4095, 4096, 4097, 8192, 10_000];
+        for before in lengths {
+            assert_eq!(length_without_trailing_zeros(&vec![0; before]), 0);
+            for after in lengths {
+                let bytes = [vec![0; before], vec![7], vec![0; after]].concat();
+                assert_eq!(length_without_trailing_zeros(&bytes), before + 1);
+            }
+        }
+    }
 }
