@@ -4,6 +4,7 @@
 //! delivered is an event in the same group as the messages, so that neither is in the log without the other.
 
 pub(crate) mod deliver;
+mod due;
 pub(crate) mod recall;
 pub mod requests;
 pub mod save_index;

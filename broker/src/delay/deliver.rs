@@ -13,7 +13,7 @@ use store::{Access, Batch, Limits, NewMessage, QueueRef, Status};
 use timer::{Change, Entry};
 use tracing::{error, warn};
 
-use super::recall::SEND_NUMBER;
+use super::due::Due;
 use super::{Pending, UNSAVED_MAX, entry, wait_until};
 use crate::broker::Broker;
 use crate::error::{not_pushed, topic_missing, unreadable};
@@ -385,38 +385,20 @@ fn count(broker: &Broker, entry: &Entry, record: &Record<'_>) {
 
 /// Adds the message to the topic and queue it was sent to.
 fn push(broker: &Broker, batch: &mut Batch, record: &Record<'_>) -> Result<(), Refusal> {
-    let properties = record.properties;
-    let topic = properties::get_str(properties, property::REAL_TOPIC).unwrap_or_default();
+    let Due { topic, queue_id, properties } = Due::new(record.properties, clock::now_ms());
     // With these a stock broker waits for what was popped: `pop::stock` reads them where they are.
     if topic.starts_with(name::REVIVE_TOPIC_PREFIX) {
         return Ok(());
     }
-    let queue_id = properties::get_number(properties, property::REAL_QUEUE_ID).unwrap_or(0);
     let topic = match broker.state.topics.get(topic) {
         Some(topic) => topic,
         // The retry topic of a group may have been deleted meanwhile.
         None if name::retry_group(topic).is_some() => broker.topic_or_create(topic, 1, 0)?,
         None => return Err(topic_missing(topic)),
     };
-    let mut delivered = properties.to_vec();
-    properties::remove(&mut delivered, SEND_NUMBER);
-    let has_time =
-        [property::TIMER_DELAY_SEC, property::TIMER_DELAY_MS, property::TIMER_DELIVER_MS]
-            .iter()
-            .any(|name| properties::contains(properties, name));
-    if has_time {
-        let now = clock::now_ms().to_string();
-        properties::set(&mut delivered, property::TIMER_DEQUEUE_MS, now.as_bytes());
-    } else {
-        // Consumers know messages of delay levels without the marks of timers.
-        for own in [property::TIMER_OUT_MS, property::TIMER_ENQUEUE_MS, property::TIMER_ROLL_TIMES]
-        {
-            properties::remove(&mut delivered, own);
-        }
-    }
-    let message = NewMessage { properties: &[&delivered], ..copy(broker, record) };
+    let message = NewMessage { properties: &[&properties], ..copy(broker, record) };
     let bytes_before = batch.bytes();
-    outbox::push(broker, batch, &topic, topic.queue_for_deferred(queue_id, properties), &message)?;
+    outbox::push(broker, batch, &topic, topic.queue_for_deferred(queue_id, &properties), &message)?;
     topic.traffic.add(MessageType::Delay, (batch.bytes() - bytes_before) as u64);
     topic.traffic.delivered();
     Ok(())
