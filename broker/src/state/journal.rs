@@ -615,6 +615,19 @@ mod tests {
     }
 
     #[test]
+    fn files_are_updated_after_a_snapshot_is_written_and_before_the_pointer_moves() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, journal) = open(dir.path());
+        let pointer = || std::fs::read_to_string(&journal.checkpoint.pointer).unwrap();
+        journal.snapshot(&store, 0, || vec![delayed(1, 1)]).unwrap();
+        let (old, mut seen) = (pointer(), None);
+        let update_files = || seen = Some((pointer(), store.appended_position()));
+        journal.snapshot_then(&store, 0, || vec![delayed(1, 2)], update_files).unwrap();
+        assert_ne!(pointer(), old);
+        assert_eq!(seen, Some((old, store.appended_position())));
+    }
+
+    #[test]
     fn a_large_snapshot_is_repeated_only_after_as_many_bytes_of_changes() {
         let dir = tempfile::tempdir().unwrap();
         let (store, mut journal) = open(dir.path());
