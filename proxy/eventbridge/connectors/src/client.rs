@@ -1,6 +1,7 @@
 //! The HTTP client for targets and OAuth servers. It applies the address policy, follows no redirects, and reads only
 //! the beginning of a response.
 
+mod pool;
 pub(crate) mod resolver;
 #[cfg(test)]
 mod tests;
@@ -17,17 +18,19 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use eventbridge::address::Policy;
 use eventbridge::rule::{CONCURRENCY_MAX, Tls};
-use http::header::AUTHORIZATION;
+use http::header::{ACCEPT, AUTHORIZATION};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
+use http_body_util::BodyExt as _;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 use remoting::clock;
-use reqwest::{Response, Url};
+use reqwest::Url;
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::sink::SinkError;
 use crate::tls;
+use pool::{Pool, SendError};
 use resolver::Resolver;
 
 /// Idle connections are closed after this time. Most servers close them after a minute or more.
@@ -66,6 +69,8 @@ pub(crate) struct Request {
     pub(crate) body: Bytes,
 }
 
+pub(crate) type Response = http::Response<reqwest::Body>;
+
 /// The HTTP connections of this process to targets.
 #[derive(Debug)]
 pub(crate) struct HttpClient {
@@ -73,7 +78,7 @@ pub(crate) struct HttpClient {
     proxies: Matcher,
     /// The trusted certificate authorities. They are loaded on first use, because there are more than a hundred.
     roots: OnceLock<RootCertStore>,
-    pools: Mutex<Cache<PoolKey, reqwest::Client>>,
+    pools: Mutex<Cache<PoolKey, Pool>>,
     /// The servers that may have idle connections.
     servers: Mutex<Cache<Arc<str>, ()>>,
     /// Recent results of [`Self::needs_proxy`].
@@ -84,7 +89,7 @@ pub(crate) struct HttpClient {
 /// timeout cannot make the name count as unresolvable for other targets.
 type LookupKey = (String, Duration);
 
-/// The settings that `reqwest` fixes for each client. Requests with equal settings share connections.
+/// The settings that are fixed for each pool. Requests with equal settings share connections.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct PoolKey {
     timeout: Duration,
@@ -92,6 +97,17 @@ struct PoolKey {
     is_https: bool,
     is_proxied: bool,
     keeps_idle: bool,
+}
+
+impl PoolKey {
+    fn connect_timeout(&self) -> Duration {
+        self.timeout.max(CONNECT_TIMEOUT_MIN)
+    }
+
+    /// The maximum number of idle connections to one server.
+    fn idle_max(&self) -> usize {
+        if self.keeps_idle { CONCURRENCY_MAX as usize } else { 0 }
+    }
 }
 
 impl HttpClient {
@@ -109,18 +125,15 @@ impl HttpClient {
 
     /// Parses a URL. An IP address in the URL is checked here, because it never reaches the resolver.
     pub(crate) fn endpoint(&self, text: &str) -> Result<Endpoint, SinkError> {
-        let invalid = |why: &dyn ToString| {
-            SinkError::permanent(format!("the URL is invalid: {}", why.to_string()))
-        };
         // `Uri` rejects spaces, control characters and missing slashes, which `Url` would silently repair.
-        let uri: Uri = text.parse().map_err(|error| invalid(&error))?;
+        let uri: Uri = text.parse().map_err(|error| invalid_url(&error))?;
         let (Some("http" | "https"), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
-            return Err(invalid(&"it must begin with http:// or https://"));
+            return Err(invalid_url(&"it must begin with http:// or https://"));
         };
         let user = authority.as_str().rsplit_once('@').map(|(user, _)| basic_auth(user));
-        let mut url = Url::parse(text).map_err(|error| invalid(&error))?;
+        let mut url = Url::parse(text).map_err(|error| invalid_url(&error))?;
         let removed = url.set_username("").and_then(|()| url.set_password(None));
-        removed.map_err(|()| invalid(&"it has no host"))?;
+        removed.map_err(|()| invalid_url(&"it has no host"))?;
         // `Url` has converted other notations, such as `0x7f.1`, to the IP address that the client will connect to.
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback = match host.parse() {
@@ -128,7 +141,7 @@ impl HttpClient {
             Err(_) => host.trim_end_matches('.').rsplit('.').next() == Some("localhost"),
         };
         let server = format!("{}://{}", url.scheme(), url.authority());
-        let proxy = self.proxies.intercept(&server.parse().map_err(|error| invalid(&error))?);
+        let proxy = self.proxies.intercept(&server.parse().map_err(|error| invalid_url(&error))?);
         let is_http =
             |proxy: &Intercept| matches!(proxy.uri().scheme_str(), Some("http" | "https"));
         let proxy = proxy.filter(|proxy| !is_loopback && is_http(proxy));
@@ -159,12 +172,14 @@ impl HttpClient {
         if let Some(user) = user {
             headers.entry(AUTHORIZATION).or_insert(user);
         }
-        let mut request = reqwest::Request::new(method, url);
-        (*request.headers_mut(), *request.body_mut()) = (headers, Some(body.into()));
-        let response = pool.execute(request).await.map_err(|error| {
-            let what = if error.is_connect() { "cannot connect to" } else { "no response from" };
+        headers.entry(ACCEPT).or_insert_with(|| HeaderValue::from_static("*/*"));
+        let mut request = http::Request::new(body);
+        *request.uri_mut() = String::from(url).try_into().map_err(|error| invalid_url(&error))?;
+        (*request.method_mut(), *request.headers_mut()) = (method, headers);
+        let response = pool.send(request).await.map_err(|SendError { is_connect, cause }| {
+            let what = if is_connect { "cannot connect to" } else { "no response from" };
             let through = if is_proxied { " through the outgoing proxy" } else { "" };
-            failure(&format!("{what} {server}{through}"), error)
+            failure(&format!("{what} {server}{through}"), &*cause)
         })?;
         // The target has not seen this request, so the status must not turn the event into a dead letter.
         if is_proxied && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
@@ -235,7 +250,7 @@ impl HttpClient {
         // The library may also ask an HTTPS server for a token, whatever the scheme of `url` is.
         let key = PoolKey { timeout, tls, is_https: true, is_proxied: false, keeps_idle: true };
         let built = self.builder(&key, None)?.timeout(timeout).build();
-        built.map_err(|error| failure("cannot create the HTTP client", error))
+        built.map_err(not_created)
     }
 
     fn pool(
@@ -243,16 +258,27 @@ impl HttpClient {
         key: PoolKey,
         proxy: Option<&Intercept>,
         now: Instant,
-    ) -> Result<reqwest::Client, SinkError> {
+    ) -> Result<Pool, SinkError> {
         let mut pools = self.pools.lock();
         if let Some((pool, used)) = pools.get(&key, now) {
             *used = now;
             return Ok(pool.clone());
         }
-        let pool = self.builder(&key, proxy)?.build();
-        let pool = pool.map_err(|error| failure("cannot create the HTTP client", error))?;
+        let pool = match proxy {
+            Some(_) => Pool::Proxied(self.builder(&key, proxy)?.build().map_err(not_created)?),
+            None => Pool::direct(&key, self.resolver.clone(), self.pool_tls_config(&key)?),
+        };
         pools.insert(key, pool.clone(), now);
         Ok(pool)
+    }
+
+    fn pool_tls_config(&self, key: &PoolKey) -> Result<ClientConfig, SinkError> {
+        let mut tls = match key.is_https || key.is_proxied {
+            true => self.tls_config(&key.tls)?,
+            false => tls::config(&key.tls, RootCertStore::empty).map_err(SinkError::retryable)?,
+        };
+        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        Ok(tls)
     }
 
     fn builder(
@@ -260,18 +286,12 @@ impl HttpClient {
         key: &PoolKey,
         proxy: Option<&Intercept>,
     ) -> Result<reqwest::ClientBuilder, SinkError> {
-        let failed = |error| failure("cannot create the HTTP client", error);
-        let mut tls = match key.is_https || key.is_proxied {
-            true => self.tls_config(&key.tls)?,
-            false => tls::config(&key.tls, RootCertStore::empty).map_err(SinkError::retryable)?,
-        };
-        tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let mut builder = reqwest::Client::builder()
-            .tls_backend_preconfigured(tls)
+            .tls_backend_preconfigured(self.pool_tls_config(key)?)
             .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(key.timeout.max(CONNECT_TIMEOUT_MIN))
+            .connect_timeout(key.connect_timeout())
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(if key.keeps_idle { CONCURRENCY_MAX as usize } else { 0 })
+            .pool_max_idle_per_host(key.idle_max())
             .http2_keep_alive_interval(PING_INTERVAL)
             .http2_keep_alive_timeout(PING_INTERVAL)
             .no_proxy();
@@ -280,15 +300,10 @@ impl HttpClient {
             // The default of 30 s would end a slow upload before the target's own timeout.
             builder = builder.tcp_user_timeout(None);
         }
-        if !key.is_https {
-            // `reqwest` copies each request so that it can resend one that an HTTP/2 server did not process. Without
-            // TLS the protocol is always HTTP/1.1, and the copy would be wasted.
-            builder = builder.retry(reqwest::retry::never().max_retries_per_request(0));
-        }
         Ok(match proxy {
             // This pool connects only to the proxy. The operator chose that address, so the policy does not apply.
             Some(proxy) => {
-                let all = reqwest::Proxy::all(proxy.uri().to_string()).map_err(failed)?;
+                let all = reqwest::Proxy::all(proxy.uri().to_string()).map_err(not_created)?;
                 builder.proxy(match proxy.basic_auth() {
                     Some(user) => all.custom_http_auth(user.clone()),
                     None => all,
@@ -302,8 +317,7 @@ impl HttpClient {
 /// Reads a response body up to [`BODY_BYTES_MAX`]. A connection can be reused only after its whole body was read.
 pub(crate) async fn read_body(mut response: Response) -> Result<Vec<u8>, SinkError> {
     let mut body = Vec::new();
-    let incomplete = |error| failure("the response is incomplete", error);
-    while let Some(chunk) = response.chunk().await.map_err(incomplete)? {
+    while let Some(chunk) = next_chunk(&mut response).await? {
         let room = BODY_BYTES_MAX - body.len();
         body.extend_from_slice(&chunk[..chunk.len().min(room)]);
         if chunk.len() > room {
@@ -313,13 +327,31 @@ pub(crate) async fn read_body(mut response: Response) -> Result<Vec<u8>, SinkErr
     Ok(body)
 }
 
-/// Converts an error of `reqwest`. The message omits the URL, because its query may contain secrets.
-fn failure(context: &str, error: reqwest::Error) -> SinkError {
-    let error = error.without_url();
-    let mut cause: &(dyn Error + 'static) = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
+/// Reads the next part of a response body. Trailers are ignored.
+pub(crate) async fn next_chunk(response: &mut Response) -> Result<Option<Bytes>, SinkError> {
+    let frame = response.body_mut().frame().await.transpose();
+    let frame = frame.map_err(|error| failure("the response is incomplete", &error))?;
+    Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+}
+
+fn invalid_url(why: &dyn ToString) -> SinkError {
+    SinkError::permanent(format!("the URL is invalid: {}", why.to_string()))
+}
+
+fn not_created(error: reqwest::Error) -> SinkError {
+    failure("cannot create the HTTP client", &error.without_url())
+}
+
+fn root_cause<'a>(mut error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    while let Some(source) = error.source() {
+        error = source;
     }
+    error
+}
+
+/// Converts an error of the HTTP libraries.
+fn failure(context: &str, error: &(dyn Error + 'static)) -> SinkError {
+    let cause = root_cause(error);
     match cause.downcast_ref::<SinkError>() {
         Some(from_resolver) => from_resolver.clone(),
         None => SinkError::retryable(format!("{context}: {cause}")),

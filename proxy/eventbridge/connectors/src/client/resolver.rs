@@ -2,9 +2,11 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::task::{Context, Poll};
 
 use eventbridge::address::{self, Policy};
 use futures_util::future::BoxFuture;
+use hyper_util::client::legacy::connect::dns;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
 use crate::sink::SinkError;
@@ -34,6 +36,12 @@ impl Resolver {
         Ok(found.into_iter().filter_map(|address| self.check(host, address).ok()).collect())
     }
 
+    /// The HTTP client replaces port 0 with the port of the URL.
+    async fn socket_addresses(&self, host: &str) -> Result<Addrs, SinkError> {
+        let addresses = self.allowed_addresses(host).await?;
+        Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))))
+    }
+
     /// Returns the address in its canonical form, or a permanent error if the policy forbids it.
     pub(super) fn check(&self, host: &str, address: IpAddr) -> Result<IpAddr, SinkError> {
         address::choose(host, &[address], &self.policy).map_err(SinkError::permanent)
@@ -43,11 +51,22 @@ impl Resolver {
 impl Resolve for Resolver {
     fn resolve(&self, name: Name) -> Resolving {
         let resolver = self.clone();
-        Box::pin(async move {
-            let addresses = resolver.allowed_addresses(name.as_str()).await?;
-            // The client replaces port 0 with the port of the URL.
-            Ok(Box::new(addresses.into_iter().map(|address| SocketAddr::new(address, 0))) as Addrs)
-        })
+        Box::pin(async move { Ok(resolver.socket_addresses(name.as_str()).await?) })
+    }
+}
+
+impl tower::Service<dns::Name> for Resolver {
+    type Response = Addrs;
+    type Error = SinkError;
+    type Future = BoxFuture<'static, Result<Addrs, SinkError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), SinkError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: dns::Name) -> Self::Future {
+        let resolver = self.clone();
+        Box::pin(async move { resolver.socket_addresses(name.as_str()).await })
     }
 }
 

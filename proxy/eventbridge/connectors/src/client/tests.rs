@@ -128,6 +128,42 @@ async fn http2_requests_share_one_connection() {
 }
 
 #[tokio::test]
+async fn only_a_request_that_an_http2_server_has_not_processed_is_sent_again() {
+    let (refused, failed) = (h2::Reason::REFUSED_STREAM, h2::Reason::INTERNAL_ERROR);
+    for (resets, succeeds) in
+        [(vec![refused; 2], true), (vec![refused; 3], false), (vec![failed], false)]
+    {
+        let (own, listener) =
+            (certificate("127.0.0.1"), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (tls, url) = (tls(&own, None), format!("https://{}/", listener.local_addr().unwrap()));
+        let mut resets = resets.into_iter();
+        tokio::spawn(async move {
+            let stream = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
+            let mut connection = h2::server::handshake(stream).await.unwrap();
+            while let Some(Ok((_, mut answer))) = connection.accept().await {
+                match resets.next() {
+                    Some(reason) => answer.send_reset(reason),
+                    None => drop(answer.send_response(http::Response::new(()), true)),
+                }
+            }
+        });
+        let client = client(true, None, Some(&own));
+        let response = client.send(request(&client, &url), TIMEOUT, Tls::default()).await;
+        assert_eq!(response.is_ok(), succeeds, "{response:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_stalled_tls_handshake_ends_with_an_error_that_omits_the_query() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (client, server) =
+        (client(true, None, None), format!("https://{}", silent.local_addr().unwrap()));
+    let request = request(&client, &format!("{server}/?key=secret"));
+    let error = client.send(request, Duration::ZERO, Tls::default()).await.unwrap_err();
+    assert_eq!(error.message, format!("cannot connect to {server}: operation timed out"));
+}
+
+#[tokio::test]
 async fn connections_are_reused_up_to_the_limit_of_servers() {
     let client = client(true, None, None);
     client.servers.lock().entries_max = 1;

@@ -17,9 +17,8 @@ use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, Method};
 use remoting::clock;
-use reqwest::Response;
 
-use crate::client::{Endpoint, Request, percent_encode, read_body};
+use crate::client::{Endpoint, Request, Response, percent_encode, read_body};
 use crate::connector::Connector;
 use crate::context::Context;
 use crate::parameter::Parameter;

@@ -11,7 +11,7 @@ use http::header::{RETRY_AFTER, USER_AGENT};
 use remoting::clock;
 
 use super::{AGENT, HTTP_CREDENTIALS, HttpSink, invocation, set_header};
-use crate::client::Request;
+use crate::client::{Request, next_chunk};
 use crate::context::Context;
 use crate::sink::SinkError;
 use crate::tls::plain_text_refused;
@@ -100,8 +100,7 @@ impl Call {
             context.tokens.forget(&connection.name);
         }
         let headers = std::mem::take(response.headers_mut());
-        let incomplete = |_| SinkError::retryable("the response is incomplete");
-        while let Some(chunk) = response.chunk().await.map_err(incomplete)? {
+        while let Some(chunk) = next_chunk(&mut response).await? {
             body.extend_from_slice(&chunk);
             if body.len() > self.response_bytes_max {
                 let limit = self.response_bytes_max;
