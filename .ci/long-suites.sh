@@ -45,6 +45,8 @@ step "mqadmin, and the HTTP API in front of stock servers"
 foreign 10m api --ignored figures::
 foreign 10m api --ignored messages::official::
 foreign 20m mqadmin --ignored
+step "the training for profile-guided optimization"
+timeout 20m deploy/train --loads "${CARGO_BIN_EXE_ferromq:?}"
 step "soak"
 status=0
 timeout 20m target/debug/soak --minutes 5 --fault-interval 15 || status=$?
