@@ -29,9 +29,12 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - name: Free disk space
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - name: Build and check the static program
         run: |
-          deploy/static-binary "$RUNNER_TEMP/ferromq"
+          rustup component add llvm-tools
+          PROFILE_GUIDED=1 deploy/static-binary "$RUNNER_TEMP/ferromq"
           echo "BINARY=$RUNNER_TEMP/ferromq" >>"$GITHUB_ENV"
           sudo --preserve-env env "PATH=$PATH" "BINARY=$RUNNER_TEMP/ferromq" deploy/check
       - name: Build the packages and the images
