@@ -101,6 +101,8 @@ pub struct Broker {
     /// Where the master is, as nameservers say.
     pub master: watch::Sender<Option<Master>>,
     pub from_master: Mutex<Transfer>,
+    /// Why the master rejects this slave, if it does.
+    pub rejection: Mutex<Option<String>>,
     pub forwarding: InFlight,
     pub store_host: SocketAddr,
     /// The end of the log in which a first message counts as recent: what the store has in memory of it.
@@ -167,6 +169,7 @@ impl Broker {
             leader: OnceLock::new(),
             follows: config.follows,
             from_master: Mutex::default(),
+            rejection: Mutex::default(),
             master: watch::Sender::new(None),
             forwarding: InFlight::default(),
             store_host,

@@ -147,6 +147,10 @@ pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result
     settings.tier = tiering::settings(config, ports.current.clone(), ports.current.counts.clone())?;
     let store = tokio::task::spawn_blocking(move || Store::open(settings)).await??;
     if let Err(error) = Epochs::fit_to_log(store.root(), store.appended_position()) {
+        // An election would wait for the position of this log for as long as the broker runs.
+        if config.replicas.by_controller {
+            return Err(error).context("cannot read the epochs of the log");
+        }
         warn!(%error, "cannot check the list of master epochs against the log");
     }
     Ok(store)
@@ -336,8 +340,10 @@ impl Running {
     /// Waits for the shutdown, drains, and leaves the store as a clean start wants it.
     pub async fn finished(self) -> anyhow::Result<()> {
         let store = self.broker.store.clone();
+        let has_replicas = self.broker.leader.get().is_some_and(|leader| leader.waits());
         self.ended().await?;
-        tokio::task::spawn_blocking(move || store.close()).await??;
+        tokio::task::spawn_blocking(move || replication::intact::close(&store, has_replicas))
+            .await??;
         info!("the store is closed");
         Ok(())
     }

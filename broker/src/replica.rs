@@ -22,11 +22,11 @@ use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::{DropGuard, Shutdown, Starting};
 use remoting::tls::Connector;
-use replication::controlled;
 use replication::leader::Settings;
 use replication::replica::Ordered;
 use replication::roster::Roster;
 pub use replication::{InSync, Order, OrderError, Replica, Role};
+use replication::{controlled, intact};
 use store::Store;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{info, warn};
@@ -134,7 +134,8 @@ fn by_controller(config: &Config) -> controlled::Settings {
         cluster: config.cluster.clone(),
         group: config.name.clone(),
         address: config.address(),
-        identity: config.store_root.join("brokerIdentity"),
+        root: config.store_root.clone(),
+        all_acknowledge: config.replicas.all_acknowledge,
         timeout: config.replicas.heartbeat_timeout,
         priority: config.replicas.election_priority,
         credentials: config.members.clone(),
@@ -193,7 +194,10 @@ impl Host {
                     store = cut(&self.config, &self.ports, store, position).await?
                 }
                 Next::End => {
-                    tokio::task::spawn_blocking(move || store.close()).await??;
+                    let is_complete =
+                        self.config.replicas.by_controller && self.replica.status().is_verified;
+                    tokio::task::spawn_blocking(move || intact::close(&store, is_complete))
+                        .await??;
                     info!("the store is closed");
                     return Ok(());
                 }

@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 use protocol::body::{ReplicasInfo, SyncStateSet};
 use protocol::frame::Command;
 use protocol::header::controller::{
-    AlterSyncStateSet, AlterSyncStateSetReply, HeartbeatToControllerReply, REPORTED_IN, UNVERIFIED,
+    AlterSyncStateSet, AlterSyncStateSetReply, HeartbeatToControllerReply, INTACT, REPORTED_IN,
+    UNVERIFIED,
 };
 use protocol::header::route::BrokerHeartbeat;
 use protocol::json::{self, Dialect};
@@ -30,7 +31,7 @@ use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
 pub use self::links::Settings;
-use self::links::{ANSWER, BEAT, GroupInfo, Links, refused_with};
+use self::links::{ANSWER, BEAT, GroupInfo, Links, lists, refused_with};
 use crate::replica::{OrderError, Replica, Role, Status};
 use crate::replica_set::InSync;
 
@@ -153,7 +154,7 @@ struct Task {
     heard: Heard,
     silent_until: Option<Instant>,
     no_master: Option<NoMaster>,
-    /// The leading controller has refused a heartbeat.
+    /// The leading controller has refused a heartbeat, or does not know this broker's id.
     must_register: bool,
 }
 
@@ -204,7 +205,8 @@ impl Task {
 
     /// Tells every controller that this broker is alive. Each keeps its own account, so that a new leader knows.
     async fn beat(&mut self, now: Instant) {
-        let Status { epoch, end, confirmed, is_verified, is_idle, .. } = self.replica.status();
+        let Status { epoch, end, confirmed, is_verified, is_intact, is_idle, .. } =
+            self.replica.status();
         let reported_in = self.no_master.as_ref().filter(|_| is_idle).map(|it| it.epoch);
         let settings = &self.links.settings;
         let header = BrokerHeartbeat {
@@ -224,6 +226,9 @@ impl Task {
             let mut command = Command::request(Code::BrokerHeartbeat.to_wire(), &header);
             if !is_verified {
                 command.fields = command.fields.with(UNVERIFIED, "true");
+            }
+            if is_intact && settings.all_acknowledge {
+                command.fields = command.fields.with(INTACT, "true");
             }
             if let Some(epoch) = reported_in {
                 command.fields = command.fields.with(REPORTED_IN, epoch.to_string());
@@ -301,6 +306,10 @@ impl Task {
         else {
             return;
         };
+        if !lists(&group, self.id) {
+            self.must_register = true;
+            return;
+        }
         if group.master_epoch < self.epoch {
             return;
         }

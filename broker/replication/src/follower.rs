@@ -10,12 +10,13 @@ use remoting::socket;
 use remoting::tls::Connector;
 use store::{Epochs, Hold, QueueRef, Receiver, Store};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::task::spawn_blocking;
 use tracing::{debug, info};
 
 use crate::authentication::{self, Side};
-use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
+use crate::frame::{Frame, GREETING, Hello, Offer, PROBE, Start};
 use crate::leader::{LeaderError, read_frame, send};
-use crate::{SILENCE_MAX, STOCK_SILENCE, stock};
+use crate::{SILENCE_MAX, STOCK_SILENCE, evidence, intact, stock};
 
 /// Whom to follow, and as who.
 #[derive(Clone, Debug)]
@@ -87,9 +88,17 @@ pub async fn follow(
 ) -> Ended {
     store.follow();
     let following = async {
-        match following(store, target, hold, &mut told).await {
-            Ok(never) => match never {},
-            Err(ended) => ended,
+        let mut offer = Offer::Willing;
+        loop {
+            if let Err(ended) = following(store, target, offer, hold, &mut told).await {
+                return ended;
+            }
+            let store = store.clone();
+            match spawn_blocking(move || evidence::collect(&store)).await {
+                Ok(Ok(evidence)) => offer = Offer::Made(evidence),
+                Ok(Err(error)) => return error.into(),
+                Err(error) => return error.into(),
+            }
         }
     };
     tokio::select! {
@@ -103,12 +112,16 @@ const READ_BYTES: usize = 256 << 10;
 
 enum Never {}
 
+/// The master has ended the connection to compare the two logs by their records.
+struct WantsEvidence;
+
 async fn following(
     store: &Arc<Store>,
     target: &Target,
+    offer: Offer,
     hold: &Hold,
     told: &mut impl FnMut(News),
-) -> Result<Never, Ended> {
+) -> Result<WantsEvidence, Ended> {
     let connecting = tokio::time::timeout(SILENCE_MAX, socket::dial(&target.address));
     let (mut stream, _) = connecting.await??;
     socket::prepare_strictly(&stream);
@@ -140,9 +153,9 @@ async fn following(
         Some(tls) => {
             let shaking_hands = tls.connect(host_of(&target.address), stream);
             let stream = tokio::time::timeout(SILENCE_MAX, shaking_hands).await??;
-            of_ours(store, target, hold, told, Box::new(stream)).await
+            of_ours(store, target, offer, hold, told, Box::new(stream)).await
         }
-        None => of_ours(store, target, hold, told, stream).await,
+        None => of_ours(store, target, offer, hold, told, stream).await,
     }
 }
 
@@ -150,16 +163,17 @@ async fn following(
 async fn of_ours(
     store: &Arc<Store>,
     target: &Target,
+    offer: Offer,
     hold: &Hold,
     told: &mut impl FnMut(News),
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
-) -> Result<Never, Ended> {
+) -> Result<WantsEvidence, Ended> {
     let epochs = Epochs::read(store.root())?;
     let (min, end) = (store.min_position(), store.appended_position());
     let master_epoch = target.master_epoch.unwrap_or(0);
     let (group, proves) = (target.group.clone(), target.credentials.is_some());
     let (id, address) = (target.id, target.own_address.clone());
-    let hello = Hello { group, id, master_epoch, min, end, epochs, proves, address };
+    let hello = Hello { group, id, master_epoch, min, end, epochs, proves, address, offer };
     send(&mut stream, &Frame::Hello(hello.clone())).await?;
     let mut input = BytesMut::new();
     let mut answer = read_in_time(&mut stream, &mut input).await?;
@@ -184,7 +198,15 @@ async fn of_ours(
     match start {
         Start::Cut(position) => return Err(Ended::Cut(position)),
         Start::Anew if min < end => return Err(Ended::Anew),
+        Start::Compare if offer == Offer::Willing => return Ok(WantsEvidence),
+        Start::Compare => return Err(LeaderError::Unexpected.into()),
         Start::Anew | Start::GoOn => {}
+    }
+    // Only a controller can make a follower the master without an operator.
+    let stays_intact = synced && target.master_epoch.is_some();
+    if !stays_intact || start == Start::Anew {
+        let root = store.root().to_owned();
+        spawn_blocking(move || intact::revoke(&root)).await??;
     }
     info!(master = target.address, end, encrypted = target.tls.is_some(), "following");
     told(News::Following);
@@ -193,12 +215,28 @@ async fn of_ours(
     }
     let ours = hello.epochs;
     let (receiver, has_caught_up) = (Receiver::default(), false);
-    let mut copy =
-        Copy { store, hold, receiver, theirs, ours, end, synced, master_end, has_caught_up, told };
+    let mut copy = Copy {
+        store,
+        hold,
+        receiver,
+        theirs,
+        ours,
+        end,
+        synced,
+        master_end,
+        has_caught_up,
+        stays_intact,
+        intact_at: None,
+        told,
+    };
+    if matches!(offer, Offer::Made(_)) {
+        // The log has proved to be a part of the master's, and so takes its epochs.
+        copy.begin_epochs(end)?;
+    }
     if let Some(master_end) = master_end {
         copy.check_caught_up(master_end);
     }
-    copy.run(stream, input).await
+    match copy.run(stream, input).await? {}
 }
 
 /// Proves to the master that this broker belongs to its cluster, and has it prove the same.
@@ -237,6 +275,10 @@ struct Copy<'a, T> {
     /// Where the master's log ended when it welcomed this follower, if it said so.
     master_end: Option<u64>,
     has_caught_up: bool,
+    /// Whether the log remains [`intact`] through a crash, once it has caught up.
+    stays_intact: bool,
+    /// The position that must be on disk before that is recorded.
+    intact_at: Option<u64>,
     told: &'a mut T,
 }
 
@@ -255,6 +297,9 @@ impl<T: FnMut(News)> Copy<'_, T> {
                 (self.told)(News::Heard);
             }
             let synced = self.store.durable_position();
+            if let Some(end) = self.intact_at.take_if(|end| synced >= *end) {
+                intact::note_flushed(self.store.root(), end);
+            }
             let all = synced >= self.store.appended_position();
             let ack = (self.end, if all { self.end } else { synced.min(self.end) });
             if acked != Some(ack) {
@@ -327,6 +372,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
     fn check_caught_up(&mut self, acknowledged: u64) {
         if !self.has_caught_up && self.end >= acknowledged {
             self.has_caught_up = true;
+            self.intact_at = self.stays_intact.then(|| self.store.appended_position());
             (self.told)(News::CaughtUp);
         }
     }

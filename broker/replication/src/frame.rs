@@ -34,6 +34,39 @@ pub struct Hello {
     pub proves: bool,
     /// Where it serves clients. Followers of earlier versions leave it empty.
     pub address: String,
+    pub offer: Offer,
+}
+
+/// Whether the follower's log can be compared by its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offer {
+    /// The follower is of an earlier release.
+    Unable,
+    /// The follower collects its evidence after [`Start::Compare`].
+    Willing,
+    Made(Evidence),
+}
+
+/// The records by which a master recognizes a follower's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Evidence {
+    pub last_record: Option<Mark>,
+    /// The last record that is not a part of the broker's own state.
+    pub last_message: Option<Mark>,
+}
+
+/// Identifies one record of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    pub position: u64,
+    pub size: u32,
+    pub checksum: u32,
+}
+
+impl Mark {
+    pub fn end(&self) -> u64 {
+        self.position.saturating_add(self.size.into())
+    }
 }
 
 /// How a follower gets a log that is the same as its master's.
@@ -45,6 +78,8 @@ pub enum Start {
     Cut(u64),
     /// It has nothing in common with it, and begins with an empty log.
     Anew,
+    /// Its epochs belong to another history, so it connects again with its [`Evidence`].
+    Compare,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,6 +151,7 @@ impl Frame {
                 put_epochs(&mut out, &hello.epochs);
                 out.put_u8(hello.proves.into());
                 put_text(&mut out, &hello.address);
+                put_offer(&mut out, hello.offer);
             }
             Self::Welcome { epochs, start, synced, end } => {
                 out.put_u8(2);
@@ -200,12 +236,14 @@ impl Frame {
                 epochs: epochs(input)?,
                 proves: input.try_get_u8() == Ok(1),
                 address: text(input).unwrap_or_default(),
+                offer: offer(input)?,
             }),
             2 => {
                 let (kind, position) = (input.try_get_u8().map_err(short)?, next(input)?);
                 let start = match kind {
                     0 => Start::GoOn,
                     1 => Start::Cut(position),
+                    3 => Start::Compare,
                     _ => Start::Anew,
                 };
                 let epochs = epochs(input)?;
@@ -250,9 +288,43 @@ fn put_start(out: &mut BytesMut, start: Start) {
         Start::GoOn => (0, 0),
         Start::Cut(position) => (1, position),
         Start::Anew => (2, 0),
+        Start::Compare => (3, 0),
     };
     out.put_u8(kind);
     out.put_u64(position);
+}
+
+fn put_offer(out: &mut BytesMut, offer: Offer) {
+    match offer {
+        Offer::Unable => {}
+        Offer::Willing => out.put_u8(1),
+        Offer::Made(evidence) => {
+            out.put_u8(2);
+            for mark in [evidence.last_record, evidence.last_message] {
+                // No record is empty, so the size 0 stands for an absent one.
+                let mark = mark.unwrap_or(Mark { position: 0, size: 0, checksum: 0 });
+                out.put_u64(mark.position);
+                out.put_u32(mark.size);
+                out.put_u32(mark.checksum);
+            }
+        }
+    }
+}
+
+fn offer(input: &mut Bytes) -> Result<Offer, FrameError> {
+    Ok(match input.try_get_u8() {
+        Ok(1) => Offer::Willing,
+        Ok(2) => Offer::Made(Evidence { last_record: mark(input)?, last_message: mark(input)? }),
+        _ => Offer::Unable,
+    })
+}
+
+fn mark(input: &mut Bytes) -> Result<Option<Mark>, FrameError> {
+    let short = |_| FrameError::Short;
+    let position = input.try_get_u64().map_err(short)?;
+    let (size, checksum) =
+        (input.try_get_u32().map_err(short)?, input.try_get_u32().map_err(short)?);
+    Ok((size > 0).then_some(Mark { position, size, checksum }))
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {
@@ -310,9 +382,20 @@ mod tests {
             epochs: epochs.clone(),
             proves: true,
             address: "10.0.0.2:10911".into(),
+            offer: Offer::Unable,
         };
+        let last_record = Some(Mark { position: 80, size: 19, checksum: 5 });
+        let offer = Offer::Made(Evidence { last_record, last_message: None });
         vec![
+            Frame::Hello(Hello { offer, ..hello.clone() }),
+            Frame::Hello(Hello { offer: Offer::Willing, ..hello.clone() }),
             Frame::Hello(hello),
+            Frame::Welcome {
+                epochs: epochs.clone(),
+                start: Start::Compare,
+                synced: true,
+                end: Some(99),
+            },
             Frame::Welcome {
                 epochs: epochs.clone(),
                 start: Start::GoOn,

@@ -15,20 +15,21 @@ use remoting::clock;
 use remoting::detect::{self, Prefixed, Refused, Stream};
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
-use store::{Access, CopyError, Epoch, Epochs, LogRange, QueueRef, Store};
+use store::{Access, CopyError, Epochs, LogRange, QueueRef, Store};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::Timeout;
 use tracing::{debug, info, warn};
 
+use self::admission::Admitted;
 use crate::authentication::Entry;
-use crate::frame::{Frame, GREETING, Hello, PROBE, Start};
+use crate::frame::{Frame, GREETING, PROBE, Start};
 use crate::replica_set::{InSync, Limits, Progress, ReplicaSet, Rule};
 use crate::roster::Roster;
 use crate::safe::{Safe, WaitSafe};
 use crate::transfer::Transfer;
-use crate::{BEAT, SILENCE_MAX, stock};
+use crate::{BEAT, SILENCE_MAX, history, intact, stock};
 
 /// Bytes of the log in one frame; one record or group may be larger.
 const DATA_BYTES_MAX: usize = 1 << 20;
@@ -124,6 +125,9 @@ impl Leader {
         let expects_replicas = settings.epoch.is_some() || settings.rule != Rule::Own;
         if !goes_on && (expects_replicas || epochs.last().is_some()) {
             begin_epoch(&mut epochs, settings.epoch, begun_at, root)?;
+        }
+        if !settings.synced {
+            intact::revoke(root)?;
         }
         if settings.rule != Rule::Own {
             store.wait_for_confirmation();
@@ -394,6 +398,9 @@ impl Leader {
 
     /// Notices what the master's own log has, also where no follower says anything.
     async fn watch(&self) {
+        if self.settings.synced && self.store.durable(self.begun_at).await.is_ok() {
+            intact::note_flushed(self.store.root(), self.begun_at);
+        }
         let mut seen = 0;
         loop {
             self.store.appended_beyond(seen).await;
@@ -495,16 +502,19 @@ impl Leader {
             return Err(LeaderError::Unexpected);
         };
         let unproven = self.ask_who_it_is(&hello, &mut stream, &mut input).await?;
-        if let Some(reason) = unproven.map(str::to_owned).or_else(|| self.refusal(&hello)) {
-            warn!(%remote, id = hello.id, reason, "rejecting a follower");
-            self.count_refusal();
-            send(&mut stream, &Frame::Refused(reason)).await?;
-            return Ok(());
-        }
-        let epochs = self.epochs_for_followers()?;
-        let (min, end) = (self.store.min_position(), self.store.appended_position());
-        let start = begin(&hello, &epochs, min, end);
-        if let Some(roster) = &self.roster {
+        let admitted = match unproven.map(str::to_owned).or_else(|| self.refusal(&hello)) {
+            Some(reason) => Err(reason),
+            None => self.admit(&hello).await?,
+        };
+        let Admitted { start, epochs, min, end } = match admitted {
+            Ok(admitted) => admitted,
+            Err(reason) => {
+                warn!(%remote, id = hello.id, reason, "rejecting a follower");
+                self.count_refusal();
+                return Ok(send(&mut stream, &Frame::Refused(reason)).await?);
+            }
+        };
+        if let Some(roster) = self.roster.as_ref().filter(|_| start != Start::Compare) {
             roster.lock().add(hello.id, &hello.address, self.now_ms());
         }
         info!(%remote, id = hello.id, end = hello.end, ?start, "follower connected");
@@ -523,7 +533,7 @@ impl Leader {
                 min
             }
             // It comes again when it has done that.
-            Start::Cut(_) | Start::Anew => return Ok(()),
+            Start::Cut(_) | Start::Anew | Start::Compare => return Ok(()),
         };
         let connection = self.next_connection.fetch_add(1, Ordering::Relaxed);
         self.connections
@@ -643,33 +653,9 @@ fn begin_epoch(
     end: u64,
     root: &std::path::Path,
 ) -> std::io::Result<()> {
-    /// Seconds until 2026.
-    const SINCE: i64 = 1_767_225_600;
-    // Without a controller nobody counts; two masters that were started by mistake must not have the same.
-    let by_time = || i32::try_from(clock::now_ms() / 1000 - SINCE).unwrap_or(1).max(1);
-    let last = epochs.last();
-    let number = given.unwrap_or_else(|| by_time().max(last.map_or(1, |last| last.number + 1)));
-    // A log that nobody has numbered so far becomes this epoch's, whole. So does one whose numbers were given
-    // without the controller that gives them now.
-    let is_new = last.is_none_or(|last| last.number > number);
-    if is_new {
-        *epochs = Epochs::new([Epoch { number, start: 0 }]);
-    } else {
-        epochs.begin(Epoch { number, start: end }).map_err(std::io::Error::other)?;
-    }
+    let next = history::with_next_epoch(epochs, given, end, clock::now_ms());
+    *epochs = next.map_err(std::io::Error::other)?;
     epochs.write(root)
-}
-
-/// Where a follower begins, so that its log becomes the same as a master's.
-pub fn begin(hello: &Hello, epochs: &Epochs, min: u64, end: u64) -> Start {
-    let common = hello.epochs.common(hello.end, epochs, end);
-    match common {
-        _ if hello.min == hello.end => Start::Anew,
-        None => Start::Anew,
-        Some(common) if common < min || common <= hello.min => Start::Anew,
-        Some(common) if common < hello.end => Start::Cut(common),
-        Some(_) => Start::GoOn,
-    }
 }
 
 /// The next records of the log, also if the disk has to be waited for.

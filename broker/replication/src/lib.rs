@@ -2,8 +2,11 @@
 
 pub mod authentication;
 pub mod controlled;
+mod evidence;
 pub mod follower;
 pub mod frame;
+pub mod history;
+pub mod intact;
 pub mod leader;
 pub mod replica;
 pub mod replica_set;

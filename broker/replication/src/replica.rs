@@ -18,7 +18,9 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use store::{Epochs, Store};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tracing::warn;
 
+use crate::intact;
 use crate::leader::Leader;
 use crate::replica_set::InSync;
 
@@ -38,17 +40,19 @@ pub enum Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub role: Role,
-    /// The epoch in which the log goes on, 0 where it never had a replica. The replica with the highest `(epoch, end)` has
-    /// everything that was ever acknowledged.
+    /// The epoch in which the log goes on, or 0 if the log has no epochs. Within one history, the replica with the highest
+    /// `(epoch, end)` has everything that was ever acknowledged.
     pub epoch: i32,
     /// Where the log ends.
     pub end: u64,
     /// Everything before this position is kept by the whole in-sync set.
     pub confirmed: u64,
     /// The process has led, or has caught up with a master. Until then the log may have lost its end, by a power cut or
-    /// by a restore from a snapshot, which no file in the store could reveal.
+    /// by a restore from a snapshot.
     pub is_verified: bool,
-    /// The store is open, and nothing is appended to the log.
+    /// The log is not verified, but the store shows that it is [`intact`].
+    pub is_intact: bool,
+    /// The epoch and the end are current, and nothing is appended to the log.
     pub is_idle: bool,
 }
 
@@ -113,6 +117,8 @@ struct Now {
     waits_for: Option<String>,
     /// What it was when the store was open last.
     last: Status,
+    /// The last read of the epochs has failed.
+    lacks_epochs: bool,
 }
 
 impl Replica {
@@ -125,6 +131,11 @@ impl Replica {
     /// The id that the controller gave this broker, by which in-sync sets name it; said before any role.
     pub fn set_id(&self, id: i64) {
         self.now.lock().id = Some(id);
+    }
+
+    /// Accepts orders of any epoch again, because the broker registers anew.
+    pub(crate) fn forget_epoch(&self) {
+        self.now.lock().epoch = 0;
     }
 
     pub fn id(&self) -> Option<i64> {
@@ -179,19 +190,29 @@ impl Replica {
     pub fn status(&self) -> Status {
         let mut now = self.now.lock();
         let store = now.store.upgrade();
-        let is_open = store.is_some();
+        let mut is_current = false;
         if let Some(store) = store {
-            now.last.end = store.appended_position();
-            // A store without epochs never had a replica.
-            let epochs = Epochs::read(store.root()).unwrap_or_default();
-            now.last.epoch = epochs.last().map_or(0, |epoch| epoch.number);
+            let end = store.appended_position();
+            // After a failed read, the last position that was read remains, and no election takes it as final.
+            match Epochs::read(store.root()) {
+                Ok(epochs) => {
+                    is_current = true;
+                    (now.last.epoch, now.last.end) = (epochs.last().map_or(0, |it| it.number), end);
+                }
+                Err(error) if !now.lacks_epochs => {
+                    warn!(%error, "cannot read the epochs of the log; elections after restarts wait for this broker");
+                }
+                Err(_) => {}
+            }
+            now.lacks_epochs = !is_current;
+            now.last.is_intact = !now.last.is_verified && intact::holds(store.root(), end);
             now.last.confirmed = match &now.leader {
                 Some(leader) => leader.safe_position(),
                 None => store.confirmed_position(),
             };
         }
         now.last.role = self.role.borrow().clone();
-        now.last.is_idle = is_open
+        now.last.is_idle = is_current
             && matches!(now.last.role, Role::Waiting | Role::Follower { connected: false, .. });
         now.last.clone()
     }

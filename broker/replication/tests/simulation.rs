@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use replication::InSync;
-use replication::frame::{Hello, Start};
-use replication::leader::begin;
+use replication::frame::{Hello, Offer, Start};
+use replication::history::{Log, by_epochs};
 use replication::replica_set::{Limits, Progress, ReplicaSet, Rule};
 use store::{Epoch, Epochs};
 
@@ -242,11 +242,13 @@ impl World {
             epochs: node.epochs.clone(),
             proves: false,
             address: String::new(),
+            offer: Offer::Unable,
         };
-        match begin(&hello, &theirs.epochs, 0, end(&theirs)) {
+        match by_epochs(&hello, Log { epochs: &theirs.epochs, min: 0, end: end(&theirs) }) {
             Start::GoOn => {}
             Start::Cut(position) => node.log.truncate(position as usize),
             Start::Anew => node.log.clear(),
+            Start::Compare => unreachable!("all logs have one history"),
         }
         if defect == Defect::CutTooFar {
             node.log.truncate(node.log.len().saturating_sub(3));

@@ -186,6 +186,9 @@ fn replication_trouble(broker: &Broker, now_ms: i64) -> Option<String> {
     /// Three heartbeats of a stock master.
     const SILENT_MAX_MS: i64 = 15_000;
     let Some(leader) = broker.leader.get() else {
+        if let Some(reason) = &*broker.rejection.lock() {
+            return Some(format!("the master rejects this slave: {reason}"));
+        }
         let silent_ms = now_ms - broker.from_master.lock().last_ms.max(broker.started_ms);
         return (broker.follows && silent_ms > SILENT_MAX_MS).then(|| {
             format!("this slave has not replicated from a master for {} s", silent_ms / 1000)

@@ -75,6 +75,7 @@ impl MasterFinder {
                 }
                 Ended::Refused(reason) => {
                     warn!(master = address, reason, "the master rejected this slave");
+                    *broker.rejection.lock() = Some(reason);
                 }
                 Ended::Lost(error) => {
                     warn!(master = address, error, "cannot replicate from the master")
@@ -109,10 +110,14 @@ impl MasterFinder {
             wants_proof: config.mode == Mode::Enforcing,
         };
         let (is_stocks, has_caught_up) = (Notify::new(), Notify::new());
+        let is_accepted = || {
+            *broker.rejection.lock() = None;
+            self.replica.is_connected(true);
+        };
         let told = |news| match news {
-            News::Following => self.replica.is_connected(true),
+            News::Following => is_accepted(),
             News::FollowingStock => {
-                self.replica.is_connected(true);
+                is_accepted();
                 is_stocks.notify_one();
             }
             News::CaughtUp => {

@@ -1,7 +1,8 @@
 //! The start of a master with fixed roles: it asks its slaves how far their logs reach, and fetches what it lacks.
 //!
 //! A power cut or a restore from a snapshot removes the end of a log without a trace. A master that served with such a
-//! log would make its slaves truncate messages that it had acknowledged.
+//! log would make its slaves truncate messages that it had acknowledged. Absent slaves are not awaited if the store shows
+//! an intact log and a slave agrees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use remoting::clock;
 use remoting::pool::{Failed, Pool};
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
-use replication::Replica;
 use replication::roster::Roster;
+use replication::{Replica, intact};
 use store::{Epochs, Store};
 use tokio::task::spawn_blocking;
 use tracing::{debug, info, warn};
@@ -51,7 +52,6 @@ enum Comparison {
 type Extent<'a> = (&'a Epochs, u64);
 
 fn compare((own, own_end): Extent<'_>, (theirs, their_end): Extent<'_>) -> Comparison {
-    let newest = |epochs: &Epochs| epochs.last().map(|epoch| epoch.number);
     match own.common(own_end, theirs, their_end) {
         Some(common) if common == their_end => Comparison::Contained,
         Some(common) if common == own_end || newest(theirs) > newest(own) => {
@@ -59,6 +59,10 @@ fn compare((own, own_end): Extent<'_>, (theirs, their_end): Extent<'_>) -> Compa
         }
         _ => Comparison::Obsolete,
     }
+}
+
+fn newest(epochs: &Epochs) -> Option<i32> {
+    epochs.last().map(|epoch| epoch.number)
 }
 
 /// Returns the store when it has everything that the slaves have, or when the wait for absent slaves has timed out.
@@ -87,6 +91,8 @@ pub(crate) async fn run(
         config,
         ports,
         pool,
+        is_intact: intact::holds(store.root(), store.appended_position()),
+        has_witness: false,
         store: Some(store),
         awaited,
         reported,
@@ -140,6 +146,10 @@ struct Recovery<'a> {
     config: &'a Config,
     ports: &'a Ports,
     pool: Pool,
+    /// The store shows that the log has lost nothing, unless the whole volume was restored from a snapshot.
+    is_intact: bool,
+    /// A slave that has followed the master's last epoch has nothing that the master lacks.
+    has_witness: bool,
     /// Nothing while the store is reopened with a shorter log.
     store: Option<Arc<Store>>,
     /// The slaves that must report: the address of each, and why it has not.
@@ -166,6 +176,12 @@ impl Recovery<'_> {
             let slaves =
                 slaves.map(|(id, (address, why))| format!("slave {id} ({address}: {why})"));
             let slaves = slaves.collect::<Vec<_>>().join(", ");
+            if self.is_intact && self.has_witness && self.ahead.is_empty() {
+                info!(absent = slaves, "starting without absent slaves, because the log is intact");
+                // They stay on the roster.
+                self.awaited.clear();
+                return Ok(());
+            }
             let patience = timeout.max(FETCH_RETRY_MIN);
             let fetch_left =
                 self.ahead.values().map(|it| patience.saturating_sub(it.elapsed())).min();
@@ -269,6 +285,11 @@ impl Recovery<'_> {
                 }
             }
         }
+        // A slave can be ahead of an intact log only by messages of the same epoch that the master had not flushed.
+        let (its_epoch, own_epoch) = (newest(&theirs), newest(&own));
+        let end = self.store()?.appended_position();
+        self.is_intact &= its_epoch <= own_epoch && intact::holds(&self.config.store_root, end);
+        self.has_witness |= its_epoch == own_epoch;
         if let Err(error) = commits::fetch(&self.pool, address, &self.config.store_root).await {
             debug!(address, %error, "cannot fetch the offsets that consumers committed at the slave");
         }

@@ -2,31 +2,51 @@
 
 use std::net::TcpListener;
 
-use integration_tests::cluster::{Process, wait_until};
+use integration_tests::cluster::{self, Process, wait_until};
 use integration_tests::wire::Wire;
 use protocol::body::{BrokerReplicasInfo, ReplicasInfo};
 use protocol::json;
 use protocol::request::RequestCode;
 
-use crate::{Site, address_after, assert_holds, logs, send, stop};
+use crate::{Settings, Site, address_after, assert_holds, logs, send, stop};
 
-/// A site whose nameserver runs a controller.
-struct Group {
-    site: Site,
+/// A site with a controller.
+pub(crate) struct Group {
+    pub(crate) site: Site,
     controller: String,
+    process: Option<Process>,
 }
 
 impl Group {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let controller =
             TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let peers = format!("n0-{controller}");
-        let own =
-            [("enableControllerInNamesrv", "true"), ("controllerDLegerPeers", peers.as_str())];
-        Self { site: Site::new(&own), controller }
+        let mut group = Self { site: Site::new(&[]), controller, process: None };
+        group.start_controller("controller");
+        group
     }
 
-    fn start(&self, store: &str) -> Process {
+    /// Starts the controller on this directory, after a clean stop of the previous one.
+    pub(crate) fn start_controller(&mut self, directory: &str) {
+        self.process.take().into_iter().for_each(stop);
+        let mut command = cluster::ferromq();
+        command.args(["controller", "--set=httpPort=off"]);
+        command.arg(format!("--set=controllerDLegerPeers=n0-{}", self.controller));
+        command.arg(format!("--set=controllerStorePath={}", self.site.store(directory).display()));
+        let process = Process::start(command).unwrap();
+        logs(&process, "the controller is ready");
+        self.process = Some(process);
+    }
+
+    pub(crate) fn controller_logs(&self, text: &str) {
+        logs(self.process.as_ref().unwrap(), text);
+    }
+
+    pub(crate) fn start(&self, store: &str) -> Process {
+        self.start_with(store, &[])
+    }
+
+    fn start_with(&self, store: &str, more: Settings<'_>) -> Process {
         let settings = [
             ("enableControllerMode", "true"),
             ("controllerAddr", self.controller.as_str()),
@@ -34,7 +54,7 @@ impl Group {
             // A busy machine must not cause an election.
             ("controllerHeartBeatTimeoutMills", "60000"),
         ];
-        self.site.start(store, &settings)
+        self.site.start(store, &[&settings, more].concat())
     }
 
     fn state(&self) -> Option<ReplicasInfo> {
@@ -44,21 +64,27 @@ impl Group {
         json::read::<BrokerReplicasInfo>(&body).unwrap().replicas_info_table.remove("broker-a")
     }
 
-    fn until_in_sync(&self, count: usize) -> ReplicasInfo {
+    pub(crate) fn until_in_sync(&self, count: usize) -> ReplicasInfo {
         wait_until("the in-sync set", || {
             self.state().filter(|it| it.in_sync_replicas.len() == count)
         })
+    }
+
+    /// Starts the brokers `1`, `2` and `3`, which get these ids. The first is the master.
+    fn start_three(&self, settings: Settings<'_>) -> Vec<Process> {
+        let start = |(at, store)| {
+            let broker = self.start_with(store, settings);
+            self.until_in_sync(at + 1);
+            broker
+        };
+        ["1", "2", "3"].into_iter().enumerate().map(start).collect()
     }
 
     /// Brokers `1`, `2` and `3`, all dead. `old-1` and `old-2` are snapshots after a clean shutdown, with 10 of the
     /// 60 messages. The third broker ended first: cleanly, so that it left the in-sync set, or killed.
     fn with_snapshots(is_clean: bool) -> (Self, Vec<String>) {
         let (group, mut sent) = (Self::new(), Vec::new());
-        let mut brokers = Vec::new();
-        for store in ["1", "2", "3"] {
-            brokers.push(group.start(store));
-            group.until_in_sync(brokers.len());
-        }
+        let brokers = group.start_three(&[]);
         send(&mut master(&brokers[0]), &mut sent, 10);
         brokers.into_iter().rev().for_each(stop);
         group.site.copy("1", "old-1");
@@ -78,7 +104,7 @@ impl Group {
     }
 }
 
-fn master(process: &Process) -> Wire {
+pub(crate) fn master(process: &Process) -> Wire {
     Wire::connect(address_after(process, "broker ready as the master")).unwrap()
 }
 
@@ -104,6 +130,54 @@ fn the_election_waits_for_the_replica_that_has_the_longest_log() {
         group.until_in_sync(3);
         send(&mut wire, &mut sent, 1);
     }
+}
+
+#[test]
+fn a_member_with_an_intact_log_does_not_wait_for_a_dead_replica() {
+    for (flush, is_clean) in [("SYNC_FLUSH", false), ("ASYNC_FLUSH", true)] {
+        let (mut group, mut sent) = (Group::new(), Vec::new());
+        let settings = [("flushDiskType", flush)];
+        let brokers = group.start_three(&settings);
+        send(&mut master(&brokers[0]), &mut sent, 10);
+        // Without the controller, all three remain in the in-sync set.
+        group.process = None;
+        brokers.into_iter().for_each(if is_clean { stop } else { drop });
+        group.start_controller("controller");
+        let back = ["2", "3"].map(|store| group.start_with(store, &settings));
+        let mut wire = master_among(&back);
+        assert_holds(&mut wire, &sent);
+        send(&mut wire, &mut sent, 1);
+        group.controller_logs("a member has an intact log");
+    }
+}
+
+#[test]
+fn a_snapshot_of_a_volume_does_not_pass_for_an_intact_log() {
+    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let brokers = group.start_three(&[]);
+    send(&mut master(&brokers[0]), &mut sent, 10);
+    brokers.into_iter().rev().for_each(stop);
+    // A renamed store has the same inodes, as a restored volume has.
+    std::fs::rename(group.site.store("1"), group.site.store("snapshot")).unwrap();
+    group.site.copy("snapshot", "1");
+    let brokers = ["1", "2", "3"].map(|store| group.start(store));
+    group.until_in_sync(3);
+    send(&mut master_among(&brokers), &mut sent, 10);
+    wait_until("the saved position", || {
+        let file = group.site.store("controller/ferromq-n0/acknowledged.json");
+        let saved: serde_json::Value = serde_json::from_slice(&std::fs::read(file).ok()?).unwrap();
+        (saved["broker-a"].as_u64()? > 15 * 6000).then_some(())
+    });
+    group.process = None;
+    drop(brokers);
+    group.start_controller("controller");
+    let restored = group.start("snapshot");
+    // With an intact log, the wait would end after 2 s instead of 300 s.
+    logs(&restored, "The awaited replicas may have more messages");
+    group.site.doctor_reports("for at most 29");
+    assert_eq!(group.state().unwrap().master_broker_id, None);
+    let others = ["2", "3"].map(|store| group.start(store));
+    assert_holds(&mut master_among(&others), &sent);
 }
 
 #[test]

@@ -61,6 +61,24 @@ fn the_wait_for_an_absent_slave_ends_with_its_timeout() {
 }
 
 #[test]
+fn an_intact_master_does_not_wait_for_a_dead_slave_if_another_slave_agrees() {
+    for (flush, is_clean) in [("SYNC_FLUSH", false), ("ASYNC_FLUSH", true)] {
+        let (site, mut sent) = (Site::new(&[]), Vec::new());
+        let settings = [MASTER, &[("flushDiskType", flush)]].concat();
+        let master = site.start("a", &settings);
+        let second = [("brokerRole", "SLAVE"), ("brokerId", "2")];
+        let slaves = [site.start("b", SLAVE), site.start("c", &second)];
+        slaves.iter().for_each(|slave| logs(slave, "following"));
+        send(&mut connect(&master), &mut sent, 10);
+        [master].into_iter().chain(slaves).for_each(if is_clean { stop } else { drop });
+        let master = site.start("a", &settings);
+        logs(&master, "waits for slave 1");
+        let _slave = site.start("c", &second);
+        assert_holds(&mut connect(&master), &sent);
+    }
+}
+
+#[test]
 fn an_async_master_takes_the_log_of_a_running_slave_and_waits_for_no_other() {
     let (site, slave, sent) = group_with_a_snapshot();
     site.copy("old", "older");

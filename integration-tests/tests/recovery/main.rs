@@ -6,6 +6,7 @@
 mod acting_master;
 mod controlled;
 mod fixed_roles;
+mod histories;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -65,7 +65,7 @@ pub fn choose<'b>(
         let chosen = match wish {
             Goal::Designated(wanted) => candidates.iter().find(|(id, _)| *id == wanted),
             Goal::Anybody | Goal::Asked(_) => {
-                candidates.iter().find(|it| is_master(it)).or_else(|| best(&candidates))
+                candidates.iter().find(|it| is_master(it)).or_else(|| best(group, &candidates))
             }
         };
         let Some(chosen @ (id, beat)) = chosen else { continue };
@@ -88,11 +88,15 @@ pub fn choose<'b>(
     }
 }
 
-/// The replica with the most complete log; among equals, the one with the lowest priority value, then the lowest id.
+/// The replica with the most complete log; among equals, the one with the lowest priority value, then the lowest id. A log
+/// from another history comes after all others.
 pub(crate) fn best<'a, 'b>(
+    group: &Group,
     replicas: &'a [(BrokerId, &'b Heartbeat)],
 ) -> Option<&'a (BrokerId, &'b Heartbeat)> {
-    replicas.iter().max_by_key(|(id, beat)| (beat.position(), -i64::from(beat.priority), -id))
+    replicas.iter().max_by_key(|(id, beat)| {
+        (beat.is_placed(group), beat.position(), -i64::from(beat.priority), -id)
+    })
 }
 
 /// Takes members that are about to end out of the in-sync set, so that their master waits for them no longer. Nobody has

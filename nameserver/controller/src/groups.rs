@@ -240,6 +240,13 @@ impl Group {
             && (self.master_incarnation.is_none() || self.master_incarnation == incarnation)
     }
 
+    /// Whether this id was issued under another check code, so that a broker with `check_code` has its id from other
+    /// controllers or from an earlier registration of the group.
+    pub fn has_reissued(&self, id: BrokerId, check_code: Option<&str>) -> bool {
+        let issued = self.replicas.get(&id).map(|replica| replica.check_code.as_str());
+        issued.zip(check_code).is_some_and(|(issued, shown)| issued != shown)
+    }
+
     /// The master's address, if there is one.
     pub fn master_address(&self) -> Option<&str> {
         let master = self.replicas.get(&self.master?)?;

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+pub mod acknowledged;
 mod changes;
 pub mod config;
 mod directory;

@@ -1,6 +1,6 @@
 //! Tracks the liveness and log positions of brokers, from heartbeats alone. Pure, takes `now`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::groups::{BrokerId, Group};
 
@@ -9,7 +9,7 @@ pub const TIMEOUT_MS: i64 = 10_000;
 /// Brokers of which heartbeats are kept.
 const BEATS_MAX: usize = 100_000;
 
-/// The newest epoch and the end of a log. Of two logs of one group, the greater is the more complete.
+/// The newest epoch and the end of a log. Of two logs of one history, the greater is the more complete.
 pub type Position = (i32, i64);
 
 /// What a broker says with each heartbeat.
@@ -22,6 +22,8 @@ pub struct Heartbeat {
     pub epoch: i32,
     /// Where its log ends.
     pub end: i64,
+    /// For a master: the whole in-sync set has the log up to here.
+    pub confirmed: i64,
     /// The lower, the rather it becomes master, among equals.
     pub priority: i32,
     /// It is one of ours, which follow their in-sync set from one master to the next.
@@ -32,6 +34,8 @@ pub struct Heartbeat {
     pub incarnation: Option<u64>,
     /// The broker has not caught up with a master since it started, so its log may lack acknowledged messages.
     pub unverified: bool,
+    /// The unverified log has lost nothing, unless its volume was restored from a snapshot.
+    pub intact: bool,
     /// The epoch without a master in which the position is final.
     pub reported_in: Option<i32>,
 }
@@ -39,6 +43,17 @@ pub struct Heartbeat {
 impl Heartbeat {
     pub fn position(&self) -> Position {
         (self.epoch, self.end)
+    }
+
+    /// Whether the position can be compared with others: the log is empty, or the controller has issued its last epoch.
+    /// A broker discards its epochs when it obtains an id, and epochs with fixed roles have far higher numbers.
+    pub fn is_placed(&self, group: &Group) -> bool {
+        self.end <= 0 || (1..=group.epoch).contains(&self.epoch)
+    }
+
+    /// For the elected master: whether it has begun the group's current epoch.
+    pub fn leads(&self, group: &Group) -> bool {
+        self.epoch == group.epoch && !self.unverified
     }
 }
 
@@ -62,7 +77,7 @@ struct Heard {
 /// Everybody's last heartbeat. Times are milliseconds since the start of this process.
 #[derive(Debug, Default)]
 pub struct Liveness {
-    heard: HashMap<(String, BrokerId), Heard>,
+    heard: BTreeMap<(String, BrokerId), Heard>,
     /// For silent replicas outside the in-sync set: a position that their log cannot exceed.
     limits: HashMap<(String, BrokerId), Position>,
 }
@@ -87,7 +102,7 @@ impl Liveness {
     /// Called after a heartbeat of the group's master. A replica that was silent by then has no more than the master.
     pub fn note_limits(&mut self, name: &str, group: &Group, now: i64) {
         let Some(master) = group.master else { return };
-        let leads = |beat: &&Heartbeat| beat.epoch == group.epoch && !beat.unverified;
+        let leads = |beat: &&Heartbeat| beat.leads(group);
         let Some(position) = self.alive(name, master, now).filter(leads).map(Heartbeat::position)
         else {
             return;
@@ -129,6 +144,13 @@ impl Liveness {
     pub fn alive(&self, group: &str, id: BrokerId, now: i64) -> Option<&Heartbeat> {
         let heard = self.heard.get(&(group.to_owned(), id))?;
         heard.is_alive(now).then_some(&heard.beat)
+    }
+
+    /// A living FerroMQ broker of this group whose log has epochs.
+    pub fn any_with_history(&self, group: &str, now: i64) -> Option<&Heartbeat> {
+        let all = (group.to_owned(), BrokerId::MIN)..=(group.to_owned(), BrokerId::MAX);
+        let living = self.heard.range(all).filter(|(_, heard)| heard.is_alive(now));
+        living.map(|(_, heard)| &heard.beat).find(|it| it.incarnation.is_some() && it.epoch > 0)
     }
 
     /// Whether the broker is gone. One that was never heard of has as long as one that fell silent when this

@@ -3,7 +3,7 @@
 //!
 //! No single log can be trusted then. The controller collects the positions of all replicas and elects the most complete
 //! log. Replicas outside the in-sync set are included, because one that left the set a moment before a power cut may
-//! hold messages that the members had not flushed.
+//! hold messages that the members had not flushed. Such a replica must be of the same history as a member.
 
 use std::collections::BTreeSet;
 
@@ -27,16 +27,13 @@ pub fn choose<'b>(
     if members.is_empty() || members.iter().any(|beat| !beat.unverified) {
         return Choice::Nobody;
     }
-    // A position counts only when the replica knows that there is no master to copy from. Stock brokers and earlier
-    // releases do not report that.
-    let is_final = |beat: &Heartbeat| {
-        group.master.is_none()
-            && (beat.reported_in == Some(group.epoch) || beat.incarnation.is_none())
-    };
     let reported: Vec<(BrokerId, &Heartbeat)> = (group.replicas.keys())
-        .filter_map(|id| Some((*id, alive(*id).filter(|beat| is_final(beat))?)))
+        .filter_map(|id| Some((*id, alive(*id).filter(|beat| is_final(group, beat))?)))
         .collect();
-    let longest = best(&reported).filter(|_| reported.iter().any(|(id, _)| is_member(id)));
+    let has_placed_member = reported.iter().any(|(id, it)| is_member(id) && it.is_placed(group));
+    let mut candidates = reported.clone();
+    candidates.retain(|(id, it)| is_member(id) || (has_placed_member && it.is_placed(group)));
+    let longest = best(group, &candidates);
     let may_have_more = |id: &BrokerId| {
         let address = &group.replicas[id].address;
         // A newer id at the same address shows that the replica has lost its disk.
@@ -56,13 +53,34 @@ pub fn choose<'b>(
         }
     };
     let Some((id, beat)) = chosen else { return Choice::Awaits(awaited) };
-    let others = reported.iter().filter(|(other, its)| is_member(other) && !its.leaves);
+    // A member with another history may hold other messages, so it must prove its log to the master first.
+    let stays = |its: &Heartbeat| !its.leaves && its.is_placed(group) && beat.is_placed(group);
+    let others = reported.iter().filter(|(other, its)| is_member(other) && stays(its));
     Choice::New(Elected {
         id: *id,
         in_sync: others.map(|(other, _)| *other).chain([*id]).collect(),
         unclean: !is_member(id),
         incarnation: beat.incarnation,
     })
+}
+
+/// A member that provably has every acknowledged message, so that absent replicas need not be awaited. `acknowledged` is
+/// the [position](crate::acknowledged) that its log must reach.
+pub fn complete_member<'b>(
+    group: &Group,
+    alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
+    acknowledged: i64,
+) -> Option<BrokerId> {
+    let is_complete = |beat: &Heartbeat| {
+        beat.intact && is_final(group, beat) && beat.is_placed(group) && beat.end >= acknowledged
+    };
+    group.in_sync.iter().copied().find(|id| alive(*id).is_some_and(is_complete))
+}
+
+/// A position counts only when the replica knows that there is no master to copy from. Stock brokers and earlier releases
+/// do not report that.
+fn is_final(group: &Group, beat: &Heartbeat) -> bool {
+    group.master.is_none() && (beat.reported_in == Some(group.epoch) || beat.incarnation.is_none())
 }
 
 #[cfg(test)]
@@ -127,6 +145,45 @@ mod tests {
             let chosen =
                 choose(&group(in_sync), |id| living.get(&id), |_| None, wish, is_timed_out);
             assert_eq!(chosen, expected, "{in_sync:?} {ends:?} {wish:?}");
+        }
+    }
+
+    #[test]
+    fn a_log_from_another_history_never_beats_a_member() {
+        const FIXED: i32 = 31_000_000;
+        type Case = (&'static [BrokerId], [(i32, i64); 3], Choice);
+        let cases: [Case; 6] = [
+            (&[1], [(5, 70), (FIXED, 10), (0, 99)], new(1, &[1], false)),
+            (&[1], [(5, 70), (EPOCH + 1, 99), (5, 60)], new(1, &[1], false)),
+            (&[1, 2], [(5, 70), (FIXED, 99), (5, 60)], new(1, &[1], false)),
+            // The only member has run with fixed roles, or has lost its epochs.
+            (&[1], [(FIXED, 70), (5, 60), (FIXED, 99)], new(1, &[1], false)),
+            (&[1], [(0, 70), (5, 60), (5, 99)], new(1, &[1], false)),
+            // An empty log is a part of every history.
+            (&[1], [(0, 0), (5, 60), (FIXED, 99)], new(2, &[1, 2], true)),
+        ];
+        for (in_sync, logs, expected) in cases {
+            let beats = logs.map(|(epoch, end)| Heartbeat { epoch, ..restarted(end) });
+            let alive = |id: BrokerId| beats.get(id as usize - 1);
+            let chosen = choose(&group(in_sync), alive, |_| None, Goal::Anybody, false);
+            assert_eq!(chosen, expected, "{in_sync:?} {logs:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_intact_member_that_reaches_the_acknowledged_position_is_complete() {
+        let intact = Heartbeat { intact: true, ..restarted(70) };
+        for (id, beat, acknowledged, expected) in [
+            (1, intact.clone(), 70, Some(1)),
+            (1, intact.clone(), 71, None),
+            (3, intact.clone(), 70, None),
+            (1, restarted(70), 70, None),
+            (1, Heartbeat { epoch: 0, ..intact.clone() }, 70, None),
+            (1, Heartbeat { reported_in: None, ..intact }, 70, None),
+        ] {
+            let alive = |asked| (asked == id).then_some(&beat);
+            let found = complete_member(&group(&[1, 2]), alive, acknowledged);
+            assert_eq!(found, expected, "{id} {beat:?} {acknowledged}");
         }
     }
 

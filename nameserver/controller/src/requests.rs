@@ -11,10 +11,10 @@ use protocol::body::{
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::controller::{
-    AlterSyncStateSet, AlterSyncStateSetReply, ApplyBrokerId, ApplyBrokerIdReply,
+    AlterSyncStateSet, AlterSyncStateSetReply, ApplyBrokerId, ApplyBrokerIdReply, CHECK_CODE,
     CleanControllerBrokerData, ElectMaster, ElectMasterReply, GetMetaDataReply, GetNextBrokerId,
     GetNextBrokerIdReply, GetReplicaInfo, GetReplicaInfoReply, HeartbeatToControllerReply,
-    INCARNATION, KEEPS_IN_SYNC, LEAVES, MASTER_INCARNATION, REPORTED_IN,
+    INCARNATION, INTACT, KEEPS_IN_SYNC, LEAVES, MASTER_INCARNATION, REPORTED_IN,
     RegisterBrokerToController, RegisterBrokerToControllerReply, UNVERIFIED,
 };
 use protocol::header::route::BrokerHeartbeat;
@@ -32,7 +32,7 @@ use serde::Serialize;
 use tracing::info;
 
 use crate::election::Goal;
-use crate::groups::{BrokerId, Change, Group, Refused};
+use crate::groups::{BrokerId, Change, Group, Refused, Replica};
 use crate::liveness::{Beat, Heartbeat, TIMEOUT_MS};
 use crate::raft::{CODE, NotAgreed};
 use crate::server::{Controller, in_sync};
@@ -196,23 +196,28 @@ fn heartbeat(controller: &Controller, peer: &Arc<Peer>, request: &Command<'_>) -
         timeout_ms: header.heartbeat_timeout_mills.unwrap_or(TIMEOUT_MS),
         epoch: header.epoch.unwrap_or(-1),
         end: header.max_offset.unwrap_or(-1),
+        confirmed: header.confirm_offset.unwrap_or(0),
         priority: header.election_priority.unwrap_or(i32::MAX),
         keeps_in_sync,
         leaves: leaves(request),
         incarnation: incarnation(request),
         unverified: request.fields.get(UNVERIFIED) == Some("true"),
+        intact: request.fields.get(INTACT) == Some("true"),
         reported_in: request.fields.get(REPORTED_IN).and_then(|epoch| epoch.parse().ok()),
     };
     let group = controller.agreement.read(|groups| groups.get(&name).cloned());
     let registered = group.as_ref().and_then(|group| group.replicas.get(&id));
     let has_moved =
         beat.incarnation.is_some() && registered.is_some_and(|it| it.address != beat.address);
-    let effect = note_heartbeat(controller, peer, &name, id, beat, group.as_ref());
+    let issued = group.as_ref().map_or(Ok(()), |it| refuse_if_reissued(it, &name, id, request));
+    let effect =
+        issued.is_ok().then(|| note_heartbeat(controller, peer, &name, id, beat, group.as_ref()));
     let said = Command::reply(&Empty {}).with_remark("Heart beat success");
     let Some(group) = group.filter(|_| keeps_in_sync && controller.agreement.leads()) else {
         return Ok(said);
     };
-    if effect == Beat::Duplicate {
+    issued?;
+    if effect == Some(Beat::Duplicate) {
         let remark = format!("another running broker has id {id} of group {name}");
         return Err(Refusal::new(ReplyCode::ControllerBrokerIdInvalid, remark));
     }
@@ -240,7 +245,7 @@ fn note_heartbeat(
     let led = group.filter(|group| group.is_master(id, beat.incarnation));
     let keeps_in_sync = beat.keeps_in_sync;
     let (mut living, now) = (controller.living.lock(), controller.agreement.now());
-    let effect = living.beats.beat(name, id, beat, now);
+    let effect = living.beats.beat(name, id, beat.clone(), now);
     match effect {
         Beat::Duplicate => return effect,
         Beat::First => info!(group = name, id, "received the first heartbeat of a broker"),
@@ -248,12 +253,27 @@ fn note_heartbeat(
     }
     if let Some(group) = led {
         living.beats.note_limits(name, group, now);
+        living.acknowledged.note(name, group, &beat);
     }
     let key = (name.to_owned(), id);
     if keeps_in_sync && living.peers.get(&key).is_none_or(|known| known.id != peer.id) {
         living.peers.insert(key, peer.clone());
     }
     effect
+}
+
+/// A broker must not pass for the replica that has its id now, because their logs have different histories.
+fn refuse_if_reissued(
+    group: &Group,
+    name: &str,
+    id: BrokerId,
+    request: &Command<'_>,
+) -> Result<(), Refusal> {
+    if !group.has_reissued(id, request.fields.get(CHECK_CODE)) {
+        return Ok(());
+    }
+    let remark = format!("id {id} of group {name} was issued to another broker");
+    Err(Refusal::new(ReplyCode::ControllerBrokerIdInvalid, remark))
 }
 
 fn incarnation(request: &Command<'_>) -> Option<u64> {
@@ -389,7 +409,9 @@ async fn register(controller: &Controller, request: &Command<'_>) -> Answer {
     let known = || controller.agreement.read(|groups| groups.get(&name).cloned());
     let group = known().ok_or_else(|| need(Refused::UnknownGroup(name.clone()).into()))?;
     let unknown = || need(Refused::UnknownReplica { group: name.clone(), id }.into());
-    let registered_at = group.replicas.get(&id).ok_or_else(unknown)?.address.clone();
+    let Replica { address: registered_at, check_code } =
+        group.replicas.get(&id).ok_or_else(unknown)?.clone();
+    refuse_if_reissued(&group, &name, id, request)?;
     let incarnation = incarnation(request);
     if let Some(incarnation) = incarnation {
         let address = header.broker_address.as_deref();
@@ -417,7 +439,11 @@ async fn register(controller: &Controller, request: &Command<'_>) -> Answer {
         master_epoch: master.map(|_| group.epoch),
         sync_state_set_epoch: master.map(|_| group.in_sync_epoch),
     };
-    Ok(with_json(Command::reply(&reply), &in_sync(&group)))
+    let mut reply = Command::reply(&reply);
+    if incarnation.is_some() {
+        reply.fields = reply.fields.with(CHECK_CODE, check_code);
+    }
+    Ok(with_json(reply, &in_sync(&group)))
 }
 
 fn replica_info(controller: &Controller, request: &Command<'_>) -> Answer {
@@ -520,9 +546,11 @@ fn next_id(controller: &Controller, request: &Command<'_>) -> Answer {
 
 async fn apply_id(controller: &Controller, request: &Command<'_>) -> Answer {
     let header: ApplyBrokerId = request.fields.read()?;
+    let name = header.broker_name.clone().unwrap_or_default();
+    refuse_if_lost(controller, &name)?;
     let change = Change::TakeId {
         cluster: header.cluster_name.clone().unwrap_or_default(),
-        group: header.broker_name.clone().unwrap_or_default(),
+        group: name,
         id: header.applied_broker_id.unwrap_or(-1),
         check_code: header.register_check_code.unwrap_or_default(),
     };
@@ -532,6 +560,21 @@ async fn apply_id(controller: &Controller, request: &Command<'_>) -> Answer {
         cluster_name: header.cluster_name,
         broker_name: header.broker_name,
     }))
+}
+
+/// The first broker of a group becomes its master, and would displace the master that earlier controllers have elected.
+fn refuse_if_lost(controller: &Controller, name: &str) -> Result<(), Refusal> {
+    let (living, now) = (controller.living.lock(), controller.agreement.now());
+    let is_unknown = controller.agreement.read(|groups| groups.get(name).is_none());
+    let Some(running) = living.beats.any_with_history(name, now).filter(|_| is_unknown) else {
+        return Ok(());
+    };
+    let remark = format!(
+        "the controllers have no record of group {name}, but its broker at {} is running. Stop all brokers of the \
+         group and re-register it before you add a broker",
+        running.address
+    );
+    Err(Refusal::new(ReplyCode::SystemError, remark))
 }
 
 async fn update_config(controller: &Controller, request: &Command<'_>) -> Answer {

@@ -25,9 +25,10 @@ use remoting::server::Server;
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::unsigned::Unsigned;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tracing::{debug, info, warn};
 
+use crate::acknowledged::Acknowledged;
 use crate::changes::TIMES_US;
 use crate::config::Config;
 use crate::election::{self, Choice, Goal};
@@ -46,6 +47,8 @@ const ATTEMPTS: usize = 5;
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// How long replicas that start together have to register, however short the configured wait is.
 const REPORT_WITHIN_MS: i64 = 2_000;
+/// How often the acknowledged positions are saved while they change.
+const SAVE_PERIOD: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Controller {
@@ -68,6 +71,7 @@ pub(crate) struct Controller {
 #[derive(Debug, Default)]
 pub(crate) struct Living {
     pub(crate) beats: Liveness,
+    pub(crate) acknowledged: Acknowledged,
     pub(crate) waits: Waits,
     pub(crate) peers: HashMap<(String, BrokerId), Arc<Peer>>,
 }
@@ -118,11 +122,12 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
         opening.await.with_context(|| format!("cannot use {}", config.folder.display()))?;
     let (elections, waiting) = mpsc::channel(ELECTIONS_MAX);
     let controllers = config.members.all.len();
+    let living = Living { acknowledged: Acknowledged::read(&config.folder), ..Living::default() };
     let controller = Arc::new(Controller {
         agreement: agreement.clone(),
         config: ArcSwap::from_pointee(config),
         changing: Mutex::default(),
-        living: Mutex::default(),
+        living: Mutex::new(living),
         pool,
         elections,
         elections_ended: Elections::default(),
@@ -131,6 +136,7 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
     });
     let metrics = Metrics(controller.clone());
     let watching = controller.clone().watch(waiting, shutdown.clone());
+    let saving = controller.clone().save_acknowledged(shutdown.clone());
     let serving = server.serve(controller, shutdown.clone());
     let (of_task, left) = (agreement.clone(), Shutdown::new());
     let (ending, leaves) = (shutdown.clone(), left.clone().drop_guard());
@@ -140,7 +146,7 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
     };
     let task = tokio::spawn(async move {
         let certificates = tls.watch(tls::WATCH_PERIOD, shutdown.clone());
-        tokio::join!(serving, watching, certificates, agreeing);
+        tokio::join!(serving, watching, saving, certificates, agreeing);
     });
     info!(%address, controllers, "the controller is ready");
     Ok(Running { address, agreement, metrics, task, left })
@@ -215,6 +221,30 @@ impl Controller {
             let since = *led_since.get_or_insert_with(|| self.agreement.now());
             groups.extend(self.without_master(since));
             join_all(groups.iter().map(|group| self.replace(group, since))).await;
+        }
+    }
+
+    /// Saves the acknowledged positions periodically, and at the shutdown.
+    async fn save_acknowledged(self: Arc<Self>, shutdown: Shutdown) {
+        let mut saved = self.living.lock().acknowledged.clone();
+        while !shutdown.is_cancelled() {
+            shutdown.run_until_cancelled(tokio::time::sleep(SAVE_PERIOD)).await;
+            let current = {
+                let mut living = self.living.lock();
+                // Another controller may not have applied the whole Raft log yet.
+                if self.agreement.leads() {
+                    self.agreement.read(|groups| living.acknowledged.retain(groups));
+                }
+                living.acknowledged.clone()
+            };
+            if current == saved {
+                continue;
+            }
+            saved = current.clone();
+            let folder = self.config.load().folder.clone();
+            if let Ok(Err(error)) = spawn_blocking(move || current.write(&folder)).await {
+                warn!(%error, "cannot save the acknowledged log positions");
+            }
         }
     }
 
@@ -335,7 +365,7 @@ impl Controller {
         let group = self.agreement.read(|groups| groups.get(name).cloned());
         let group = group.ok_or_else(|| Refused::UnknownGroup(name.to_owned()))?;
         let (config, now) = (self.config.load(), self.agreement.now());
-        let Living { beats, waits, .. } = &mut *self.living.lock();
+        let Living { beats, acknowledged, waits, .. } = &mut *self.living.lock();
         let alive = |id| beats.alive(name, id, now);
         let choice = election::choose(&group, alive, wish, config.elect_unclean);
         if choice != Choice::Nobody {
@@ -351,18 +381,29 @@ impl Controller {
             let choice = recover(wish, false);
             return Ok((group, choice, None));
         };
-        let timeout_ms = if config.elect_unclean { 0 } else { config.recovery_timeout_ms };
+        let complete = recovery::complete_member(&group, alive, acknowledged.position(name));
+        let timeout_ms =
+            if config.elect_unclean || complete.is_some() { 0 } else { config.recovery_timeout_ms };
         let left_ms = timeout_ms.max(REPORT_WITHIN_MS) - waits.waited_ms(name, group.epoch, now);
         let choice = recover(wish, left_ms <= 0);
         if let Choice::New(elected) = &choice {
             let absent = waits::list(&group, awaited);
-            warn!(
-                group = name,
-                master = elected.id,
-                absent,
-                "electing a master without waiting any longer for absent replicas; messages that exist only on \
-                 those replicas are lost"
-            );
+            if complete.is_some() {
+                info!(
+                    group = name,
+                    complete,
+                    absent,
+                    "electing a master without absent replicas, because a member has an intact log"
+                );
+            } else {
+                warn!(
+                    group = name,
+                    master = elected.id,
+                    absent,
+                    "electing a master without waiting any longer for absent replicas; messages that exist only on \
+                     those replicas are lost"
+                );
+            }
             return Ok((group, choice, None));
         }
         let best = match recover(Goal::Anybody, true) {
@@ -370,7 +411,8 @@ impl Controller {
             _ => None,
         };
         let explanation = waits::explanation(name, &group, awaited, best, left_ms);
-        if waits.note(name, group.epoch, now) {
+        // The replicas that start together have a moment to report also if no message is at risk.
+        if waits.note(name, group.epoch, now) && (complete.is_none() || left_ms <= 0) {
             warn!("{explanation}");
         }
         Ok((group, choice, Some(explanation)))

@@ -159,3 +159,11 @@ pub const UNVERIFIED: &str = "unverified";
 /// The heartbeat field that marks the log position as final. Its value is the epoch in which the broker knows the group
 /// to have no master.
 pub const REPORTED_IN: &str = "reportedIn";
+
+/// The heartbeat field with which an [`UNVERIFIED`] broker reports that its log has lost nothing since it was last
+/// verified: the store was closed cleanly, or every acknowledgement waited for its disk.
+pub const INTACT: &str = "intact";
+
+/// The field with the check code under which a FerroMQ broker obtained its id. It reveals an id that other controllers
+/// have issued. The reply to a registration has the field too, for a broker that has not kept its code.
+pub const CHECK_CODE: &str = "registerCheckCode";

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
+use parking_lot::Mutex;
+
 /// The part of the log that one master wrote. It runs from `start` to the start of the next epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
@@ -27,6 +29,8 @@ pub struct EpochRefused {
 
 /// The epoch file has the same name and format as in a stock broker.
 const FILE: &str = "epochFileCheckpoint";
+/// Keeps [`Epochs::fit_to_log`] from writing a file again that [`Epochs::discard`] removes meanwhile.
+static REWRITING: Mutex<()> = Mutex::new(());
 
 impl Epochs {
     /// Builds the list from epochs in order, skipping any that do not follow the previous one.
@@ -94,7 +98,7 @@ impl Epochs {
             Ok(text) => Self::parse(&text).ok_or_else(|| {
                 let path = root.join(FILE);
                 let remark = format!(
-                    "{} is damaged; remove this file so that the broker replicates the log again",
+                    "{} is damaged; remove this file, and the broker compares its log with the master's",
                     path.display()
                 );
                 io::Error::new(io::ErrorKind::InvalidData, remark)
@@ -107,12 +111,22 @@ impl Epochs {
     /// Removes the epochs that start after the end of the log from the file. The file is synced before the log, so a power
     /// loss can leave such epochs, and the log would then appear more complete than it is.
     pub fn fit_to_log(root: &Path, end: u64) -> io::Result<()> {
+        let _rewriting = REWRITING.lock();
         let mut epochs = Self::read(root)?;
         if epochs.last().is_some_and(|last| last.start > end) {
             epochs.truncate(end);
             epochs.write(root)?;
         }
         Ok(())
+    }
+
+    /// Removes the file durably, because its numbers belong to another history.
+    pub fn discard(root: &Path) -> io::Result<()> {
+        let _rewriting = REWRITING.lock();
+        match std::fs::remove_file(root.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.and_then(|()| std::fs::File::open(root)?.sync_all()),
+        }
     }
 
     /// Replaces the file and makes it durable.

@@ -8,19 +8,37 @@ use protocol::header::controller::{ApplyBrokerId, GetNextBrokerId};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::pool::Failed;
+use store::Epochs;
 use tracing::{info, warn};
 
-use super::links::{AGREEMENT, ANSWER, BEAT, Links, Settings, refused_with};
+use super::links::{AGREEMENT, ANSWER, BEAT, Links, Settings, lists, refused_with};
+
+/// `CLUSTER#GROUP#ID`, as in a stock broker.
+const IDENTITY: &str = "brokerIdentity";
+/// `CLUSTER#GROUP#ID#CODE` while the broker asks for the id, as in a stock broker.
+const ASKED: &str = "brokerIdentity-temp";
+/// The same after the id was given.
+const GIVEN: &str = "brokerIdentity-code";
 
 impl Links {
     /// Whether the group is known without this id. Controllers that do not know the group may have lost all they knew,
     /// also who has every message: then nobody may come as a new one.
     pub(super) async fn have_forgotten(&mut self, id: i64) -> bool {
-        let group = self.replicas().await;
-        group.is_some_and(|group| {
-            let mut all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
-            !all.any(|replica| replica.broker_id == id)
-        })
+        self.replicas().await.is_some_and(|group| !lists(&group, id))
+    }
+
+    /// Makes [`Links::identify`] obtain a new id.
+    pub(super) fn forget_identity(&mut self) -> io::Result<()> {
+        self.check_code = None;
+        fs::remove_file(self.settings.root.join(IDENTITY))
+    }
+
+    /// Keeps the code under which the controllers know this id.
+    pub(super) fn keep_check_code(&mut self, id: i64, code: &str) -> io::Result<()> {
+        let Settings { cluster, group, root, .. } = &self.settings;
+        write_atomically(&root.join(GIVEN), format!("{cluster}#{group}#{id}#{code}").as_bytes())?;
+        self.check_code = Some(code.to_owned());
+        Ok(())
     }
 
     pub(super) async fn identify(&mut self) -> i64 {
@@ -34,18 +52,17 @@ impl Links {
     }
 
     async fn try_identify(&mut self) -> Result<i64, NoIdentity> {
-        let Settings { cluster, group, address, identity, .. } = self.settings.clone();
-        let wanted = format!("{cluster}#{group}#");
+        let Settings { cluster, group, address, root, .. } = self.settings.clone();
+        let (identity, wanted) = (root.join(IDENTITY), format!("{cluster}#{group}#"));
         if let Some(text) = read(&identity)? {
             let id = text.trim().strip_prefix(&wanted).and_then(|id| id.parse().ok());
+            let given = read_with_code(&root.join(GIVEN), &wanted)?;
+            self.check_code = given.filter(|given| Some(given.0) == id).map(|given| given.1);
             return id.ok_or(NoIdentity::Other { path: identity, text, wanted });
         }
         // What was asked for is written down first: whoever asks again with the same code gets the same id.
-        let asked = identity.with_file_name("brokerIdentity-temp");
-        let before = read(&asked)?.and_then(|text| {
-            let (id, code) = text.trim().strip_prefix(&wanted)?.split_once('#')?;
-            Some((id.parse().ok()?, code.to_owned()))
-        });
+        let asked = root.join(ASKED);
+        let before = read_with_code(&asked, &wanted)?;
         let (cluster_name, broker_name) = (Some(cluster), Some(group));
         let (id, code) = match before {
             Some(before) => before,
@@ -65,7 +82,7 @@ impl Links {
             cluster_name,
             broker_name,
             applied_broker_id: Some(id),
-            register_check_code: Some(code),
+            register_check_code: Some(code.clone()),
         };
         match self.ask(&apply, Vec::new(), AGREEMENT).await {
             Ok(_) => {}
@@ -77,6 +94,9 @@ impl Links {
                 return Err(error.into());
             }
         }
+        // The log's epochs come from fixed roles or from an earlier registration. They would pass for these controllers'.
+        Epochs::discard(&root)?;
+        self.keep_check_code(id, &code)?;
         write_atomically(&identity, format!("{wanted}{id}").as_bytes())?;
         fs::remove_file(&asked)?;
         info!(id, "obtained a broker id from the controller");
@@ -93,6 +113,13 @@ enum NoIdentity {
     Io(#[from] io::Error),
     #[error("{} contains `{text}`, but the configuration requires `{wanted}…`; correct the file or the configuration", .path.display())]
     Other { path: PathBuf, text: String, wanted: String },
+}
+
+fn read_with_code(path: &Path, prefix: &str) -> io::Result<Option<(i64, String)>> {
+    Ok(read(path)?.and_then(|text| {
+        let (id, code) = text.trim().strip_prefix(prefix)?.split_once('#')?;
+        Some((id.parse().ok()?, code.to_owned()))
+    }))
 }
 
 fn read(path: &Path) -> io::Result<Option<String>> {

@@ -10,7 +10,7 @@ use protocol::body::{BrokerReplicasInfo, ReplicasInfo};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::controller::{
-    ElectMaster, GetMetaDataReply, HANDS_OVER, INCARNATION, KEEPS_IN_SYNC, LEAVES,
+    CHECK_CODE, ElectMaster, GetMetaDataReply, HANDS_OVER, INCARNATION, KEEPS_IN_SYNC, LEAVES,
     MASTER_INCARNATION,
 };
 use protocol::json::{self, Dialect};
@@ -44,8 +44,10 @@ pub struct Settings {
     pub group: String,
     /// Where clients reach this broker.
     pub address: String,
-    /// Where the id is kept that the controllers have given; `brokerIdentity` in the store, as with stock.
-    pub identity: PathBuf,
+    /// The root of the store, which keeps the id that the controllers have given.
+    pub root: PathBuf,
+    /// `allAckInSyncStateSet`: every member of the in-sync set has every acknowledged message.
+    pub all_acknowledge: bool,
     /// `controllerHeartBeatTimeoutMills`: silent for so long, it counts as gone.
     pub timeout: Duration,
     /// `brokerElectionPriority`: the lower wins among equals.
@@ -65,6 +67,8 @@ pub(super) struct Links {
     pub(super) leaves: bool,
     /// The random number that identifies this run of the process.
     incarnation: String,
+    /// The code under which the broker obtained its id, if the store has kept it.
+    pub(super) check_code: Option<String>,
 }
 
 /// A broker group as the controllers describe it.
@@ -94,7 +98,8 @@ impl Links {
         let pool = pool.with_tls(tls).signing_as(settings.credentials.clone());
         let settings = settings.clone();
         let (pool, incarnation) = (Arc::new(pool), RandomState::new().hash_one(0).to_string());
-        Self { settings, pool, news, leader: None, told: false, leaves: false, incarnation }
+        let (leader, check_code) = (None, None);
+        Self { settings, pool, news, leader, told: false, leaves: false, incarnation, check_code }
     }
 
     pub(super) async fn leader(&mut self) -> Option<String> {
@@ -141,6 +146,9 @@ impl Links {
     pub(super) fn marked(&self, mut command: Command<'static>) -> Command<'static> {
         command.fields =
             command.fields.with(KEEPS_IN_SYNC, "true").with(INCARNATION, &self.incarnation);
+        if let Some(code) = &self.check_code {
+            command.fields = command.fields.with(CHECK_CODE, code);
+        }
         if self.leaves {
             command.fields = command.fields.with(LEAVES, "true");
         }
@@ -223,6 +231,12 @@ async fn hand_over(replica: Replica, to: ReplyTo) -> Chunk {
     let mut chunk = Chunk::default();
     chunk.answer(to, Command::reply(&Empty {}));
     chunk
+}
+
+/// Whether the group has a replica with this id.
+pub(super) fn lists(group: &ReplicasInfo, id: i64) -> bool {
+    let mut all = group.in_sync_replicas.iter().chain(&group.not_in_sync_replicas);
+    all.any(|replica| replica.broker_id == id)
 }
 
 pub(super) fn refused_with(error: &Failed, code: ReplyCode) -> bool {

@@ -1,8 +1,6 @@
 //! Registers a broker with the controllers, under a new id if its own is unknown or belongs to another process.
 
-use std::fs;
-
-use protocol::header::controller::RegisterBrokerToController;
+use protocol::header::controller::{CHECK_CODE, RegisterBrokerToController};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use tracing::{error, warn};
@@ -22,12 +20,15 @@ impl Task {
                 broker_address: Some(settings.address.clone()),
                 invoke_time: clock::now_ms(),
             };
-            let Err(error) = self.links.ask(&request, Vec::new(), AGREEMENT).await else { return };
+            let error = match self.links.ask(&request, Vec::new(), AGREEMENT).await {
+                Ok((_, reply)) => return self.adopt_check_code(reply.fields.get(CHECK_CODE)),
+                Err(error) => error,
+            };
             // The open store proves that the other process does not use this very directory.
             if refused_with(&error, ReplyCode::ControllerBrokerIdInvalid)
                 && self.replica.status().is_idle
             {
-                error!(id = self.id, %error, "this store is a copy of another broker's store; joining the group as a new replica");
+                error!(id = self.id, %error, "this store is a copy of another broker's store, or its id is outdated; joining the group as a new replica");
                 self.take_new_id().await;
                 continue;
             }
@@ -43,7 +44,16 @@ impl Task {
         }
     }
 
-    /// Gives up the role after the controllers have found another process with this id.
+    /// Earlier releases did not keep the code.
+    fn adopt_check_code(&mut self, code: Option<&str>) {
+        if let Some(code) = code.filter(|_| self.links.check_code.is_none())
+            && let Err(error) = self.links.keep_check_code(self.id, code)
+        {
+            warn!(%error, "cannot save the check code of the broker id");
+        }
+    }
+
+    /// Gives up the role after the controllers have found that this id is not this broker's.
     pub(super) async fn step_down(&mut self) {
         self.ordered = None;
         if let Err(error) = self.replica.seal(self.epoch).await {
@@ -53,7 +63,14 @@ impl Task {
     }
 
     async fn take_new_id(&mut self) {
-        if let Err(error) = fs::remove_file(&self.links.settings.identity) {
+        if self.ordered.is_some() {
+            self.step_down().await;
+        }
+        // Other controllers may have counted the epochs so far.
+        (self.epoch, self.in_sync_epoch, self.no_master) = (0, 0, None);
+        self.replica.forget_epoch();
+        self.replica.set_verified(false);
+        if let Err(error) = self.links.forget_identity() {
             warn!(%error, "cannot remove the outdated broker id");
             tokio::time::sleep(BEAT).await;
         }

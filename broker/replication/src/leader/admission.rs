@@ -6,9 +6,18 @@ use store::Epochs;
 use tracing::warn;
 
 use super::{Leader, LeaderError, Settings, read_frame, send};
-use crate::SILENCE_MAX;
 use crate::authentication::{self, Entry, Side};
-use crate::frame::{Frame, Hello};
+use crate::frame::{Frame, Hello, Offer, Start};
+use crate::history::{self, Log};
+use crate::{SILENCE_MAX, evidence};
+
+/// Where a follower begins, and the state of the master's log from which that follows.
+pub(super) struct Admitted {
+    pub(super) start: Start,
+    pub(super) epochs: Epochs,
+    pub(super) min: u64,
+    pub(super) end: u64,
+}
 
 impl Leader {
     /// Has the follower prove that it belongs here, and proves the same. Says why it may not follow.
@@ -65,25 +74,48 @@ impl Leader {
             ));
         }
         let epoch = epoch.unwrap_or(0);
-        if hello.master_epoch != epoch {
-            return Some(format!(
+        (hello.master_epoch != epoch).then(|| {
+            format!(
                 "the master is in epoch {epoch}, but the follower expects epoch {}",
                 hello.master_epoch
-            ));
-        }
-        let end = self.store.appended_position();
-        self.would_lose_its_log(hello, end).then(|| {
-            format!(
-                "the slave has a different log than the master (the slave's ends at {}, the master's at {end}). The \
-                 slave's log may be the only copy of its messages; make the slave the master, or start it with an \
-                 empty directory",
-                hello.end
             )
         })
     }
 
+    /// Compares the follower's log with the master's. The inner error is the reason for a refusal.
+    pub(super) async fn admit(
+        &self,
+        hello: &Hello,
+    ) -> Result<Result<Admitted, String>, LeaderError> {
+        let looks_unrelated = self.looks_unrelated(hello, self.store.appended_position());
+        let mut shared = Vec::new();
+        if let Offer::Made(made) = hello.offer {
+            let (store, marks) = (self.store.clone(), [made.last_record, made.last_message]);
+            let find = move || {
+                marks.into_iter().flatten().filter(|it| evidence::has(&store, it)).collect()
+            };
+            shared = tokio::task::spawn_blocking(find).await.map_err(std::io::Error::other)?;
+        }
+        let epochs = self.epochs_for_followers()?;
+        let (min, end) = (self.store.min_position(), self.store.appended_position());
+        let own = Log { epochs: &epochs, min, end };
+        let start = history::start(hello, own, looks_unrelated, |mark| shared.contains(mark));
+        let promote = match self.settings.epoch {
+            Some(_) => "re-register the group and start the slave first",
+            None => "make the slave the master",
+        };
+        Ok(start.map(|start| Admitted { start, epochs, min, end }).ok_or_else(|| {
+            format!(
+                "the slave has a different log than the master (the slave's ends at {}, the master's at {end}). The \
+                 slave's log may be the only copy of its messages. To keep them, {promote}. To discard them, start \
+                 the slave with an empty directory",
+                hello.end
+            )
+        }))
+    }
+
     /// Whether the follower has much that this master, whose log has this `end`, never had.
-    fn would_lose_its_log(&self, hello: &Hello, end: u64) -> bool {
+    fn looks_unrelated(&self, hello: &Hello, end: u64) -> bool {
         const REMEMBERED_MAX: usize = 1024;
         let has_log = hello.min < hello.end;
         // A log that is only a little longer is usual after epochs were numbered anew.

@@ -8,8 +8,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
+mod histories;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use controller::acknowledged::Acknowledged;
 use controller::election::{self, Choice, Goal};
 use controller::groups::{BrokerId, Change, Group, Groups};
 use controller::liveness::{Beat, Heartbeat, Liveness};
@@ -43,6 +46,10 @@ enum Bug {
     AwaitsMembersOnly,
     /// A restarted replica leads although the election chose its predecessor.
     LeadsForPredecessor,
+    /// A log still counts as intact after it has taken messages without a flush.
+    StaysIntact,
+    /// An election believes a snapshot of a volume, which claims to be intact.
+    TrustsSnapshots,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +78,8 @@ struct Replica {
     incarnation: u64,
     /// It has led, or has caught up with a master, since it started.
     verified: bool,
+    /// Its store shows that it has lost nothing.
+    intact: bool,
     /// Where the master's log ended when this replica connected.
     catches_up_at: usize,
     /// The epoch in which it knows the group to have no master.
@@ -98,6 +107,7 @@ struct World {
     now: i64,
     groups: Groups,
     liveness: Liveness,
+    positions: Acknowledged,
     replicas: BTreeMap<BrokerId, Replica>,
     /// Directions in which nothing passes; 0 is the controller.
     cut: BTreeSet<(BrokerId, BrokerId)>,
@@ -125,6 +135,7 @@ impl World {
             now: 0,
             groups,
             liveness: Liveness::default(),
+            positions: Acknowledged::default(),
             replicas: (1..=count).map(|id| (id, up())).collect(),
             cut: BTreeSet::new(),
             acknowledged: BTreeSet::new(),
@@ -197,6 +208,11 @@ impl World {
             _ => synced,
         };
         self.stop(id, kept);
+        // A copy of the files voids the claim. A snapshot of the volume has its own, and is older than a heartbeat.
+        if kept < synced {
+            self.replicas.get_mut(&id).unwrap().intact =
+                (kept as i64) < self.positions.position("g");
+        }
         // A power cut closes no connection, so the last heartbeat counts until it times out.
         if self.random.random_bool(0.5) {
             self.liveness.restarted("g", id);
@@ -207,7 +223,8 @@ impl World {
     fn stop(&mut self, id: BrokerId, kept: usize) {
         let replica = self.replicas.get_mut(&id).unwrap();
         let (log, incarnation) = (replica.log[..kept].to_vec(), replica.incarnation + 1);
-        *replica = Replica { synced: kept, log, incarnation, ..Replica::default() };
+        let intact = replica.intact || (replica.verified && self.flush == Flush::Sync);
+        *replica = Replica { synced: kept, log, incarnation, intact, ..Replica::default() };
     }
 
     /// The part of its log that counts as a copy.
@@ -244,6 +261,8 @@ impl World {
             return Err(format!("{id} is about to end, and waited for: {group:?}"));
         }
         self.sync(id);
+        let replica = self.replicas.get_mut(&id).unwrap();
+        replica.intact |= replica.verified;
         self.stop(id, self.replicas[&id].synced);
         self.liveness.restarted("g", id);
         Ok(())
@@ -272,6 +291,7 @@ impl World {
             copy.catches_up_at = master.log.len();
             copy.synced = copy.synced.min(common);
             copy.matched = true;
+            copy.intact &= self.flush == Flush::Sync || self.bug == Bug::StaysIntact;
         }
         let (at, some) = (copy.log.len(), self.random.random_range(0..4));
         copy.log.extend(master.log.iter().skip(at).take(some));
@@ -318,6 +338,8 @@ impl World {
             timeout_ms: 15_000,
             epoch: replica.log.last().map_or(0, |message| message.0),
             end: self.counted(id) as i64,
+            confirmed: replica.leading.as_ref().map_or(0, |leading| leading.kept as i64),
+            intact: replica.intact,
             keeps_in_sync: true,
             leaves: replica.leaves,
             incarnation: Some(replica.incarnation),
@@ -326,11 +348,13 @@ impl World {
             ..Heartbeat::default()
         };
         let is_master = self.group().is_master(id, beat.incarnation);
-        if self.liveness.beat("g", id, beat, self.now) == Beat::Duplicate {
+        if self.liveness.beat("g", id, beat.clone(), self.now) == Beat::Duplicate {
             return false;
         }
         if is_master {
-            self.liveness.note_limits("g", self.groups.get("g").unwrap(), self.now);
+            let group = self.groups.get("g").unwrap();
+            self.liveness.note_limits("g", group, self.now);
+            self.positions.note("g", group, &beat);
         }
         if self.group().epoch == 0 {
             self.agree(Goal::Asked(id));
@@ -355,6 +379,7 @@ impl World {
             replica.master = group.master;
             replica.matched = false;
             replica.verified |= leads;
+            replica.intact &= !leads || self.flush == Flush::Sync || self.bug == Bug::StaysIntact;
             replica.leading =
                 leads.then(|| Leading { begin: replica.log.len(), ..Leading::default() });
         }
@@ -430,7 +455,10 @@ impl World {
                 Bug::AwaitsMembersOnly if !group.in_sync.contains(&id) => Some((0, 0)),
                 _ => self.liveness.limit("g", id),
             };
-            choice = recovery::choose(&group, alive, limit, wish, false);
+            let position =
+                if self.bug == Bug::TrustsSnapshots { 0 } else { self.positions.position("g") };
+            let needs_no_wait = recovery::complete_member(&group, alive, position).is_some();
+            choice = recovery::choose(&group, alive, limit, wish, needs_no_wait);
         }
         if let Some(change) = election::change("g", &group, &choice) {
             self.groups.apply(&change).unwrap();
@@ -488,9 +516,12 @@ fn run(seed: u64, flush: Flush, bug: Bug) -> Result<(), String> {
     world.heal()
 }
 
+fn seeds(default: u64) -> u64 {
+    std::env::var("FERROMQ_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
 fn run_seeds(flush: Flush, default: u64) {
-    let seeds = std::env::var("FERROMQ_SEEDS").ok().and_then(|text| text.parse().ok());
-    for seed in 0..seeds.unwrap_or(default) {
+    for seed in 0..seeds(default) {
         if let Err(wrong) = run(seed, flush, Bug::None) {
             panic!("seed {seed}: {wrong}");
         }
@@ -514,6 +545,8 @@ fn planted_bugs_about_lost_tails_are_found() {
         Bug::VerifiesTooEarly,
         Bug::AwaitsMembersOnly,
         Bug::LeadsForPredecessor,
+        Bug::StaysIntact,
+        Bug::TrustsSnapshots,
     ] {
         let is_found = (0..5000).any(|seed| run(seed, Flush::Async, bug).is_err());
         assert!(is_found, "{bug:?} is not noticed");

@@ -1,0 +1,80 @@
+//! How far the log of each broker group is known to be acknowledged, from the heartbeats of its master.
+//!
+//! A replica that claims an intact log but ends before this position was restored from a snapshot. Every controller
+//! receives the heartbeats and keeps its own file, so the positions are not in the Raft log.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use machine::atomic_file::write_atomically;
+use tracing::warn;
+
+use crate::groups::{Group, Groups};
+use crate::liveness::Heartbeat;
+
+const FILE: &str = "acknowledged.json";
+
+/// The position by group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Acknowledged(BTreeMap<String, i64>);
+
+impl Acknowledged {
+    /// Takes a heartbeat of the group's elected master.
+    pub fn note(&mut self, name: &str, group: &Group, beat: &Heartbeat) {
+        if beat.leads(group) {
+            // A new master confirms nothing at first, and has a shorter log after an election that gave up messages.
+            let position = self.position(name).min(beat.end).max(beat.confirmed);
+            self.0.insert(name.to_owned(), position);
+        }
+    }
+
+    /// Every member of the group's in-sync set has had a log that reached this position.
+    pub fn position(&self, name: &str) -> i64 {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+
+    /// Removes the groups that no longer exist.
+    pub(crate) fn retain(&mut self, groups: &Groups) {
+        self.0.retain(|name, _| groups.get(name).is_some());
+    }
+
+    /// Reads the file in a controller's directory.
+    pub(crate) fn read(folder: &Path) -> Self {
+        let read = std::fs::read(path(folder)).and_then(|it| Ok(serde_json::from_slice(&it)?));
+        Self(read.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                warn!(path = %path(folder).display(), %error, "cannot read the acknowledged log positions");
+            }
+            BTreeMap::new()
+        }))
+    }
+
+    /// Replaces that file. Waits for the disk.
+    pub(crate) fn write(&self, folder: &Path) -> io::Result<()> {
+        write_atomically(&path(folder), &serde_json::to_vec(&self.0)?)
+    }
+}
+
+fn path(folder: &Path) -> PathBuf {
+    folder.join(FILE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_position_goes_back_only_with_the_masters_log_and_survives_a_restart() {
+        let (group, mut known) = (Group { epoch: 3, ..Group::default() }, Acknowledged::default());
+        let beats = [(3, 90, 70), (3, 95, 0), (2, 10, 10), (3, 60, 0)];
+        let positions = beats.map(|(epoch, end, confirmed)| {
+            known.note("g", &group, &Heartbeat { epoch, end, confirmed, ..Heartbeat::default() });
+            known.position("g")
+        });
+        assert_eq!(positions, [70, 70, 70, 60]);
+        let folder = tempfile::tempdir().unwrap();
+        known.write(folder.path()).unwrap();
+        assert_eq!(Acknowledged::read(folder.path()), known);
+    }
+}
