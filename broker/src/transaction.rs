@@ -40,6 +40,7 @@ pub fn half(properties: &[u8], unique_key: &[u8], topic: &str, queue_id: i32) ->
     let mut half = properties.to_vec();
     // With it the message would pass for a later copy of somebody else's, and end that transaction.
     properties::remove(&mut half, property::TRANSACTION_PREPARED_QUEUE_OFFSET);
+    properties::remove(&mut half, FIRST_STORE_TIME);
     properties::set(&mut half, property::TRANSACTION_ID, unique_key);
     properties::set(&mut half, property::REAL_TOPIC, topic.as_bytes());
     properties::set(&mut half, property::REAL_QUEUE_ID, queue_id.to_string().as_bytes());
@@ -133,9 +134,12 @@ fn push_committed(broker: &Broker, batch: &mut Batch, half: &Record<'_>) -> Resu
     let topic = broker.topic(topic)?;
     let queue_id = topic.queue_for_deferred(queue_id, half.properties);
     let mut properties = half.properties.to_vec();
-    for own in
-        [property::REAL_TOPIC, property::REAL_QUEUE_ID, property::TRANSACTION_PREPARED_QUEUE_OFFSET]
-    {
+    for own in [
+        property::REAL_TOPIC,
+        property::REAL_QUEUE_ID,
+        property::TRANSACTION_PREPARED_QUEUE_OFFSET,
+        FIRST_STORE_TIME,
+    ] {
         properties::remove(&mut properties, own);
     }
     let flags = sys_flag::with_transaction(half.sys_flag, sys_flag::TRANSACTION_COMMIT);
@@ -188,8 +192,14 @@ fn first_offset(half: &Record<'_>) -> i64 {
     properties::get_number(half.properties, first).unwrap_or(half.queue_offset)
 }
 
-/// When the first copy was stored; a later one knows only what the clock of its producer said.
+/// The property of a later copy of a half message that holds the store time of the first copy.
+const FIRST_STORE_TIME: &str = "TRAN_FIRST_STORE_TIME";
+
+/// When the first copy was stored. A later copy from RocketMQ or an earlier release has only the producer's time.
 fn since_ms(half: &Record<'_>) -> i64 {
+    if let Some(first_ms) = properties::get_number::<i64>(half.properties, FIRST_STORE_TIME) {
+        return first_ms.clamp(0, half.store_timestamp.max(0));
+    }
     let copied = properties::contains(half.properties, property::TRANSACTION_PREPARED_QUEUE_OFFSET)
         || properties::contains(half.properties, property::TRANSACTION_CHECK_TIMES);
     if copied { half.born_timestamp.min(half.store_timestamp) } else { half.store_timestamp }
@@ -238,4 +248,30 @@ pub fn resume(context: &Context<'_>) -> Outcome {
     broker.store.push(&mut batch, queue, &copy).map_err(not_pushed)?;
     broker.append(&mut batch)?;
     Ok(Command::reply(&Empty {}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::tests::blank;
+
+    #[test]
+    fn the_age_of_a_copied_half_message_does_not_depend_on_the_producers_clock() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let stored = properties::encode([
+            (property::TRANSACTION_CHECK_TIMES, "1"),
+            (FIRST_STORE_TIME, "5000"),
+        ]);
+        let message =
+            NewMessage { properties: &[&stored], ..NewMessage::plain(broker.store_host, 1, b"x") };
+        let queue = broker.queue(name::TRANSACTION_HALF_TOPIC, QUEUE).unwrap();
+        let mut batch = Batch::new();
+        broker.store.push(&mut batch, queue, &message).unwrap();
+        broker.append(&mut batch).unwrap();
+        let position = batch.entries().next().unwrap().position;
+        let record = broker.store.appended_message_at(position).unwrap().unwrap();
+        assert_eq!(since_ms(&Record::decode(&record).unwrap().0), 5000);
+        assert!(!properties::contains(&half(&stored, b"id", "t", 0), FIRST_STORE_TIME));
+    }
 }

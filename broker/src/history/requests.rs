@@ -109,6 +109,7 @@ fn summary(report: &ProxyReport) -> ProxyReport {
         name: report.name.clone(),
         certificates: report.certificates.clone(),
         urls: report.urls.clone(),
+        clock_differences: report.clock_differences.clone(),
         ..ProxyReport::default()
     }
 }
@@ -183,7 +184,7 @@ pub fn report_proxy(context: &Context<'_>) -> Outcome {
     }
     history.add_proxy_counts(counts);
     changes.into_iter().for_each(|change| history.changes.add(change));
-    Ok(done())
+    Ok(remoting::peer_clock::report(done()))
 }
 
 /// Completes the URLs of a proxy that listens on all addresses, and therefore does not know its own.

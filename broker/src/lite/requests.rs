@@ -26,10 +26,11 @@ use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::{invalid, unreadable};
 use crate::pop::ack::{self, Ack};
-use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE};
+use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE, client_ahead_ms};
 use crate::pop::lite::LitePop;
 use crate::state::clients::CLIENT_ID_BYTES_MAX;
 use crate::state::events::Event;
+use crate::state::pops::ledger::Change;
 
 /// Code 200070: the next messages of any lite topic that a client subscribes to.
 pub fn pop(context: &Context<'_>, out: &mut Outbox) {
@@ -39,11 +40,13 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
+    let ahead_ms = client_ahead_ms(&context.request.fields, clock::now_ms());
     let to = if pop.waits() { to.polling() } else { to };
     out.later(async move {
         let mut chunk = Chunk::default();
         match pop.serve().await {
-            Ok(reply) => {
+            Ok(mut reply) => {
+                reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
                 let mut head = Head::reply(reply.code, to.opaque, to.encoding);
                 let found = reply.code == ReplyCode::Success;
                 head.remark = Some(if found { "FOUND" } else { "NO_MESSAGE_IN_QUEUE" });
@@ -289,7 +292,8 @@ pub fn change_invisible_time(
     let reply = if request.suspend {
         ack::suspend(broker, group, &queue, &handle, invisible_ms)?
     } else {
-        ack::change_invisible_time(broker, group, &queue, &handle, *offset, invisible_ms, false)?
+        let change = Change { invisible_ms, suspended: false, keeps_handle: true };
+        ack::change_invisible_time(broker, group, &queue, &handle, *offset, change)?
     };
     ack::keep(broker)?;
     Ok(Command::reply(&reply))

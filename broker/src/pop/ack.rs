@@ -17,7 +17,7 @@ use crate::consume::send_back;
 use crate::error::unreadable;
 use crate::monitoring::traces;
 use crate::state::pops::event::Event;
-use crate::state::pops::ledger::{IN_FLIGHT_MAX, Run, Runs};
+use crate::state::pops::ledger::{Change, IN_FLIGHT_MAX, Run, Runs};
 use crate::state::pops::{Kind, PopQueue, PopSubscription};
 
 /// How soon a message is tried again that could not be moved to the dead letters.
@@ -122,16 +122,14 @@ pub fn keep(broker: &Broker) -> Result<(), Refusal> {
     broker.state.pops.journal.keep(broker.store.appended_position())
 }
 
-/// Hides a message anew, from now on for `invisible_ms`. One that is `suspended` was not tried: this delivery does not
-/// count.
+/// Gives a message a new invisible time. The handle of an ordered delivery always remains valid.
 pub fn change_invisible_time(
     broker: &Broker,
     group: &str,
     topic: &str,
     handle: &Handle,
     offset: i64,
-    invisible_ms: i64,
-    suspended: bool,
+    change: Change,
 ) -> Result<ChangeInvisibleTimeReply, Refusal> {
     let kind = queue_kind(handle.retry, topic);
     let gone = || {
@@ -143,29 +141,22 @@ pub fn change_invisible_time(
     let (subscription, pop_queue) = found.ok_or_else(gone)?;
     let now_ms = clock::now_ms();
     let mut ledger = pop_queue.ledger.lock();
-    let in_order = handle.revive_queue == ORDER_REVIVE_QUEUE;
-    let hidden = ledger.change_invisible_time(
-        offset,
-        handle.popped_ms,
-        now_ms,
-        invisible_ms.max(1),
-        suspended,
-    );
-    let mut event = hidden.map_err(|_| gone())?;
-    let Event::InvisibleTimeChanged { at_ms, invisible_ms, .. } = &mut event else {
+    let change = Change {
+        invisible_ms: change.invisible_ms.max(1),
+        keeps_handle: change.keeps_handle || handle.revive_queue == ORDER_REVIVE_QUEUE,
+        ..change
+    };
+    let event = ledger.change_invisible_time(offset, handle.popped_ms, now_ms, change);
+    let event = event.map_err(|_| gone())?;
+    let Event::InvisibleTimeChanged { at_ms, invisible_ms, .. } = event else {
         return Err(gone());
     };
-    if in_order {
-        // The handle of an ordered delivery stays what it is.
-        *invisible_ms = at_ms.saturating_add(*invisible_ms).saturating_sub(handle.popped_ms);
-        *at_ms = handle.popped_ms;
-    }
     let reply = ChangeInvisibleTimeReply {
-        pop_time: *at_ms,
-        invisible_time: *invisible_ms,
+        pop_time: at_ms,
+        invisible_time: invisible_ms,
         revive_qid: handle.revive_queue,
     };
-    let until_ms = at_ms.saturating_add(*invisible_ms);
+    let until_ms = at_ms.saturating_add(invisible_ms);
     broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
     let first = ledger.next_due_ms() == Some(until_ms);
     drop(ledger);
@@ -228,9 +219,14 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
     let one = Run { first: *offset, bits: 1 };
     let event = match &stored {
         Ok(()) => Some(Event::Acked(ledger.check_ack(one, *popped_ms).runs)),
-        Err(_) => ledger
-            .change_invisible_time(*offset, *popped_ms, now_ms, DEAD_LETTER_RETRY_MS, false)
-            .ok(),
+        Err(_) => {
+            let later = Change {
+                invisible_ms: DEAD_LETTER_RETRY_MS,
+                suspended: false,
+                keeps_handle: false,
+            };
+            ledger.change_invisible_time(*offset, *popped_ms, now_ms, later).ok()
+        }
     };
     let recorded = event
         .map_or(Ok(()), |event| broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms));
@@ -272,7 +268,7 @@ fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> 
 mod tests {
     use super::*;
     use crate::broker::tests::{blank, put};
-    use crate::state::events::Event as Change;
+    use crate::state::events::Event as StateEvent;
     use crate::state::topics::plain;
 
     #[test]
@@ -280,7 +276,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let broker = blank(dir.path());
         for deleted in [false, true] {
-            broker.record(&[Change::Topic(plain("t", 1, 6))]).unwrap();
+            broker.record(&[StateEvent::Topic(plain("t", 1, 6))]).unwrap();
             put(&broker, "t", "");
             let subscription = broker.state.pops.subscription("g", "t");
             let queue = broker.queue("t", 0).unwrap();
@@ -290,7 +286,7 @@ mod tests {
                 .pop_queue(&subscription, (Kind::Topic, 0), queue, 0, 0, || false)
                 .unwrap();
             if deleted {
-                broker.record(&[Change::TopicDeleted("t".to_owned())]).unwrap();
+                broker.record(&[StateEvent::TopicDeleted("t".to_owned())]).unwrap();
             }
             dead_letter(
                 &broker,

@@ -3,8 +3,11 @@
 //! What makes a handle good is the pair of its pop time, which is that of one delivery of its message, and its
 //! revive queue, in which we send a number drawn when the group first popped this life of the topic.
 
+use protocol::fields::Fields;
+use protocol::header::pop::CLIENT_TIME_FIELD;
 use protocol::name::RETRY_PREFIX;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::peer_clock::DIFFERENCE_MAX_MS;
 
 use crate::state::pops::Kind;
 
@@ -42,6 +45,16 @@ impl Handle {
         let offset = words.next().map(str::parse).transpose().map_err(|_| malformed())?;
         Ok(Self { popped_ms, revive_queue, retry, queue_id, offset })
     }
+}
+
+/// How far the clock of the client that sent a pop is ahead; 0 if it is behind or differs only slightly.
+///
+/// The Java client drops a message when its own clock passes the pop time plus the invisible time of the response. A
+/// response therefore adds this value to the invisible time, which the broker never reads from a handle.
+pub fn client_ahead_ms(pop: &Fields<'_>, now_ms: i64) -> i64 {
+    let sent = pop.get(CLIENT_TIME_FIELD).or_else(|| pop.get("bornTime"));
+    let sent_ms: i64 = sent.and_then(|it| it.parse().ok()).unwrap_or(0);
+    Some(sent_ms.saturating_sub(now_ms)).filter(|it| *it > DIFFERENCE_MAX_MS).unwrap_or(0)
 }
 
 /// Whether this word marks a message of the group's retries.

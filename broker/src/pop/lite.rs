@@ -15,9 +15,7 @@ use tracing::warn;
 
 use super::batch::{Cold, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
-use super::take::{
-    ANSWER_EARLIER_MS, INVISIBLE_MS, LATE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count,
-};
+use super::take::{ANSWER_EARLIER_MS, INVISIBLE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
 use super::wait::{COLD_MAX, RETRY_PAUSE, until_due, warm};
 use crate::access::quotas;
 use crate::broker::Broker;
@@ -61,13 +59,8 @@ impl LitePop {
     /// The stock broker's rules, in its order.
     pub fn check(broker: &Arc<Broker>, request: &PopLiteMessage) -> Result<Self, Refusal> {
         let config = broker.config.load();
-        let (ip, now_ms) = (config.advertised_ip, clock::now_ms());
+        let ip = config.advertised_ip;
         let PopLiteMessage { client_id, consumer_group, topic, .. } = request;
-        let late_ms = now_ms.saturating_sub(request.born_time).saturating_sub(request.poll_time);
-        if request.born_time > 0 && late_ms > LATE_MS {
-            let remark = format!("the broker[{ip}] pop message is timeout too much");
-            return Err(Refusal::new(ReplyCode::PollingTimeout, remark));
-        }
         let deny = |remark: String| Err(Refusal::new(ReplyCode::NoPermission, remark));
         if !perm::may_read(config.permission) {
             return deny(format!("the broker[{ip}] pop message is forbidden"));

@@ -5,11 +5,12 @@ use protocol::fields::Header;
 use protocol::frame::{Command, Head};
 use protocol::header::Empty;
 use protocol::header::pop::{
-    AckMessage, ChangeInvisibleTime, Notification, PollingInfo, PollingInfoReply, PopMessage,
-    PopMessageReply,
+    AckMessage, ChangeInvisibleTime, KEEP_HANDLE_FIELD, Notification, PollingInfo,
+    PollingInfoReply, PopMessage, PopMessageReply, STALE_COUNT_FIELD,
 };
 use protocol::header::pull::PeekMessage;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, QueueRef};
 
@@ -20,7 +21,7 @@ use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
 use crate::lite;
-use crate::state::pops::ledger::Runs;
+use crate::state::pops::ledger::{Change, Runs};
 use crate::state::pops::{Kind, ledger};
 use crate::state::topics::Topic;
 
@@ -32,14 +33,15 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
+    let ahead_ms = handle::client_ahead_ms(&context.request.fields, clock::now_ms());
     if !pop.comes_too_soon() {
         match pop.try_take(Access::Cached) {
             Ok(Attempt::Found(reply)) => {
                 pop.wake_next(&reply);
-                return give(&mut out.now, to, &reply);
+                return give(&mut out.now, to, reply, ahead_ms);
             }
             Ok(Attempt::Nothing { reply, .. }) if !pop.waits() => {
-                return give(&mut out.now, to, &reply);
+                return give(&mut out.now, to, reply, ahead_ms);
             }
             Ok(_) => {}
             Err(refusal) => return out.now.refuse(to, &refusal),
@@ -49,14 +51,15 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     out.later(async move {
         let mut chunk = Chunk::default();
         match pop.serve().await {
-            Ok(reply) => give(&mut chunk, to, &reply),
+            Ok(reply) => give(&mut chunk, to, reply, ahead_ms),
             Err(refusal) => chunk.refuse(to, &refusal),
         }
         chunk
     });
 }
 
-fn give(chunk: &mut Chunk, to: ReplyTo, reply: &PopReply) {
+fn give(chunk: &mut Chunk, to: ReplyTo, mut reply: PopReply, client_ahead_ms: i64) {
+    reply.header.invisible_time = reply.header.invisible_time.saturating_add(client_ahead_ms);
     put(chunk, to, reply.code, &reply.header, &reply.slices);
 }
 
@@ -167,7 +170,11 @@ pub fn batch_ack(context: &Context<'_>) -> Outcome {
     if asked > 0 && left == asked {
         return Err(ack::stale(left));
     }
-    Ok(Command::reply(&Empty {}))
+    let mut reply = Command::reply(&Empty {});
+    if left > 0 {
+        reply.fields = reply.fields.with(STALE_COUNT_FIELD, left.to_string());
+    }
+    Ok(reply)
 }
 
 /// The messages of an entry: bits counted from its start.
@@ -194,15 +201,13 @@ pub fn change_invisible(context: &Context<'_>) -> Outcome {
     let topic = handle::real_topic(&request.topic, group);
     let kind = handle::queue_kind(handle.retry, topic);
     check_offset(context.broker, topic, kind, group, request.queue_id, request.offset)?;
-    let reply = ack::change_invisible_time(
-        context.broker,
-        group,
-        topic,
-        &handle,
-        request.offset,
-        request.invisible_time,
-        request.suspend,
-    )?;
+    let change = Change {
+        invisible_ms: request.invisible_time,
+        suspended: request.suspend,
+        keeps_handle: context.request.fields.get(KEEP_HANDLE_FIELD) == Some("true"),
+    };
+    let reply =
+        ack::change_invisible_time(context.broker, group, topic, &handle, request.offset, change)?;
     ack::keep(context.broker)?;
     Ok(Command::reply(&reply))
 }
@@ -218,7 +223,6 @@ pub fn notification(context: &Context<'_>, out: &mut Outbox) {
         let Notification { consumer_group, topic, queue_id, .. } = request;
         let pop = PopMessage {
             poll_time: request.poll_time,
-            born_time: request.born_time,
             order: request.order,
             attempt_id: request.attempt_id,
             ..pop_of(consumer_group, topic, queue_id)

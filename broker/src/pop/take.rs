@@ -43,8 +43,6 @@ pub(super) const INVISIBLE_MS: std::ops::RangeInclusive<i64> = 1..=30 * 24 * 3_6
 pub(super) const WAIT_MS_MAX: i64 = 300_000;
 /// A client that waits gets its answer this long before it gives up.
 pub(super) const ANSWER_EARLIER_MS: i64 = 50;
-/// A request that is later than this is not served: nobody would take the messages.
-pub(super) const LATE_MS: i64 = 500;
 /// The invisible time of a message while the broker moves it to the dead-letter queue.
 const DEAD_LETTER_INVISIBLE_MS: i64 = 60_000;
 
@@ -126,17 +124,12 @@ impl Pop {
         Ok(pop)
     }
 
-    /// The stock broker's rules, in its order.
+    /// The stock broker's rules, in its order. `bornTime` is ignored, because it comes from the client's clock.
     pub(super) fn validate(broker: &Arc<Broker>, request: &PopMessage) -> Result<Self, Refusal> {
         let config = broker.config.load();
         let ip = config.advertised_ip;
         let PopMessage { consumer_group: group, topic: topic_name, queue_id, .. } = request;
         let deny = |remark: String| Err(Refusal::new(ReplyCode::NoPermission, remark));
-        let late_ms = clock::now_ms().saturating_sub(request.born_time);
-        if request.born_time > 0 && late_ms.saturating_sub(request.poll_time) > LATE_MS {
-            let remark = format!("the broker[{ip}] pop message is timeout too much");
-            return Err(Refusal::new(ReplyCode::PollingTimeout, remark));
-        }
         if !perm::may_read(config.permission) {
             return deny(format!("the broker[{ip}] pop message is forbidden"));
         }

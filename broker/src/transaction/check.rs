@@ -218,6 +218,7 @@ fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<
         return Ok(());
     }
     properties::set(&mut properties, first, half.first.to_string().as_bytes());
+    properties::set(&mut properties, super::FIRST_STORE_TIME, half.since_ms.to_string().as_bytes());
     let mut renewed = *half;
     if let Due::Ask(times) = what {
         renewed.checks = times;
@@ -260,9 +261,11 @@ fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<(), Refusal
 pub(super) fn ask(broker: &Broker, half: &Half, message: &Record<'_>) {
     let text = |name| properties::get_str(message.properties, name).unwrap_or_default();
     let (group, topic) = (text(property::PRODUCER_GROUP), text(property::REAL_TOPIC));
-    let mut body = Vec::new();
+    let (mut body, mut shown) = (Vec::new(), message.properties.to_vec());
+    properties::remove(&mut shown, super::FIRST_STORE_TIME);
     let asked = Record {
         topic,
+        properties: &shown,
         queue_id: properties::get_number(message.properties, property::REAL_QUEUE_ID).unwrap_or(0),
         queue_offset: half.offset,
         physical_offset: half.position.cast_signed(),

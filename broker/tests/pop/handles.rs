@@ -1,7 +1,7 @@
 //! Responses from which the Java remoting client must be able to build valid receipt handles.
 
 use protocol::frame::Command;
-use protocol::header::pop::PopMessage;
+use protocol::header::pop::{ChangeInvisibleTime, KEEP_HANDLE_FIELD, PopMessage};
 use protocol::header::send::Send;
 use protocol::header::topic::CreateTopic;
 
@@ -92,5 +92,53 @@ async fn a_retry_topic_that_is_popped_by_name_has_valid_handles() {
         acknowledge(&stage, &[renewed]).await;
         assert_eq!(stage.broker.state.offsets.committed(GROUP, &topic, 0), Some(1));
     }
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_client_with_any_clock_gets_messages_that_have_not_expired_by_that_clock() {
+    let stage = Stage::new().await;
+    stage.topic(1).await;
+    for ahead_ms in [-86_400_000, -2_000, 0, 86_400_000] {
+        stage.send(0, "a", "t").await;
+        let born_time = remoting::clock::now_ms() + ahead_ms;
+        let reply = stage.pop_raw(&PopMessage { born_time, ..pop_request() }).await;
+        assert_eq!(reply.code, 0, "{ahead_ms} ms");
+        let number = |name| reply.fields.get(name).unwrap().parse::<i64>().unwrap();
+        let (pop_ms, invisible_ms) = (number("popTime"), number("invisibleTime"));
+        assert!(
+            invisible_ms >= 60_000 && pop_ms + invisible_ms >= born_time + 60_000,
+            "{ahead_ms} ms"
+        );
+        assert!(ahead_ms > 0 || invisible_ms == 60_000);
+    }
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_renewal_keeps_the_handle_valid_across_a_restart() {
+    let stage = Stage::new().await;
+    stage.topic(1).await;
+    stage.send(0, "a", "t").await;
+    let got = pop_and_abandon(&stage, &pop_request()).await;
+    let renewal = ChangeInvisibleTime {
+        consumer_group: GROUP.to_owned(),
+        topic: TOPIC.to_owned(),
+        queue_id: 0,
+        extra_info: got[0].handle.clone(),
+        offset: 0,
+        invisible_time: 3_600_000,
+        lite_topic: None,
+        suspend: false,
+    };
+    let mut renewal = Command::request(200_053, &renewal);
+    renewal.fields = renewal.fields.with(KEEP_HANDLE_FIELD, "true");
+    for _repeated in 0..2 {
+        assert_eq!(stage.call(renewal.clone()).await.code, 0);
+    }
+    let stage = stage.again().await;
+    assert!(stage.pop(&pop_request()).await.is_empty());
+    acknowledge(&stage, &got).await;
+    assert_eq!(stage.committed(0).await, 1);
     stage.end().await;
 }

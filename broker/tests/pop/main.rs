@@ -646,7 +646,6 @@ async fn what_cannot_be_served_is_refused_as_the_stock_broker_does() {
     assert_eq!(code(PopMessage { max_msg_nums: 33, ..pop_request() }).await, 29);
     assert_eq!(code(PopMessage { queue_id: 2, ..pop_request() }).await, 29);
     assert_eq!(code(PopMessage { topic: "none".into(), ..pop_request() }).await, 17);
-    assert_eq!(code(PopMessage { born_time: 1, ..pop_request() }).await, 210);
     assert_eq!(code(PopMessage { exp: Some("||".into()), ..pop_request() }).await, 23);
     let at = |queue_id: i32, offset: i64| Got { queue_id, offset, ..got[0].clone() };
     assert_eq!(stage.ack(&at(2, 0)).await, 13);

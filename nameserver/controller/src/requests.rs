@@ -155,7 +155,7 @@ async fn answer(controller: &Controller, request: &Command<'_>) -> Answer {
         Code::ControllerGetMetadataInfo => Ok(metadata(controller)),
         Code::GetControllerConfig => {
             let reply = Command::reply(&Empty {}).with_body(controller.config.load().text());
-            Ok(remoting::tls::expiry::report(reply))
+            Ok(remoting::peer_clock::report(remoting::tls::expiry::report(reply)))
         }
         Code::UpdateControllerConfig => update_config(controller, request).await,
         Code::ControllerAlterSyncStateSet

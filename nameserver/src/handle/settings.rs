@@ -27,5 +27,6 @@ pub(crate) fn update(server: &NameServer, request: &Command<'_>) -> Answer {
 }
 
 pub(crate) fn get(server: &NameServer) -> Answer {
-    Ok(remoting::tls::expiry::report(done().with_body(server.config.load().text())))
+    let reply = done().with_body(server.config.load().text());
+    Ok(remoting::peer_clock::report(remoting::tls::expiry::report(reply)))
 }

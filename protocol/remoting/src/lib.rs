@@ -15,6 +15,7 @@ pub mod names;
 pub mod outbox;
 mod oversized;
 pub mod peer;
+pub mod peer_clock;
 pub mod pool;
 pub mod process;
 pub mod reject;

@@ -144,6 +144,8 @@ pub struct ProxyReport {
     pub certificates: Vec<CertificateExpiry>,
     /// The URLs of its HTTP API. A master replaces an unspecified host with the address from which the report came.
     pub urls: Vec<String>,
+    /// For each broker group whose master has a different time, the milliseconds by which the proxy's clock is ahead.
+    pub clock_differences: BTreeMap<String, i64>,
 }
 
 /// The certificate whose expiry makes a PEM file unusable.

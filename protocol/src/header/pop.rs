@@ -2,6 +2,13 @@
 
 use crate::header;
 
+/// FerroMQ's field of [`ChangeInvisibleTime`]. With `true`, the receipt handle of the request remains valid.
+pub const KEEP_HANDLE_FIELD: &str = "ferromqKeepHandle";
+/// FerroMQ's field of a successful response to a batch acknowledgement: the number of refused messages, if there are any.
+pub const STALE_COUNT_FIELD: &str = "ferromqStaleCount";
+/// FerroMQ's field of a pop whose `bornTime` a proxy has cleared: the original value.
+pub const CLIENT_TIME_FIELD: &str = "ferromqClientTime";
+
 header! {
     pub struct AckMessage {
         pub consumer_group: String,

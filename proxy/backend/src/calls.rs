@@ -81,3 +81,14 @@ pub(crate) fn too_many_polls() -> Failed {
     let remark = "too many requests are waiting for messages; try again later";
     refused(protocol::reply::ReplyCode::SystemBusy, remark)
 }
+
+/// Why the invisible time of a message is changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// The consumer has tried the message, or may have.
+    Tried,
+    /// The delivery does not count towards the retry limit.
+    Untried,
+    /// The consumer is still processing the message. A FerroMQ broker keeps its receipt handle valid.
+    Renewal,
+}

@@ -15,7 +15,7 @@ use protocol::frame::Command;
 use protocol::header::group::GetSubscriptionGroupConfig;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::offset::GetMaxOffset;
-use protocol::header::pop::{AckMessage, PopMessage};
+use protocol::header::pop::{AckMessage, PopMessage, STALE_COUNT_FIELD};
 use protocol::header::pull::PullMessage;
 use protocol::header::route::GetRouteInfo;
 use protocol::header::topic::GetTopicConfig;
@@ -676,23 +676,29 @@ impl Cluster {
         let single = |one| Command::request(AckMessage::CODE.to_wire(), &ack(group, topic, one));
         let send_ack = async |command| {
             let called = self.connections().pool.call(&address, command, ANSWER_TIMEOUT).await;
-            successful(called.inspect_err(|_| self.invalidate_masters())?)?;
-            Ok(())
+            let reply = successful(called.inspect_err(|_| self.invalidate_masters())?)?;
+            Ok::<_, Failed>(reply.fields.get(STALE_COUNT_FIELD).is_none())
         };
-        if handles.len() > 1 && self.version(&address).await < version::V5_1_3 {
-            let mut outcomes = Vec::with_capacity(handles.len());
-            for one in handles {
-                outcomes.push(send_ack(single(one)).await);
+        if handles.len() > 1 && self.version(&address).await >= version::V5_1_3 {
+            // A broker sends one response for the batch, and refuses only if it could acknowledge none of the messages.
+            match send_ack(batch_ack(broker, group, topic, handles)).await {
+                Ok(true) => return vec![Ok(()); handles.len()],
+                Err(error) => return vec![Err(error); handles.len()],
+                // Acknowledgements can be repeated, and single ones show which handles are stale.
+                Ok(false) => {}
             }
-            return outcomes;
         }
-        let command = match handles {
-            [one] => single(one),
-            _ => batch_ack(broker, group, topic, handles),
-        };
-        let outcome = send_ack(command).await;
-        // A broker sends one response for the batch, and refuses only if it could acknowledge none of the messages.
-        vec![outcome; handles.len()]
+        let mut outcomes = Vec::with_capacity(handles.len());
+        for one in handles {
+            let outcome = send_ack(single(one)).await.map(drop);
+            if let Err(Failed::Call(_)) = &outcome {
+                // The broker did not respond, so each remaining request would wait for its timeout too.
+                outcomes.resize(handles.len(), outcome);
+                break;
+            }
+            outcomes.push(outcome);
+        }
+        outcomes
     }
 
     /// Returns the version of the broker at an address. The version determines which requests it supports.

@@ -131,7 +131,7 @@ impl<'a> Handle<'a> {
         Self { lite_topic: self.lite_topic.or(named), ..self }
     }
 
-    /// The time at which the message becomes visible to other consumers again.
+    /// The time at which the message becomes visible to other consumers again, by the broker's clock.
     pub fn visible_at_ms(&self) -> i64 {
         self.pop_time_ms.saturating_add(self.invisible_ms)
     }

@@ -21,7 +21,7 @@ use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
-    AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeReply, PopMessage,
+    AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeReply, KEEP_HANDLE_FIELD, PopMessage,
 };
 use protocol::header::pull::PullMessage;
 use protocol::language::version;
@@ -33,7 +33,8 @@ use remoting::process::Shutdown;
 use crate::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry, KeyValue};
 use crate::handle::Handle;
 pub use calls::{
-    ANSWER_TIMEOUT, Entry, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
+    ANSWER_TIMEOUT, Entry, PopResult, PoppedMessages, PullResult, Reason, SendRequest, SendResult,
+    refused,
 };
 use cluster::Cluster;
 use local::Local;
@@ -269,7 +270,7 @@ impl Backend {
         topic: &str,
         handle: &Handle<'_>,
         invisible_ms: i64,
-        suspend: bool,
+        reason: Reason,
     ) -> Result<ChangeInvisibleTimeReply, Failed> {
         let request = ChangeInvisibleTime {
             consumer_group: group.to_owned(),
@@ -279,9 +280,14 @@ impl Backend {
             offset: handle.offset,
             invisible_time: invisible_ms,
             lite_topic: handle.lite_topic.map(str::to_owned),
-            suspend,
+            suspend: reason == Reason::Untried,
         };
-        self.ask(handle.broker, &request, Vec::new()).await.map(|(reply, _)| reply)
+        let mut command = Command::request(ChangeInvisibleTime::CODE.to_wire(), &request);
+        if reason == Reason::Renewal {
+            command.fields = command.fields.with(KEEP_HANDLE_FIELD, "true");
+        }
+        let reply = self.command(handle.broker, command).await?;
+        reply.fields.read().map_err(|error| Failed::Unreadable(error.to_string()))
     }
 
     /// Sends any typed request to a broker, and returns the response header and the whole response.

@@ -176,20 +176,22 @@ impl Local {
         }
         let mut outcomes = vec![Ok(()); handles.len()];
         for (delivery, indexes) in deliveries(handles) {
-            let messages = runs(indexes.iter().map(|index| handles[*index].offset).collect());
-            let count: usize = messages.iter().map(|run| run.count()).sum();
-            let ack = ack::Ack { messages, ..ack::Ack::of(&delivery, group, topic, 0) };
-            // As on a remote broker, the request fails only if none of the messages could be acknowledged.
-            let outcome = match ack::ack(&self.broker, &ack) {
-                Ok(stale) if stale as usize == count => {
-                    let remark = "the receipt handle is outdated: the message has been redelivered, or was never delivered";
-                    Err(refused(ReplyCode::NoMessage, remark))
+            let acknowledge = |indexes: &[usize]| {
+                let messages = runs(indexes.iter().map(|index| handles[*index].offset).collect());
+                let ack = ack::Ack { messages, ..ack::Ack::of(&delivery, group, topic, 0) };
+                match ack::ack(&self.broker, &ack).map_err(failed)? {
+                    0 if !ack.messages.is_empty() => Ok(()),
+                    _ => {
+                        let remark = "the receipt handle is outdated: the message has been redelivered, or was never delivered";
+                        Err(refused(ReplyCode::NoMessage, remark))
+                    }
                 }
-                Ok(_) => Ok(()),
-                Err(refusal) => Err(failed(refusal)),
             };
-            for index in indexes {
-                outcomes[index] = outcome.clone();
+            // Acknowledgements can be repeated, and single ones show which handles are stale.
+            if acknowledge(&indexes).is_err() {
+                for index in indexes {
+                    outcomes[index] = acknowledge(&[index]);
+                }
             }
         }
         match ack::keep(&self.broker) {

@@ -284,7 +284,7 @@ fn read_state(input: &mut &[u8], base_ms: i64) -> Option<Ledger> {
         if !in_order || run.last() >= next || early && holds.is_empty() {
             return None;
         }
-        holds.push(Hold { run, popped_ms, invisible_until_ms, attempts, early });
+        holds.push(Hold { run, popped_ms, replaced_ms: None, invisible_until_ms, attempts, early });
     }
     Some(Ledger::restored(next, floor_ms, attempt, holds))
 }

@@ -30,6 +30,8 @@ pub type Runs = SmallVec<[Run; 2]>;
 pub struct Hold {
     pub run: Run,
     pub popped_ms: i64,
+    /// The pop time of the handle that the last change of the invisible time replaced. Snapshots omit it.
+    pub replaced_ms: Option<i64>,
     /// From then on they may be delivered again.
     pub invisible_until_ms: i64,
     /// Deliveries so far.
@@ -65,6 +67,17 @@ pub struct Offer {
     pub fresh: usize,
     /// The same attempt asks again for what it has: not one more delivery.
     pub retaken: bool,
+}
+
+/// A new invisible time for one message.
+#[derive(Clone, Copy, Debug)]
+pub struct Change {
+    /// Counted from now.
+    pub invisible_ms: i64,
+    /// The consumer has not tried the message, so this delivery does not count.
+    pub suspended: bool,
+    /// The pop time stays the same, so the consumer's receipt handle remains valid.
+    pub keeps_handle: bool,
 }
 
 /// The handle is of an earlier delivery, or of none.
@@ -328,23 +341,43 @@ impl Ledger {
         acked
     }
 
-    /// Hides a message of a delivery at `popped_ms` anew; one that is `suspended` was not tried by its holder.
+    /// Gives a message of a delivery at `popped_ms` a new invisible time.
+    ///
+    /// A consumer that missed the response repeats the change with the handle that was replaced. The repetition sets
+    /// the invisible time again, and results in the same handle.
     pub fn change_invisible_time(
         &self,
         offset: i64,
         popped_ms: i64,
         now_ms: i64,
-        invisible_ms: i64,
-        suspended: bool,
+        change: Change,
     ) -> Result<Event, Stale> {
+        let Change { mut invisible_ms, suspended, keeps_handle } = change;
         let (_, hold) = self.holds.range(..=offset).next_back().ok_or(Stale)?;
         let bit = Run { first: offset, bits: 1 }.seen_from(hold.run.first);
-        if hold.run.bits & bit == 0 || hold.popped_ms != popped_ms || hold.early {
+        let is_repeated = !keeps_handle && hold.replaced_ms == Some(popped_ms);
+        if hold.run.bits & bit == 0 || hold.popped_ms != popped_ms && !is_repeated || hold.early {
             return Err(Stale);
         }
-        // Another time than that of the delivery it replaces, whatever the clock does.
-        let at_ms = now_ms.max(popped_ms + 1);
+        let at_ms = if keeps_handle || is_repeated {
+            invisible_ms = now_ms.saturating_add(invisible_ms).saturating_sub(hold.popped_ms);
+            hold.popped_ms
+        } else {
+            // Another time than that of the delivery it replaces, whatever the clock does.
+            now_ms.max(popped_ms + 1)
+        };
+        let suspended = suspended && !is_repeated;
         Ok(Event::InvisibleTimeChanged { offset, at_ms, invisible_ms, suspended })
+    }
+
+    /// Counts the invisible time of deliveries that lie in the future from now. The clock of an earlier master was ahead.
+    pub fn not_after(&mut self, now_ms: i64) {
+        let ahead: Vec<Hold> = self.holds().filter(|it| it.popped_ms > now_ms).copied().collect();
+        for hold in ahead {
+            let invisible_ms = hold.invisible_until_ms.saturating_sub(hold.popped_ms);
+            self.remove(hold.run.first);
+            self.insert(Hold { invisible_until_ms: now_ms.saturating_add(invisible_ms), ..hold });
+        }
     }
 
     /// Applies what was decided before, or by another process.
@@ -365,7 +398,15 @@ impl Ledger {
                 let Some(hold) = self.take_one(*offset) else { return };
                 let invisible_until_ms = at_ms.saturating_add(*invisible_ms);
                 let attempts = hold.attempts.saturating_sub(u16::from(*suspended));
-                self.insert(Hold { popped_ms: *at_ms, invisible_until_ms, attempts, ..hold });
+                let replaced_ms =
+                    Some(hold.popped_ms).filter(|it| it != at_ms).or(hold.replaced_ms);
+                self.insert(Hold {
+                    popped_ms: *at_ms,
+                    replaced_ms,
+                    invisible_until_ms,
+                    attempts,
+                    ..hold
+                });
             }
             Event::Moved { to, at_ms } => {
                 let floor_ms = self.last_popped_ms().max(*at_ms) + 1;
@@ -405,6 +446,7 @@ impl Ledger {
             self.insert(Hold {
                 run,
                 popped_ms: *at_ms,
+                replaced_ms: None,
                 invisible_until_ms,
                 attempts,
                 early: false,
@@ -418,6 +460,7 @@ impl Ledger {
             self.insert(Hold {
                 run: *run,
                 popped_ms,
+                replaced_ms: None,
                 invisible_until_ms,
                 attempts: 1,
                 early: false,
@@ -533,6 +576,27 @@ mod tests {
         }
         let gap = Run { first: 10, bits: 0b1001 };
         assert_eq!(gap.split_at(12), (part(10, 1), part(13, 1)));
+    }
+
+    #[test]
+    fn a_delivery_by_a_clock_that_was_ahead_is_invisible_only_for_its_duration() {
+        for (at_ms, due_ms) in [(900, 1_100), (3_600_000, 1_200)] {
+            let mut ledger = Ledger::default();
+            let (again, fresh) = (Runs::new(), runs([0]));
+            let popped = Popped {
+                at_ms,
+                invisible_ms: 200,
+                attempt: 0,
+                retaken: false,
+                again,
+                fresh,
+                next: 1,
+            };
+            ledger.apply(&Event::Popped(popped));
+            ledger.not_after(1_000);
+            assert_eq!(ledger.next_due_ms(), Some(due_ms));
+            assert_eq!(ledger.check_ack(Run { first: 0, bits: 1 }, at_ms).stale, 0);
+        }
     }
 
     #[test]

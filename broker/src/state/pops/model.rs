@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use super::event::{Event, Popped};
-use super::ledger::{Ledger, Run, Runs, runs};
+use super::ledger::{Change, Ledger, Run, Runs, runs};
 
 /// One message that is not acknowledged, as everybody understands it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Held {
     popped_ms: i64,
+    replaced_ms: Option<i64>,
     until_ms: i64,
     attempts: u16,
     /// Acknowledged in order, with one before it that is not.
@@ -104,7 +105,10 @@ impl World {
         if let Some(held) = self.model.held.get(&offset).filter(|held| more > 0 && !held.early) {
             assert!(held.until_ms <= self.now_ms, "seed {}: {offset} is hidden", self.seed);
         }
-        self.model.held.insert(offset, Held { popped_ms, until_ms, attempts, early: false });
+        self.model.held.insert(
+            offset,
+            Held { popped_ms, replaced_ms: None, until_ms, attempts, early: false },
+        );
         self.handles.push((offset, popped_ms));
     }
 
@@ -281,25 +285,24 @@ impl World {
     fn change_invisible_time(&mut self) {
         let Some((offset, popped_ms)) = self.some_handle() else { return };
         let invisible_ms = 1 + self.roll(100) as i64;
-        let holds = |held: &Held| held.popped_ms == popped_ms && !held.early;
-        let good = self.model.held.get(&offset).is_some_and(holds);
-        let suspended = self.roll(2) == 0;
-        let hidden = self.ledger.change_invisible_time(
-            offset,
-            popped_ms,
-            self.now_ms,
-            invisible_ms,
-            suspended,
-        );
-        assert_eq!(hidden.is_ok(), good, "seed {}", self.seed);
+        let (suspended, keeps_handle) = (self.roll(2) == 0, self.roll(3) == 0);
+        let held = self.model.held.get(&offset).filter(|held| !held.early);
+        let is_current = held.is_some_and(|held| held.popped_ms == popped_ms);
+        let is_repeated =
+            !keeps_handle && held.is_some_and(|held| held.replaced_ms == Some(popped_ms));
+        let change = Change { invisible_ms, suspended, keeps_handle };
+        let hidden = self.ledger.change_invisible_time(offset, popped_ms, self.now_ms, change);
+        assert_eq!(hidden.is_ok(), is_current || is_repeated, "seed {}", self.seed);
         let Ok(event) = hidden else { return };
         self.apply(&event);
-        let Event::InvisibleTimeChanged { at_ms, .. } = event else {
-            panic!("seed {}: {event:?}", self.seed)
-        };
         let held = self.model.held.get_mut(&offset).unwrap();
-        (held.popped_ms, held.until_ms) = (at_ms, at_ms + invisible_ms);
-        held.attempts = held.attempts.saturating_sub(u16::from(suspended));
+        held.until_ms = self.now_ms + invisible_ms;
+        if is_current && !keeps_handle {
+            (held.replaced_ms, held.popped_ms) = (Some(popped_ms), self.now_ms.max(popped_ms + 1));
+            held.until_ms = held.popped_ms + invisible_ms;
+        }
+        held.attempts = held.attempts.saturating_sub(u16::from(suspended && is_current));
+        let at_ms = held.popped_ms;
         self.handles.push((offset, at_ms));
         self.done(true);
     }
@@ -328,6 +331,8 @@ impl World {
     fn snapshot(&mut self) {
         self.starts.push(self.journal.len());
         self.apply(&Event::State(Box::new(self.ledger.clone())));
+        self.ledger = self.replay(self.journal.len());
+        self.model.held.values_mut().for_each(|held| held.replaced_ms = None);
         self.done(false);
     }
 
@@ -377,6 +382,7 @@ impl World {
                 assert_eq!(offset, *known, "seed {seed}");
                 let of_hold = Held {
                     popped_ms: hold.popped_ms,
+                    replaced_ms: hold.replaced_ms,
                     until_ms: hold.invisible_until_ms,
                     attempts: hold.attempts,
                     early: hold.early,

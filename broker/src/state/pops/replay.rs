@@ -150,6 +150,7 @@ pub fn load(
                 None => state.offsets.popped(&group, &topic, queue_id, ledger.committed()),
             }
         }
+        ledger.not_after(now_ms);
         let subscription = pops.insert(&group, &topic, nonce);
         let id = u32::try_from(id).unwrap_or(u32::MAX);
         let pop_queue = PopQueue::new(id, (kind, queue_id), queue, ledger);
