@@ -341,6 +341,7 @@ mod tests {
             namespace: String::new(),
             user: None,
             timeout: None,
+            receive_id: None,
             connection: Arc::new(connection),
         }
     }

@@ -120,10 +120,16 @@ impl MessagingService for Messaging {
     }
 
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> Answer<HeartbeatResponse> {
-        self.unary(request, async |context, message| {
-            heartbeat::heartbeat(&self.0, context, message).await
-        })
-        .await
+        let receive_id = request.metadata().get(RECEIVE_ID_HEADER).cloned();
+        let mut response = self
+            .unary(request, async |context, message| {
+                heartbeat::heartbeat(&self.0, context, message).await
+            })
+            .await?;
+        if let Some(id) = receive_id {
+            response.metadata_mut().insert(RECEIVE_ID_HEADER, id);
+        }
+        Ok(response)
     }
 
     async fn send_message(

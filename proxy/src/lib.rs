@@ -2,6 +2,7 @@
 
 pub mod admin;
 mod authority;
+pub mod broker_clocks;
 pub mod broker_requests;
 pub mod clients;
 mod codec;
@@ -19,6 +20,7 @@ pub mod process;
 pub mod proxy;
 mod reading;
 pub mod receipts;
+pub mod receives;
 pub mod relay;
 pub mod renewal;
 mod reports;

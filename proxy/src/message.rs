@@ -46,9 +46,9 @@ pub struct Delays<'a> {
 }
 
 impl Delays<'_> {
-    /// The level, from 1, that waits at least until `at_ms`; the longest when none does.
-    fn level(&self, at_ms: i64) -> Option<usize> {
-        let (levels, delay_ms) = (self.levels_ms?, at_ms - self.now_ms);
+    /// The level, from 1, that waits at least for `delay_ms`; the longest when none does.
+    fn level(&self, delay_ms: i64) -> Option<usize> {
+        let levels = self.levels_ms?;
         if delay_ms <= 0 {
             return None;
         }
@@ -82,8 +82,13 @@ pub fn to_entry(message: Message, topic: &str, remote: &str, delays: &Delays<'_>
         }
     }
     if let Some(at) = &system.delivery_timestamp {
-        if let Some(level) = delays.level(time::timestamp_ms(at)) {
+        let delay_ms = check::delay_ms(&system, delays.now_ms).unwrap_or(0);
+        if let Some(level) = delays.level(delay_ms) {
             put(name::DELAY_TIME_LEVEL, itoa::Buffer::new().format(level));
+        }
+        if system.invisible_duration.is_some() {
+            // Brokers prefer the duration, and consumers see the delivery time.
+            put(name::TIMER_DELAY_MS, itoa::Buffer::new().format(delay_ms));
         }
         put(name::TIMER_DELIVER_MS, itoa::Buffer::new().format(time::timestamp_ms(at)));
     }
@@ -224,6 +229,23 @@ mod tests {
     const NONE: Delays<'_> = Delays { levels_ms: None, now_ms: 0 };
 
     #[test]
+    fn a_stated_duration_reaches_the_broker_whatever_the_senders_clock_shows() {
+        for (duration_ms, expected) in [(Some(4_000), [Some(4_000), Some(2)]), (None, [None, None])]
+        {
+            let system = SystemProperties {
+                delivery_timestamp: Some(time::timestamp(1)),
+                invisible_duration: duration_ms.map(time::duration),
+                ..SystemProperties::default()
+            };
+            let message = Message { system_properties: Some(system), ..Message::default() };
+            let delays = Delays { levels_ms: Some(&[1_000, 5_000]), now_ms: 10_000 };
+            let stored = to_entry(message, "t", "", &delays).properties;
+            let found = [name::TIMER_DELAY_MS, name::DELAY_TIME_LEVEL];
+            assert_eq!(found.map(|it| properties::get_number::<i64>(&stored, it)), expected);
+        }
+    }
+
+    #[test]
     fn a_delay_is_rounded_up_to_a_level_where_that_is_wanted() {
         let delays = Delays { levels_ms: Some(&[1_000, 5_000]), now_ms: 10_000 };
         for (at_ms, level) in [
@@ -234,7 +256,7 @@ mod tests {
             (11_001, Some(2)),
             (99_000, Some(2)),
         ] {
-            assert_eq!(delays.level(at_ms), level, "{at_ms}");
+            assert_eq!(delays.level(at_ms - delays.now_ms), level, "{at_ms}");
         }
         assert_eq!(NONE.level(5), None);
     }

@@ -18,7 +18,6 @@ pub struct Taken {
     pub handle: String,
     /// Delivery attempt, starting at 1.
     pub attempt: i32,
-    pub visible_at_ms: i64,
 }
 
 /// Messages one pop may bring.
@@ -96,8 +95,7 @@ fn lite_message(
     if let Some(system) = &mut message.system_properties {
         system.queue_offset = Some(offset);
     }
-    let visible_at_ms = header.pop_time.saturating_add(header.invisible_time);
-    Some(Taken { message, handle, attempt, visible_at_ms })
+    Some(Taken { message, handle, attempt })
 }
 
 /// Reads one piece, record by record.
@@ -149,11 +147,10 @@ fn message(
         }
         .handle(record.physical_offset),
     };
-    let Ok(read) = Handle::parse(&handle) else {
+    if Handle::parse(&handle).is_err() {
         warn!(broker, topic = topic.name, handle, "a popped message has no valid receipt handle");
         return None;
-    };
-    let visible_at_ms = read.visible_at_ms();
+    }
     let count = |offset| counts.get(&(retry.flag(), queue, offset));
     let counted = count(Some(offset)).or_else(|| count(None));
     let times = counted.copied().filter(|times| *times > 0).unwrap_or(record.reconsume_times);
@@ -165,7 +162,7 @@ fn message(
         invisible_ms: Some(header.invisible_time),
     };
     let message = from_record(record, records, delivery);
-    Some(Taken { message, handle, attempt, visible_at_ms })
+    Some(Taken { message, handle, attempt })
 }
 
 /// `retry queue offset;…` by retry flag and queue.

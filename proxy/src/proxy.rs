@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use backend::Backend;
 use backend::faults::FaultTracker;
 use backend::handle::Handle;
 use backend::route::Route;
+use backend::{Backend, Failed, Reason};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream;
 use parking_lot::Mutex;
 use protocol::grpc::{Code, MessageType, TelemetryCommand};
 use protocol::header::pop::ChangeInvisibleTimeReply;
+use protocol::reply::ReplyCode;
 use remoting::audit::PendingChanges;
 use remoting::clock;
 use remoting::process::Shutdown;
@@ -23,6 +24,7 @@ use remoting::unsigned::Unsigned;
 use tokio::sync::Notify;
 use tracing::debug;
 
+use crate::broker_clocks::BrokerClocks;
 use crate::clients::Clients;
 use crate::config::Config;
 use crate::grpc::status::Failure;
@@ -30,6 +32,7 @@ use crate::lite::RateLimit;
 use crate::metrics::clients::ClientMetrics;
 use crate::metrics::requests::Requests;
 use crate::receipts::{Left, Receipts, Released};
+use crate::receives::Receives;
 
 /// One proxy.
 #[derive(Debug)]
@@ -38,6 +41,8 @@ pub struct Proxy {
     pub backend: Arc<Backend>,
     pub clients: Clients,
     pub faults: FaultTracker,
+    pub broker_clocks: BrokerClocks,
+    pub receives: Receives,
     pub receipts: Mutex<Receipts>,
     /// Set off when a renewal has ended.
     pub renewed: Notify,
@@ -104,6 +109,17 @@ const KINDS_WAIT: Duration = Duration::from_millis(1500);
 /// How soon messages come back whose consumer is gone.
 pub const RETURN_MS: i64 = 1000;
 
+/// Why messages are given back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Return {
+    /// They were not sent to a client. They are available at once, and the delivery does not count as an attempt.
+    Unsent,
+    /// Their client has shut down, and its application may not have seen them. The delivery does not count.
+    Terminated,
+    /// Their client or this proxy is gone. The delivery counts, because a message may have crashed the client.
+    Lost,
+}
+
 /// Receipts of one broker that are renewed or given back at the same time.
 pub const AT_ONCE_MAX: usize = 32;
 
@@ -119,6 +135,8 @@ impl Proxy {
             backend: Arc::new(backend),
             clients: Clients::default(),
             faults: FaultTracker::default(),
+            broker_clocks: BrokerClocks::default(),
+            receives: Receives::default(),
             receipts: Mutex::default(),
             renewed: Notify::new(),
             subscribing: Mutex::default(),
@@ -128,6 +146,11 @@ impl Proxy {
             known_brokers: Arc::default(),
             started_ms: clock::now_ms(),
         })
+    }
+
+    /// The milliseconds since the start of this proxy, which is the time of [`Receipts`].
+    pub fn running_ms(&self) -> i64 {
+        self.started.elapsed().as_millis() as i64
     }
 
     /// Where a topic is; a topic that is nowhere is an error of the client.
@@ -169,7 +192,7 @@ impl Proxy {
                     let mut receipts = self.receipts.lock();
                     let open = newest.iter_mut().zip(handles).filter(|(newest, _)| newest.is_err());
                     for (newest, handle) in open {
-                        match receipts.release_receipts(client, group, handle) {
+                        match receipts.release(client, group, handle, self.running_ms()) {
                             Released::Unknown => *newest = Ok((*handle).to_owned()),
                             Released::Now(handle) => *newest = Ok(handle),
                             Released::Busy => all_released = false,
@@ -215,7 +238,7 @@ impl Proxy {
             let answers = self.backend.ack(broker, group, topic, &of_broker).await;
             for (index, answer) in indexes.into_iter().zip(answers) {
                 done[index] = true;
-                outcomes[index] = answer.map_err(ack_failure);
+                outcomes[index] = answer.map_err(|failed| self.receipt_failure(broker, failed));
             }
         }
         outcomes
@@ -228,48 +251,66 @@ impl Proxy {
         topic: &str,
         handle: &Handle<'_>,
         invisible_ms: i64,
-        suspend: bool,
+        reason: Reason,
     ) -> Result<String, Failure> {
         let reply =
-            self.backend.change_invisible_time(group, topic, handle, invisible_ms, suspend).await;
+            self.backend.change_invisible_time(group, topic, handle, invisible_ms, reason).await;
         let ChangeInvisibleTimeReply { pop_time, invisible_time, revive_qid } =
-            reply.map_err(ack_failure)?;
+            reply.map_err(|failed| self.receipt_failure(handle.broker, failed))?;
         Ok(handle.renewed(pop_time, invisible_time, revive_qid))
     }
 
+    /// Converts the failure of a request about a receipt. Clients do not repeat a request whose handle is invalid.
+    fn receipt_failure(&self, broker: &str, failed: Failed) -> Failure {
+        let Failed::Refused { code, remark } = &failed else { return failed.into() };
+        let is_invalid = match ReplyCode::from_wire(*code) {
+            Some(
+                ReplyCode::NoMessage | ReplyCode::MessageIllegal | ReplyCode::InvalidParameter,
+            ) => true,
+            // Nameservers do not list a broker while it restarts.
+            Some(ReplyCode::BrokerNotExist) => {
+                self.broker_clocks.reached_ms(broker, clock::instant()).is_none()
+            }
+            _ => false,
+        };
+        if is_invalid {
+            Failure::new(Code::InvalidReceiptHandle, remark.clone())
+        } else {
+            failed.into()
+        }
+    }
+
     /// Gives messages back that their consumers have left or never got: every broker's at the same time.
-    pub async fn give_back(&self, left: Vec<Left>) {
-        self.release(left, false).await;
-    }
-
-    /// Gives back messages that were not sent to any consumer. Their delivery does not count towards the retry limit.
-    pub async fn give_back_unsent(&self, left: Vec<Left>) {
-        self.release(left, true).await;
-    }
-
-    async fn release(&self, left: Vec<Left>, unsent: bool) {
+    pub async fn give_back(&self, left: Vec<Left>, why: Return) {
         let mut by_broker: HashMap<String, Vec<(Left, bool)>> = HashMap::new();
         // One request suspends the whole delivery of a lite topic.
         let mut lite_topics = HashSet::new();
         for left in left {
             if let Ok(handle) = Handle::parse(&left.handle) {
-                let suspend = unsent
+                let suspend = why != Return::Lost
                     && handle.lite_topic.is_none_or(|name| lite_topics.insert(name.to_owned()));
                 by_broker.entry(handle.broker.to_owned()).or_default().push((left, suspend));
             }
         }
-        join_all(by_broker.into_values().map(|left| self.give_back_to_one(left))).await;
+        let after_ms = if why == Return::Unsent { 1 } else { RETURN_MS };
+        join_all(by_broker.into_values().map(|left| self.give_back_to_one(left, after_ms))).await;
     }
 
-    async fn give_back_to_one(&self, left: Vec<(Left, bool)>) {
-        let each = |(left, suspend)| self.return_message(left, suspend);
+    async fn give_back_to_one(&self, left: Vec<(Left, bool)>, after_ms: i64) {
+        let each = |(left, suspend)| self.return_message(left, suspend, after_ms);
         stream::iter(left).for_each_concurrent(AT_ONCE_MAX, each).await;
     }
 
-    async fn return_message(&self, Left { group, topic, handle }: Left, suspend: bool) {
+    async fn return_message(
+        &self,
+        Left { group, topic, handle }: Left,
+        suspend: bool,
+        after_ms: i64,
+    ) {
         let Ok(handle) = Handle::parse(&handle) else { return };
+        let reason = if suspend { Reason::Untried } else { Reason::Tried };
         if let Err(failure) =
-            self.change_invisible_time(&group, &topic, &handle, RETURN_MS, suspend).await
+            self.change_invisible_time(&group, &topic, &handle, after_ms, reason).await
         {
             debug!(group, topic, %failure, "cannot release a message; it is redelivered after its invisible time");
         }
@@ -298,24 +339,3 @@ fn accepted(attribute: Option<&str>) -> Option<Vec<MessageType>> {
 /// What a topic for everything takes.
 pub const MIXED: [MessageType; 4] =
     [MessageType::Normal, MessageType::Fifo, MessageType::Delay, MessageType::Transaction];
-
-/// What a broker's refusal to acknowledge means: a message it does not hold under this handle.
-fn ack_failure(failed: remoting::pool::Failed) -> Failure {
-    use protocol::reply::ReplyCode;
-    use remoting::pool::Failed;
-    match &failed {
-        Failed::Refused { code, remark }
-            if [
-                ReplyCode::NoMessage,
-                ReplyCode::MessageIllegal,
-                ReplyCode::InvalidParameter,
-                ReplyCode::BrokerNotExist,
-            ]
-            .iter()
-            .any(|known| known.to_wire() == *code) =>
-        {
-            Failure::new(Code::InvalidReceiptHandle, remark.clone())
-        }
-        _ => failed.into(),
-    }
-}

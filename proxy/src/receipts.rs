@@ -1,15 +1,18 @@
 //! Tracks the receipt handles to renew for each consumer, and when. Pure: the driver calls the brokers.
+//!
+//! All times are those of the proxy's monotonic clock. The times in a handle are a broker's, and are not read here.
+
+mod former;
 
 use std::collections::HashMap;
 
 use backend::handle::Handle;
+pub use former::{Former, FormerReceipts};
 
 /// A receipt is renewed when its message would be visible in so long.
 pub const AHEAD_MS: i64 = 10_000;
 /// No message is kept from others for longer than this.
 pub const HELD_MAX_MS: i64 = 3 * 60 * 60 * 1000;
-/// A receipt that so many renewals in a row failed for is left to itself.
-pub const FAILURES_MAX: u32 = 3;
 /// Receipts one proxy renews; messages beyond keep the time they were taken for.
 pub const RECEIPTS_MAX: usize = 1_000_000;
 /// Renewals of one look; what is due beyond has its turn at the next.
@@ -20,6 +23,7 @@ const DUE_MAX: usize = 100_000;
 pub struct Receipts {
     by_client: HashMap<String, HashMap<Key, Held>>,
     count: usize,
+    pub former: FormerReceipts,
 }
 
 /// A receipt as the consumer knows it.
@@ -37,8 +41,17 @@ struct Held {
     taken_ms: i64,
     visible_at_ms: i64,
     renewed: bool,
-    failures: u32,
     busy: bool,
+}
+
+impl Held {
+    /// Keeps the newest handle for later requests of the consumer.
+    fn leave_to(&self, former: &mut FormerReceipts, key: &Key, now_ms: i64) {
+        if self.renewed {
+            let kept = Former { newest: self.newest.clone(), is_dead_letter: false };
+            former.keep(&key.group, &key.handle, kept, now_ms);
+        }
+    }
 }
 
 /// One renewal to be asked for.
@@ -56,7 +69,7 @@ pub struct Renewal {
 /// A receipt that its consumer has done with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Released {
-    /// Nothing is renewed under this handle.
+    /// No newer handle is known.
     Unknown,
     /// The handle the broker knows.
     Now(String),
@@ -92,7 +105,6 @@ impl Receipts {
             taken_ms: now_ms,
             visible_at_ms,
             renewed: false,
-            failures: 0,
             busy: false,
         };
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
@@ -102,32 +114,27 @@ impl Receipts {
         true
     }
 
-    /// The consumer is done with the message: nothing is renewed any more.
-    pub fn release_receipts(&mut self, client: &str, group: &str, handle: &str) -> Released {
-        let Some(held) = self.by_client.get_mut(client) else { return Released::Unknown };
+    /// The consumer is done with the message: nothing is renewed any more. A repeated call returns the same handle.
+    pub fn release(&mut self, client: &str, group: &str, handle: &str, now_ms: i64) -> Released {
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
-        match held.get(&key) {
-            None => return Released::Unknown,
-            Some(held) if held.busy => return Released::Busy,
-            Some(_) => {}
+        match self.by_client.get(client).and_then(|held| held.get(&key)) {
+            Some(held) if held.busy => Released::Busy,
+            Some(held) => {
+                held.leave_to(&mut self.former, &key, now_ms);
+                self.remove(client, &key)
+                    .map_or(Released::Unknown, |held| Released::Now(held.newest))
+            }
+            None => match self.former.get(group, handle) {
+                Some(former) => Released::Now(former.newest.clone()),
+                None => Released::Unknown,
+            },
         }
-        let newest = held.remove(&key).map(|held| held.newest).unwrap_or_default();
-        if held.is_empty() {
-            self.by_client.remove(client);
-        }
-        self.count -= 1;
-        Released::Now(newest)
     }
 
     /// The message did not reach its consumer: nobody has the receipt any more. What the broker knows it by.
     pub fn abandon(&mut self, client: &str, group: &str, handle: &str) -> Option<Left> {
-        let held = self.by_client.get_mut(client)?;
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
-        let (key, gone) = held.remove_entry(&key)?;
-        if held.is_empty() {
-            self.by_client.remove(client);
-        }
-        self.count -= 1;
+        let gone = self.remove(client, &key)?;
         Some(Left { group: key.group, topic: gone.topic, handle: gone.newest })
     }
 
@@ -140,6 +147,7 @@ impl Receipts {
     ) -> HashMap<String, Vec<Renewal>> {
         let mut due: HashMap<String, Vec<Renewal>> = HashMap::new();
         let (mut found, mut dropped) = (0, 0);
+        self.former.expire(now_ms);
         self.by_client.retain(|client, receipts| {
             receipts.retain(|key, held| {
                 if held.busy || held.visible_at_ms - now_ms > AHEAD_MS {
@@ -149,6 +157,8 @@ impl Receipts {
                 let handle = Handle::parse(&held.newest).ok().filter(|_| !over);
                 let Some(broker) = handle.map(|handle| handle.broker) else {
                     dropped += 1;
+                    // The broker accepts an acknowledgement until it redelivers the message.
+                    held.leave_to(&mut self.former, key, now_ms);
                     return false;
                 };
                 if found >= DUE_MAX || passed_over(broker) {
@@ -186,18 +196,16 @@ impl Receipts {
         held.newest = newest;
         held.visible_at_ms = visible_at_ms;
         held.renewed = true;
-        held.failures = 0;
         held.busy = false;
         true
     }
 
-    /// The broker did not; `finally` when it never will.
-    pub fn failed(&mut self, renewal: &Renewal, finally: bool) {
+    /// The broker did not; `finally` when it never will. Otherwise the renewal is repeated until the message is visible.
+    pub fn failed(&mut self, renewal: &Renewal, finally: bool, now_ms: i64) {
         let Some(held) = self.held(renewal) else { return };
         held.busy = false;
-        held.failures += 1;
-        if finally || held.failures >= FAILURES_MAX {
-            self.release_receipts(&renewal.client, &renewal.group, &renewal.handle);
+        if finally {
+            self.release(&renewal.client, &renewal.group, &renewal.handle, now_ms);
         }
     }
 
@@ -210,8 +218,8 @@ impl Receipts {
             .collect()
     }
 
-    /// Renews nothing any more. Gives those that were renewed: their consumers have a handle that no broker
-    /// takes, and nobody else knows the newer one. With the others, they can go to another proxy.
+    /// Renews nothing any more. Gives those that were renewed: the broker may have replaced the handle
+    /// that their consumers have, and no other proxy knows the newer one. The others can go to another proxy.
     pub fn end(&mut self) -> Vec<Left> {
         let all = std::mem::take(&mut self.by_client).into_values().flatten();
         self.count = 0;
@@ -231,6 +239,16 @@ impl Receipts {
 
     pub fn is_empty(&self) -> bool {
         self.count == 0
+    }
+
+    fn remove(&mut self, client: &str, key: &Key) -> Option<Held> {
+        let held = self.by_client.get_mut(client)?;
+        let gone = held.remove(key)?;
+        if held.is_empty() {
+            self.by_client.remove(client);
+        }
+        self.count -= 1;
+        Some(gone)
     }
 
     fn held(&mut self, renewal: &Renewal) -> Option<&mut Held> {
@@ -285,10 +303,12 @@ mod tests {
     fn a_consumer_acknowledges_with_the_handle_it_got_and_the_broker_sees_the_newest() {
         let mut receipts = taken();
         let renewal = begun(&mut receipts, 55_000);
-        assert_eq!(receipts.release_receipts("c", "g", H), Released::Busy);
+        assert_eq!(receipts.release("c", "g", H, 55_000), Released::Busy);
         assert!(receipts.renewed(&renewal, NEWER.to_owned(), 120_000));
-        assert_eq!(receipts.release_receipts("c", "g", H), Released::Now(NEWER.to_owned()));
-        assert_eq!(receipts.release_receipts("c", "g", H), Released::Unknown);
+        for _repeated in 0..2 {
+            assert_eq!(receipts.release("c", "g", H, 55_000), Released::Now(NEWER.to_owned()));
+        }
+        assert_eq!(receipts.release("c", "other", H, 55_000), Released::Unknown);
         assert!(receipts.is_empty() && due(&mut receipts, 115_000).is_empty());
     }
 
@@ -296,7 +316,7 @@ mod tests {
     fn what_waits_for_its_renewal_can_be_acknowledged_and_is_not_renewed_then() {
         let mut receipts = taken();
         let renewal = due(&mut receipts, 55_000).pop().unwrap();
-        assert_eq!(receipts.release_receipts("c", "g", H), Released::Now(H.to_owned()));
+        assert_eq!(receipts.release("c", "g", H, 55_000), Released::Now(H.to_owned()));
         assert!(!receipts.begin(&renewal, 55_000));
         let mut receipts = taken();
         let renewal = due(&mut receipts, 55_000).pop().unwrap();
@@ -320,16 +340,23 @@ mod tests {
     }
 
     #[test]
-    fn after_three_failures_or_a_final_one_a_receipt_is_left_to_itself() {
-        let mut receipts = taken();
-        for round in 1..=FAILURES_MAX {
-            let renewal = begun(&mut receipts, 50_000);
-            receipts.failed(&renewal, false);
-            assert_eq!(receipts.len(), usize::from(round < FAILURES_MAX));
-        }
+    fn failed_renewals_are_repeated_and_do_not_lose_the_newest_handle() {
         let mut receipts = taken();
         let renewal = begun(&mut receipts, 50_000);
-        receipts.failed(&renewal, true);
+        assert!(receipts.renewed(&renewal, NEWER.to_owned(), 110_000));
+        for now_ms in (100_000..110_000).step_by(1000) {
+            let renewal = begun(&mut receipts, now_ms);
+            receipts.failed(&renewal, false, now_ms);
+        }
+        assert!(due(&mut receipts, 110_000).is_empty() && receipts.is_empty());
+        assert_eq!(receipts.release("c", "g", H, 120_000), Released::Now(NEWER.to_owned()));
+    }
+
+    #[test]
+    fn a_refused_renewal_is_not_repeated() {
+        let mut receipts = taken();
+        let renewal = begun(&mut receipts, 50_000);
+        receipts.failed(&renewal, true, 50_000);
         assert!(receipts.is_empty());
     }
 

@@ -5,6 +5,7 @@
 //! address that the client dialled instead of the brokers'.
 
 mod client;
+mod polls;
 mod queues;
 mod route;
 mod service;

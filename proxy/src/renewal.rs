@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::Reason;
 use backend::handle::Handle;
 use futures_util::{StreamExt as _, stream};
 use protocol::grpc::Code;
@@ -13,7 +14,7 @@ use tokio::task::JoinHandle;
 use tracing::debug;
 
 use crate::grpc::status::Failure;
-use crate::proxy::{AT_ONCE_MAX, Proxy};
+use crate::proxy::{AT_ONCE_MAX, Proxy, Return};
 use crate::receipts::{Left, Renewal};
 
 /// How long a process that ends takes to give back what nobody else can.
@@ -29,7 +30,7 @@ pub async fn run(proxy: Arc<Proxy>, served: Shutdown) {
         renewing.retain(|_, task| !task.is_finished());
         // A broker that does not answer has but its own receipts waiting.
         let due =
-            proxy.receipts.lock().due(clock::now_ms(), |broker| renewing.contains_key(broker));
+            proxy.receipts.lock().due(proxy.running_ms(), |broker| renewing.contains_key(broker));
         for (broker, renewals) in due {
             renewing.insert(broker, tokio::spawn(renew_all(proxy.clone(), renewals)));
         }
@@ -37,7 +38,7 @@ pub async fn run(proxy: Arc<Proxy>, served: Shutdown) {
     renewing.into_values().for_each(|task| task.abort());
     let left = proxy.receipts.lock().end();
     let count = left.len();
-    if tokio::time::timeout(RETURN_MAX, proxy.give_back(left)).await.is_err() {
+    if tokio::time::timeout(RETURN_MAX, proxy.give_back(left, Return::Lost)).await.is_err() {
         debug!(count, "timed out while releasing unacknowledged messages");
     }
 }
@@ -49,7 +50,7 @@ fn expire(proxy: &Arc<Proxy>) {
         debug!(client, messages = left.len(), "a client timed out");
         if !left.is_empty() {
             let proxy = proxy.clone();
-            tokio::spawn(async move { proxy.give_back(left).await });
+            tokio::spawn(async move { proxy.give_back(left, Return::Lost).await });
         }
     }
 }
@@ -61,39 +62,32 @@ async fn renew_all(proxy: Arc<Proxy>, renewals: Vec<Renewal>) {
 }
 
 async fn renew(proxy: &Proxy, renewal: Renewal) {
-    if !proxy.receipts.lock().begin(&renewal, clock::now_ms()) {
+    let (asked_ms, invisible_ms) = (proxy.running_ms(), proxy.config.invisible_default_ms);
+    if !proxy.receipts.lock().begin(&renewal, asked_ms) {
         return;
     }
     let (group, topic) = (&renewal.group, &renewal.topic);
     let outcome = match Handle::parse(&renewal.newest) {
         // Never for long: if this proxy is killed, the message comes back only after that.
         Ok(handle) => {
-            proxy
-                .change_invisible_time(
-                    group,
-                    topic,
-                    &handle,
-                    proxy.config.invisible_default_ms,
-                    false,
-                )
-                .await
+            proxy.change_invisible_time(group, topic, &handle, invisible_ms, Reason::Renewal).await
         }
         Err(error) => Err(Failure::new(Code::InvalidReceiptHandle, error.to_string())),
     };
     match outcome {
         Ok(newest) => {
-            let visible_ms = Handle::parse(&newest).map_or(0, |handle| handle.visible_at_ms());
+            let visible_ms = asked_ms.saturating_add(invisible_ms);
             let held = proxy.receipts.lock().renewed(&renewal, newest.clone(), visible_ms);
             if !held {
                 // Whoever gave it back in the meantime named a handle that the broker had just replaced.
                 let (group, topic) = (group.clone(), topic.clone());
-                proxy.give_back(vec![Left { group, topic, handle: newest }]).await;
+                proxy.give_back(vec![Left { group, topic, handle: newest }], Return::Lost).await;
             }
         }
         Err(failure) => {
             debug!(group, topic, %failure, "cannot renew a receipt handle");
             let finally = failure.code == Code::InvalidReceiptHandle;
-            proxy.receipts.lock().failed(&renewal, finally);
+            proxy.receipts.lock().failed(&renewal, finally, proxy.running_ms());
         }
     }
     proxy.renewed.notify_waiters();

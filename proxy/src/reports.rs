@@ -143,6 +143,9 @@ impl Reporter {
         let certificates = remoting::tls::expiry::in_use();
         has_changed |= certificates != self.report.certificates;
         self.report.certificates = certificates;
+        let differences = self.proxy.broker_clocks.differences(clock::instant());
+        has_changed |= !differences.keys().eq(self.report.clock_differences.keys());
+        self.report.clock_differences = differences;
         if !is_due && !has_changed {
             return;
         }
@@ -228,8 +231,14 @@ enum Outcome {
 
 async fn send(proxy: &Proxy, broker: &str, body: Vec<u8>) -> Outcome {
     let request = Command::request(RequestCode::ReportProxy.to_wire(), &Empty {}).with_body(body);
+    let started = clock::instant();
     match tokio::time::timeout(TIMEOUT, Box::pin(proxy.backend.command(broker, request))).await {
-        Ok(Ok(_)) => Outcome::Received,
+        Ok(Ok(reply)) => {
+            if let Some(broker_ms) = remoting::peer_clock::reported(&reply) {
+                proxy.broker_clocks.observe(broker, broker_ms, started);
+            }
+            Outcome::Received
+        }
         Ok(Err(Failed::Refused { code, .. }))
             if code == ReplyCode::RequestCodeNotSupported.to_wire() =>
         {

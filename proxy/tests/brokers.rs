@@ -34,7 +34,7 @@ fn handle_at(broker: &str, offset: i64) -> String {
 
 /// Has receipts of `broker` renewed for the client `c`, which are due at once.
 fn hold(proxy: &Running, broker: &str, count: i64) -> Vec<String> {
-    let now_ms = clock::now_ms();
+    let now_ms = proxy.proxy.running_ms();
     let handles: Vec<String> = (0..count).map(|offset| handle_at(broker, offset)).collect();
     let mut receipts = proxy.proxy.receipts.lock();
     for handle in &handles {
@@ -135,6 +135,61 @@ async fn an_acknowledgement_waits_for_renewals_together_and_not_for_long() {
     // Not that the handles are void: their client may try again.
     assert_eq!(codes([answer.status]), [Code::ProxyTimeout as i32]);
     assert_eq!(answer.entries.len(), 10);
+    end(proxy, shutdown).await;
+}
+
+/// Like RocketMQ, the broker replaces the handle at a renewal. Its clock shows 1970.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_acknowledgement_that_is_repeated_after_a_failure_has_the_renewed_handle() {
+    let acks = AtomicUsize::new(0);
+    let broker = Fake::broker(move |_, request, out| {
+        let to = ReplyTo::new(&request);
+        let is_renewed = request.fields.get("extraInfo").is_some_and(|it| it.starts_with("0 77 "));
+        match RequestCode::from_wire(request.code) {
+            Some(RequestCode::ChangeInvisibleTime) => {
+                let hidden = ChangeInvisibleTimeReply {
+                    pop_time: 77,
+                    invisible_time: 60_000,
+                    revive_qid: 0,
+                };
+                out.now.reply(to, &hidden, &[]);
+            }
+            Some(RequestCode::AckMessage) if acks.fetch_add(1, Ordering::Relaxed) == 0 => {
+                out.now.refuse(to, &Refusal::new(ReplyCode::SystemError, "stopping"));
+            }
+            _ if is_renewed => succeed(&request, out),
+            _ => out.now.refuse(to, &Refusal::new(ReplyCode::NoMessage, "stale")),
+        }
+    });
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, quick());
+    let shared = proxy.proxy.clone();
+    let mut renewed = std::pin::pin!(shared.renewed.notified());
+    renewed.as_mut().enable();
+    let handles = hold(&proxy, "b", 1);
+    tokio::time::timeout(WAIT, renewed).await.unwrap();
+    let caller = Caller::new(proxy.addresses[0], "c").await;
+    for expected in [Code::InternalServerError as i32, OK, OK] {
+        let answer: AckMessageResponse = caller.ask("AckMessage", ack_request(&handles)).await;
+        assert_eq!(codes([answer.status]), [expected]);
+    }
+    end(proxy, shutdown).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handle_expires_by_the_clock_of_its_broker() {
+    let broker = Fake::broker(|_, request, out| succeed(&request, out));
+    let name_server = Fake::map(&[("b", broker.address)]);
+    let (proxy, shutdown) = fake::proxy(&name_server, Config::default());
+    let caller = Caller::new(proxy.addresses[0], "c").await;
+    for broker_ms in [1_000_000, 2 * clock::now_ms()] {
+        proxy.proxy.broker_clocks.observe("b", broker_ms, clock::instant());
+        let handles =
+            [0, 600_001].map(|age_ms| format!("0 {} 600000 0 0 b 0 0 1", broker_ms - age_ms));
+        let answer: AckMessageResponse = caller.ask("AckMessage", ack_request(&handles)).await;
+        let results = codes(answer.entries.into_iter().map(|entry| entry.status));
+        assert_eq!(results, [OK, Code::InvalidReceiptHandle as i32]);
+    }
     end(proxy, shutdown).await;
 }
 

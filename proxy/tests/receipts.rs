@@ -17,6 +17,9 @@ both_ways! {
     what_was_not_read_is_held_by_nobody
     who_has_left_gets_nothing_more
     a_proxy_that_ends_gives_back_what_it_renewed
+    a_client_that_shuts_down_uses_up_no_attempt
+    a_stale_handle_in_a_batch_is_refused_alone
+    a_repeated_forward_makes_one_dead_letter
 }
 
 /// Renewed as soon as somebody has it.
@@ -135,7 +138,6 @@ async fn a_proxy_that_ends_gives_back_what_it_renewed(stage: Stage) {
         max_msg_nums: 32,
         invisible_time: 30_000,
         poll_time: 10_000,
-        born_time: remoting::clock::now_ms(),
         init_mode: 1,
         order: Some(in_order),
         ..PopMessage::plain("g", "t")
@@ -145,6 +147,46 @@ async fn a_proxy_that_ends_gives_back_what_it_renewed(stage: Stage) {
     let popped = alone.pool.ask(&address, &request, Vec::new(), WAIT).await;
     assert!(popped.is_ok(), "{popped:?}");
     alone.end().await;
+}
+
+async fn a_client_that_shuts_down_uses_up_no_attempt(stage: Stage) {
+    stage.send(vec![message("t", "cached")]).await;
+    let owner = stage.caller("owner").await;
+    assert_eq!(owner.receive(renewing(5_000), None).await.1.len(), 1);
+    leave(&owner).await;
+    let again = stage.gather("t", "g", 1).await;
+    assert_eq!(again[0].system_properties.as_ref().unwrap().delivery_attempt, Some(1));
+    stage.end().await;
+}
+
+async fn a_stale_handle_in_a_batch_is_refused_alone(stage: Stage) {
+    stage.send(["a", "b", "c"].map(|body| message("t", body)).into()).await;
+    let got = stage.gather("t", "g", 3).await;
+    assert_eq!(codes([stage.change(&handle(&got[1]), 3600).await.status]), [OK]);
+    let answer: AckMessageResponse = stage.ask("AckMessage", ack("t", "g", &got)).await;
+    let results = codes(answer.entries.into_iter().map(|entry| entry.status));
+    assert_eq!(results, [OK, Code::InvalidReceiptHandle as i32, OK]);
+    stage.end().await;
+}
+
+async fn a_repeated_forward_makes_one_dead_letter(stage: Stage) {
+    stage.send(vec![message("t", "dead")]).await;
+    let got = stage.gather("t", "g", 1).await;
+    let request = ForwardMessageToDeadLetterQueueRequest {
+        group: named("g"),
+        topic: named("t"),
+        receipt_handle: handle(&got[0]),
+        message_id: "01dead".to_owned(),
+        ..Default::default()
+    };
+    for _repeated in 0..2 {
+        let answer: ForwardMessageToDeadLetterQueueResponse =
+            stage.ask("ForwardMessageToDeadLetterQueue", request.clone()).await;
+        assert_eq!(codes([answer.status]), [OK]);
+    }
+    let store = &stage.broker_process.broker.store;
+    assert_eq!(store.max_offset(store.find_queue("%DLQ%g", 0).unwrap()), 1);
+    stage.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

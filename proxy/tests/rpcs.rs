@@ -21,7 +21,7 @@ both_ways! {
     whoever_does_not_push_takes_in_order_from_all_queues
     a_receive_ends_within_the_time_of_its_client
     a_receive_that_waits_is_answered_when_a_message_arrives
-    a_changed_time_counts_and_the_old_handle_is_void
+    a_changed_time_counts_and_the_old_handle_only_repeats_the_change
     what_pulling_members_gave_back_is_acknowledged_where_it_lies
     what_failed_too_often_is_a_dead_letter
     a_client_that_goes_away_gives_back_what_it_did_not_read
@@ -183,16 +183,18 @@ async fn a_receive_that_waits_is_answered_when_a_message_arrives(stage: Stage) {
     stage.end().await;
 }
 
-async fn a_changed_time_counts_and_the_old_handle_is_void(stage: Stage) {
+async fn a_changed_time_counts_and_the_old_handle_only_repeats_the_change(stage: Stage) {
     stage.topic("t", "NORMAL", 1).await;
     stage.begun("t", "g").await;
     stage.send(vec![message("t", "again")]).await;
     let got = stage.gather("t", "g", 1).await;
-    let changed = stage.change(&handle(&got[0]), 1).await;
+    let changed = stage.change(&handle(&got[0]), 3600).await;
     assert_eq!(codes([changed.status]), [OK]);
     assert_ne!(changed.receipt_handle, handle(&got[0]));
-    let old = stage.change(&handle(&got[0]), 1).await;
+    let old: AckMessageResponse = stage.ask("AckMessage", ack("t", "g", &got)).await;
     assert_eq!(codes([old.status]), [Code::InvalidReceiptHandle as i32]);
+    let repeated = stage.change(&handle(&got[0]), 1).await;
+    assert_eq!(codes([repeated.status]), [OK]);
     let again = stage.gather("t", "g", 1).await;
     assert_eq!(body(&again[0]), "again");
     assert_eq!(again[0].system_properties.as_ref().unwrap().delivery_attempt, Some(2));

@@ -15,7 +15,6 @@ use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use protocol::{name, perm};
-use remoting::clock;
 
 use crate::cluster::{Cluster, Master, address_of};
 use crate::error::Error;
@@ -146,7 +145,8 @@ impl Consumer {
             topic: self.topic.clone(),
             queue_id: -1,
             poll_time: i64::try_from(wait.as_millis()).unwrap_or(i64::MAX),
-            born_time: clock::now_ms(),
+            // A broker replaces 0 with its own time.
+            born_time: 0,
             order: Some(self.is_ordered()),
             attempt_id: None,
             exp_type: None,
@@ -161,8 +161,6 @@ impl Consumer {
         let request = PopMessage {
             max_msg_nums: max.clamp(1, POP_MAX) as i32,
             invisible_time: self.invisible_ms,
-            // A broker refuses a request that is too old by its own clock, and this machine's clock may be behind.
-            born_time: clock::now_ms() + 86_400_000,
             exp_type: Some("TAG".to_owned()),
             exp: Some(self.tags.clone()),
             order: Some(self.is_ordered()),

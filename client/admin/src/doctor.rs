@@ -1,6 +1,7 @@
 //! Checks a cluster as its clients see it, and reports each problem with advice.
 
 mod certificates;
+mod clocks;
 mod events;
 mod finding;
 mod groups;
@@ -108,10 +109,12 @@ impl Admin {
         let reader = certificates::Reader { cluster, shakes_hands: is_thorough };
         let mut checkup = Checkup::default();
         let findings = &mut checkup.findings;
-        let (info, mut used) = tokio::join!(
+        let (info, mut used, of_clocks) = tokio::join!(
             Box::pin(nameservers(cluster, findings)),
-            Box::pin(reader.of_nameservers())
+            Box::pin(reader.of_nameservers()),
+            Box::pin(clocks::of_nameservers(cluster))
         );
+        findings.extend(of_clocks);
         let health =
             ask_each(&info, |master| async move { cluster.health_at(&master.address).await });
         let ((reports, of_controllers), of_brokers, health, mut closed, rules, of_groups, dead) = tokio::join!(
@@ -133,6 +136,7 @@ impl Admin {
             health.found.into_iter().filter_map(|(master, it)| Some((master.name, it?))).collect();
         findings.extend(health.iter().flat_map(|(broker, it)| lagging_replicas(broker, it)));
         findings.extend(events::failing_targets(&health));
+        findings.extend(clocks::of_proxies(&health));
         used.extend([of_controllers, of_brokers, certificates::of_proxies(&health)].concat());
         findings.extend(certificates::findings(used, clock::now_ms()));
         checkup.bus_dead_letters = events::dead_letters(&health, findings);
@@ -161,7 +165,9 @@ async fn brokers(
     for it in &reports {
         let refusal =
             writes::refusal(&it.name, &it.runtime, it.received_ms).filter(|_| it.is_master);
-        let checks = [clock_of(it), disk_of(it), object_store_of(it), replication_of(it), refusal];
+        let time =
+            clocks::of_broker(&it.name, &it.address, &it.runtime, it.received_ms, it.round_trip);
+        let checks = [time, disk_of(it), object_store_of(it), replication_of(it), refusal];
         for finding in checks.into_iter().flatten() {
             let code = finding.code;
             findings.push(finding.coded(code, json!({"broker": it.name, "address": it.address})));
@@ -169,10 +175,13 @@ async fn brokers(
     }
     findings.extend(settings_that_differ(&reports));
     findings.extend(safety(info, &reports));
-    let addresses = controller_addresses(&reports).into_iter().map(str::to_owned).collect();
-    let (found, used) =
-        tokio::join!(controllers(cluster, &reports), reader.of_controllers(addresses));
-    findings.extend(found);
+    let addresses: Vec<_> = controller_addresses(&reports).into_iter().map(str::to_owned).collect();
+    let (found, used, of_clocks) = tokio::join!(
+        controllers(cluster, &reports),
+        reader.of_controllers(addresses.clone()),
+        Box::pin(clocks::of_controllers(cluster, &addresses))
+    );
+    findings.extend(found.into_iter().chain(of_clocks));
     (reports, used)
 }
 
@@ -364,42 +373,6 @@ async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Opti
 
 fn is_local(host: &str) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-/// Compares a broker's clock with the local one. The broker's time is its start time plus its uptime.
-fn clock_of(report: &BrokerReport) -> Option<Finding> {
-    const SKEW_MAX_MS: i64 = 2_000;
-    let started: i64 = report.runtime.get("bootTimestamp")?.parse().ok()?;
-    let ran = report.runtime.get("runtime").and_then(|text| run_time_ms(text))?;
-    // The uptime is rounded down to whole seconds, so add half a second.
-    let skew = (started + ran + 500) - report.received_ms
-        + i64::try_from(report.round_trip.as_millis() / 2).unwrap_or(0);
-    let subject = format!("clock of {} ({})", report.name, report.address);
-    // The broker read its clock at some time during the round trip.
-    if skew.abs() <= SKEW_MAX_MS + i64::try_from(report.round_trip.as_millis() / 2).unwrap_or(0) {
-        return Some(Finding::ok(
-            subject,
-            "the broker's clock is within 2 seconds of the local clock",
-        ));
-    }
-    let message = format!(
-        "is {} seconds {} the local clock",
-        skew.abs() / 1000,
-        if skew > 0 { "ahead of" } else { "behind" }
-    );
-    Some(Finding::warning(
-        subject,
-        message,
-        "synchronize both clocks with NTP; delayed messages, retention and searches by time depend on them",
-    ).coded(Code::ClockSkew, json!({"seconds": skew / 1000})))
-}
-
-/// Parses an uptime such as `[ 1 days, 2 hours, 3 minutes, 4 seconds ]`.
-fn run_time_ms(text: &str) -> Option<i64> {
-    let numbers: Vec<i64> =
-        text.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect();
-    let [days, hours, minutes, seconds] = numbers.try_into().ok()?;
-    Some((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000)
 }
 
 fn disk_percent(report: &BrokerReport) -> Option<f64> {
@@ -610,17 +583,6 @@ mod tests {
             runtime,
             ..BrokerReport::default()
         }
-    }
-
-    #[test]
-    fn clocks_are_compared_by_what_a_broker_says_of_its_start() {
-        let of = |started: &str| {
-            let runtime = "[ 0 days, 0 hours, 1 minutes, 30 seconds ]";
-            clock_of(&broker(&[("bootTimestamp", started), ("runtime", runtime)])).unwrap()
-        };
-        assert_eq!(of("9700").severity, Severity::Ok);
-        assert_eq!(of("69500").message, "is 60 seconds ahead of the local clock");
-        assert!(clock_of(&broker(&[])).is_none());
     }
 
     #[test]

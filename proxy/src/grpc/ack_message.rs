@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use backend::handle::Handle;
 use protocol::grpc::{
-    AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, Code,
+    AckMessageEntry, AckMessageRequest, AckMessageResponse, AckMessageResultEntry, ClientType, Code,
 };
 use remoting::clock;
 
@@ -29,12 +29,18 @@ pub(crate) async fn ack_message(
     }
     let handles: Vec<&str> = request.entries.iter().map(|it| it.receipt_handle.as_str()).collect();
     let newest = proxy.release_receipts(&context.client_id, group, &handles).await;
-    let now_ms = clock::now_ms();
     let read: Vec<Result<Handle<'_>, Failure>> = newest
         .iter()
         .zip(&request.entries)
         .map(|(newest, entry)| {
-            let handle = usable(newest.as_ref().map_err(Failure::clone)?, now_ms)?;
+            let newest = newest.as_ref().map_err(Failure::clone)?;
+            let handle = readable(newest)?;
+            if *newest == entry.receipt_handle && has_expired(proxy, context, &handle) {
+                return Err(Failure::new(
+                    Code::InvalidReceiptHandle,
+                    "the receipt handle has expired",
+                ));
+            }
             Ok(handle.of_lite_topic(entry.lite_topic.as_deref()))
         })
         .collect();
@@ -54,13 +60,16 @@ pub(crate) async fn ack_message(
     Ok(AckMessageResponse { status, entries })
 }
 
-/// A handle that can be read and whose message is still hidden.
-fn usable(text: &str, now_ms: i64) -> Result<Handle<'_>, Failure> {
-    let handle = readable(text)?;
-    if handle.visible_at_ms() < now_ms {
-        return Err(Failure::new(Code::InvalidReceiptHandle, "the receipt handle has expired"));
-    }
-    Ok(handle)
+/// Whether the invisible time that the consumer chose has ended by the broker's clock. In doubt, the broker decides.
+///
+/// A push consumer chooses no time, and another proxy may have renewed its handle.
+fn has_expired(proxy: &Proxy, context: &Context, handle: &Handle<'_>) -> bool {
+    let broker_ms = proxy.broker_clocks.reached_ms(handle.broker, clock::instant());
+    broker_ms.is_some_and(|broker_ms| handle.visible_at_ms() < broker_ms)
+        && !matches!(
+            proxy.clients.kind(&context.client_id),
+            ClientType::PushConsumer | ClientType::LitePushConsumer
+        )
 }
 
 /// A handle as its client sent it.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use backend::Reason;
 use protocol::grpc::{ChangeInvisibleDurationRequest, ChangeInvisibleDurationResponse};
 
 use super::ack_message::readable;
@@ -22,8 +23,8 @@ pub(crate) async fn change(
     readable(&request.receipt_handle)?;
     let newest = proxy.release_receipt(&context.client_id, group, &request.receipt_handle).await?;
     let handle = readable(&newest)?.of_lite_topic(request.lite_topic.as_deref());
-    let suspend = request.suspend();
+    let reason = if request.suspend() { Reason::Untried } else { Reason::Tried };
     let receipt_handle =
-        proxy.change_invisible_time(group, topic, &handle, invisible_ms, suspend).await?;
+        proxy.change_invisible_time(group, topic, &handle, invisible_ms, reason).await?;
     Ok(ChangeInvisibleDurationResponse { status: Some(ok()), receipt_handle })
 }

@@ -36,6 +36,14 @@ fn full_name(resource: Option<&Resource>) -> Option<&str> {
     resource.map(|resource| resource.name.as_str()).filter(|name| !name.is_empty())
 }
 
+/// The delay of a message that has a delivery time. A sender that means a duration states it in `invisible_duration`
+/// as well, so that its clock does not matter.
+pub fn delay_ms(system: &protocol::grpc::SystemProperties, now_ms: i64) -> Option<i64> {
+    let at_ms = super::time::timestamp_ms(system.delivery_timestamp.as_ref()?);
+    let stated_ms = system.invisible_duration.as_ref().map(super::time::duration_ms);
+    Some(stated_ms.unwrap_or_else(|| at_ms.saturating_sub(now_ms)).max(0))
+}
+
 /// One message, as far as it can be judged by itself.
 pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
     let system = message
@@ -44,10 +52,8 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         .ok_or_else(|| Failure::new(Code::IllegalMessageId, "the system properties are missing"))?;
     body(config, message.body.len())?;
     user_properties(config, message)?;
-    let delivery_ms = system.delivery_timestamp.as_ref().map(super::time::timestamp_ms);
-    if let Some(at_ms) = delivery_ms
-        && config.delay_max_ms > 0
-        && at_ms.saturating_sub(now_ms) > config.delay_max_ms
+    if config.delay_max_ms > 0
+        && delay_ms(system, now_ms).is_some_and(|it| it > config.delay_max_ms)
     {
         let message = format!("the delay exceeds the limit of {} ms", config.delay_max_ms);
         return Err(Failure::new(Code::IllegalDeliveryTime, message));

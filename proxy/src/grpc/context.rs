@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::grpc::{Code, Endpoints};
+use protocol::grpc::{Code, Endpoints, RECEIVE_ID_HEADER};
 use tonic::Extensions;
 use tonic::metadata::MetadataMap;
 
@@ -30,6 +30,8 @@ pub struct Context {
     pub user: Option<String>,
     /// How long the client waits, from when the request came.
     pub timeout: Option<Duration>,
+    /// The receive call that this request is, or that this heartbeat ends.
+    pub receive_id: Option<String>,
     pub connection: Arc<Connection>,
 }
 
@@ -61,6 +63,7 @@ impl Context {
             namespace: owned("x-mq-namespace"),
             user: None,
             timeout: text("grpc-timeout").and_then(timeout),
+            receive_id: text(RECEIVE_ID_HEADER).map(str::to_owned),
             connection: connection.clone(),
         })
     }

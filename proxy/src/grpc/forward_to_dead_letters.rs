@@ -7,13 +7,13 @@ use protocol::grpc::{
     Code, ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse,
 };
 use protocol::header::send::ConsumerSendMsgBack;
-use tracing::debug;
 
 use super::ack_message::readable;
 use super::check;
 use super::context::Context;
 use super::status::{Failure, ok};
 use crate::proxy::Proxy;
+use crate::receipts::Former;
 
 pub(super) async fn forward(
     proxy: &Arc<Proxy>,
@@ -25,12 +25,32 @@ pub(super) async fn forward(
     readable(&request.receipt_handle)?;
     let newest = proxy.release_receipt(&context.client_id, group, &request.receipt_handle).await?;
     let handle = readable(&newest)?.of_lite_topic(request.lite_topic.as_deref());
-    to_dead_letters(proxy, group, topic, &handle, &request.message_id).await?;
+    // A client repeats the request after a failure or a lost response, which must not make a second copy.
+    let given = &request.receipt_handle;
+    let is_copied =
+        proxy.receipts.lock().former.get(group, given).is_some_and(|it| it.is_dead_letter);
+    if !is_copied {
+        copy(proxy, group, topic, &handle, &request.message_id).await?;
+        let former = Former { newest: newest.clone(), is_dead_letter: true };
+        proxy.receipts.lock().former.keep(group, given, former, proxy.running_ms());
+    }
+    acknowledge(proxy, group, topic, &handle).await?;
     Ok(ForwardMessageToDeadLetterQueueResponse { status: Some(ok()) })
 }
 
 /// Copies a message to the dead letters of its group and acknowledges it.
 pub(super) async fn to_dead_letters(
+    proxy: &Proxy,
+    group: &str,
+    topic: &str,
+    handle: &Handle<'_>,
+    message_id: &str,
+) -> Result<(), Failure> {
+    copy(proxy, group, topic, handle, message_id).await?;
+    acknowledge(proxy, group, topic, handle).await
+}
+
+async fn copy(
     proxy: &Proxy,
     group: &str,
     topic: &str,
@@ -54,10 +74,18 @@ pub(super) async fn to_dead_letters(
         max_reconsume_times: Some(0),
     };
     proxy.backend.ask(handle.broker, &request, Vec::new()).await?;
-    // It is there: a client that heard of a failure would have it put there once more.
-    if let Some(Err(failure)) = proxy.ack(group, topic, &[*handle]).await.pop() {
-        debug!(group, topic, message_id, %failure, "cannot acknowledge a dead letter after copying it to the dead-letter queue; the original message will be \
-         redelivered");
-    }
     Ok(())
+}
+
+/// Fails only if a repetition can succeed. With a stale handle, the message is a dead letter and is also redelivered.
+async fn acknowledge(
+    proxy: &Proxy,
+    group: &str,
+    topic: &str,
+    handle: &Handle<'_>,
+) -> Result<(), Failure> {
+    match proxy.ack(group, topic, &[*handle]).await.pop() {
+        Some(Err(failure)) if failure.code != Code::InvalidReceiptHandle => Err(failure),
+        _ => Ok(()),
+    }
 }

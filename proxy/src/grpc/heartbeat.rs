@@ -1,4 +1,4 @@
-//! `Heartbeat`: the client is alive.
+//! `Heartbeat`: the client is alive. It can also end one of the client's receive calls.
 
 use protocol::grpc::{HeartbeatRequest, HeartbeatResponse};
 use remoting::clock;
@@ -12,6 +12,9 @@ pub(super) async fn heartbeat(
     context: &Context,
     request: HeartbeatRequest,
 ) -> Result<HeartbeatResponse, Failure> {
+    if let Some(id) = &context.receive_id {
+        proxy.receives.end(&context.client_id, Some(id));
+    }
     let group = match request.group.as_ref().filter(|group| !group.name.is_empty()) {
         Some(group) => Some(super::check::group(Some(group))?),
         None => None,

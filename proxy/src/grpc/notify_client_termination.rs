@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use super::context::Context;
 use super::sync_lite_subscription;
-use crate::proxy::Proxy;
+use crate::proxy::{Proxy, Return};
 
 pub(super) async fn notify(proxy: &Arc<Proxy>, context: &Context) {
     let client_id = context.client_id.clone();
+    proxy.receives.end(&client_id, None);
     let client = proxy.clients.remove(&client_id);
     let left = proxy.receipts.lock().leave(&client_id);
     let proxy = proxy.clone();
     // By itself: the client may not wait for the answer, and nobody else knows of these messages.
     let returned = tokio::spawn(async move {
         if !left.is_empty() {
-            proxy.give_back(left).await;
+            proxy.give_back(left, Return::Terminated).await;
         }
         if let Some(client) = client {
             sync_lite_subscription::leave(&proxy, &client_id, &client).await;

@@ -22,7 +22,7 @@ use super::status::{Failure, ok, status};
 use super::{check, settings, time};
 use crate::lite;
 use crate::popped::{self, Taken};
-use crate::proxy::Proxy;
+use crate::proxy::{Proxy, Return};
 use crate::receipts::Left;
 
 /// How long after the end of its poll a broker may still answer.
@@ -52,6 +52,8 @@ pub(crate) async fn receive_message(
     request: ReceiveMessageRequest,
 ) -> Answers {
     let started = clock::instant();
+    let receive =
+        proxy.receives.begin(&context.client_id, context.receive_id.as_deref().unwrap_or_default());
     let polling = polling(proxy, context, &request);
     let wanted = match wanted(proxy, context, request).await {
         Ok(wanted) => wanted,
@@ -68,6 +70,7 @@ pub(crate) async fn receive_message(
         biased;
         taken = pending => taken.map_or_else(failed, |taken| found(proxy, taken)),
         () = tokio::time::sleep(limit) => failed(nothing()),
+        () = receive.ended.cancelled() => failed(nothing()),
         () = proxy.ending.cancelled() => failed(nothing()),
     }
 }
@@ -234,7 +237,7 @@ fn give_back(proxy: &Arc<Proxy>, wanted: &ReceiveRequest, handles: impl Iterator
         .collect();
     drop(receipts);
     let proxy = proxy.clone();
-    tokio::spawn(async move { proxy.give_back_unsent(left).await });
+    tokio::spawn(async move { proxy.give_back(left, Return::Unsent).await });
 }
 
 /// Messages on their way to whoever asked.
@@ -250,6 +253,7 @@ async fn take(
     polling: Duration,
     gone: Shutdown,
 ) -> Result<Vec<Taken>, Failure> {
+    let started = clock::instant();
     let popped = match pop(&proxy, &wanted, polling, &gone).await {
         Ok(backend::PopResult::Found(popped)) => popped,
         Ok(backend::PopResult::Nothing) => return Err(nothing()),
@@ -259,6 +263,7 @@ async fn take(
         }
         Err(failed) => return Err(failed.into()),
     };
+    proxy.broker_clocks.observe(&wanted.broker, popped.header.pop_time, started);
     let mut wrong_tag = Vec::new();
     let mut dead = Vec::new();
     let mut taken = if wanted.lite {
@@ -291,6 +296,8 @@ async fn pop(
     gone: &Shutdown,
 ) -> Result<backend::PopResult, Failed> {
     let poll_time = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
+    // RocketMQ counts `poll_time` from this time, and replaces 0 with its own.
+    let born_time = 0;
     if wanted.lite {
         let request = PopLiteMessage {
             client_id: wanted.client.clone(),
@@ -299,7 +306,7 @@ async fn pop(
             max_msg_num: wanted.batch,
             invisible_time: wanted.invisible_ms,
             poll_time,
-            born_time: clock::now_ms(),
+            born_time,
             attempt_id: wanted.attempt_id.clone(),
         };
         return proxy.backend.pop_lite(&wanted.broker, &request, polling + GRACE).await;
@@ -311,7 +318,7 @@ async fn pop(
         max_msg_nums: wanted.batch,
         invisible_time: wanted.invisible_ms,
         poll_time,
-        born_time: clock::now_ms(),
+        born_time,
         // A group that is new begins with what comes from now on.
         init_mode: 1,
         exp_type: Some(wanted.filter.0.to_owned()),
@@ -390,10 +397,11 @@ fn registered(proxy: &Proxy, given: &Given) -> bool {
     let Given { taken, wanted } = given;
     let ReceiveRequest { client, group, .. } = &**wanted;
     let topic = &wanted.topic.name;
-    let now_ms = clock::now_ms();
+    let now_ms = proxy.running_ms();
+    let visible_at_ms = now_ms.saturating_add(wanted.invisible_ms);
     let mut receipts = proxy.receipts.lock();
     for one in taken {
-        receipts.take(client, group, topic, &one.handle, one.visible_at_ms, now_ms);
+        receipts.take(client, group, topic, &one.handle, visible_at_ms, now_ms);
     }
     drop(receipts);
     // Whoever leaves from here on finds them.

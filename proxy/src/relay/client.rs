@@ -95,15 +95,16 @@ impl Client {
 
     pub(super) async fn serve(&self, mut request: Command<'static>) -> Outcome {
         use RequestCode as Code;
+        let Some(code) = Code::from_wire(request.code) else {
+            return Err(Refusal::unsupported(request.code));
+        };
+        super::polls::clear_born_time(code, &mut request);
         if let Some(user) = self.peer.certified_user(&request)
             && let Some(credentials) =
                 access::credentials_of(&self.remoting_service.proxy, user).await
         {
             credentials.sign(&mut request);
         }
-        let Some(code) = Code::from_wire(request.code) else {
-            return Err(Refusal::unsupported(request.code));
-        };
         match code {
             Code::GetRouteInfo => route::answer(self, request).await,
             Code::Heartbeat => self.heartbeat(request).await,

@@ -98,7 +98,7 @@ pub enum FindingCode {
     BrokerUnreachable,
     /// `broker`, `address`
     LoopbackAddress,
-    /// `broker`, `address`, `seconds` (negative if the broker's clock is behind)
+    /// `server`, `address`, `seconds` (negative if the server's clock is behind), and `broker` if the server is a broker
     ClockSkew,
     /// `broker`, `address`, `percent`, `limitPercent`
     DiskFilling,

@@ -20,7 +20,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
     `Clients on other machines cannot reach ${v("address")}. Set brokerIP1.`,
   ],
   clockSkew: (v, n) => [
-    `The clock of ${v("broker")} is wrong`,
+    `The clock of ${v("server") || v("broker")} differs`,
     `${v("address")} is ${duration(Math.abs(n("seconds")) * 1000)} ${n("seconds") < 0 ? "behind" : "ahead"}. Delayed messages and expiry depend on it.`,
   ],
   diskFilling: (v, n) => [

@@ -14,7 +14,7 @@ const sentences: typeof en = {
     `其他机器上的客户端无法访问 ${v("address")}。请设置 brokerIP1。`,
   ],
   clockSkew: (v, n) => [
-    `${v("broker")} 的时钟不准确`,
+    `${v("server") || v("broker")} 的时钟不一致`,
     `${v("address")} ${n("seconds") < 0 ? "慢" : "快"}了 ${duration(Math.abs(n("seconds")) * 1000)}。定时消息和消息过期都依赖时钟。`,
   ],
   diskFilling: (v, n) => [

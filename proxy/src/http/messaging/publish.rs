@@ -64,13 +64,15 @@ pub(super) async fn publish(
     let (topic, query, now_ms) = (call.param("topic"), &call.query, clock::now_ms());
     query.check()?;
     check_encoding(&call.request)?;
-    let (id, due_ms) = (new_id(now_ms), query.due_ms(now_ms)?);
+    let (id, delay_ms) = (new_id(now_ms), query.delay_ms()?);
+    let due_ms = delay_ms.map(|it| now_ms + it).or(query.deliver_at_ms);
     let system = SystemProperties {
         message_id: id.clone(),
         tag: query.tag.clone(),
         keys: query.key.clone(),
         born_timestamp: Some(time::timestamp(now_ms)),
         delivery_timestamp: due_ms.map(time::timestamp),
+        invisible_duration: delay_ms.map(time::duration),
         message_group: query.order_by.clone(),
         priority: query.priority,
         lite_topic: query.lite_topic.clone(),
@@ -132,8 +134,8 @@ impl PublishQuery {
         Ok(())
     }
 
-    fn due_ms(&self, now_ms: i64) -> Result<Option<i64>> {
-        let Some(text) = &self.delay else { return Ok(self.deliver_at_ms) };
+    fn delay_ms(&self) -> Result<Option<i64>> {
+        let Some(text) = &self.delay else { return Ok(None) };
         let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
         let delay_ms = units.into_iter().find_map(|(unit, unit_ms)| {
             Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * unit_ms)
@@ -142,7 +144,7 @@ impl PublishQuery {
             let message = format!("the parameter `delay` must have a form such as 500ms, 10s, 5m, 2h or 1d, not `{text}`");
             Error::invalid_parameter("delay", message)
         })?;
-        Ok(Some(now_ms + delay_ms))
+        Ok(Some(delay_ms))
     }
 
     fn properties(&self) -> Result<HashMap<String, String>> {
