@@ -248,11 +248,13 @@ fn stored_properties(message: &Message) -> Vec<u8> {
     let due_ms = message.delivery_time.map(|time| {
         time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis().to_string()
     });
+    let delay_ms = message.remaining_delay().map(|delay| delay.as_millis().to_string());
     let (keys, priority) = (message.keys.join(" "), message.priority.map(|it| it.to_string()));
     let system = [
         (name::TAGS, message.tag.as_deref()),
         (name::KEYS, Some(keys.trim())),
         (name::SHARDING_KEY, message.message_group.as_deref()),
+        (name::TIMER_DELAY_MS, delay_ms.as_deref()),
         (name::TIMER_DELIVER_MS, due_ms.as_deref()),
         (name::PRIORITY, priority.as_deref()),
         (name::TRACE_CONTEXT, message.trace_context.as_deref()),

@@ -3,9 +3,11 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use protocol::grpc::receive_message_response::Content;
-use protocol::grpc::{self, Code};
+use protocol::grpc::{self, Code, RECEIVE_ID_HEADER};
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::AsciiMetadataValue;
 use tracing::{debug, trace, warn};
 
 use crate::core::Core;
@@ -23,8 +25,10 @@ const POLL_GRACE: Duration = Duration::from_secs(3);
 const POLL_MIN: Duration = Duration::from_secs(5);
 /// How long each message after the first may take.
 const NEXT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a stopping consumer waits for a response that is in flight.
-const UNDER_WAY: Duration = Duration::from_millis(200);
+/// How long a stopping consumer waits for the response after each request to end a receive.
+const END_PAUSE: Duration = Duration::from_millis(200);
+/// How long a stopping consumer waits for a proxy that does not respond.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// The invisible duration for an immediate redelivery. The server does not accept zero.
 pub(crate) const AT_ONCE: Duration = Duration::from_millis(1);
 
@@ -60,26 +64,53 @@ struct PendingReceive {
     rest: Option<tonic::Streaming<grpc::ReceiveMessageResponse>>,
 }
 
-/// Waits for messages. An empty result is not an error. Fails with [`Error::Closed`] soon after `stop` is cancelled,
-/// unless messages arrive.
+/// Identifies a receive at the proxy to which it was sent.
+struct Call {
+    id: AsciiMetadataValue,
+    proxy: Mutex<Option<Stub>>,
+}
+
+/// Waits for messages. An empty result is not an error. Ends soon after `stop` is cancelled: with the messages that
+/// were in flight, with no message, or with [`Error::Closed`].
 pub(crate) async fn receive(
     core: &Core,
     wanted: ReceiveRequest<'_>,
     stop: &CancellationToken,
 ) -> Result<Received, Error> {
-    let mut first = std::pin::pin!(begin(core, wanted));
+    let call = Call { id: rand::random::<u64>().into(), proxy: Mutex::default() };
+    let stopped = async {
+        stop.cancelled().await;
+        // Without a response in time, the call is cancelled.
+        let _ = tokio::time::timeout(END_TIMEOUT, Box::pin(end(core, &call))).await;
+    };
     let begun = tokio::select! {
-        begun = &mut first => begun,
-        // Messages in flight count as delivered, so wait briefly. A longer poll would keep an old filter active.
-        () = stop.cancelled() => {
-            tokio::time::timeout(UNDER_WAY, first).await.unwrap_or(Err(Error::Closed))
-        }
+        biased;
+        begun = begin(core, wanted, &call) => begun,
+        () = stopped => Err(Error::Closed),
     };
     begun?.finish(core).await
 }
 
+/// Asks the proxy to respond to a receive. Cancelling the call instead would lose a response in flight, whose messages
+/// count as delivered. Returns if no response can be expected.
+async fn end(core: &Core, call: &Call) {
+    loop {
+        let Some(stub) = call.proxy.lock().clone() else { return };
+        let is_supported = core.end_receive(stub, &call.id).await;
+        // The request is repeated, because it may have overtaken the receive.
+        tokio::time::sleep(END_PAUSE).await;
+        if !is_supported {
+            return;
+        }
+    }
+}
+
 /// Waits for the first message.
-async fn begin(core: &Core, wanted: ReceiveRequest<'_>) -> Result<PendingReceive, Error> {
+async fn begin(
+    core: &Core,
+    wanted: ReceiveRequest<'_>,
+    sent: &Call,
+) -> Result<PendingReceive, Error> {
     let topic = wanted.queue.topic.clone().unwrap_or_default().name;
     let broker = wanted.queue.broker.as_ref();
     let proxies = core.options.endpoints.preferred(broker.and_then(|it| it.endpoints.as_ref()));
@@ -95,7 +126,9 @@ async fn begin(core: &Core, wanted: ReceiveRequest<'_>) -> Result<PendingReceive
     };
     let grace = core.options.request_timeout.max(POLL_GRACE);
     let timeout = wanted.polling.max(POLL_MIN) + grace;
-    let call = |mut stub: Stub, request| async move {
+    let call = |mut stub: Stub, mut request: tonic::Request<grpc::ReceiveMessageRequest>| async move {
+        request.metadata_mut().insert(RECEIVE_ID_HEADER, sent.id.clone());
+        *sent.proxy.lock() = Some(stub.clone());
         let mut stream = stub.receive_message(request).await?.into_inner();
         let mut contents = Vec::new();
         while let Some(answer) = stream.message().await? {

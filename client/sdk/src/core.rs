@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::grpc::telemetry_command::Command;
-use protocol::grpc::{self, Code, TelemetryCommand};
+use protocol::grpc::{self, Code, RECEIVE_ID_HEADER, TelemetryCommand};
 use protocol::hex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tracing::{debug, info, warn};
 
 use crate::clock;
@@ -487,15 +487,27 @@ impl Core {
         Ok(request)
     }
 
-    /// One heartbeat to one proxy.
-    async fn beat(&self, session: &Session) {
+    /// Asks a proxy to make a receive call respond at once. Returns false if the proxy cannot do that.
+    pub(crate) async fn end_receive(&self, mut stub: Stub, id: &AsciiMetadataValue) -> bool {
+        let Ok(mut request) = self.signed(self.heartbeat(), session::HEARTBEAT_TIMEOUT * 2) else {
+            return false;
+        };
+        request.metadata_mut().insert(RECEIVE_ID_HEADER, id.clone());
+        stub.heartbeat(request).await.is_ok_and(|it| it.metadata().contains_key(RECEIVE_ID_HEADER))
+    }
+
+    fn heartbeat(&self) -> grpc::HeartbeatRequest {
         let role = self.role();
-        let request = grpc::HeartbeatRequest {
+        grpc::HeartbeatRequest {
             group: role.group().map(|group| self.resource(group)),
             client_type: role.client_type().into(),
-        };
+        }
+    }
+
+    /// One heartbeat to one proxy.
+    async fn beat(&self, session: &Session) {
         // The transport enforces this deadline too, and must not be the first to end the call.
-        let request = match self.signed(request, session::HEARTBEAT_TIMEOUT * 2) {
+        let request = match self.signed(self.heartbeat(), session::HEARTBEAT_TIMEOUT * 2) {
             Ok(request) => request,
             Err(error) => return warn!(%error, "cannot sign a heartbeat"),
         };

@@ -37,6 +37,8 @@ pub struct Message {
     pub trace_context: Option<String>,
     /// The time after which the server checks an unresolved transaction.
     pub transaction_recovery: Option<Duration>,
+    /// The delivery time that was computed from a delay. The application may have changed `delivery_time` since.
+    end_of_delay: Option<SystemTime>,
 }
 
 /// Builds a [`Message`].
@@ -60,8 +62,16 @@ impl Message {
             priority: None,
             trace_context: None,
             transaction_recovery: None,
+            end_of_delay: None,
         });
         Builder { message }
+    }
+
+    /// The part of the delay of [`Builder::deliver_after`] that has not passed yet. It is sent as a duration, so the
+    /// delay is right even if the clocks of client and broker differ.
+    pub fn remaining_delay(&self) -> Option<Duration> {
+        let end = self.end_of_delay.filter(|end| self.delivery_time == Some(*end))?;
+        Some(end.duration_since(now()).unwrap_or_default())
     }
 
     /// The message type, which the topic must accept.
@@ -149,7 +159,7 @@ impl Builder {
         })
     }
 
-    /// Delays the delivery until `time`.
+    /// Delays the delivery until the broker's clock reaches `time`.
     pub fn deliver_at(self, time: SystemTime) -> Self {
         self.with(|message| {
             message.delivery_time = Some(time);
@@ -160,16 +170,14 @@ impl Builder {
     /// Delays the delivery by `delay`, counted from this call.
     pub fn deliver_after(self, delay: Duration) -> Self {
         self.with(|message| {
-            let now = u64::try_from(crate::clock::now_ms()).unwrap_or_default();
-            let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now);
-            let time = now.checked_add(delay);
+            let time = now().checked_add(delay);
             let time = time.ok_or_else(|| {
                 Error::invalid(
                     "the delay",
                     "it is too long: the delivery time would be out of range",
                 )
             })?;
-            message.delivery_time = Some(time);
+            (message.delivery_time, message.end_of_delay) = (Some(time), Some(time));
             Ok(())
         })
     }
@@ -240,6 +248,11 @@ impl Builder {
     }
 }
 
+fn now() -> SystemTime {
+    let now_ms = u64::try_from(crate::clock::now_ms()).unwrap_or_default();
+    SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms)
+}
+
 fn check_text(what: &'static str, text: &str) -> Result<(), Error> {
     if text.trim().is_empty() {
         return Err(Error::invalid(what, "it is blank"));
@@ -288,6 +301,8 @@ impl Envelope<'_> {
                 born_timestamp: Some((SystemTime::UNIX_EPOCH + now).into()),
                 born_host: self.hostname.to_owned(),
                 delivery_timestamp: message.delivery_time.map(prost_types::Timestamp::from),
+                // Other proxies ignore this field of a sent message, and use the delivery time.
+                invisible_duration: message.remaining_delay().map(retry::to_wire),
                 message_group: message.message_group.clone(),
                 lite_topic: message.lite_topic.clone(),
                 trace_context: message.trace_context.clone(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use parking_lot::RwLock;
 use protocol::grpc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -82,9 +83,12 @@ impl SimpleConsumer {
 
     /// Receives up to `max` messages and makes them invisible to the group for `invisible`. Each call reads the next
     /// subscribed topic in turn. Returns an empty list if no message arrives within the await duration.
+    ///
+    /// The call can be cancelled, for example in `select!`. Messages that were on their way are then released to the
+    /// group, and keep their number of attempts.
     pub async fn receive(&self, max: usize, invisible: Duration) -> Result<Vec<Delivery>, Error> {
         let batch = Batch::new(max, invisible)?;
-        let _unfinished = self.core.admit()?;
+        let unfinished = self.core.admit()?;
         let number = self.received.fetch_add(1, Ordering::Relaxed);
         let (topic, filter, turn) = {
             let subscriptions = self.subscriptions.read();
@@ -104,7 +108,26 @@ impl SimpleConsumer {
             let why = format!("topic {topic} has no readable queue");
             return Err(Error::invalid("the subscription", why));
         };
-        self.receive_from(&topic, &filter, brokers.swap_remove(at), batch, &self.core.closing).await
+        let (queue, operation) = (brokers.swap_remove(at), self.core.instruments.receive(&topic));
+        let (offers, mut result) =
+            crate::stream::channel(self.core.closing.child_token(), self.end.clone());
+        let consumer = self.clone();
+        // The task outlives a cancelled call, and releases the messages that the caller has not taken.
+        self.core.tasks.spawn(async move {
+            let _unfinished = unfinished;
+            let received = consumer.receive_from(&topic, &filter, queue, batch, &offers.stop).await;
+            if let Err(Ok(left)) = offers.offer(received).await {
+                consumer_calls::release(
+                    &consumer.core,
+                    consumer.group.as_str(),
+                    left.iter().collect(),
+                )
+                .await;
+            }
+        });
+        let received = result.next().await.unwrap_or(Err(Error::Closed));
+        operation.received(received.as_deref());
+        received
     }
 
     /// Receives continuously from all subscribed topics and all of their brokers at once. For each topic and broker, the
@@ -120,7 +143,7 @@ impl SimpleConsumer {
         Ok(stream::start(self.clone(), Batch::new(max, invisible)?))
     }
 
-    /// Receives from one broker. Messages that arrive after `stop` was cancelled are released.
+    /// Receives from one broker. The result can have messages even if `stop` was cancelled.
     async fn receive_from(
         &self,
         topic: &Topic,
@@ -138,18 +161,10 @@ impl SimpleConsumer {
             polling: self.await_duration,
             attempt_id: None,
         };
-        let operation = self.core.instruments.receive(topic);
-        let received = consumer_calls::receive(&self.core, wanted, stop).await;
-        operation.received(received.as_ref().map(|received| &received.messages[..]));
-        let received = received?;
+        let received = consumer_calls::receive(&self.core, wanted, stop).await?;
         for (delivery, damage) in &received.damaged {
             // The message is redelivered until it becomes a dead letter.
             warn!(%topic, delivery.message_id, damage, "skipping a damaged message");
-        }
-        if stop.is_cancelled() {
-            let late = received.messages.iter().collect();
-            consumer_calls::release(&self.core, self.group.as_str(), late).await;
-            return Err(Error::Closed);
         }
         Ok(received.messages)
     }

@@ -101,7 +101,10 @@ impl Feed {
             let Ok(route) = consumer.core.route(&topic).await else { return };
             let mut queues = route.brokers_to_read().into_iter();
             let Some(queue) = queues.find(|queue| broker_name(queue) == broker) else { return };
-            match consumer.receive_from(&topic, &filter, queue, self.batch, stop).await {
+            let operation = consumer.core.instruments.receive(&topic);
+            let received = consumer.receive_from(&topic, &filter, queue, self.batch, stop).await;
+            operation.received(received.as_deref());
+            match received {
                 Ok(deliveries) if !deliveries.is_empty() => self.pass_on(deliveries).await,
                 Ok(_) | Err(Error::Throttled { .. }) => self.pause(IDLE).await,
                 Err(error) => {
