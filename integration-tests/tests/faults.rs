@@ -36,3 +36,9 @@ fn a_group_comes_back_by_itself_after_every_process_was_killed() {
 fn processes_that_return_at_other_addresses_are_found_again() {
     survives(&["one-of-each-moved"]);
 }
+
+#[test]
+#[ignore = "needs libfaketime, `ip`, and user and network namespaces"]
+fn consumers_work_although_the_clocks_of_servers_differ() {
+    survives(&["clocks-differ"]);
+}

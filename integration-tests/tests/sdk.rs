@@ -14,6 +14,8 @@ use ground::{Ground, Kind};
 use remoting::clock;
 use tokio::sync::mpsc;
 
+#[path = "sdk/attempts.rs"]
+mod attempts;
 #[path = "sdk/examples.rs"]
 mod examples;
 #[path = "sdk/ground.rs"]

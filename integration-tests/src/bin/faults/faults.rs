@@ -18,7 +18,7 @@ use crate::hosts::{self, run};
 
 pub(crate) type Fault = fn(&mut Group, usize) -> Result<()>;
 
-pub(crate) const ALL: [(&str, Fault); 20] = [
+pub(crate) const ALL: [(&str, Fault); 21] = [
     ("killed", killed),
     ("hangs", hangs),
     ("switched", |group, _| switch_master(&group.controller_addresses())),
@@ -41,6 +41,7 @@ pub(crate) const ALL: [(&str, Fault); 20] = [
     ("flipped-bits-read", flipped_bits_read),
     ("controllers-away", controllers_away),
     ("controller-killed", controller_killed),
+    ("clocks-differ", crate::clocks::differ),
 ];
 
 fn follower(master: usize) -> usize {

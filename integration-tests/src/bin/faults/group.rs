@@ -57,6 +57,11 @@ impl Node {
         Ok(())
     }
 
+    /// The command that starts it.
+    pub(crate) fn command(&self) -> std::process::Command {
+        self.host.command(&self.arguments)
+    }
+
     pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
         let pid = Pid::from_raw(self.process.id().cast_signed()).context("no process")?;
         Ok(kill_process(pid, signal)?)

@@ -72,10 +72,14 @@ impl Host {
 
     /// Starts `ferromq` here.
     pub(crate) fn start(&self, arguments: &[String]) -> Result<Process> {
+        Process::start(self.command(arguments))
+    }
+
+    pub(crate) fn command(&self, arguments: &[String]) -> Command {
         let mut command = Command::new("nsenter");
         command.args(["-n", "-t", &self.holder.id().to_string()]);
         command.arg(cluster::ferromq().get_program()).args(arguments).env("NO_COLOR", "1");
-        Process::start(command)
+        command
     }
 }
 

@@ -3,6 +3,7 @@
 //! `cargo run --release -p integration-tests --bin faults -- [ROUNDS] [FAULT…]`
 #![expect(clippy::print_stdout, reason = "this is what the command says")]
 
+mod clocks;
 mod dns;
 mod faults;
 mod group;
