@@ -53,13 +53,22 @@ struct State {
 impl Link {
     /// Opens a link to a nameserver or a proxy. Each direction takes half of `round_trip`.
     pub fn new(server: SocketAddr, round_trip: Duration) -> Result<Self> {
+        Self::open(server, round_trip, true)
+    }
+
+    /// Opens a link to a proxy for gRPC clients, whose routes name the address that they have dialled.
+    pub fn for_grpc(proxy: SocketAddr, round_trip: Duration) -> Result<Self> {
+        Self::open(proxy, round_trip, false)
+    }
+
+    fn open(server: SocketAddr, round_trip: Duration, has_routes: bool) -> Result<Self> {
         let shared = Arc::new(Shared {
             one_way: round_trip / 2,
             state: Mutex::default(),
             changed: Condvar::new(),
             received_bytes: AtomicU64::new(0),
         });
-        let port = shared.relay(server.port(), true)?;
+        let port = shared.relay(server.port(), has_routes)?;
         Ok(Self { address: (Ipv4Addr::LOCALHOST, port).into(), shared })
     }
 

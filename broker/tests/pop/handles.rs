@@ -136,7 +136,7 @@ async fn a_renewal_keeps_the_handle_valid_across_a_restart() {
     for _repeated in 0..2 {
         assert_eq!(stage.call(renewal.clone()).await.code, 0);
     }
-    let stage = stage.again().await;
+    let stage = Stage::on(stage.end().await).await;
     assert!(stage.pop(&pop_request()).await.is_empty());
     acknowledge(&stage, &got).await;
     assert_eq!(stage.committed(0).await, 1);

@@ -22,6 +22,8 @@ const FOLLOWERS: [i64; 2] = [-300, 300];
 const PROXIES: [i64; 2] = [-600, 600];
 /// The invisible time that the proxies renew.
 const RENEWED: Duration = Duration::from_secs(6);
+/// Longer than any of the differences.
+const INVISIBLE: Duration = Duration::from_secs(3600);
 const DELAY: Duration = Duration::from_secs(2);
 /// Shorter than any of the differences.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -146,7 +148,7 @@ impl Client {
             delay.into_iter().fold(message, |it, delay| it.deliver_after(delay)).build()?;
         let id = self.producer.send(&message).await?.message_id;
         loop {
-            let received = self.consumer.receive(1, 2 * PATIENCE).await.unwrap_or_default();
+            let received = self.consumer.receive(1, INVISIBLE).await.unwrap_or_default();
             if let Some(delivery) = received.into_iter().find(|it| it.message_id == id) {
                 ensure!(
                     started.elapsed() >= delay.unwrap_or_default(),
