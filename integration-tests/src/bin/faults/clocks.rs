@@ -97,7 +97,7 @@ fn are_findings(group: &Group) -> Result<()> {
     let port = late.line(|line| logged_address(line, "the nameserver is ready"))?.port();
     let nameservers = format!("{};127.0.0.1:{port}", group.nameserver);
     until_ok("the findings of doctor", || {
-        let output = ferromq().args(["doctor", "--json", "-n", &nameservers]).output()?;
+        let output = ferromq().args(["doctor", "-ojson", "-n", &nameservers]).output()?;
         let shown = String::from_utf8_lossy(&output.stdout);
         let counts = ["clockSkew", "clock of proxy", "clock of nameserver"]
             .map(|it| shown.matches(it).count());
