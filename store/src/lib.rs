@@ -38,6 +38,7 @@ pub use shared::Store;
 pub use stats::Stats;
 pub use stats::histogram::Durations;
 pub use stock::Checkpoint;
+pub use stock::export::Exported;
 pub use stock::index::{StockIndex, StockKey};
 pub use stock::queues::{
     Comparison, Difference, STOCK_QUEUES, StockFiles, UNITS_PER_FILE, each_unit,

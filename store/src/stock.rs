@@ -2,7 +2,9 @@
 
 pub(crate) mod batches;
 pub mod dledger;
+pub(crate) mod export;
 pub mod files;
+mod gaps;
 pub(crate) mod index;
 pub(crate) mod queues;
 

@@ -1,76 +1,97 @@
 //! RocketMQ's batch consume queues, for topics that store each batch as one record. Each record has one queue entry.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
-use crate::log::segment::file_name;
-use crate::queue::{QueueRef, Unit};
+use crate::queue::{Queue, Unit};
 use crate::read::types::{Access, ReadError};
 use crate::shared::Store;
+use crate::stock::gaps;
 use crate::stock::queues::{files, written_units};
 
 /// The size of a batch consume queue entry in bytes.
 pub(super) const UNIT: usize = 46;
-/// The number of queue entries that are read at a time.
-const STEP: usize = 4096;
 
-/// Writes one queue into `dir`.
-pub(super) fn export(
-    store: &Store,
-    queue: QueueRef,
-    dir: &Path,
-    units_per_file: u32,
-) -> io::Result<()> {
-    let units_per_file = u64::from(units_per_file.max(1));
-    let mut files = Files { dir, units_per_file, written: 0, file: None };
-    let (mut at, max) = (store.min_offset(queue), store.max_offset(queue));
-    let mut last = None;
-    while at < max {
-        let (first, units) = store.units(queue, at, STEP)?;
-        if units.is_empty() {
-            // The last messages of the queue were lost to damage.
-            break;
-        }
-        for unit in &units {
-            if !unit.is_hole() && last.replace(unit.position) != Some(unit.position) {
-                files.write(&encode(store, unit)?)?;
-            }
-        }
-        at = first + units.len() as i64;
-    }
-    files.end()
+/// One entry of a batch consume queue.
+#[derive(Clone, Copy)]
+struct Entry {
+    unit: Unit,
+    store_timestamp: i64,
+    offset: i64,
+    messages: i16,
 }
 
-fn encode(store: &Store, unit: &Unit) -> io::Result<[u8; UNIT]> {
-    let bytes = store.message_at(unit.position, Access::Blocking).map_err(|error| match error {
-        ReadError::Io(error) => error,
-        cold @ ReadError::Cold => io::Error::other(cold),
+/// Passes the entries for these offsets of a queue to `write`. Returns the number of entries that repeat a record.
+pub(super) fn export(
+    store: &Store,
+    queue: &Queue,
+    offsets: Range<i64>,
+    mut write: impl FnMut(&[u8; UNIT]) -> io::Result<()>,
+) -> io::Result<i64> {
+    let (mut previous, mut repeated) = (None::<Entry>, 0);
+    let mut enter = |next: Option<Entry>| {
+        let until = next.map_or(offsets.end, |next| next.offset);
+        // A queue can begin at any offset, but only an entry can tell where it ends.
+        let start = if next.is_some() { until } else { until - 1 };
+        let mut offset = previous.map_or(start, |it| it.offset + i64::from(it.messages));
+        while offset < until {
+            let [before, after] = [previous, next].map(|entry| entry.map(|it| it.unit));
+            let unit = gaps::required_filler(&store.core, before, after)?;
+            let messages = i16::try_from(until - offset).unwrap_or(i16::MAX);
+            let store_timestamp = previous.map_or(0, |it| it.store_timestamp);
+            write(&Entry { unit, store_timestamp, offset, messages }.encode())?;
+            repeated += i64::from(!gaps::is_blank(&unit));
+            offset += i64::from(messages);
+        }
+        previous = next;
+        next.map_or(Ok(()), |next| write(&next.encode()))
+    };
+    let mut last = None;
+    gaps::each_message(&store.core, queue, offsets.start, |_, unit| {
+        let is_new = last.replace(unit.position) != Some(unit.position);
+        if is_new { enter(Some(Entry::read(store, unit)?)) } else { Ok(()) }
     })?;
-    let damaged = |_| io::Error::other("a queue entry does not point to a message");
-    let bytes = bytes.ok_or(()).map_err(damaged)?;
-    let (record, _) = Record::decode(&bytes).map_err(|_| damaged(()))?;
-    let mut out = [0; UNIT];
-    let fields: [&[u8]; 7] = [
-        &unit.position.to_be_bytes(),
-        &unit.size.to_be_bytes(),
-        &unit.tags_code.to_be_bytes(),
-        &record.store_timestamp.to_be_bytes(),
-        &record.queue_offset.to_be_bytes(),
-        &messages(&record).to_be_bytes(),
-        // The "compacted offset" field of the queue entry, which is unused.
-        &(-1i32).to_be_bytes(),
-    ];
-    let mut at = 0;
-    for field in fields {
-        out[at..at + field.len()].copy_from_slice(field);
-        at += field.len();
+    enter(None)?;
+    Ok(repeated)
+}
+
+impl Entry {
+    fn read(store: &Store, unit: Unit) -> io::Result<Entry> {
+        let bytes =
+            store.message_at(unit.position, Access::Blocking).map_err(|error| match error {
+                ReadError::Io(error) => error,
+                cold @ ReadError::Cold => io::Error::other(cold),
+            })?;
+        let damaged = || io::Error::other("a queue entry does not point to a message");
+        let bytes = bytes.ok_or_else(damaged)?;
+        let (record, _) = Record::decode(&bytes).map_err(|_| damaged())?;
+        let (store_timestamp, offset) = (record.store_timestamp, record.queue_offset);
+        Ok(Entry { unit, store_timestamp, offset, messages: messages(&record) })
     }
-    Ok(out)
+
+    fn encode(&self) -> [u8; UNIT] {
+        let mut out = [0; UNIT];
+        let fields: [&[u8]; 5] = [
+            &self.unit.encode(),
+            &self.store_timestamp.to_be_bytes(),
+            &self.offset.to_be_bytes(),
+            &self.messages.to_be_bytes(),
+            // The "compacted offset" field of the queue entry, which is unused.
+            &(-1i32).to_be_bytes(),
+        ];
+        let mut at = 0;
+        for field in fields {
+            out[at..at + field.len()].copy_from_slice(field);
+            at += field.len();
+        }
+        out
+    }
 }
 
 /// The offset after the last entry of a RocketMQ batch consume queue.
@@ -99,35 +120,4 @@ fn messages(record: &Record<'_>) -> i16 {
     let number = pairs.find(|(key, _)| *key == name::INNER_NUM.as_bytes()).map(|(_, value)| value);
     let number = number.and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
     number.unwrap_or(1)
-}
-
-/// Writes the files of a queue. Each file is padded with zeros to its full size.
-struct Files<'a> {
-    dir: &'a Path,
-    units_per_file: u64,
-    written: u64,
-    file: Option<BufWriter<File>>,
-}
-
-impl Files<'_> {
-    fn write(&mut self, unit: &[u8; UNIT]) -> io::Result<()> {
-        if self.written.is_multiple_of(self.units_per_file) {
-            self.finish()?;
-            let path = self.dir.join(file_name(self.written * UNIT as u64));
-            self.file = Some(BufWriter::with_capacity(1 << 20, File::create(path)?));
-        }
-        self.written += 1;
-        self.file.as_mut().expect("made with the first unit").write_all(unit)
-    }
-
-    fn finish(&mut self) -> io::Result<()> {
-        let Some(file) = self.file.take() else { return Ok(()) };
-        let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-        file.set_len(self.units_per_file * UNIT as u64)?;
-        file.sync_all()
-    }
-
-    fn end(mut self) -> io::Result<()> {
-        self.finish()
-    }
 }

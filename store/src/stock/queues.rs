@@ -1,29 +1,27 @@
-//! Stock consume queues: reading them, writing them byte for byte, and comparing ours with them.
+//! Stock consume queues: reading them, and comparing ours with them.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use crate::error::OpenError;
 use crate::log::replication::QueueEnd;
-use crate::log::segment::{file_name, sync_dir};
-use crate::queue::{QueueRef, UNIT, Unit};
+use crate::log::segment::sync_dir;
+use crate::queue::{UNIT, Unit};
 use crate::shared::{Core, Store};
-use crate::stock::{Checkpoint, batches};
+use crate::stock::{batches, gaps};
 
 /// The number of entries in a RocketMQ queue file. The last file is padded with zeros to the same size.
 pub const UNITS_PER_FILE: u32 = 300_000;
 /// The directory of a stock broker's consume queues, relative to the store root.
-const QUEUES: &str = "consumequeue";
+pub(super) const QUEUES: &str = "consumequeue";
 /// The directory to which the queues of a stock broker are moved, relative to the store root.
 pub const STOCK_QUEUES: &str = "consumequeue.stock";
 /// The corresponding directories for topics that store each batch as one record.
-const BATCH_QUEUES: &str = "batchconsumequeue";
+pub(super) const BATCH_QUEUES: &str = "batchconsumequeue";
 const STOCK_BATCH_QUEUES: &str = "batchconsumequeue.stock";
-/// The temporary directory for exported queues, until the export is complete.
-const UNFINISHED: &str = "consumequeue.new";
 /// The maximum number of differences that are listed. Further ones are only counted.
 const DIFFERENCES_MAX: usize = 100;
 /// Values up to this one are addresses in a `consumequeue_ext` file, in place of a tags code.
@@ -94,101 +92,6 @@ impl Store {
         Ok(comparison)
     }
 
-    /// Writes all queues below `root` in the stock format, and returns their number.
-    ///
-    /// Topics for which `whole` returns true get batch consume queues. A stock broker does not start if a topic has the
-    /// wrong queue type.
-    pub fn export_queues(
-        &self,
-        root: &Path,
-        files: StockFiles,
-        whole: impl Fn(&str) -> bool,
-    ) -> io::Result<usize> {
-        let units_per_file = i64::from(files.queue_units.max(1));
-        let mut count = 0;
-        for (queue_ref, queue) in self.core.queues.all() {
-            let topic = &self.core.queues.topic(queue).name;
-            if self.max_offset(queue_ref) == 0 {
-                continue;
-            }
-            if !is_file_name(topic) {
-                let why = format!("the topic {topic:?} cannot be the name of a directory");
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-            }
-            let kind = if whole(topic) { BATCH_QUEUES } else { QUEUES };
-            let dir = root.join(kind).join(&**topic).join(queue.queue_id.to_string());
-            std::fs::create_dir_all(&dir)?;
-            if whole(topic) {
-                batches::export(self, queue_ref, &dir, files.batch_units)?;
-            } else {
-                self.export_queue(queue_ref, &dir, units_per_file)?;
-            }
-            count += 1;
-        }
-        Ok(count)
-    }
-
-    /// Like [`Store::close`], but also exports the queues, so that a stock broker need not rebuild them from the log.
-    pub fn close_for_stock(
-        &self,
-        files: StockFiles,
-        whole: impl Fn(&str) -> bool,
-    ) -> io::Result<()> {
-        self.end()?;
-        let root = &self.core.config.root;
-        let unfinished = root.join(UNFINISHED);
-        remove_dir(&unfinished)?;
-        self.export_queues(&unfinished, files, whole)?;
-        for kind in [QUEUES, BATCH_QUEUES] {
-            remove_dir(&root.join(kind))?;
-            if unfinished.join(kind).exists() {
-                std::fs::rename(unfinished.join(kind), root.join(kind))?;
-            }
-        }
-        remove_dir(&unfinished)?;
-        sync_dir(root)?;
-        let time = self.core.log.lock().store_timestamp;
-        let end = self.durable_position().cast_signed();
-        let checkpoint = Checkpoint {
-            log_timestamp: time,
-            queues_timestamp: time,
-            index_timestamp: 0,
-            master_flushed: 0,
-            confirmed: end,
-        };
-        checkpoint.write(root)?;
-        // Remove `abort` last: without it, a stock broker trusts the exported queues.
-        self.core.abort.remove()
-    }
-
-    fn export_queue(&self, queue: QueueRef, dir: &Path, units_per_file: i64) -> io::Result<()> {
-        let (min, max) = (self.min_offset(queue), self.max_offset(queue));
-        let mut at = (min.min(max - 1) / units_per_file) * units_per_file;
-        while at < max {
-            let path = dir.join(file_name(at.unsigned_abs() * UNIT as u64));
-            let mut file = BufWriter::with_capacity(1 << 20, File::create(path)?);
-            let end = (at + units_per_file).min(max);
-            while at < end {
-                let step = usize::try_from(end - at).unwrap_or(usize::MAX);
-                let (first, units) = self.units(queue, at, step.min(4096))?;
-                // Write empty entries for the offsets before the first message and for messages lost to damage.
-                let known_from = if units.is_empty() { end } else { first.min(end) };
-                for _ in at..known_from {
-                    file.write_all(&Unit::HOLE.encode())?;
-                }
-                at = known_from;
-                for unit in units.iter().take(usize::try_from(end - at).unwrap_or(usize::MAX)) {
-                    file.write_all(&unit.encode())?;
-                    at += 1;
-                }
-            }
-            let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
-            file.set_len(units_per_file.unsigned_abs() * UNIT as u64)?;
-            file.sync_all()?;
-        }
-        Ok(())
-    }
-
     fn compare(
         &self,
         topic: &str,
@@ -208,10 +111,10 @@ impl Store {
             }
         };
         let (mut units, mut only_holes) = (0, None);
-        each_unit(dir, |offset, stock| {
-            only_holes = Some(stock.is_hole() && only_holes != Some(false));
+        each_unit_once(dir, |offset, stock| {
+            only_holes = Some(gaps::is_blank(&stock) && only_holes != Some(false));
             // Skip the entries of messages that retention has deleted, which a stock broker keeps.
-            if stock.is_hole() || stock.position < min_position || offset < next {
+            if gaps::is_blank(&stock) || stock.position < min_position || offset < next {
                 return Ok(());
             }
             units += 1;
@@ -236,12 +139,10 @@ impl Store {
         // A queue that `ferromq store import` wrote contains only empty entries, which mark its end offset.
         if let Some(queue) = queue
             && only_holes != Some(true)
-            && self.max_offset(queue) > next
+            && let Some((offset, ours)) =
+                self.core.unit_from(self.core.queues.queue(queue), next)?
         {
-            let (first, more) = self.units(queue, next, 1)?;
-            if let Some(ours) = more.first() {
-                differ(first, None, Some(*ours));
-            }
+            differ(offset, None, Some(ours));
         }
         comparison.units += units;
         Ok(())
@@ -329,20 +230,11 @@ fn put_aside(queues: &Path, aside: &Path) -> io::Result<()> {
     std::fs::rename(queues, aside)
 }
 
-fn remove_dir(dir: &Path) -> io::Result<()> {
+pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
-}
-
-/// Whether a topic name is safe as a directory name. Internal topics may contain characters that user topics cannot
-/// (`%RETRY%GROUP+TOPIC`, `%LMQ%$…`, broker names), so only names that are invalid as a path component are refused.
-fn is_file_name(topic: &str) -> bool {
-    !topic.is_empty()
-        && topic.len() <= 255
-        && !matches!(topic, "." | "..")
-        && !topic.contains(['/', '\0'])
 }
 
 /// Topic, queue number and directory of every stock consume queue below `dir`.
@@ -411,6 +303,16 @@ pub fn each_unit(dir: &Path, mut each: impl FnMut(i64, Unit) -> io::Result<()>) 
         }
     }
     Ok(())
+}
+
+/// Like [`each_unit`], without the entries that an export repeats in place of missing messages.
+fn each_unit_once(dir: &Path, mut each: impl FnMut(i64, Unit) -> io::Result<()>) -> io::Result<()> {
+    let mut held: Option<(i64, Unit)> = None;
+    each_unit(dir, |offset, unit| match held.replace((offset, unit)) {
+        Some((offset, before)) if before != unit => each(offset, before),
+        _ => Ok(()),
+    })?;
+    held.map_or(Ok(()), |(offset, unit)| each(offset, unit))
 }
 
 /// The offset after the last entry of a RocketMQ consume queue.

@@ -1,5 +1,7 @@
 //! A store that a stock broker has used before, or uses next.
 
+use store::Unit;
+
 use super::*;
 
 #[test]
@@ -146,4 +148,121 @@ fn a_topic_another_broker_created_again_shows_all_its_messages() {
             common::checkpoint(&store);
         }
     }
+}
+
+const FILE_BYTES: u64 = 64 * 1024;
+
+/// The entries of an exported queue, with their offsets.
+fn exported_units(root: &Path, topic: &str) -> Vec<(i64, Unit)> {
+    let mut units = Vec::new();
+    let dir = root.join("consumequeue").join(topic).join("0");
+    store::each_unit(&dir, |offset, unit| {
+        units.push((offset, unit));
+        Ok(())
+    })
+    .unwrap();
+    units
+}
+
+/// The positions that a stock broker reads for these entries. After an unreadable one, it skips the rest of that log file.
+fn read_as_stock(units: &[(i64, Unit)]) -> Vec<u64> {
+    let (mut found, mut skip_until) = (Vec::new(), 0);
+    for (_, Unit { position, size, .. }) in units {
+        let file_end = (position / FILE_BYTES + 1) * FILE_BYTES;
+        if *position < skip_until {
+            continue;
+        } else if position + u64::from(*size) > file_end {
+            skip_until = file_end;
+        } else {
+            found.push(*position);
+        }
+    }
+    found.dedup();
+    found
+}
+
+#[test]
+fn a_stock_broker_skips_no_message_after_a_gap() {
+    // A message, a gap of three offsets, a new log file, and a purge of the whole queue.
+    for (steps, repeated, is_purged_visible) in [
+        ("mm", 0, false),
+        ("mgm", 3, false),
+        ("mgfm", 0, false),
+        ("gm", 3, false),
+        ("fgm", 0, false),
+        ("mg", 0, false),
+        ("mgf", 0, false),
+        ("g", 0, false),
+        ("fg", 0, false),
+        ("mgmgfmgmg", 6, false),
+        ("mmpm", 0, true),
+        ("mmp", 0, true),
+        ("mmpfm", 0, false),
+        ("fmmp", 0, false),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path());
+        let (queue, mut messages) = (store.queue("t", 0).unwrap(), Vec::new());
+        for step in steps.chars() {
+            match step {
+                'm' => {
+                    let (offset, appended) = send_at(&store, "t", 0, b"x", NOW);
+                    messages.push((offset, appended.start));
+                }
+                'g' => store.unseal_at(queue, store.max_offset(queue) + 3).unwrap(),
+                'f' => (0..2).for_each(|_| _ = send(&store, "other", 0, &[b'x'; 40_000])),
+                _ => {
+                    store.set_purged(queue, store.max_offset(queue));
+                    messages.retain(|_| is_purged_visible);
+                }
+            }
+        }
+        let end = store.max_offset(queue);
+        let exported = store.close_for_stock(files(1000), |_| false).unwrap();
+        assert_eq!(exported.repeated.get("t").copied().unwrap_or(0), repeated, "{steps}");
+        assert_eq!(exported.purged.contains("t"), is_purged_visible, "{steps}");
+        let mut units = exported_units(dir.path(), "t");
+        let (last, next) = (units[units.len() - 1], store.appended_position());
+        assert_eq!(last.0 + 1, end, "{steps}");
+        // The stock broker appends a message, unless its queue seems to be built further.
+        assert!(last.1.position + u64::from(last.1.size) < next + 100, "{steps}");
+        units.push((end, Unit { position: next, size: 100, tags_code: 0 }));
+        messages.push((end, next));
+        assert!(units.is_sorted_by_key(|(_, unit)| unit.position), "{steps}");
+        for (index, (from, _)) in units.iter().enumerate() {
+            let expected: Vec<u64> =
+                messages.iter().filter(|it| it.0 >= *from).map(|it| it.1).collect();
+            assert_eq!(read_as_stock(&units[index..]), expected, "{steps} from {from}");
+        }
+        drop(store);
+        let store = open(dir.path());
+        let compared = store.verify_against_stock_queues(&dir.path().join(store::STOCK_QUEUES));
+        assert_eq!(compared.unwrap().differences, [], "{steps}");
+        assert_eq!(send(&store, "t", 0, b"x"), end, "{steps}");
+    }
+}
+
+#[test]
+fn an_exported_queue_of_whole_batches_has_no_gaps_and_keeps_its_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let [gaps, empty] = ["gaps", "empty"].map(|topic| store.queue(topic, 0).unwrap());
+    for end in [40_001, 40_010] {
+        send(&store, "gaps", 0, b"x");
+        store.unseal_at(gaps, end).unwrap();
+    }
+    store.unseal_at(empty, 7).unwrap();
+    let exported = store.close_for_stock(StockFiles::of_bytes(200, 460), |_| true).unwrap();
+    assert_eq!(exported.repeated["gaps"], 2);
+    let ranges = |topic: &str| -> Vec<(i64, i16)> {
+        let file = dir.path().join(format!("batchconsumequeue/{topic}/0/{:020}", 0));
+        let range = |entry: &[u8; 46]| {
+            let offset = i64::from_be_bytes(entry[28..36].try_into().unwrap());
+            (offset, i16::from_be_bytes([entry[36], entry[37]]))
+        };
+        let bytes = std::fs::read(file).unwrap();
+        bytes.as_chunks().0.iter().map(range).filter(|it| it.1 > 0).collect()
+    };
+    assert_eq!(ranges("gaps"), [(0, 1), (1, 32_767), (32_768, 7233), (40_001, 1), (40_002, 8)]);
+    assert_eq!(ranges("empty"), [(6, 1)]);
 }
