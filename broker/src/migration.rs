@@ -1,6 +1,7 @@
 //! Moving from a stock broker. Everything in its store is imported, or named in a refusal that changes nothing.
 
-pub mod compacted;
+pub(crate) mod compacted;
+pub mod export;
 pub mod import;
 pub mod inspect;
 pub mod layout;

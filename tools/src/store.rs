@@ -3,21 +3,17 @@
 mod archive;
 mod migration;
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ::store::stock::ReadLock;
 use ::store::tier::{Progress, restore as restore_store};
-use ::store::{Comparison, StockFiles, Store};
+use ::store::{Comparison, Store};
 use anyhow::{Result, bail, ensure};
 use broker::config::Config;
 use broker::migration::layout::Layout;
-use broker::state::{files, topics};
 use clap::{Args as ClapArgs, Subcommand};
 use cli::output::{Format, Table};
-use remoting::pool::Pool;
-use remoting::process::Shutdown;
 use serde_json::json;
 
 use crate::restored::{RestoredBroker, name_advice};
@@ -38,7 +34,7 @@ enum Command {
     Inspect(migration::Source),
     /// Copy a RocketMQ store with a DLedger log, or with a log in several directories, to a new store. The original is not changed.
     Import(migration::Import),
-    /// Write the consume queues and checkpoints that a RocketMQ broker needs to open this store.
+    /// Write the consume queues, tables and checkpoints that a RocketMQ broker needs to open this store.
     Export(StoreArgs),
     /// Compare FerroMQ's queues with the consume queues that a RocketMQ broker left in the store, entry by entry.
     Verify(StoreArgs),
@@ -86,13 +82,10 @@ pub(crate) fn run(args: Args) -> Result<()> {
         Command::Import(args) => changed(migration::import(&args)?)?,
         Command::Export(offline) => {
             let config = checked_config(&offline)?;
-            let (files, store) = (stock_files(&config), open(&config)?);
-            hand_back_timers(config, &store)?;
-            broker::migration::compacted::hand_back(&offline.root)?;
-            let topics = files::read(&offline.root).topics.value.topic_config_table;
-            let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
-            store.close_for_stock(files, whole)?;
-            changed(format!("{} can be opened by a stock broker", offline.root.display()))?;
+            let store = open(&config)?;
+            let warnings = broker::migration::export::export(config, &store)?;
+            let done = format!("{} can be opened by a stock broker", offline.root.display());
+            changed([vec![done], warnings].concat().join(". Warning: "))?;
         }
         Command::Verify(offline) => {
             let comparison = verify(&checked_config(&offline)?)?;
@@ -150,14 +143,6 @@ fn verify(config: &Config) -> Result<Comparison> {
         Store::open(settings).map_err(Into::into).and_then(|store| compare(store, &current));
     let removed = std::fs::remove_dir_all(&scratch);
     outcome.and_then(|comparison| Ok(removed.map(|()| comparison)?))
-}
-
-/// Messages that wait for their time go where a stock broker begins to read.
-fn hand_back_timers(config: Config, store: &Arc<Store>) -> Result<()> {
-    let (shutdown, host) = (Shutdown::new(), SocketAddr::new(config.advertised_ip, config.port));
-    let pool = Pool::new(shutdown.clone());
-    let broker = broker::process::load::load(config, store.clone(), pool, host, shutdown, None)?;
-    Ok(broker::delay::stock::hand_back(&broker)?)
 }
 
 /// Shows people its progress, and returns what is to be said at the end.
@@ -221,16 +206,4 @@ fn checked_config(args: &StoreArgs) -> Result<Config> {
 
 fn open(config: &Config) -> Result<Arc<Store>> {
     Ok(Store::open(::store::Config { maintenance: false, ..config.store_settings() })?)
-}
-
-/// The files the stock broker is configured to have.
-fn stock_files(config: &Config) -> StockFiles {
-    let bytes = |key: &str, default: u64| {
-        let mut values = config.pairs().filter(|(name, _)| *name == key);
-        values.find_map(|(_, value)| value.parse().ok()).unwrap_or(default)
-    };
-    StockFiles::of_bytes(
-        bytes("mappedFileSizeConsumeQueue", 6_000_000),
-        bytes("mapperFileSizeBatchConsumeQueue", 13_800_000),
-    )
 }

@@ -131,7 +131,7 @@ fn import_queue(store: &Store, host: SocketAddr, folder: &Path) -> Result<(u64, 
 }
 
 /// A stock broker is about to use the store. The next move from it imports the compaction logs again.
-pub fn hand_back(root: &Path) -> io::Result<()> {
+pub(super) fn hand_back(root: &Path) -> io::Result<()> {
     let mark = root.join(IMPORTED);
     if mark.exists() { write_atomically(&mark, b"exported\n") } else { Ok(()) }
 }

@@ -24,7 +24,7 @@ pub(crate) const OFFSETS: &str = "consumerOffset.json";
 pub(crate) const LIGHT_OFFSETS: &str = "lmqConsumerOffset.json";
 pub(crate) const DELAYS: &str = "delayOffset.json";
 pub(crate) const MODES: &str = "messageRequestMode.json";
-/// Only a stock broker writes it.
+/// Only a stock broker adds to it.
 pub(crate) const MAPPINGS: &str = "topicQueueMapping.json";
 const FILES: [&str; 6] = [TOPICS, GROUPS, OFFSETS, LIGHT_OFFSETS, DELAYS, MODES];
 
@@ -229,7 +229,9 @@ fn newer(
 ) -> Read<ConsumerOffsetFile> {
     let LightConsumerOffsetFile { data_version, lmq_offset_table, mut offset_table } = light.value;
     let is_there = !(offset_table.is_empty() && lmq_offset_table.is_empty());
-    if !is_there || data_version.timestamp < plain.value.data_version.timestamp {
+    // A stock broker changes the version of its file only after many commits, so the time alone does not tell.
+    let plain_age = (plain.replaced, plain.value.data_version.timestamp);
+    if !is_there || (light.replaced, data_version.timestamp) <= plain_age {
         return plain;
     }
     let of_light = |(key, offset)| (key, BTreeMap::from([(light::QUEUE_ID, offset)]));
@@ -238,19 +240,37 @@ fn newer(
     Read { value, replaced: light.replaced }
 }
 
-/// The same offsets as a stock broker with light queues has them; nothing where no group reads one.
-fn with_light(file: &ConsumerOffsetFile) -> Option<LightConsumerOffsetFile> {
-    let any = file.offset_table.keys().any(|key| light::is_light(key) || key.contains("@%LMQ%"));
+/// The same offsets as a stock broker with light queues has them.
+fn with_light(file: &ConsumerOffsetFile) -> LightConsumerOffsetFile {
     let mut light =
         LightConsumerOffsetFile { data_version: file.data_version, ..Default::default() };
-    for (key, queues) in file.offset_table.iter().filter(|_| any) {
+    for (key, queues) in &file.offset_table {
         let is_light = key.split_once('@').is_some_and(|(_, group)| light::is_light(group));
         match queues.get(&light::QUEUE_ID).filter(|_| is_light) {
             Some(offset) => drop(light.lmq_offset_table.insert(key.clone(), *offset)),
             None => drop(light.offset_table.insert(key.clone(), queues.clone())),
         }
     }
-    any.then_some(light)
+    light
+}
+
+/// Writes all files for a stock broker, whatever its `enableLmq` says. After a crash, the files are older than the log.
+pub(crate) fn export(state: &State, root: &Path, now_ms: i64) -> std::io::Result<()> {
+    let mut writer = Writer { always_light: true, ..Writer::default() };
+    writer.write_tables(state, root)?;
+    writer.write_offsets(state, root, now_ms)?;
+    // The static topics that a stock broker had earlier may have been moved or deleted since.
+    let folder = root.join("config");
+    let mut file: MappingFile = read_file(&folder, MAPPINGS, None).value;
+    let before = file.topic_queue_mapping_info_map.len();
+    file.topic_queue_mapping_info_map.retain(|topic, old| {
+        let mapping = state.topics.made(topic).and_then(|topic| topic.mapping.clone());
+        mapping.is_some_and(|it| it.hosted_queues == old.hosted_queues)
+    });
+    if file.topic_queue_mapping_info_map.len() == before {
+        return Ok(());
+    }
+    write_atomically(&folder.join(MAPPINGS), &json::write(&file, Dialect::Standard))
 }
 
 fn read_file<T: DeserializeOwned + Default>(
@@ -303,6 +323,8 @@ pub struct Writer {
     offsets: Option<u64>,
     offsets_version: DataVersion,
     offset_entries: usize,
+    /// Whether [`LIGHT_OFFSETS`] is written even if no group reads a light queue.
+    always_light: bool,
     delays: (DelayOffsetFile, bool),
     modes: Option<MessageRequestModeFile>,
     sums: Sums,
@@ -360,8 +382,13 @@ impl Writer {
             };
             self.offset_entries = file.offset_table.len();
             self.sums.write_json(&folder, OFFSETS, &file)?;
-            if let Some(light) = with_light(&file) {
-                self.sums.write_json(&folder, LIGHT_OFFSETS, &light)?;
+            let is_light = |key: &String| light::is_light(key) || key.contains("@%LMQ%");
+            // A file that exists must not become outdated.
+            if self.always_light
+                || folder.join(LIGHT_OFFSETS).exists()
+                || file.offset_table.keys().any(is_light)
+            {
+                self.sums.write_json(&folder, LIGHT_OFFSETS, &with_light(&file))?;
             }
             self.offsets = generation;
         }
@@ -461,13 +488,18 @@ mod tests {
             ]),
             ..ConsumerOffsetFile::default()
         };
-        assert_eq!(with_light(&offsets(1, "u@g")), None);
-        let light = with_light(&offsets(2, "%LMQ%a@%LMQ%g")).unwrap();
+        let light = with_light(&offsets(2, "%LMQ%a@%LMQ%g"));
         assert_eq!(light.lmq_offset_table, BTreeMap::from([("%LMQ%a@%LMQ%g".to_owned(), 2)]));
         for (plain, expected) in [(1, 2), (2, 2), (3, 3)] {
             let plain = Read { value: offsets(plain, "%LMQ%a@%LMQ%g"), replaced: false };
             let found = newer(plain, Read { value: light.clone(), replaced: false });
             assert_eq!(found.value, offsets(expected, "%LMQ%a@%LMQ%g"));
+        }
+        // The file that the stock broker has written wins, even with an older version.
+        for (plain, is_light, expected) in [(1, false, 1), (3, true, 2)] {
+            let plain = Read { value: offsets(plain, "%LMQ%a@%LMQ%g"), replaced: !is_light };
+            let found = newer(plain, Read { value: light.clone(), replaced: is_light });
+            assert_eq!((found.value, found.replaced), (offsets(expected, "%LMQ%a@%LMQ%g"), true));
         }
     }
 

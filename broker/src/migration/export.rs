@@ -1,0 +1,91 @@
+//! Prepares the store of a stopped broker for a stock broker.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use anyhow::Result;
+use protocol::name::OWN_PREFIX;
+use remoting::clock;
+use remoting::pool::Pool;
+use remoting::process::Shutdown;
+use store::{Exported, StockFiles, Store};
+
+use super::compacted;
+use crate::config::Config;
+use crate::state::{files, topics};
+use crate::{delay, process};
+
+/// The topics that one warning names.
+const NAMED_MAX: usize = 10;
+
+/// Writes the timers, tables and queues of a stock broker, and closes the store. Returns a warning for each difference
+/// that consumers will see.
+pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
+    let (root, queue_files) = (config.store_root.clone(), stock_files(&config));
+    let listed = files::read(&root).topics.value.topic_config_table;
+    let mut added = topics::system_topics(&config);
+    added.retain(|topic| !listed.contains_key(&topic.topic_name));
+    let (shutdown, host) = (Shutdown::new(), SocketAddr::new(config.advertised_ip, config.port));
+    let pool = Pool::new(shutdown.clone());
+    let broker = process::load::load(config, store.clone(), pool, host, shutdown, None)?;
+    delay::stock::hand_back(&broker)?;
+    compacted::hand_back(&root)?;
+    // Loading has added the system topics for this command's settings, which may not be those of the broker.
+    for topic in added {
+        broker.state.topics.remove(&topic.topic_name, clock::now_ms());
+    }
+    store.flush()?;
+    files::export(&broker.state, &root, clock::now_ms())?;
+    let topics = files::topics_file(&broker.state).topic_config_table;
+    drop(broker);
+    let has_messages =
+        |name: &str| store.queues_of(name).iter().any(|it| store.max_offset(it.1) > 0);
+    let compacted =
+        topics.values().filter(|it| topics::is_compacted(it) && has_messages(&it.topic_name));
+    let compacted = compacted.map(|it| it.topic_name.clone()).collect();
+    let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
+    Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted))
+}
+
+/// The files the stock broker is configured to have.
+fn stock_files(config: &Config) -> StockFiles {
+    let bytes = |key: &str, default: u64| {
+        let mut values = config.pairs().filter(|(name, _)| *name == key);
+        values.find_map(|(_, value)| value.parse().ok()).unwrap_or(default)
+    };
+    StockFiles::of_bytes(
+        bytes("mappedFileSizeConsumeQueue", 6_000_000),
+        bytes("mapperFileSizeBatchConsumeQueue", 13_800_000),
+    )
+}
+
+fn warnings(exported: Exported, compacted: BTreeSet<String>) -> Vec<String> {
+    let repeated = exported.repeated.iter().map(|(topic, count)| format!("{topic} ({count})"));
+    let differences = [
+        (
+            "RocketMQ cannot skip a gap inside a log file, so it delivers the next message once more for each \
+             missing offset",
+            repeated.collect(),
+        ),
+        (
+            "RocketMQ delivers purged messages to groups that start at the first offset, until it deletes its \
+             first log file",
+            exported.purged,
+        ),
+        (
+            "With enableCompaction=true, RocketMQ does not deliver the messages that FerroMQ stored in compacted \
+             topics; send them again, or set enableCompaction=false",
+            compacted,
+        ),
+    ];
+    let warning = |(text, topics): (&str, BTreeSet<String>)| {
+        let topics: Vec<String> =
+            topics.into_iter().filter(|it| !it.starts_with(OWN_PREFIX)).collect();
+        let (named, others) = topics.split_at(topics.len().min(NAMED_MAX));
+        let more =
+            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        (!named.is_empty()).then(|| format!("{text}. Topics: {}{more}", named.join(", ")))
+    };
+    differences.into_iter().filter_map(warning).collect()
+}
