@@ -171,6 +171,8 @@ static KEYS: &[Setting] = &[
     Setting::without_effect("grpcProxyRelayRequestTimeoutInSeconds", Long, "5"),
     Setting::without_effect("grpcRouteThreadPoolNums", Int, "2"),
     Setting::without_effect("grpcRouteThreadQueueCapacity", Int, "10000"),
+    Setting::without_effect("grpcServerPermitKeepAliveTimeMillis", Long, "30000"),
+    Setting::without_effect("grpcServerPermitKeepAliveWithoutCalls", Flag, "true"),
     Setting::without_effect("grpcThreadPoolNums", Int, "20"),
     Setting::without_effect("grpcThreadPoolQueueCapacity", Int, "100000"),
     Setting::without_effect("grpcTransactionThreadPoolNums", Int, "2"),
