@@ -20,6 +20,8 @@ pub mod static_topics;
 pub mod topics;
 mod views;
 
+use std::collections::BTreeSet;
+
 use protocol::frame::{Command, FRAME_BYTES_MAX};
 use protocol::header::Empty;
 use protocol::json::{self, Dialect};
@@ -29,7 +31,21 @@ use store::QueueRef;
 
 use crate::answer::Outcome;
 use crate::broker::Broker;
-use crate::error::{failed, unreadable};
+use crate::error::{failed, invalid, unreadable};
+
+/// The topics or groups that one request may delete.
+const DELETIONS_MAX: usize = 10_000;
+
+/// The distinct names in the list `field` of a request that deletes several topics or groups.
+fn to_delete(field: &str, names: Vec<String>) -> Result<BTreeSet<String>, Refusal> {
+    if !(1..=DELETIONS_MAX).contains(&names.len()) {
+        return Err(invalid(format_args!(
+            "{field} has {} names; send between 1 and {DELETIONS_MAX} in one request",
+            names.len()
+        )));
+    }
+    Ok(names.into_iter().collect())
+}
 
 /// Success, and nothing else to say.
 pub(crate) fn done() -> Command<'static> {

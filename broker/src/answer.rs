@@ -98,13 +98,31 @@ pub fn announced(
     if outcome.is_err() {
         return put(&mut out.now, context.to, outcome);
     }
+    announce_after(context, out, std::future::ready(outcome));
+}
+
+/// Like [`announced`], from a thread that may block.
+pub fn blocking_announced(
+    context: &Context<'_>,
+    out: &mut Outbox,
+    handler: impl FnOnce(&Context<'_>) -> Outcome + Send + 'static,
+) {
+    announce_after(context, out, on_thread(context, handler));
+}
+
+fn announce_after(
+    context: &Context<'_>,
+    out: &mut Outbox,
+    work: impl Future<Output = Outcome> + Send + 'static,
+) {
     let (broker, counts, flushes) = (context.broker.clone(), context.needs_copies, context.flushes);
     later(context, out, async move {
+        let reply = work.await?;
         if let Some(committed) = committed(&broker, broker.store.appended_position(), flushes) {
             until_kept(committed, counts).await?;
         }
         registration::caught_up(&broker).await;
-        outcome
+        Ok(reply)
     });
 }
 

@@ -51,12 +51,17 @@ pub fn before_creation(broker: &Arc<Broker>, new: NewTopics) -> Option<Check> {
     Some(Box::pin(async move { check(&broker, &new).await }))
 }
 
-/// Withdraws the claim of a compacted topic, so that another broker can create it as soon as it is deleted.
-pub fn before_deletion(broker: &Arc<Broker>, topic: String) -> Option<Check> {
-    broker.state.topics.made(&topic).filter(|known| known.is_compacted)?;
+/// Withdraws the claims of compacted topics, so that another broker can create them as soon as they are deleted.
+pub fn before_deletion(broker: &Arc<Broker>, mut topics: BTreeSet<String>) -> Option<Check> {
+    topics.retain(|topic| broker.state.topics.made(topic).is_some_and(|known| known.is_compacted));
+    if topics.is_empty() {
+        return None;
+    }
     let broker = broker.clone();
     Some(Box::pin(async move {
-        withdraw(&broker, &topic, &broker.config.load_full().name).await;
+        for topic in &topics {
+            withdraw(&broker, topic, &broker.config.load_full().name).await;
+        }
         Ok(())
     }))
 }

@@ -15,7 +15,8 @@ use crate::admin::{
     static_topics, topics,
 };
 use crate::answer::{
-    Context, Outcome, announced, answer, blocking, blocking_durably, durably, later,
+    Context, Outcome, announced, answer, blocking, blocking_announced, blocking_durably, durably,
+    later,
 };
 use crate::backup;
 use crate::broker::Broker;
@@ -83,12 +84,17 @@ pub enum Run {
     Blocking(Handler),
     /// From such a thread, and when what it changed is committed.
     BlockingCommitted(Handler),
+    /// From such a thread, and when it is committed and nameservers know of it.
+    BlockingAnnounced(Handler),
     /// As the function sees fit.
     Own(fn(&Context<'_>, &mut Outbox)),
 }
 
 use Resources::{AckHeader, Body, Later, OptionalHeader};
-use Run::{Announced, AtOnce, Blocking, BlockingCommitted, Committed, Own, Send as Collected};
+use Run::{
+    Announced, AtOnce, Blocking, BlockingAnnounced, BlockingCommitted, Committed, Own,
+    Send as Collected,
+};
 
 impl Request {
     /// The row of the table; `None` for what a broker does not serve.
@@ -105,6 +111,7 @@ impl Request {
             Run::Announced(handler) => announced(context, out, handler),
             Run::Blocking(handler) => blocking(context, out, handler),
             Run::BlockingCommitted(handler) => blocking_durably(context, out, handler),
+            Run::BlockingAnnounced(handler) => blocking_announced(context, out, handler),
             Run::Own(handler) => handler(context, out),
         }
     }
@@ -337,6 +344,11 @@ pub const TABLE: &[Request] = &[
         .writes()
         .all_members()
         .after(layout::precheck_deletion),
+    topic(DELETE, Code::DeleteTopicInBrokerList, BlockingAnnounced(topics::delete_list))
+        .writes()
+        .all_members()
+        .after(layout::precheck_deletions)
+        .names(Body(resources::deleted_topics)),
     topic(DELETE, Code::PurgeTopic, BlockingCommitted(admin::purge::purge)).writes(),
     topic(GET, Code::GetTopicSize, Blocking(admin::size::size)),
     topic(GET, Code::GetTopicConfig, AtOnce(static_topics::config)),
@@ -361,6 +373,12 @@ pub const TABLE: &[Request] = &[
         .writes()
         .names(Body(resources::groups)),
     group(DELETE, Code::DeleteSubscriptionGroup, Committed(groups::delete)).writes().all_members(),
+    group(DELETE, Code::DeleteSubscriptionGroupList, BlockingCommitted(groups::delete_list))
+        .writes()
+        .all_members()
+        .names(Body(resources::deleted_groups)),
+    group(DELETE, Code::DeleteSubscription, BlockingCommitted(groups::delete_subscription))
+        .writes(),
     group(GET, Code::GetSubscriptionGroupConfig, Committed(groups::config)),
     cluster(LIST, Code::GetAllSubscriptionGroupConfig, Blocking(listing::groups)),
     group(UPDATE, Code::UpdateAndGetGroupForbidden, Committed(groups::forbid)).writes(),

@@ -6,10 +6,13 @@ mod stage;
 
 use broker::config::Config;
 use broker::process;
+use protocol::body::{ConsumerOffsetFile, LightConsumerOffsetFile};
 use protocol::fields::Fields;
 use protocol::frame::{Command, Encoding};
+use protocol::header::group::DeleteSubscription;
 use protocol::header::pull::PullMessage;
 use protocol::header::send::Send;
+use protocol::json;
 use protocol::reply::ReplyCode;
 use protocol::request::{RequestCode, Server};
 use remoting::process::Shutdown;
@@ -29,6 +32,18 @@ impl Stage {
         let sent = self.call(send.with_body("hello")).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
         sent.fields.get("queueOffset").unwrap().parse().unwrap()
+    }
+
+    /// Creates the topic and the group if necessary, sends a message, and commits its end.
+    async fn consumed(&self, topic: &str, group: &str) {
+        let send = Command::request(10, &Send::plain("p", topic, 0)).with_body("x");
+        let sent = self.call(send).await;
+        let end = sent.fields.get("queueOffset").unwrap().parse::<i64>().unwrap() + 1;
+        let config = format!(r#"{{"groupName":"{group}"}}"#);
+        assert_eq!(self.call(request(200, Fields::default(), config.as_bytes())).await.code, 0);
+        let key = Fields::default().with("consumerGroup", group).with("topic", topic);
+        let commit = key.with("queueId", "0").with("commitOffset", end.to_string());
+        assert_eq!(self.call(request(15, commit, b"")).await.code, 0);
     }
 
     /// A message goes in and comes out.
@@ -352,4 +367,119 @@ async fn a_broker_with_dots_in_its_name_and_a_host_name_for_an_address_starts_ag
     let refused = process::start(Config::new(given).unwrap(), Shutdown::new()).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("RocksDB"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_list_of_topics_or_groups_is_deleted_whole_or_refused_whole() {
+    let stage = Stage::new().await;
+    for (topic, group) in [("one", "a"), ("two", "b"), ("kept", "b"), ("kept", "c"), ("kept", "d")]
+    {
+        stage.consumed(topic, group).await;
+    }
+    let delete = async |code, names: &str, more: &str| {
+        let field = if code == 5002 { "topicList" } else { "groupNameList" };
+        let body = format!(r#"{{"{field}":[{names}]{more}}}"#);
+        stage.call(request(code, Fields::default(), body.as_bytes())).await.code
+    };
+    let too_many = vec![r#""c""#; 10_001].join(",");
+    for (code, names) in [
+        (5002, ""),
+        (5002, r#""kept","""#),
+        (5002, r#""kept","rmq_sys_ferromq_state""#),
+        (5002, r#""kept","SCHEDULE_TOPIC_XXXX""#),
+        (5002, &too_many),
+        (5003, ""),
+        (5003, r#""d","z z""#),
+        (5003, &too_many),
+    ] {
+        let refused = delete(code, names, "").await;
+        assert_eq!(refused, ReplyCode::InvalidParameter.to_wire(), "{code} {names:.40}");
+    }
+    assert_eq!(delete(5002, r#""one","two","one","unknown""#, "").await, 0);
+    assert_eq!(delete(5003, r#""a","b","unknown""#, r#","cleanOffset":true"#).await, 0);
+    assert_eq!(delete(5003, r#""c""#, "").await, 0);
+
+    let stage = Stage::on(stage.end().await).await;
+    let state = &stage.broker.state;
+    assert_eq!(
+        ["one", "two", "kept"].map(|it| state.topics.get(it).is_some()),
+        [false, false, true]
+    );
+    assert_eq!(
+        ["a", "b", "c", "d"].map(|it| state.groups.get(it).is_some()),
+        [false, false, false, true]
+    );
+    let offsets = ["b", "c", "d"].map(|group| state.offsets.committed(group, "kept", 0));
+    assert_eq!(offsets, [None, Some(2), Some(3)]);
+    let queue = stage.broker.store.find_queue("one", 0);
+    assert_eq!(queue.map_or(0, |queue| stage.broker.store.max_offset(queue)), 0);
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_subscription_is_deleted_only_without_consumers_and_leaves_the_others() {
+    let stage = Stage::new().await;
+    for (topic, group) in [("t", "g"), ("u", "g"), ("t", "h")] {
+        stage.consumed(topic, group).await;
+    }
+    let beat = br#"{"clientID":"c","consumerDataSet":[{"groupName":"g","subscriptionDataSet":[{"topic":"u"}]}]}"#;
+    assert_eq!(stage.call(request(34, Fields::default(), beat)).await.code, 0);
+    for (group, topic, expected) in [
+        ("g", "u", ReplyCode::IllegalOperation),
+        ("unknown", "t", ReplyCode::SubscriptionGroupNotExist),
+        ("CID_RMQ_SYS_TRANS", "RMQ_SYS_TRANS_HALF_TOPIC", ReplyCode::InvalidParameter),
+        ("g", "t", ReplyCode::Success),
+        ("g", "t", ReplyCode::Success),
+    ] {
+        let header = DeleteSubscription { group: group.to_owned(), topic: topic.to_owned() };
+        let answer = stage.call(Command::request(300_055, &header)).await;
+        assert_eq!(answer.code, expected.to_wire(), "{group} {topic}: {:?}", answer.remark);
+    }
+    let stage = Stage::on(stage.end().await).await;
+    let committed = |(group, topic)| stage.broker.state.offsets.committed(group, topic, 0);
+    assert_eq!([("g", "t"), ("g", "u"), ("h", "t")].map(committed), [None, Some(1), Some(2)]);
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn an_export_writes_the_files_of_a_stock_broker_from_the_log() {
+    let stage = Stage::new().await;
+    stage.consumed("t", "g").await;
+    let folder = stage.end().await;
+    let config = folder.path().join("config");
+    let saved = ["topics.json", "subscriptionGroup.json", "consumerOffset.json", "ferromq.files"]
+        .map(|name| (config.join(name), std::fs::read(config.join(name)).unwrap()));
+    let stage = Stage::on(folder).await;
+    stage.consumed("t", "g").await;
+    stage.consumed("late", "late-group").await;
+    let folder = stage.end().await;
+    // As after a crash, the files are older than the log. A stock broker has left a static topic that is gone.
+    for (path, bytes) in saved {
+        std::fs::write(path, bytes).unwrap();
+    }
+    let mapping = r#"{"topicQueueMappingInfoMap":{"gone":{"topic":"gone"}}}"#;
+    std::fs::write(config.join("topicQueueMapping.json"), mapping).unwrap();
+
+    let root = folder.path().to_str().unwrap();
+    let given = [
+        ("storePathRootDir", root),
+        ("mappedFileSizeCommitLog", "16777216"),
+        ("brokerName", "other"),
+    ];
+    let settings =
+        Config::new(given.map(|(key, value)| (key.to_owned(), value.to_owned()))).unwrap();
+    let store = store::Store::open(settings.store_settings()).unwrap();
+    assert_eq!(broker::migration::export::export(settings, &store).unwrap(), [""; 0]);
+    let text = |name: &str| std::fs::read_to_string(config.join(name)).unwrap();
+    assert!(
+        text("topics.json").contains(r#""late""#) && !text("topics.json").contains(r#""other""#)
+    );
+    assert!(text("subscriptionGroup.json").contains("late-group"));
+    assert!(!text("topicQueueMapping.json").contains("gone"));
+    let plain: ConsumerOffsetFile = json::read(text("consumerOffset.json").as_bytes()).unwrap();
+    let light: LightConsumerOffsetFile =
+        json::read(text("lmqConsumerOffset.json").as_bytes()).unwrap();
+    for table in [plain.offset_table, light.offset_table] {
+        assert_eq!((table["t@g"][&0], table["late@late-group"][&0]), (2, 1));
+    }
 }

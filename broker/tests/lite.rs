@@ -4,6 +4,8 @@
 
 mod stage;
 
+use std::sync::atomic::Ordering;
+
 use protocol::body::{
     GetLiteGroupInfoResponseBody, GetLiteTopicInfoResponseBody, LiteSubscription,
     LiteSubscriptionAction, LiteSubscriptionCtlRequestBody, OffsetOption, OffsetOptionType,
@@ -306,5 +308,47 @@ async fn under_a_limit_for_cold_reads_every_lite_topic_has_its_turn() {
     assert!(started.elapsed().as_millis() > 350, "each takes 150 ms");
     got.sort_unstable();
     assert_eq!(got, topics);
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_notification_tells_a_client_of_its_own_lite_topics_and_takes_nothing() {
+    let stage = Stage::with_lite_topics().await;
+    let ask = async |client: &str, poll_time: &str| {
+        let fields = Fields::default()
+            .with("consumerGroup", GROUP)
+            .with("topic", PARENT)
+            .with("queueId", "-1")
+            .with("pollTime", poll_time)
+            .with("bornTime", "0")
+            .with("isLiteConsumer", "true")
+            .with("clientId", client);
+        stage.call(request(200_054, fields, b"")).await
+    };
+    let has_message = async |client: &str, poll_time: &str| {
+        ask(client, poll_time).await.fields.get("hasMsg").unwrap() == "true"
+    };
+    assert_eq!(ask("", "0").await.code, ReplyCode::InvalidParameter.to_wire());
+    let mine = subscription(LiteSubscriptionAction::PartialAdd, &["mine"]);
+    assert_eq!(stage.subscribe(mine).await.code, 0);
+    stage.say("other", "no").await;
+    assert!(!has_message("c1", "0").await);
+    let (woken, ()) = tokio::join!(has_message("c1", "30000"), async {
+        while stage.broker.state.pops.waiting.load(Ordering::SeqCst) == 0 {
+            tokio::task::yield_now().await;
+        }
+        stage.say("mine", "first").await;
+    });
+    assert!(woken && has_message("c1", "0").await && !has_message("c2", "0").await);
+    let got = stage.pop(0, 600_000).await;
+    assert_eq!(bodies(&got), "first:0");
+    // The next message waits for the acknowledgement of the first.
+    stage.say("mine", "second").await;
+    assert!(!has_message("c1", "0").await);
+    assert_eq!(stage.ack(&got[0]).await, 0);
+    assert!(has_message("c1", "0").await);
+    assert_eq!(bodies(&stage.pop(0, 1000).await), "second:0");
+    assert!(has_message("c1", "30000").await, "the redelivery is due");
+    assert_eq!(bodies(&stage.pop(0, 600_000).await), "second:1");
     stage.end().await;
 }

@@ -284,9 +284,19 @@ async fn users_and_groups_may_be_changed_at_every_member_as_stock_tools_do() {
     pool.ask(&members[0].address, &delete, Vec::new(), WAIT).await.unwrap();
     make().await.unwrap();
     pool.ask(&members[1].address, &delete, Vec::new(), WAIT).await.unwrap();
-    let all = RequestCode::GetAllSubscriptionGroupConfig;
-    let all = pool.ask_plain(&members[0].address, all, Vec::new(), WAIT).await.unwrap();
-    assert!(String::from_utf8_lossy(&all.body).contains(r#""groupName":"g""#), "{all:?}");
+    let groups = async || {
+        let all = RequestCode::GetAllSubscriptionGroupConfig;
+        let all = pool.ask_plain(&members[0].address, all, Vec::new(), WAIT).await.unwrap();
+        String::from_utf8_lossy(&all.body).into_owned()
+    };
+    assert!(groups().await.contains(r#""groupName":"g""#));
+    // The same holds for a list.
+    let (code, list) = (RequestCode::DeleteSubscriptionGroupList, br#"{"groupNameList":["g"]}"#);
+    pool.ask_plain(&members[0].address, code, list.to_vec(), WAIT).await.unwrap();
+    assert!(!groups().await.contains(r#""groupName":"g""#));
+    make().await.unwrap();
+    pool.ask_plain(&members[1].address, code, list.to_vec(), WAIT).await.unwrap();
+    assert!(groups().await.contains(r#""groupName":"g""#));
     let again = CreateUser { username: Some("bob".to_owned()) };
     let again = pool.ask(&members[0].address, &again, user, WAIT).await;
     assert!(again.unwrap_err().to_string().contains("already exists"));

@@ -275,6 +275,29 @@ fn tools_get_the_queues_of_all_brokers_without_a_broker_name() {
 }
 
 #[test]
+fn a_list_of_topics_is_deleted_without_a_broker_name_only_if_one_broker_has_them() {
+    let cluster = cluster();
+    for (broker, topic) in [(0, "of-a"), (1, "first-of-b"), (1, "second-of-b")] {
+        Wire::connect(cluster.brokers[broker]).unwrap().ask(&ask::topic(topic, 1)).unwrap();
+    }
+    let mut wire = Wire::connect(cluster.proxy).unwrap();
+    let mut delete = |other: &str| {
+        let list = format!(r#"{{"topicList":["first-of-b","{other}"]}}"#);
+        wire.ask_plain(RequestCode::DeleteTopicInBrokerList, list.into_bytes())
+    };
+    assert!(delete("of-a").unwrap_err().to_string().contains("bname"));
+    delete("second-of-b").unwrap();
+    let exists = |(broker, topic): (usize, &str)| {
+        let stats = GetTopicStatsInfo { topic: topic.to_owned() };
+        Wire::connect(cluster.brokers[broker]).unwrap().ask(&stats).is_ok()
+    };
+    assert_eq!(
+        [(0, "of-a"), (1, "first-of-b"), (1, "second-of-b")].map(exists),
+        [true, false, false]
+    );
+}
+
+#[test]
 fn a_topic_is_created_without_a_broker_name() {
     let cluster = cluster();
     let mut wire = Wire::connect(cluster.proxy).unwrap();

@@ -224,6 +224,8 @@ requests! {
     3009    AuthGetAcl:                        GetAcl                           => Empty,                     Broker;
     3010    AuthListAcl:                       ListAcls                         => Empty,                     Broker;
     5001    SwitchTimerEngine:                 Empty                            => Empty,                     Broker;
+    5002    DeleteTopicInBrokerList:           Empty                            => Empty,                     Broker;
+    5003    DeleteSubscriptionGroupList:       Empty                            => Empty,                     Broker;
     200050  PopMessage:                        PopMessage                       => PopMessageReply,           Broker;
     200051  AckMessage:                        AckMessage                       => Empty,                     Broker;
     200052  PeekMessage:                       PeekMessage                      => Empty,                     Broker;
@@ -262,6 +264,7 @@ requests! {
     300048  PurgeTopic:                        PurgeTopic                       => PurgeTopicReply,           Broker;
     300049  GetTopicSize:                      GetTopicSize                     => GetTopicSizeReply,         Broker;
     300050  ListClients:                       Empty                            => Empty,                     Broker;
+    300055  DeleteSubscription:                DeleteSubscription               => Empty,                     Broker;
     300060  ReadHistory:                       Empty                            => Empty,                     Broker;
     300061  ReadChanges:                       Empty                            => Empty,                     Broker;
     300062  GetHealth:                         Empty                            => Empty,                     Broker;

@@ -1,4 +1,4 @@
-//! The gRPC admin service. A call that is not supported returns an error that says so; a test lists these calls.
+//! The gRPC admin service. The listener admits only super users to it.
 
 #![allow(clippy::needless_update, reason = "some answers have nothing but a status")]
 
@@ -32,10 +32,6 @@ macro_rules! answered {
     };
 }
 
-fn unserved<T>(what: &str) -> Answer<T> {
-    Err(Refused::unimplemented(format!("{what} is not supported")))
-}
-
 #[tonic::async_trait]
 impl admin_server::Admin for Admin {
     async fn change_log_level(
@@ -44,7 +40,7 @@ impl admin_server::Admin for Admin {
     ) -> Answer<ChangeLogLevelResponse> {
         let level = request.into_inner().level();
         let Some(change) = self.0.config.change_log_level else {
-            return unserved("ChangeLogLevel");
+            return Err(Refused::unimplemented("ChangeLogLevel is not supported"));
         };
         let level = level.as_str_name();
         match change(level) {
@@ -80,9 +76,10 @@ impl admin_server::Admin for Admin {
 
     async fn delete_subscription(
         &self,
-        _: Request<DeleteSubscriptionRequest>,
+        request: Request<DeleteSubscriptionRequest>,
     ) -> Answer<DeleteSubscriptionResponse> {
-        unserved("DeleteSubscription")
+        let outcome = groups::delete_subscription(&self.0, request.into_inner()).await;
+        answered!(DeleteSubscriptionResponse, outcome)
     }
 
     async fn describe_group_accumulation(

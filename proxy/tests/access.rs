@@ -121,6 +121,15 @@ async fn every_rpc_is_served_to_those_alone_who_may(stage: Stage) {
             assert_eq!(served, expected(rpc), "{rpc} by {who:?}");
         }
         let telemetry = caller.try_describe(consumer("g", ClientType::SimpleConsumer)).await;
+        let (topic, group) = (named("t"), named("gone"));
+        let delete = DeleteSubscriptionRequest { topic, group, ..Default::default() };
+        let delete = caller.request(delete, None);
+        let deleted = caller.try_ask("Admin/DeleteSubscription", delete).await;
+        let deleted = deleted.map(|it: DeleteSubscriptionResponse| it.status.unwrap().code());
+        let denied = Err(tonic::Code::PermissionDenied);
+        let is_super = who == Some(("admin", SECRET));
+        let expected = if is_super { Ok(Code::ConsumerGroupNotFound) } else { denied };
+        assert_eq!(deleted.map_err(|it| it.code()), expected, "DeleteSubscription by {who:?}");
         let is_known = who.is_some_and(|(name, secret)| name != "stranger" && secret == SECRET);
         assert_eq!(telemetry.is_ok(), is_known, "Telemetry by {who:?}: {telemetry:?}");
     }

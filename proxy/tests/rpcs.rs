@@ -33,6 +33,7 @@ both_ways! {
     what_may_not_be_asked_is_refused_with_its_code
     settings_come_back_complete
     operators_see_what_is_there
+    a_deleted_subscription_loses_its_deliveries
     a_proxy_ends_when_it_is_told_to_and_says_so
 }
 
@@ -630,14 +631,51 @@ async fn operators_see_what_is_there(stage: Stage) {
         stage.ask("Admin/GetProxyRuntimeStats", request).await;
     assert_eq!(answer.connections, 1);
 
-    let unserved = async |rpc: &str| {
-        let request = stage.request(DeleteSubscriptionRequest::default(), None);
-        let path = format!("Admin/{rpc}");
-        stage.try_ask::<_, DeleteSubscriptionResponse>(&path, request).await.unwrap_err().code()
+    let request = stage.request(ChangeLogLevelRequest::default(), None);
+    let refused = stage.try_ask::<_, ChangeLogLevelResponse>("Admin/ChangeLogLevel", request).await;
+    assert_eq!(refused.unwrap_err().code(), tonic::Code::Unimplemented);
+    stage.end().await;
+}
+
+async fn a_deleted_subscription_loses_its_deliveries(stage: Stage) {
+    let delete = async |topic: &str, group: &str| {
+        let request = DeleteSubscriptionRequest {
+            topic: named(topic),
+            group: named(group),
+            ..Default::default()
+        };
+        let answer: DeleteSubscriptionResponse =
+            stage.ask("Admin/DeleteSubscription", request).await;
+        answer.status.unwrap().code()
     };
-    for rpc in ["DeleteSubscription", "ChangeLogLevel"] {
-        assert_eq!(unserved(rpc).await, tonic::Code::Unimplemented, "{rpc}");
+    let in_flight = async |topic: &str| {
+        let request = DescribeGroupAccumulationRequest {
+            group: named("g"),
+            topics: vec![named(topic).unwrap()],
+            ..Default::default()
+        };
+        let answer: DescribeGroupAccumulationResponse =
+            stage.ask("Admin/DescribeGroupAccumulation", request).await;
+        answer.accumulation.unwrap().inflight_messages
+    };
+    for topic in ["t", "u"] {
+        stage.topic(topic, "NORMAL", 1).await;
+        stage.begun(topic, "g").await;
+        stage.send(vec![message(topic, "x")]).await;
+        stage.gather(topic, "g", 1).await;
     }
+    let mut settings = consumer("g", ClientType::SimpleConsumer);
+    let Some(settings::PubSub::Subscription(subscription)) = &mut settings.pub_sub else {
+        unreachable!("these are the settings of a consumer")
+    };
+    subscription.subscriptions = vec![SubscriptionEntry { topic: named("u"), expression: None }];
+    let _consumer = stage.telemetry(settings).await;
+    assert_eq!(delete("u", "g").await, Code::PreconditionFailed);
+    assert_eq!(delete("t", "unknown").await, Code::ConsumerGroupNotFound);
+    assert_eq!(delete("unknown", "g").await, Code::TopicNotFound);
+    assert_eq!(delete("t", "").await, Code::IllegalConsumerGroup);
+    assert_eq!(delete("t", "g").await, Code::Ok);
+    assert_eq!([in_flight("t").await, in_flight("u").await], [0, 1]);
     stage.end().await;
 }
 

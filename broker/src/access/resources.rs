@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use auth::{Action, Kind, Named, Need};
 use protocol::append;
 use protocol::body::{
-    BatchAckMessageRequestBody, CreateTopicListRequestBody, HeartbeatData,
-    LiteSubscriptionCtlRequestBody, LockBatchRequestBody, SubscriptionGroupConfig,
-    SubscriptionGroupList,
+    BatchAckMessageRequestBody, CreateTopicListRequestBody, DeleteSubscriptionGroupListRequestBody,
+    DeleteTopicListRequestBody, HeartbeatData, LiteSubscriptionCtlRequestBody,
+    LockBatchRequestBody, SubscriptionGroupConfig, SubscriptionGroupList,
 };
 use protocol::frame::Command;
 use protocol::json;
@@ -184,6 +184,16 @@ pub fn topics(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> C
         on_topic(check, &config.topic_name, any)?;
     }
     Ok(())
+}
+
+pub fn deleted_groups(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {
+    let list: DeleteSubscriptionGroupListRequestBody = read(request)?;
+    list.group_name_list.iter().try_for_each(|group| on_group(check, group, any))
+}
+
+pub fn deleted_topics(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {
+    let list: DeleteTopicListRequestBody = read(request)?;
+    list.topic_list.iter().try_for_each(|topic| on_topic(check, topic, any))
 }
 
 fn on_group(check: &mut Check<'_>, name: &str, any: &[Action]) -> Checked {

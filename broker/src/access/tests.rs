@@ -88,6 +88,7 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         }
         Code::GetSubscriptionGroupConfig
         | Code::UpdateAndGetGroupForbidden
+        | Code::DeleteSubscription
         | Code::QueryTopicsByConsumer
         | Code::QuerySubscriptionByConsumer
         | Code::InvokeBrokerToResetOffset
@@ -116,6 +117,10 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         }
         Code::UpdateTopicList => {
             (fields(&[]), format!(r#"{{"topicConfigList":[{{"topicName":"{topic}"}}]}}"#))
+        }
+        Code::DeleteTopicInBrokerList => (fields(&[]), format!(r#"{{"topicList":["{topic}"]}}"#)),
+        Code::DeleteSubscriptionGroupList => {
+            (fields(&[]), format!(r#"{{"groupNameList":["{group}"]}}"#))
         }
         Code::UpdateSubscriptionGroup => (fields(&[]), format!(r#"{{"groupName":"{group}"}}"#)),
         Code::UpdateSubscriptionGroupList => {
@@ -226,6 +231,20 @@ fn a_group_append_needs_the_permission_for_every_topic() {
         let asked = signed(append::request("b", None, &messages, 0).unwrap(), "ann", SECRET);
         let admitted = stage.admits(Request::find(Code::AppendGroup).unwrap(), &asked);
         assert_eq!(admitted.is_ok(), may, "{topics:?}");
+    }
+}
+
+#[test]
+fn a_list_is_deleted_only_with_the_permission_for_every_name() {
+    let stage = Stage::new();
+    stage.user("ann", UserType::Normal, &["Topic:own*", "Group:own*"], &[Action::Delete]);
+    for code in [Code::DeleteTopicInBrokerList, Code::DeleteSubscriptionGroupList] {
+        for (names, may) in [(r#"own","own2"#, true), (r#"own","x"#, false), (r#"x","own"#, false)]
+        {
+            let asked = signed(request(code, names, names), "ann", SECRET);
+            let admitted = stage.admits(Request::find(code).unwrap(), &asked);
+            assert_eq!(admitted.is_ok(), may, "{code:?} {names}");
+        }
     }
 }
 

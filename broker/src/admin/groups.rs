@@ -3,17 +3,22 @@
 use std::collections::BTreeSet;
 
 use protocol::attributes;
-use protocol::body::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
-use protocol::header::group::{
-    DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
+use protocol::body::{
+    DeleteSubscriptionGroupListRequestBody, GroupForbidden, SubscriptionGroupConfig,
+    SubscriptionGroupList,
 };
+use protocol::header::group::{
+    DeleteSubscription, DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
+};
+use protocol::light;
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use tracing::info;
 
-use super::once::once;
-use super::{body, done};
+use super::once::delete_once;
+use super::topics::check_not_system;
+use super::{body, done, to_delete};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::{failed, invalid};
@@ -24,6 +29,8 @@ use crate::state::topics::QUEUES_MAX;
 
 /// An import changes thousands of groups with one request.
 const NAMES_LOGGED_MAX: usize = 20;
+/// The lite topics whose offsets one record removes.
+const REMOVED_AT_ONCE: usize = 1000;
 
 /// Code 200.
 pub fn update(context: &Context<'_>) -> Outcome {
@@ -85,28 +92,73 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>) -> Outcome {
 /// Code 207. Its retry and dead-letter topics are topics like others and stay.
 pub fn delete(context: &Context<'_>) -> Outcome {
     let request: DeleteSubscriptionGroup = context.header()?;
-    let DeleteSubscriptionGroup { group_name: group, clean_offset } = request;
+    name::check_group(&request.group_name).map_err(invalid)?;
+    delete_one(context, &request.group_name, request.clean_offset)
+}
+
+/// Code 5003. No group is deleted if one of the names is refused.
+pub fn delete_list(context: &Context<'_>) -> Outcome {
+    let list: DeleteSubscriptionGroupListRequestBody = context.body()?;
+    let groups = to_delete("groupNameList", list.group_name_list)?;
+    groups.iter().try_for_each(|group| name::check_group(group).map_err(invalid))?;
+    for group in &groups {
+        delete_one(context, group, list.clean_offset)?;
+    }
+    Ok(done())
+}
+
+fn delete_one(context: &Context<'_>, group: &str, clean_offset: bool) -> Outcome {
     let broker = context.broker;
-    name::check_group(&group).map_err(invalid)?;
     let _deciding = broker.deciding.lock();
-    once(context, &group, || {
+    delete_once(context, RequestCode::DeleteSubscriptionGroup, group, || {
         let mut events = Vec::new();
-        let known = broker.state.groups.get(&group);
+        let known = broker.state.groups.get(group);
         if known.is_some() {
-            events.push(Event::GroupDeleted(group.clone()));
+            events.push(Event::GroupDeleted(group.to_owned()));
         }
         // Of lite topics there may be many, and none for long.
         let is_lite = known.is_some_and(|known| Rules(&known).parent().is_some());
         if clean_offset || is_lite {
-            events.push(Event::OffsetsRemoved { group: group.clone(), topic: None });
+            events.push(Event::OffsetsRemoved { group: group.to_owned(), topic: None });
         }
         if !events.is_empty() {
             broker.record(&events)?;
-            broker.figures.pull_filters.forget(&group);
+            broker.figures.pull_filters.forget(group);
             info!(group, clean_offset, "group deleted");
         }
         Ok(done())
     })
+}
+
+/// Code 300055: removes the offsets and the deliveries of a group in one topic and its lite topics.
+pub fn delete_subscription(context: &Context<'_>) -> Outcome {
+    let (broker, DeleteSubscription { group, topic }) = (context.broker, context.header()?);
+    name::check_group(&group).map_err(invalid)?;
+    name::check_topic(&topic).map_err(invalid)?;
+    // The broker keeps its own progress, such as that of transactions, in the offsets of such topics.
+    check_not_system(broker, &topic)?;
+    let mut topics = broker.state.offsets.topics_of(&group);
+    if topics.is_empty() && broker.state.groups.get(&group).is_none() {
+        let remark = format!("group {group} does not exist");
+        return Err(Refusal::new(ReplyCode::SubscriptionGroupNotExist, remark));
+    }
+    if broker.clients.subscribes(&group, &topic)
+        || broker.grpc_consumers.groups_consuming(&topic).contains(&group)
+    {
+        let remark =
+            format!("consumers of group {group} subscribe to topic {topic}; stop them first");
+        return Err(Refusal::new(ReplyCode::IllegalOperation, remark));
+    }
+    topics.retain(|it| light::lite_topic(it).is_some_and(|(parent, _)| parent == topic));
+    topics.push(topic.clone());
+    let removed = |topic| Event::OffsetsRemoved { group: group.clone(), topic: Some(topic) };
+    let events: Vec<Event> = topics.into_iter().map(removed).collect();
+    for events in events.chunks(REMOVED_AT_ONCE) {
+        broker.record(events)?;
+    }
+    broker.figures.pull_filters.record(&group, &topic, "TAG", "*");
+    info!(group, topic, "subscription deleted");
+    Ok(done())
 }
 
 /// Code 352. Where groups make themselves, asking for one makes it.

@@ -26,7 +26,13 @@ pub fn precheck_list(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Chec
 
 /// Before code 215.
 pub fn precheck_deletion(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
-    placement::before_deletion(broker, request.fields.read::<DeleteTopic>().ok()?.topic)
+    placement::before_deletion(broker, [request.fields.read::<DeleteTopic>().ok()?.topic].into())
+}
+
+/// Before code 5002. A list that the handler will refuse keeps its claims.
+pub fn precheck_deletions(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
+    let list = json::read(&request.body).ok()?;
+    placement::before_deletion(broker, topics::deletable(broker, list).ok()?)
 }
 
 fn creation(broker: &Arc<Broker>, wanted: Vec<TopicConfig>) -> Option<Check> {

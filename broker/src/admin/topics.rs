@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use protocol::attributes;
 use protocol::body::{
-    CreateTopicListRequestBody, MessageQueue, TopicConfig, TopicFilterType, TopicList, TopicOffset,
-    TopicStatsTable,
+    CreateTopicListRequestBody, DeleteTopicListRequestBody, MessageQueue, TopicConfig,
+    TopicFilterType, TopicList, TopicOffset, TopicStatsTable,
 };
 use protocol::frame::Command;
 use protocol::header::topic::{
@@ -17,8 +17,8 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use tracing::{info, warn};
 
-use super::once::once;
-use super::{body, done, hidden, reply, views};
+use super::once::delete_once;
+use super::{body, done, hidden, reply, to_delete, views};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
@@ -142,7 +142,7 @@ fn check_keys_stay(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> Res
 }
 
 /// The system's own topics are not for operators to change.
-fn check_not_system(broker: &Broker, topic: &str) -> Result<(), Refusal> {
+pub(super) fn check_not_system(broker: &Broker, topic: &str) -> Result<(), Refusal> {
     let config = broker.config.load();
     let own = topic.starts_with(name::OWN_PREFIX);
     if own || config.protect_system_topics && topics::is_system(&config, topic) {
@@ -166,11 +166,37 @@ fn check_served(broker: &Broker, config: &TopicConfig) -> Result<(), Refusal> {
 /// Code 215: the topic, its messages, what groups had read of it, and its retry topics of pops.
 pub fn delete(context: &Context<'_>) -> Outcome {
     let topic = context.header::<DeleteTopic>()?.topic;
-    let broker = context.broker;
-    name::check_topic(&topic).map_err(invalid)?;
-    check_not_system(broker, &topic)?;
-    let _deciding = broker.deciding.lock();
-    once(context, &topic, || delete_with_retries(broker, &topic))
+    check_deletion(context.broker, &topic)?;
+    delete_one(context, &topic)
+}
+
+/// Code 5002. No topic is deleted if one of the names is refused.
+pub fn delete_list(context: &Context<'_>) -> Outcome {
+    for topic in deletable(context.broker, context.body()?)? {
+        delete_one(context, &topic)?;
+    }
+    Ok(done())
+}
+
+/// The topics of a list, if all of them may be deleted.
+pub(super) fn deletable(
+    broker: &Broker,
+    list: DeleteTopicListRequestBody,
+) -> Result<BTreeSet<String>, Refusal> {
+    let topics = to_delete("topicList", list.topic_list)?;
+    topics.iter().try_for_each(|topic| check_deletion(broker, topic))?;
+    Ok(topics)
+}
+
+fn check_deletion(broker: &Broker, topic: &str) -> Result<(), Refusal> {
+    name::check_topic(topic).map_err(invalid)?;
+    check_not_system(broker, topic)
+}
+
+fn delete_one(context: &Context<'_>, topic: &str) -> Outcome {
+    let _deciding = context.broker.deciding.lock();
+    let delete = || delete_with_retries(context.broker, topic);
+    delete_once(context, RequestCode::DeleteTopicInBroker, topic, delete)
 }
 
 fn delete_with_retries(broker: &Broker, topic: &str) -> Outcome {

@@ -53,7 +53,6 @@ impl List {
 
     /// A request begins; returns how many queues it may look at.
     pub fn begin(&mut self, attempt: u32, now_ms: i64) -> usize {
-        self.accessed_ms = now_ms;
         if attempt == 0 || attempt != self.attempt {
             self.attempt = attempt;
             self.taken.clear();
@@ -61,6 +60,12 @@ impl List {
         for queue in std::mem::take(&mut self.taken) {
             self.offer(&queue);
         }
+        self.look(now_ms)
+    }
+
+    /// Like [`List::begin`], for a request that takes nothing.
+    pub fn look(&mut self, now_ms: i64) -> usize {
+        self.accessed_ms = now_ms;
         while self.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
             let Some((_, queue)) = self.due.pop_first() else { break };
             self.due_of.remove(&queue);

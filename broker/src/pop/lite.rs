@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::header::lite::{PopLiteMessage, PopLiteMessageReply};
+use protocol::header::pop::NotificationReply;
 use protocol::light;
 use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
@@ -195,6 +196,58 @@ impl LitePop {
             order_count_info: Some(String::new()),
         };
         LitePopReply { code, header, slices: Vec::new() }
+    }
+
+    /// Whether a pop would deliver a message now. Like a pop, it removes queues without one from the inbox.
+    fn has_message(&self, inbox: &Inbox) -> Result<bool, Refusal> {
+        let now_ms = clock::now_ms();
+        let queues = inbox.list.lock().look(now_ms);
+        for _ in 0..queues {
+            let Some(queue) = inbox.list.lock().take_first() else { break };
+            let found = self.pop_of(&queue).and_then(|pop| pop.has_message());
+            let Ok((false, due_in_ms)) = found else {
+                inbox.list.lock().put_back(queue);
+                // This request may have been woken in place of a pop.
+                inbox.arrived.notify_one();
+                return found.map(|_| true);
+            };
+            let due_in_ms = due_in_ms.map(|_| until_due(due_in_ms).as_millis() as i64);
+            inbox.list.lock().recheck_at(&queue, due_in_ms.map(|it| now_ms + it));
+        }
+        Ok(false)
+    }
+
+    /// Whether there is something to take, now or before the time is up.
+    pub async fn watch(self) -> Result<NotificationReply, Refusal> {
+        let most = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
+        let mut time_up = std::pin::pin!(tokio::time::sleep(most));
+        let mut permit: Option<WaitPermit> = None;
+        let shutdown = &self.broker.shutdown;
+        loop {
+            let inbox = self.inbox()?;
+            let mut arrived = std::pin::pin!(inbox.arrived.notified());
+            arrived.as_mut().enable();
+            let has_msg = self.has_message(&inbox)?;
+            if has_msg || !self.waits() {
+                return Ok(NotificationReply { has_msg, polling_full: false });
+            }
+            if permit.as_ref().is_none_or(|permit| !Arc::ptr_eq(&permit.inbox, &inbox)) {
+                permit = WaitPermit::take(&self.broker, &inbox);
+                if permit.is_none() {
+                    return Ok(NotificationReply { has_msg, polling_full: true });
+                }
+            }
+            let due_in_ms = inbox.list.lock().due_ms().map(|due_ms| due_ms - clock::now_ms());
+            let go_on = tokio::select! {
+                () = arrived => true,
+                () = tokio::time::sleep(until_due(due_in_ms)) => true,
+                () = &mut time_up => false,
+                () = shutdown.cancelled() => false,
+            };
+            if !go_on {
+                return Ok(NotificationReply { has_msg, polling_full: false });
+            }
+        }
     }
 
     /// Takes what there is, or waits for it.

@@ -4,6 +4,7 @@ use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
 use protocol::fields::Header;
 use protocol::frame::{Command, Head};
 use protocol::header::Empty;
+use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
     AckMessage, ChangeInvisibleTime, KEEP_HANDLE_FIELD, Notification, PollingInfo,
     PollingInfoReply, PopMessage, PopMessageReply, STALE_COUNT_FIELD,
@@ -16,6 +17,7 @@ use store::{Access, QueueRef};
 
 use super::ack::{self, Ack};
 use super::handle::{self, Handle};
+use super::lite::LitePop;
 use super::take::{Attempt, Pop, PopReply};
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
@@ -219,7 +221,11 @@ fn pop_of(group: String, topic: String, queue_id: i32) -> PopMessage {
 
 /// Code 200054.
 pub fn notification(context: &Context<'_>, out: &mut Outbox) {
-    let pop = context.header().and_then(|request: Notification| {
+    let request = context.header::<Notification>();
+    if let Ok(request @ Notification { is_lite_consumer: Some(true), .. }) = request {
+        return lite_notification(context, request, out);
+    }
+    let pop = request.and_then(|request| {
         let Notification { consumer_group, topic, queue_id, .. } = request;
         let pop = PopMessage {
             poll_time: request.poll_time,
@@ -230,6 +236,27 @@ pub fn notification(context: &Context<'_>, out: &mut Outbox) {
         Pop::validate(context.broker, &pop)
     });
     match pop {
+        Ok(pop) => {
+            let context = Context { to: context.to.polling(), ..*context };
+            answer::later(&context, out, async move { Ok(Command::reply(&pop.watch().await?)) });
+        }
+        Err(refusal) => out.now.refuse(context.to, &refusal),
+    }
+}
+
+/// Code 200054 for the lite topics of one client.
+fn lite_notification(context: &Context<'_>, request: Notification, out: &mut Outbox) {
+    let pop = PopLiteMessage {
+        client_id: request.client_id.unwrap_or_default(),
+        consumer_group: request.consumer_group,
+        topic: request.topic,
+        max_msg_num: 1,
+        invisible_time: 0,
+        poll_time: request.poll_time,
+        born_time: request.born_time,
+        attempt_id: request.attempt_id,
+    };
+    match LitePop::check(context.broker, &pop) {
         Ok(pop) => {
             let context = Context { to: context.to.polling(), ..*context };
             answer::later(&context, out, async move { Ok(Command::reply(&pop.watch().await?)) });

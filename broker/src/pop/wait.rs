@@ -49,7 +49,7 @@ impl Pop {
     }
 
     /// Whether there is something to take, without taking it, and if not, in how long there may be.
-    fn has_message(&self) -> Result<(bool, Option<i64>), Refusal> {
+    pub(super) fn has_message(&self) -> Result<(bool, Option<i64>), Refusal> {
         if self.subscription.is_gone() {
             return Ok((false, None));
         }

@@ -43,6 +43,8 @@ pub(crate) fn watch(poll_time: i64) -> Notification {
         attempt_id: None,
         exp_type: None,
         exp: None,
+        is_lite_consumer: None,
+        client_id: None,
     }
 }
 

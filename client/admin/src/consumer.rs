@@ -151,6 +151,8 @@ impl Consumer {
             attempt_id: None,
             exp_type: None,
             exp: None,
+            is_lite_consumer: None,
+            client_id: None,
         };
         let cluster = self.cluster.with_timeout(self.cluster.timeout + wait);
         Ok(cluster.ask(&broker.address, &request).await?.0)

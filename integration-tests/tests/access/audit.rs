@@ -17,6 +17,10 @@ fn every_role_logs_who_changed_what_and_how_it_ended() {
     }
     own.ask(&ask::topic("no name", 1)).unwrap_err();
     wire(roles.broker, None).ask(&ask::topic("theirs", 1)).unwrap_err();
+    let topics = br#"{"topicList":["old-1","old-2"]}"#.to_vec();
+    own.ask_plain(RequestCode::DeleteTopicInBrokerList, topics).unwrap();
+    let groups = br#"{"groupNameList":["old-1","old-2"]}"#.to_vec();
+    own.ask_plain(RequestCode::DeleteSubscriptionGroupList, groups).unwrap();
     roles.run("group create billing", "");
     roles.run("admin updateKvConfig -s space -k colour -v red", "");
     roles.run("user create ann --admin", "sesame");
@@ -33,6 +37,8 @@ fn every_role_logs_who_changed_what_and_how_it_ended() {
     let others = [
         (broker_process, "admin", "topic=no name", "failed"),
         (broker_process, "", "topic=theirs", "denied"),
+        (broker_process, "admin", "topic=old-1 topic=old-2", "done"),
+        (broker_process, "admin", "group=old-1 group=old-2", "done"),
         (broker_process, "admin", "group=billing", "done"),
         (broker_process, "admin", "username=ann userType=Super password=(new)", "done"),
         (

@@ -8,7 +8,10 @@ use auth::{UserInfo, UserStatus, UserType};
 use http::StatusCode;
 use parking_lot::Mutex;
 use protocol::body::history::ChangeRecord;
-use protocol::body::{CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList};
+use protocol::body::{
+    CreateTopicListRequestBody, DeleteSubscriptionGroupListRequestBody, DeleteTopicListRequestBody,
+    SubscriptionGroupConfig, SubscriptionGroupList,
+};
 use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode as Code;
@@ -239,6 +242,14 @@ fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
         Code::UpdateTopicList => {
             let list: CreateTopicListRequestBody = json::read(body).ok()?;
             list.topic_config_list.iter().map(|it| format!("topic={}", it.topic_name)).collect()
+        }
+        Code::DeleteTopicInBrokerList => {
+            let list: DeleteTopicListRequestBody = json::read(body).ok()?;
+            list.topic_list.iter().map(|topic| format!("topic={topic}")).collect()
+        }
+        Code::DeleteSubscriptionGroupList => {
+            let list: DeleteSubscriptionGroupListRequestBody = json::read(body).ok()?;
+            list.group_name_list.iter().map(|group| format!("group={group}")).collect()
         }
         Code::AuthCreateAcl | Code::AuthUpdateAcl => {
             let acl: auth::Acl = json::read(body).ok()?;

@@ -124,6 +124,14 @@ pub struct SubscriptionGroupList {
     pub group_config_list: Vec<SubscriptionGroupConfig>,
 }
 
+/// Groups to be deleted at once (5003).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeleteSubscriptionGroupListRequestBody {
+    pub clean_offset: bool,
+    pub group_name_list: Vec<String>,
+}
+
 /// Whether a group may read a topic (353).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

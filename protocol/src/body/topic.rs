@@ -80,6 +80,13 @@ pub struct CreateTopicListRequestBody {
     pub topic_config_list: Vec<TopicConfig>,
 }
 
+/// Topics to be deleted at once (5002).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct DeleteTopicListRequestBody {
+    pub topic_list: Vec<String>,
+}
+
 /// Names of topics (206, 224, 304, 305, 311–313, 343).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -10,6 +10,14 @@ header! {
 }
 
 header! {
+    /// FerroMQ's own: removes the progress of a group in one topic.
+    pub struct DeleteSubscription {
+        pub group: String,
+        pub topic: String,
+    }
+}
+
+header! {
     pub struct GetAllSubscriptionGroup {
         pub group_seq: Option<i32>,
         pub data_version: Option<String>,

@@ -52,6 +52,9 @@ header! {
         pub attempt_id: Option<String>,
         pub exp_type: Option<String>,
         pub exp: Option<String>,
+        /// Asks about the lite topics that the client `client_id` subscribes to.
+        pub is_lite_consumer: Option<bool>,
+        pub client_id: Option<String>,
     }
 }
 

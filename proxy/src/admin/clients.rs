@@ -23,7 +23,7 @@ use crate::proxy::Proxy;
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// What one client subscribes to, as far as it fits what is asked for.
-fn subscribed<'c>(
+pub(super) fn subscribed<'c>(
     client: &'c Client,
     topic: Option<&Resource>,
     group: Option<&Resource>,

@@ -1,4 +1,4 @@
-//! Admin calls about consumer groups: their progress, and offset resets.
+//! Admin calls about consumer groups: their progress, offset resets, and the deletion of subscriptions.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,20 @@ use protocol::body::{ConsumeStats, QueryConsumeTimeSpanBody};
 use protocol::grpc::describe_group_accumulation_response::GroupAccumulation;
 use protocol::grpc::query_time_span_response::QueueTimeSpan;
 use protocol::grpc::{
-    Broker, Code, DescribeGroupAccumulationRequest, DescribeGroupAccumulationResponse,
-    MessageQueue, QueryTimeSpanRequest, QueryTimeSpanResponse, ResetGroupOffsetRequest,
-    ResetGroupOffsetResponse, Resource,
+    Broker, Code, DeleteSubscriptionRequest, DeleteSubscriptionResponse,
+    DescribeGroupAccumulationRequest, DescribeGroupAccumulationResponse, MessageQueue,
+    QueryTimeSpanRequest, QueryTimeSpanResponse, ResetGroupOffsetRequest, ResetGroupOffsetResponse,
+    Resource,
 };
+use protocol::header::group::DeleteSubscription;
 use protocol::header::offset::ResetOffset;
 use protocol::header::stats::{GetConsumeStats, QueryConsumeTimeSpan};
 use protocol::json;
+use protocol::reply::ReplyCode;
 use remoting::clock;
+use remoting::pool::Failed;
 
+use super::clients::subscribed;
 use crate::grpc::status::{Failure, ok};
 use crate::grpc::{check, time};
 use crate::proxy::Proxy;
@@ -118,6 +123,51 @@ pub(super) async fn reset(
         proxy.backend.command(&holder.broker, command).await?;
     }
     Ok(ResetGroupOffsetResponse { status: Some(ok()) })
+}
+
+/// A group has one position in a topic whatever its filter is, so the expression of the request is not compared.
+pub(super) async fn delete_subscription(
+    proxy: &Proxy,
+    request: DeleteSubscriptionRequest,
+) -> Result<DeleteSubscriptionResponse, Failure> {
+    let group = check::group(request.group.as_ref())?;
+    let topic = check::topic(request.topic.as_ref())?;
+    // Brokers check this too, but they learn of this proxy's consumers a moment later.
+    for (_, client) in proxy.clients.all() {
+        if subscribed(&client, request.topic.as_ref(), request.group.as_ref()).next().is_some() {
+            let message =
+                format!("consumers of group {group} subscribe to topic {topic}; stop them first");
+            return Err(Failure::new(Code::PreconditionFailed, message));
+        }
+    }
+    let header = DeleteSubscription { group: group.to_owned(), topic: topic.to_owned() };
+    let mut is_known = false;
+    for holder in &proxy.route(topic).await?.brokers {
+        let broker = &holder.broker;
+        match proxy.backend.ask(broker, &header, Vec::new()).await {
+            Ok(_) => is_known = true,
+            Err(Failed::Refused { code, remark }) => match ReplyCode::from_wire(code) {
+                Some(ReplyCode::SubscriptionGroupNotExist) => {}
+                Some(ReplyCode::IllegalOperation) => {
+                    return Err(Failure::new(Code::PreconditionFailed, remark));
+                }
+                Some(ReplyCode::RequestCodeNotSupported) => {
+                    let message = format!(
+                        "broker {broker} cannot delete a subscription, because it runs Apache RocketMQ or an \
+                         earlier FerroMQ release"
+                    );
+                    return Err(Failure::new(Code::NotImplemented, message));
+                }
+                _ => return Err(Failed::Refused { code, remark }.into()),
+            },
+            Err(failed) => return Err(failed.into()),
+        }
+    }
+    if !is_known {
+        let message = format!("group {group} does not exist on the brokers of topic {topic}");
+        return Err(Failure::new(Code::ConsumerGroupNotFound, message));
+    }
+    Ok(DeleteSubscriptionResponse { status: Some(ok()) })
 }
 
 pub(super) async fn time_span(

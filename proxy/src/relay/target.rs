@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::body::LockBatchRequestBody;
+use protocol::body::{DeleteTopicListRequestBody, LockBatchRequestBody};
 use protocol::frame::Command;
 use protocol::header::offset::ResetOffset;
 use protocol::json;
@@ -16,6 +16,8 @@ use super::client::{Client, failed};
 
 /// The longest that a client may ask to wait for messages.
 const WAIT_MAX: Duration = Duration::from_secs(120);
+/// The routes that are looked up for one request.
+const ROUTES_MAX: usize = 64;
 
 /// The broker and the topic that a request names.
 #[derive(Debug, Default, Deserialize)]
@@ -58,6 +60,9 @@ pub(super) async fn find(
         if !brokers.is_empty() {
             break;
         }
+    }
+    if code == Code::DeleteTopicInBrokerList {
+        brokers = holders_of_list(client, request).await;
     }
     // The first message creates a new topic, on any broker that has the template topic.
     let template = field(code, request, "defaultTopic", "c").filter(|_| is_send(code));
@@ -178,6 +183,18 @@ pub(super) async fn holders(client: &Client, topic: &str) -> BTreeSet<String> {
     let holders = route.ok().flatten();
     let holders = holders.iter().flat_map(|route| &route.brokers);
     holders.map(|holder| holder.broker.clone()).collect()
+}
+
+/// The brokers that have any topic of a list to delete; none if the list is too long to look up.
+async fn holders_of_list(client: &Client, request: &Command<'_>) -> BTreeSet<String> {
+    let list: DeleteTopicListRequestBody = json::read(&request.body).unwrap_or_default();
+    let mut brokers = BTreeSet::new();
+    if list.topic_list.len() <= ROUTES_MAX {
+        for topic in &list.topic_list {
+            brokers.extend(holders(client, topic).await);
+        }
+    }
+    brokers
 }
 
 /// How long a request waits for messages by its own wish.
