@@ -6,7 +6,8 @@ const { Stage } = require('./stage');
 
 // The longest waits come first, so that the short cases run beside them.
 const cases = {
-  ...require('./time_cases'), ...require('./simple_cases'), ...require('./push_cases'), ...require('./send_cases'),
+  ...require('./time_cases'), ...require('./simple_cases'), ...require('./push_cases'), ...require('./kind_cases'),
+  ...require('./send_cases'),
 };
 
 async function main() {
@@ -29,7 +30,8 @@ async function main() {
   let failed = 0;
   const work = async () => {
     while (waiting.length) {
-      failed += await attempt(waiting.shift(), flags) ? 0 : 1;
+      const passed = await attempt(waiting.shift(), flags);
+      failed += passed ? 0 : 1;
     }
   };
   await Promise.all(Array.from({ length: Number(flags.jobs) }, work));

@@ -6,6 +6,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import kind_cases
 import push_cases
 import send_cases
 import simple_cases
@@ -13,7 +14,7 @@ import time_cases
 from stage import Stage
 
 # The longest waits come first, so that the short cases run beside them.
-CASES = time_cases.CASES | simple_cases.CASES | push_cases.CASES | send_cases.CASES
+CASES = time_cases.CASES | simple_cases.CASES | push_cases.CASES | kind_cases.CASES | send_cases.CASES
 
 
 def main():
