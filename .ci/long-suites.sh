@@ -36,7 +36,8 @@ step "runbooks under load"
 foreign 20m runbooks --ignored
 step "stock servers"
 foreign 10m migration --ignored
-foreign 10m swap --ignored
+FERROMQ_STOCK=5.5.1 foreign 10m migration --ignored
+foreign 20m swap --ignored
 foreign 5m append --ignored
 step "flows with stock servers, and functions that fail"
 foreign 10m flows --ignored stock::

@@ -24,8 +24,50 @@ const PATIENCE: Duration = Duration::from_secs(180);
 /// A whole suite takes some minutes, and may be built first.
 const PROGRAM_SECONDS_MAX: &str = "1200";
 
+/// Selects the release of the stock servers and of `mqadmin` for the tests that do not name one.
+pub const RELEASE_SWITCH: &str = "FERROMQ_STOCK";
+
+/// A 5.x release of the stock servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Release(pub &'static str);
+
+impl Release {
+    pub const V5_5_0: Self = Self("5.5.0");
+    pub const V5_5_1: Self = Self("5.5.1");
+
+    /// The release that [`RELEASE_SWITCH`] names, or 5.5.0.
+    pub fn selected() -> Result<Self> {
+        let Ok(name) = std::env::var(RELEASE_SWITCH) else { return Ok(Self::V5_5_0) };
+        let known = [Self::V5_5_0, Self::V5_5_1].into_iter().find(|release| release.0 == name);
+        known.with_context(|| format!("{RELEASE_SWITCH} must be 5.5.0 or 5.5.1"))
+    }
+
+    /// Like [`nameserver`].
+    pub fn nameserver(self, home: &Path) -> Result<(Process, SocketAddr)> {
+        nameserver_of((BROKER_POM, Some(self)), home, "", &[])
+    }
+
+    /// Like [`broker_with`].
+    pub fn broker(
+        self,
+        home: &Path,
+        namesrv: SocketAddr,
+        name: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<(Process, SocketAddr)> {
+        broker_of((BROKER_POM, Some(self)), home, namesrv, name, settings)
+    }
+}
+
+/// A pom, and the release that replaces the one in it.
+type Pom = (&'static str, Option<Release>);
+
+fn selected(pom: &'static str) -> Result<Pom> {
+    Ok((pom, Some(Release::selected()?)))
+}
+
 const BROKER_POM: &str = "tools/stock/pom.xml";
-const POM_4_9: &str = "integration-tests/clients/stock-4.9/pom.xml";
+const POM_4_9: Pom = ("integration-tests/clients/stock-4.9/pom.xml", None);
 const PROXY_POM: &str = "integration-tests/clients/stock-proxy/pom.xml";
 const ADMIN_POM: &str = "integration-tests/clients/mqadmin/pom.xml";
 const OPENS: [&str; 4] = [
@@ -63,12 +105,12 @@ pub fn nameserver_with_controller(home: &Path) -> Result<((Process, SocketAddr),
 }
 
 fn nameserver_with(home: &Path, settings: &str) -> Result<(Process, SocketAddr)> {
-    nameserver_of(BROKER_POM, home, settings, &[])
+    nameserver_of(selected(BROKER_POM)?, home, settings, &[])
 }
 
 /// The stock nameserver with those of a broker's settings that begin with `tls.`.
 pub fn nameserver_with_tls(home: &Path, tls: &[(&str, &str)]) -> Result<(Process, SocketAddr)> {
-    nameserver_of(BROKER_POM, home, "", tls)
+    nameserver_of(selected(BROKER_POM)?, home, "", tls)
 }
 
 /// RocketMQ reads its TLS settings from system properties.
@@ -78,7 +120,7 @@ fn tls_options(settings: &[(&str, &str)]) -> Vec<String> {
 }
 
 fn nameserver_of(
-    pom: &str,
+    pom: Pom,
     home: &Path,
     settings: &str,
     tls: &[(&str, &str)],
@@ -108,7 +150,7 @@ pub fn broker_with(
     name: &str,
     settings: &[(&str, &str)],
 ) -> Result<(Process, SocketAddr)> {
-    broker_of(BROKER_POM, home, namesrv, name, settings)
+    Release::selected()?.broker(home, namesrv, name, settings)
 }
 
 /// A nameserver and a broker of RocketMQ 4.9. The broker serves only this user, who is an administrator.
@@ -144,7 +186,7 @@ pub fn broker_4_9(
 }
 
 fn broker_of(
-    pom: &str,
+    pom: Pom,
     home: &Path,
     namesrv: SocketAddr,
     name: &str,
@@ -193,7 +235,7 @@ pub fn proxy_with_remoting(
         r#"{{"rocketMQClusterName":"DefaultCluster","grpcServerPort":{port},"remotingListenPort":{remoting},"remotingAccessAddr":"127.0.0.1"}}"#
     );
     fs::write(&conf, text)?;
-    let mut command = java(PROXY_POM, home, "512m")?;
+    let mut command = java(selected(PROXY_POM)?, home, "512m")?;
     command.args(["org.apache.rocketmq.proxy.ProxyStartup", "-pm", "cluster", "-n"]);
     command.arg(namesrv.to_string()).arg("-pc").arg(conf);
     let process = Process::start(command)?;
@@ -216,7 +258,7 @@ pub fn mqadmin_as(home: &Path, user: &Credentials, args: &[&str]) -> Result<Stri
 }
 
 fn mqadmin_at(home: &Path, args: &[&str]) -> Result<String> {
-    let mut command = java(ADMIN_POM, home, "256m")?;
+    let mut command = java(selected(ADMIN_POM)?, home, "256m")?;
     command.arg("org.apache.rocketmq.tools.command.MQAdminStartup").args(args);
     let output = limited(&command).output()?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -353,7 +395,7 @@ pub fn free_port() -> Result<u16> {
 }
 
 /// A JVM with the jars of a pom.
-fn java(pom: &str, home: &Path, heap: &str) -> Result<Command> {
+fn java(pom: Pom, home: &Path, heap: &str) -> Result<Command> {
     let jars = jars(pom)?;
     fs::create_dir_all(home)?;
     let mut command = Command::new("java");
@@ -365,8 +407,11 @@ fn java(pom: &str, home: &Path, heap: &str) -> Result<Command> {
 }
 
 /// The folder with the jars of a pom, resolved when they are first wanted.
-fn jars(pom: &str) -> Result<PathBuf> {
+fn jars((pom, release): Pom) -> Result<PathBuf> {
     let name = Path::new(pom).parent().and_then(Path::file_name).context("a pom in a folder")?;
+    // The name has no dot, because the names of the lock and the download replace an extension.
+    let version = release.map(|release| format!("-{}", release.0.replace('.', "_")));
+    let name = format!("{}{}", name.display(), version.unwrap_or_default());
     let lib = workspace().join("target/stock").join(name);
     fs::create_dir_all(workspace().join("target/stock"))?;
     // Several tests, and programs of them, may want them at once.
@@ -379,6 +424,7 @@ fn jars(pom: &str) -> Result<PathBuf> {
     let coming = lib.with_extension("coming");
     let status = Command::new("mvn")
         .args(["-q", "-B", "-Dstyle.color=never", "dependency:copy-dependencies"])
+        .args(release.map(|release| format!("-Drocketmq={}", release.0)))
         .arg("-DincludeScope=runtime")
         .arg(format!("-DoutputDirectory={}", coming.display()))
         .arg("-f")

@@ -115,6 +115,16 @@ fn passes_by(
 
 #[test]
 #[ignore = "needs the official clients; see docs/testing.md"]
+fn java_clients_of_5_5_1_see_no_difference() {
+    let client = ["java", "5.5.1"];
+    passes_by(stock::suite_again, &client, &[], &[]);
+    // The requests that are new or different in this release.
+    let cases = "delete-lists,query-by-key,query-by-unique-id,query-by-offset-id";
+    passes_by(stock::suite, &client, &["--only", cases], &[]);
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/testing.md"]
 fn java_clients_of_5_5_0_see_no_difference() {
     passes(&["java", "5.5.0"], &[]);
 }

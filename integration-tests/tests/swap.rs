@@ -5,11 +5,12 @@
     reason = "a test may panic and tell, in its helpers too"
 )]
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Process};
-use integration_tests::stock;
+use integration_tests::stock::{self, Release};
 use integration_tests::wire::Wire;
 use protocol::body::{HeartbeatData, ProducerData};
 use protocol::fields::Sink;
@@ -35,32 +36,52 @@ const CASES: &str = "send-sync,send-async,send-one-way,send-batch,send-creates-t
 
 #[test]
 #[ignore = "needs the official clients; see docs/testing.md"]
-fn a_stock_broker_works_with_our_nameserver() {
+fn a_stock_broker_of_5_5_0_works_with_our_nameserver() {
+    stock_broker_with_our_nameserver(Release::V5_5_0);
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/testing.md"]
+fn a_stock_broker_of_5_5_1_works_with_our_nameserver() {
+    stock_broker_with_our_nameserver(Release::V5_5_1);
+}
+
+fn stock_broker_with_our_nameserver(release: Release) {
     let data = tempfile::tempdir().unwrap();
     let (name_server, namesrv) = cluster::nameserver(&data.path().join("ours")).unwrap();
     let (_broker_process, broker) =
-        stock::broker(&data.path().join("stock"), namesrv, "stock-broker").unwrap();
-    works(namesrv, broker, "stock-broker");
+        release.broker(&data.path().join("stock"), namesrv, "stock-broker", &[]).unwrap();
+    works(release, namesrv, broker, "stock-broker");
     assert!(!name_server.said().contains("panicked"), "{}", name_server.said());
 }
 
 #[test]
 #[ignore = "needs the official clients; see docs/testing.md"]
-fn our_broker_works_with_a_stock_nameserver() {
+fn our_broker_works_with_a_stock_nameserver_of_5_5_0() {
+    our_broker_with_stock_nameserver(Release::V5_5_0);
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/testing.md"]
+fn our_broker_works_with_a_stock_nameserver_of_5_5_1() {
+    our_broker_with_stock_nameserver(Release::V5_5_1);
+}
+
+fn our_broker_with_stock_nameserver(release: Release) {
     let data = tempfile::tempdir().unwrap();
-    let (_name_server, namesrv) = stock::nameserver(&data.path().join("stock")).unwrap();
+    let (_name_server, namesrv) = release.nameserver(&data.path().join("stock")).unwrap();
     let settings = [("brokerName", "our-broker")];
     let (broker_process, broker) =
         cluster::broker(&data.path().join("ours"), &namesrv.to_string(), &settings).unwrap();
-    works(namesrv, broker, "our-broker");
+    works(release, namesrv, broker, "our-broker");
     assert!(!broker_process.said().contains("panicked"), "{}", broker_process.said());
 }
 
 /// Clients produce and consume, and `mqadmin` sees the broker and its topics.
-fn works(namesrv: SocketAddr, broker: SocketAddr, name: &str) {
+fn works(release: Release, namesrv: SocketAddr, broker: SocketAddr, name: &str) {
     registered(namesrv, name);
     let address = namesrv.to_string();
-    let said = stock::suite(&["java", "5.5.0", &address, "--only", CASES], &[]);
+    let said = stock::suite(&["java", release.0, &address, "--only", CASES], &[]);
     println!("{name}: {}", said.unwrap().lines().last().unwrap());
     let clusters = stock::mqadmin(&["clusterList", "-n", &address]).unwrap();
     for word in ["DefaultCluster", name, &broker.to_string()] {
@@ -86,7 +107,17 @@ const PRODUCERS: &str = "both-producers";
 
 #[test]
 #[ignore = "needs the official clients; see docs/testing.md"]
-fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
+fn one_store_is_served_by_ours_then_by_5_5_0_then_by_ours_again() {
+    there_and_back(Release::V5_5_0);
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/testing.md"]
+fn one_store_is_served_by_ours_then_by_5_5_1_then_by_ours_again() {
+    there_and_back(Release::V5_5_1);
+}
+
+fn there_and_back(release: Release) {
     let home = tempfile::tempdir().unwrap();
     let root = home.path().join("store");
     let (_name_server, namesrv) = cluster::nameserver(&home.path().join("nameserver")).unwrap();
@@ -122,7 +153,7 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     assert!(exported.success());
 
     // Stock: finds all that, adds to it, ends one transaction and begins another.
-    let (mut process, address) = stock::broker(home.path(), namesrv, "one").unwrap();
+    let (mut process, address) = release.broker(home.path(), namesrv, "one", &[]).unwrap();
     let mut wire = Wire::connect(address).unwrap();
     sent.are_there(&mut wire);
     assert_eq!(wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset, 5);
@@ -158,6 +189,109 @@ fn one_store_is_served_by_ours_then_by_stock_then_by_ours_again() {
     pop_again(&mut wire);
     stop(&mut process);
     assert!(!process.said().contains("panicked"), "{}", process.said());
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/testing.md"]
+fn a_killed_store_with_gaps_moves_to_a_stock_broker_with_light_queues_and_back() {
+    const SIZE: (&str, &str) = ("mappedFileSizeCommitLog", "16777216");
+    let home = tempfile::tempdir().unwrap();
+    let root = home.path().join("store");
+    let (_name_server, namesrv) = cluster::nameserver(&home.path().join("nameserver")).unwrap();
+    let settings = [SIZE, ("enableLmq", "true"), ("enableMultiDispatch", "true")];
+    let ours = || {
+        let settings = [&settings[..], &[("brokerName", "one")]].concat();
+        let (process, address) = cluster::broker(&root, &namesrv.to_string(), &settings).unwrap();
+        (process, Wire::connect(address).unwrap())
+    };
+    // Each topic is named after the place of its gap, and has these messages before and after it.
+    let topics = [("middle", 2, 2), ("start", 0, 2), ("end", 2, 0), ("all", 0, 0)];
+    let topics = topics.map(|(name, before, after)| {
+        [(name.to_owned(), before, after), (format!("{WHOLE}-{name}"), before, after)]
+    });
+    let topics = topics.concat();
+    let mut sent = BTreeMap::<String, Vec<String>>::new();
+    let mut send_some = |wire: &mut Wire, topic: &str, count: usize| {
+        let bodies = sent.entry(topic.to_owned()).or_default();
+        for _ in 0..count {
+            bodies.push(format!("m{}", bodies.len()));
+            send(wire, topic, &bodies[bodies.len() - 1], "");
+        }
+    };
+
+    let (mut process, mut wire) = ours();
+    for (topic, before, _) in &topics {
+        let attributes = whole_topic().attributes.filter(|_| topic.starts_with(WHOLE));
+        wire.ask(&CreateTopic { attributes, ..ask::topic(topic, 1) }).unwrap();
+        send_some(&mut wire, topic, *before);
+    }
+    stop(&mut process);
+    let given = [SIZE, ("storePathRootDir", root.to_str().unwrap())];
+    let config =
+        broker::config::Config::new(given.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let store = store::Store::open(config.unwrap().store_settings()).unwrap();
+    for (topic, ..) in &topics {
+        let end = store::QueueEnd { topic: topic.as_str().into(), queue_id: 0, end: 10 };
+        store.continue_queues(&[end]).unwrap();
+    }
+    store.close().unwrap();
+    drop(store);
+    let (mut process, mut wire) = ours();
+    for (topic, _, after) in &topics {
+        send_some(&mut wire, topic, *after);
+    }
+    let consumed = ("late-readers".to_owned(), "middle".to_owned(), 0);
+    ask::make_group(&mut wire, &consumed.0).unwrap();
+    wire.ask(&ask::update_offset(&consumed, 11)).unwrap();
+    process.kill();
+    let exported = cluster::ferromq().args(["store", "export"]).arg(&root).output().unwrap();
+    let said = String::from_utf8_lossy(&exported.stdout);
+    assert!(exported.status.success() && said.contains("middle (8)"), "{exported:?}");
+
+    let (mut process, address) =
+        Release::V5_5_1.broker(home.path(), namesrv, "one", &settings).unwrap();
+    let mut wire = Wire::connect(address).unwrap();
+    assert_eq!(wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset, 11);
+    for (topic, ..) in &topics {
+        send_some(&mut wire, topic, 2);
+    }
+    let all_arrive = |wire: &mut Wire| {
+        for (topic, _, after) in &topics {
+            let end = GetMaxOffset { topic: topic.clone(), queue_id: 0, committed: true };
+            let end_is_right =
+                || (wire.ask(&end).unwrap().0.offset == 12 + *after as i64).then_some(());
+            cluster::until(&format!("the end of {topic}"), end_is_right).unwrap();
+            assert_eq!(read_over_gaps(wire, topic), sent[topic], "{topic}");
+        }
+    };
+    all_arrive(&mut wire);
+    wire.ask(&ask::update_offset(&consumed, 13)).unwrap();
+    stop(&mut process);
+
+    let (mut process, mut wire) = ours();
+    assert_eq!(wire.ask(&ask::query_offset(&consumed)).unwrap().0.offset, 13);
+    all_arrive(&mut wire);
+    stop(&mut process);
+}
+
+/// The bodies in the first queue of a topic, as a consumer gets them from offset 0, without direct repetitions.
+fn read_over_gaps(wire: &mut Wire, topic: &str) -> Vec<String> {
+    let consumed = ("late-readers".to_owned(), topic.to_owned(), 0);
+    let (mut bodies, mut offset) = (Vec::new(), 0);
+    loop {
+        let reply = wire.call(ask::request(&ask::pull(&consumed, offset))).unwrap();
+        let mut rest = reply.body.as_ref();
+        while let Ok((record, size)) = Record::decode(rest) {
+            bodies.push(String::from_utf8_lossy(record.body).into_owned());
+            rest = &rest[size..];
+        }
+        let next = reply.fields.get("nextBeginOffset").unwrap().parse().unwrap();
+        if next <= offset {
+            bodies.dedup();
+            return bodies;
+        }
+        offset = next;
+    }
 }
 
 /// Stock writes down that a transaction has ended some seconds later.

@@ -9,6 +9,7 @@
   <version>1</version>
 
   <properties>
+    <rocketmq>5.5.0</rocketmq>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
@@ -17,7 +18,7 @@
     <dependency>
       <groupId>org.apache.rocketmq</groupId>
       <artifactId>rocketmq-tools</artifactId>
-      <version>5.5.0</version>
+      <version>${rocketmq}</version>
     </dependency>
   </dependencies>
 

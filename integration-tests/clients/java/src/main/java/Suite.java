@@ -43,6 +43,7 @@ public final class Suite {
         SendCases.addTo(suite);
         BodyCases.addTo(suite);
         QueryCases.addTo(suite);
+        ListCases.addTo(suite);
         return suite;
     }
 
