@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::close::TIER_THREAD;
 use crate::config::Config;
@@ -20,6 +20,7 @@ use crate::log::segment::{Segment, Segments};
 use crate::log::truncation;
 use crate::log::wakers::AppendWakers;
 use crate::queue::files::Files;
+use crate::recovery::abort::Abort;
 use crate::recovery::state::StateFile;
 use crate::retention::disk_monitor::DiskMonitor;
 use crate::retention::hold::Holds;
@@ -69,7 +70,8 @@ impl Core {
             let why = "`ferromq store restore` has not finished; run it again";
             return Err(OpenError::io("open", &config.root)(std::io::Error::other(why)));
         }
-        let mut list = recovery::segments(&config.commit_log)?;
+        let abort = Abort::read(&config.root);
+        let mut list = recovery::segments(&config.commit_log, abort.flushed_before)?;
         if list.is_empty() {
             let made = Segment::create(&config.commit_log, 0, config.segment_bytes);
             list = VecDeque::from([Arc::new(
@@ -88,7 +90,6 @@ impl Core {
             closed: false,
             messages: 0,
             zeroed: list[0].base,
-            group_end: 0,
             is_replica: false,
         };
         let tier =
@@ -118,14 +119,16 @@ impl Core {
             confirmed: Confirmed::default(),
             append_wakers: AppendWakers::default(),
             disk_monitor: DiskMonitor::new(&config),
-            abort: stock::Abort::new(&config.root),
+            abort,
             opened_at: 0,
             tier,
             _lock: lock,
             config,
         };
         core.recover()?;
-        core.abort.create();
+        if let Err(error) = core.abort.record(core.durable.position()) {
+            warn!(%error, "cannot write the `abort` file, which marks a running broker; each flush tries again");
+        }
         core.take_over_stock_queues()?;
         core.open_tier().map_err(OpenError::io("read", &core.config.root))?;
         core.observe();

@@ -1,5 +1,6 @@
 //! Recovery at startup: finds the end of the log, truncates torn writes, and rebuilds derived data.
 
+pub(crate) mod abort;
 mod checkpoint;
 mod group;
 pub(crate) mod load;
@@ -8,7 +9,7 @@ pub(crate) mod state;
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -37,8 +38,11 @@ const CHECKPOINT_AGAIN_BYTES: u64 = 256 << 20;
 /// A gap of up to this many queue offsets is filled with empty entries. A longer gap is skipped without entries.
 const HOLES_MAX: i64 = 1 << 12;
 
-/// The log files of a directory, oldest first.
-pub(crate) fn segments(dir: &Path) -> Result<VecDeque<Arc<Segment>>, OpenError> {
+/// The log files of a directory, oldest first. Those that end after `flushed_before` may not have reached the disk.
+pub(crate) fn segments(
+    dir: &Path,
+    flushed_before: u64,
+) -> Result<VecDeque<Arc<Segment>>, OpenError> {
     let io = |what| OpenError::io(what, dir);
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io("read"))? {
@@ -52,6 +56,13 @@ pub(crate) fn segments(dir: &Path) -> Result<VecDeque<Arc<Segment>>, OpenError> 
         }
     }
     found.sort_by_key(|segment| segment.base);
+    // A power loss can keep a new file and lose the one before it. No flush has then completed beyond the gap.
+    let gap = found.windows(2).position(|pair| pair[0].end() != pair[1].base);
+    if let Some(last) = gap.filter(|last| found[*last].end() >= flushed_before) {
+        for segment in found.split_off(last + 1).iter().rev() {
+            quarantine_file(dir, segment, found[last].end())?;
+        }
+    }
     // A crash during the creation of a log file leaves an empty file.
     while let Some(last) = found.pop_if(|last| last.bytes == 0) {
         std::fs::remove_file(&last.path).map_err(OpenError::io("remove", &last.path))?;
@@ -62,7 +73,30 @@ pub(crate) fn segments(dir: &Path) -> Result<VecDeque<Arc<Segment>>, OpenError> 
             return Err(OpenError::NotALog { path: pair[1].path.clone(), why });
         }
     }
+    // After a kill, these files may be only in the page cache, and a checkpoint of the recovery can refer to them.
+    let unflushed = &found[found.partition_point(|segment| segment.end() <= flushed_before)..];
+    if unflushed.len() > 1 {
+        unflushed
+            .iter()
+            .try_for_each(Segment::sync)
+            .and_then(|()| sync_dir(dir))
+            .map_err(io("sync"))?;
+    }
     Ok(found.into_iter().map(Arc::new).collect())
+}
+
+/// A sibling of the log directory, because a stock broker treats every file in that directory as a log file.
+fn quarantine_folder(dir: &Path) -> PathBuf {
+    dir.with_extension("cut")
+}
+
+/// Removes a log file that starts after `end`, the end of the log.
+fn quarantine_file(dir: &Path, segment: &Segment, end: u64) -> Result<(), OpenError> {
+    let kept = quarantine::save_file(&quarantine_folder(dir), segment);
+    if let Some(path) = kept.map_err(OpenError::io("quarantine", &segment.path))? {
+        warn!(path = %path.display(), end, "quarantined a log file that starts after the end of the log");
+    }
+    Ok(())
 }
 
 /// The position and totals that a replay of the log has reached.
@@ -149,7 +183,8 @@ impl Core {
     }
 
     /// Whether an intact record follows `from`, so that damage before it is not a torn final write. The same file is
-    /// searched only in a full rebuild: after a crash, the disk may have kept a later part of an unflushed write.
+    /// searched only in a full rebuild: after a crash, the disk may have kept a later part of an unflushed write. For
+    /// the same reason, later files count only if this file was completely flushed.
     fn is_followed(&self, segment: &Segment, from: u64, rebuilt: bool) -> io::Result<bool> {
         let record = |segment: &Segment, position| {
             let end = segment.end();
@@ -163,6 +198,9 @@ impl Core {
                 return Ok(true);
             }
             next += size as u64;
+        }
+        if segment.end() > self.abort.flushed_before {
+            return Ok(false);
         }
         for later in self.segments.all().iter().filter(|later| later.base >= segment.end()) {
             let bytes = record(later, later.base)?.unwrap_or_default();
@@ -216,19 +254,14 @@ impl Core {
                 last = Some(segment);
             }
         }
-        // Use a sibling directory, because a stock broker treats every file in the log directory as a log file.
-        let folder = self.config.commit_log.with_extension("cut");
         for segment in later.iter().rev() {
-            let kept = quarantine::save_file(&folder, segment);
-            if let Some(path) = kept.map_err(OpenError::io("quarantine", &segment.path))? {
-                warn!(path = %path.display(), end, "quarantined a log file that starts after the end of the log");
-            }
+            quarantine_file(&self.config.commit_log, segment, end)?;
             self.segments.pop_back();
         }
         let last = last.expect("the store has a first log file");
         if end < last.end() {
             let io = |what| OpenError::io(what, &last.path);
-            match quarantine::save_rest(&folder, &last, end) {
+            match quarantine::save_rest(&quarantine_folder(&self.config.commit_log), &last, end) {
                 Ok(Some(path)) => {
                     warn!(path = %path.display(), end, "quarantined the data after the end of the log in a separate file");
                 }
@@ -312,8 +345,8 @@ pub(crate) struct Replay<'a> {
     checked_to: u64,
     /// The end of the last group whose records were all found intact.
     intact_to: u64,
-    /// The log file that is known to be the last one with data, by its first position.
-    last_file: Option<u64>,
+    /// The last log file that was found to need a check of its groups, by its first position.
+    checked_file: Option<u64>,
     group_bytes: Vec<u8>,
     /// Whether new queue entries become visible only at the end of their group, and those entries.
     defers: bool,
@@ -333,7 +366,7 @@ impl<'a> Replay<'a> {
             rebuilt: false,
             checked_to: 0,
             intact_to: 0,
-            last_file: None,
+            checked_file: None,
             group_bytes: Vec::new(),
             defers: false,
             deferred: Vec::new(),
@@ -351,14 +384,14 @@ impl<'a> Replay<'a> {
 
     /// Whether the log continues with the group that occupies `bytes` bytes from `start` on. Otherwise it ends at `start`.
     fn keeps_group(&mut self, segment: &Segment, start: u64, bytes: usize) -> io::Result<bool> {
-        // The groups of a file were flushed before the next file began, so a defect in them is damage to durable data.
-        if self.last_file != Some(segment.base)
+        // A defect in a file that was completely flushed is damage to durable data.
+        if self.checked_file != Some(segment.base)
             && self.core.is_followed(segment, segment.end(), false)?
         {
             self.checked_to = segment.end();
             return Ok(true);
         }
-        self.last_file = Some(segment.base);
+        self.checked_file = Some(segment.base);
         let end = start + bytes as u64;
         self.checked_to = end;
         match group::check(segment, start, bytes, &mut self.group_bytes)? {

@@ -194,9 +194,13 @@ impl Core {
                 self.holds.wanted.store(segment.end(), Ordering::Release);
                 break;
             }
+            // A hold moves when its records are copied to the end of the log, and a power loss must not take both. If
+            // the flush fails, the deletion continues, because the flush may need the space.
+            if cleaned.files == 0 {
+                self.flush_once();
+            }
             // A checkpoint must cover the file first, or recovery would have to replay a deleted file.
             if self.covered.load(Ordering::Acquire) < segment.end() {
-                self.flush_once();
                 self.checkpoint()?;
                 if self.covered.load(Ordering::Acquire) < segment.end() {
                     break;
@@ -293,7 +297,9 @@ impl Core {
         let too_much = tail_bytes / TAILS_FACTOR_MAX > self.config.queue_tail_bytes_max
             || keys / KEYS_FACTOR_MAX > self.config.key_items_max;
         let bytes = tail_bytes + keys * size_of::<KeyItem>();
-        self.disk_monitor.observe(&self.retention.lock(), too_much.then_some(bytes))
+        // Appends take the lock of the settings, so it is not held while the disk is measured.
+        let retention = self.retention.lock().clone();
+        self.disk_monitor.observe(&retention, too_much.then_some(bytes))
     }
 }
 

@@ -18,6 +18,7 @@ use crate::log::segment::{Segments, mapped};
 use crate::log::wakers::AppendWakers;
 use crate::queue::files::Files;
 use crate::queue::{self, Queue, QueueRef};
+use crate::recovery::abort::Abort;
 use crate::recovery::state::StateFile;
 use crate::retention::disk_monitor::DiskMonitor;
 use crate::retention::hold::Holds;
@@ -63,7 +64,7 @@ pub(crate) struct Core {
     pub(crate) repairs: Repairs,
     pub(crate) sleep: Sleep,
     pub(crate) append_ns: Histogram,
-    pub(crate) abort: stock::Abort,
+    pub(crate) abort: Abort,
     pub(crate) tier: Option<Tier>,
     /// The end of the log when the store was opened. Older data may not be in the page cache.
     pub(crate) opened_at: u64,

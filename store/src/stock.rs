@@ -1,4 +1,4 @@
-//! The small files a stock broker keeps in the root of its store: `lock`, `abort`, `checkpoint`.
+//! The small files a stock broker keeps in the root of its store: `lock` and `checkpoint`.
 
 pub(crate) mod batches;
 pub mod dledger;
@@ -12,10 +12,9 @@ use std::collections::BTreeSet;
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::fs::FlockOperation;
-use tracing::warn;
 
 use crate::error::OpenError;
 use crate::log::segment::sync_dir;
@@ -94,39 +93,6 @@ impl ReadLock {
             Ok(()) => Ok(ReadLock { _file: Some(file) }),
             Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => Err(in_use()),
             Err(error) => Err(OpenError::io("lock", &path)(error.into())),
-        }
-    }
-}
-
-/// The `abort` file. A stock broker that finds it rebuilds its consume queues from the whole log. It must do so after
-/// FerroMQ has used the directory, so only [`crate::Store::close_for_stock`] removes the file.
-#[derive(Debug)]
-pub(crate) struct Abort {
-    path: PathBuf,
-}
-
-impl Abort {
-    pub(crate) fn new(root: &Path) -> Abort {
-        Abort { path: root.join("abort") }
-    }
-
-    /// Creates the `abort` file. Only its existence matters, and a failure does not prevent the start.
-    pub(crate) fn create(&self) {
-        let pid = std::process::id().to_string();
-        if let Err(error) = std::fs::write(&self.path, pid) {
-            warn!(path = %self.path.display(), %error, "cannot write the `abort` file, which marks a running broker");
-        }
-    }
-
-    /// Before [`Abort::create`], whether the previous process ended without closing the store.
-    pub(crate) fn exists(&self) -> bool {
-        self.path.exists()
-    }
-
-    pub(crate) fn remove(&self) -> io::Result<()> {
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The only append path of the log. Each batch takes the log lock once and is written with one system call.
 
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use crate::index::keys::KeyItem;
 use crate::log::batch::Batch;
 use crate::log::confirmed::PendingOffset;
 use crate::log::end::{Log, STORE_TIME_LEAD_MAX_MS};
+use crate::log::segment::Segment;
 use crate::queue::{QueueRef, State, Unit};
 use crate::shared::{Core, Store};
 
@@ -95,6 +95,8 @@ impl Store {
 
     /// Like [`Store::append`], for a single writer that waits for the flush. With synchronous flushing on a fast disk, the
     /// calling thread flushes, which saves waking the flusher thread. [`Store::durable_position`] shows whether it did.
+    ///
+    /// A fast disk can stall at any time, so no other work may depend on the calling thread.
     pub fn append_alone(&self, batch: &mut Batch, now_ms: i64) -> Result<Appended, AppendError> {
         let appended = self.append_without_notify(batch, now_ms, Origin::Clients)?;
         if !(self.core.durable.is_sync() && self.core.flush_quickly()) {
@@ -160,15 +162,12 @@ impl Core {
         log.position = end;
         log.store_timestamp = store_timestamp;
         log.messages += batch.items.len() as u64;
-        if batch.has_groups {
-            log.group_end = end;
-        }
         self.durable.set_appended(end);
         self.add_to_queues(batch, store_timestamp);
         self.add_to_key_index(batch, store_timestamp);
         if !log.next_prepared
             && end - log.segment.base > log.segment.bytes / 2
-            && (self.disk_monitor.full().is_none() || self.has_room_for_another())
+            && (self.disk_monitor.full().is_none() || self.has_room_for(self.config.segment_bytes))
         {
             log.next_prepared = true;
             self.allocator.prepare(log.segment.end());
@@ -252,7 +251,9 @@ impl Core {
                 other => other,
             });
         }
-        if let Some(wait_for) = self.behind(log.position) {
+        // Internal state has twice the limit, so that consumers continue while producers wait for the disk.
+        let allowance = if origin == Origin::Own { self.config.unsynced_bytes_max } else { 0 };
+        if let Some(wait_for) = self.behind(log.position.saturating_sub(allowance)) {
             let unsynced_bytes = log.position.saturating_sub(self.durable.position());
             return Err(AppendError::Unsynced { unsynced_bytes, wait_for });
         }
@@ -263,15 +264,17 @@ impl Core {
     /// if the next one is already allocated or fits on the disk.
     fn own_room(&self, log: &Log) -> u64 {
         let left = (log.segment.end() - log.position).saturating_sub(BLANK_BYTES as u64);
-        if self.allocator.has_space(log.segment.end()) || self.has_room_for_another() {
+        if self.allocator.has_space(log.segment.end())
+            || self.has_room_for(self.config.segment_bytes)
+        {
             return left.max(self.config.segment_bytes - BLANK_BYTES as u64);
         }
         left
     }
 
-    /// Whether `free_bytes_min` would still be free after another log file is allocated.
-    fn has_room_for_another(&self) -> bool {
-        let bytes = self.config.segment_bytes.saturating_add(self.retention.lock().free_bytes_min);
+    /// Whether `free_bytes_min` would still be free after a log file of this size is allocated.
+    fn has_room_for(&self, bytes: u64) -> bool {
+        let bytes = bytes.saturating_add(self.retention.lock().free_bytes_min);
         self.disk_monitor.room().is_some_and(|room| room.available_bytes >= bytes)
     }
 
@@ -290,8 +293,7 @@ impl Core {
         if bytes as u64 + BLANK_BYTES as u64 <= left {
             return Ok(());
         }
-        let next =
-            self.allocator.take(log.segment.end()).map_err(|error| self.write_error(error))?;
+        let next = self.take_file(log.segment.end(), self.config.segment_bytes)?;
         if left >= BLANK_BYTES as u64 {
             let left = u32::try_from(left).unwrap_or(u32::MAX);
             log.segment
@@ -299,7 +301,6 @@ impl Core {
                 .write_all_at(&blank(left), log.position - log.segment.base)
                 .map_err(|error| self.write_error(error))?;
         }
-        self.sync_groups(log)?;
         self.segments.push(next.clone());
         log.position = next.base;
         log.zeroed = next.base;
@@ -309,21 +310,10 @@ impl Core {
         Ok(())
     }
 
-    /// Makes the groups in the current log file durable before the next file begins. Recovery can then rely on a later
-    /// file as proof that no group in an earlier file is unfinished.
-    ///
-    /// The end-of-file marker must already be written. Earlier files are flushed first, because recovery treats a hole
-    /// before a durable file as damage.
-    pub(crate) fn sync_groups(&self, log: &Log) -> Result<(), AppendError> {
-        if log.group_end <= self.durable.position().max(log.segment.base) {
-            return Ok(());
-        }
-        for segment in self.segments.overlapping(self.durable.position(), log.segment.end()) {
-            // Use a separate file descriptor: a write error is reported once per descriptor, and the flusher must see it too.
-            let synced = File::open(&segment.path).and_then(|file| file.sync_data());
-            synced.map_err(|error| self.write_error(error))?;
-        }
-        Ok(())
+    /// Returns the log file that starts at `base`. The caller holds the log lock, so nothing is flushed here.
+    pub(crate) fn take_file(&self, base: u64, bytes: u64) -> Result<Arc<Segment>, AppendError> {
+        let taken = self.allocator.take(base, bytes, self.has_room_for(bytes));
+        taken.map_err(|error| self.write_error(error))
     }
 
     /// Closes the log file that starts at `base` and begins the next one. Does nothing if it is already closed.

@@ -20,8 +20,6 @@ pub(crate) struct Log {
     pub(crate) messages: u64,
     /// The current log file has been written up to this position, with records or with zeros.
     pub(crate) zeroed: u64,
-    /// The end of the newest atomic group that was appended since the store was opened.
-    pub(crate) group_end: u64,
     /// Whether the log is a replica, which accepts only records from its master.
     pub(crate) is_replica: bool,
 }

@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use protocol::record::{BLANK_BYTES, MAGIC_BLANK, Record};
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::error::FlushError;
 use crate::log::flush_yield::{Count, FlushYield};
@@ -85,10 +85,12 @@ impl Core {
         }
         let started = self.config.clock.ticks_ns();
         let was_full = self.durable.lacks_room.load(Ordering::Relaxed);
-        for segment in self.segments.overlapping(from, to) {
+        // A log that ends at the start of a file needs that file too.
+        let segments = self.segments.overlapping(from, to + 1);
+        for segment in &segments {
             // After a failed flush the kernel marks the pages as clean, so they must be written again.
-            let again = if was_full { write_again(&segment, from, to) } else { Ok(()) };
-            match again.and_then(|()| segment.file.sync_data()) {
+            let again = if was_full { write_again(segment, from, to) } else { Ok(()) };
+            match again.and_then(|()| segment.sync()) {
                 Ok(()) => {}
                 Err(error) if is_full(&error) => {
                     if !self.durable.lacks_room.swap(true, Ordering::Relaxed) {
@@ -108,6 +110,11 @@ impl Core {
         if was_full {
             self.durable.lacks_room.store(false, Ordering::Relaxed);
             info!("the disk has free space again; the log is flushed");
+        }
+        if (segments.len() > 1 || !self.abort.is_durable())
+            && let Err(error) = self.abort.record(to)
+        {
+            debug!(%error, "cannot write the `abort` file");
         }
         self.durable.took(self.config.clock.ticks_ns().saturating_sub(started));
         self.durable.advance_to(to);

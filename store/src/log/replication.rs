@@ -339,9 +339,6 @@ impl Core {
             log.messages += 1;
             log.store_timestamp = log.store_timestamp.max(record.store_timestamp);
             let is_grouped = group::Mark::of(&rest[..size]).is_some();
-            if is_grouped {
-                log.group_end = at + size as u64;
-            }
             replay.defer_visibility(is_grouped, at);
             // The records stay in the log after an error here, and a checkpoint would then save an incomplete queue.
             replay.record(&record, size, at).map_err(io::Error::other)?;
@@ -373,30 +370,26 @@ impl Core {
         if file == current {
             return Ok(());
         }
-        let make = |file: LogFile| {
-            if file.bytes == self.config.segment_bytes {
-                self.allocator.take(file.base)
-            } else {
-                Segment::create(&self.segments.dir, file.base, file.bytes).map(Arc::new)
-            }
-        };
         let is_next = position == file.base;
         let made = if is_next && self.segments.min_position() == log.position {
+            if position < log.position {
+                // The recorded position must not be ahead of the log.
+                self.abort.record(position)?;
+            }
             // Replace the empty first file, because a replica has the same file boundaries as its master.
             let _ = self.segments.pop_back();
             std::fs::remove_file(&log.segment.path)?;
-            let made = make(file).map_err(|error| self.write_error(error))?;
+            let made = self.take_file(file.base, file.bytes)?;
             self.durable.begin_at(position);
             made
         } else if is_next && file.base == current.end() {
-            let made = make(file).map_err(|error| self.write_error(error))?;
+            let made = self.take_file(file.base, file.bytes)?;
             let left = current.end() - log.position;
             if left >= BLANK_BYTES as u64 {
                 let left = u32::try_from(left).unwrap_or(u32::MAX);
                 let at = log.position - current.base;
                 log.segment.file.write_all_at(&blank(left), at)?;
             }
-            self.sync_groups(log)?;
             self.durable.set_appended(position);
             made
         } else {

@@ -28,24 +28,49 @@ pub(crate) struct Segment {
     is_map_used: AtomicBool,
     /// Store timestamp of the first record in the log file, once known.
     first_time: AtomicI64,
+    /// The directory of a new file, until the entry of the file is durable. It is opened in advance, so that a flush
+    /// cannot fail for lack of file descriptors.
+    unsynced_dir: Mutex<Option<File>>,
 }
 
 const UNKNOWN: i64 = i64::MIN;
 
 impl Segment {
-    /// Creates a log file and preallocates its blocks.
+    /// Creates a durable log file and preallocates its blocks.
     pub(crate) fn create(dir: &Path, base: u64, bytes: u64) -> io::Result<Segment> {
-        let path = dir.join(file_name(base));
+        let segment = Segment::create_sparse(dir, base, bytes)?;
+        if let Err(error) = segment.reserve().and_then(|()| segment.sync()) {
+            // Remove the incomplete file, which would block the next attempt.
+            let _ = std::fs::remove_file(&segment.path);
+            return Err(error);
+        }
+        Ok(segment)
+    }
+
+    /// Creates a log file without blocks, and does not wait for the disk. The first [`Segment::sync`] makes it durable.
+    pub(crate) fn create_sparse(dir: &Path, base: u64, bytes: u64) -> io::Result<Segment> {
+        let (path, unsynced_dir) = (dir.join(file_name(base)), Mutex::new(Some(File::open(dir)?)));
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
-        let made =
-            reserve(&file, bytes).and_then(|()| file.sync_all()).and_then(|()| sync_dir(dir));
-        if let Err(error) = made {
-            // Remove the incomplete file, which would block the next attempt.
+        if let Err(error) = file.set_len(bytes) {
             let _ = std::fs::remove_file(&path);
             return Err(error);
         }
-        Ok(Segment::new(base, bytes, path, file))
+        Ok(Segment { unsynced_dir, ..Segment::new(base, bytes, path, file) })
+    }
+
+    /// Allocates the blocks of the file. Written data is unchanged.
+    pub(crate) fn reserve(&self) -> io::Result<()> {
+        reserve(&self.file, self.bytes)
+    }
+
+    /// Makes the data of the file durable, and the directory entry of a new file.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.sync_data()?;
+        let mut dir = self.unsynced_dir.lock();
+        dir.as_ref().map_or(Ok(()), File::sync_all)?;
+        *dir = None;
+        Ok(())
     }
 
     /// Evicts this range of the log from the page cache.
@@ -64,7 +89,8 @@ impl Segment {
     fn new(base: u64, bytes: u64, path: PathBuf, file: File) -> Segment {
         let first_time = AtomicI64::new(UNKNOWN);
         let (map, is_map_used) = (Mutex::new(None), AtomicBool::new(false));
-        Segment { base, bytes, path, file, map, is_map_used, first_time }
+        let unsynced_dir = Mutex::new(None);
+        Segment { base, bytes, path, file, map, is_map_used, first_time, unsynced_dir }
     }
 
     pub(crate) fn end(&self) -> u64 {

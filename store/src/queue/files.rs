@@ -61,6 +61,8 @@ struct Writer {
     at: u64,
     buffer: Vec<u8>,
     unsynced: Vec<u32>,
+    /// Whether the directory has an entry that is not durable.
+    has_new_file: bool,
 }
 
 impl Files {
@@ -133,6 +135,9 @@ impl Files {
                 file.file.sync_data()?;
             }
         }
+        if std::mem::take(&mut self.writer.lock().has_new_file) {
+            sync_dir(&self.dir).inspect_err(|_| self.writer.lock().has_new_file = true)?;
+        }
         Ok(())
     }
 
@@ -156,7 +161,8 @@ impl Files {
         let path = self.dir.join(format!("{number:010}.units"));
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path)?;
-        sync_dir(&self.dir)?;
+        // The caller may hold the lock of a queue, so the directory is synced later.
+        writer.has_new_file = true;
         let file = Arc::new(QueueFile { file, path, live_units: AtomicU64::new(0) });
         self.open.write().insert(number, file);
         writer.current = number;
@@ -193,18 +199,13 @@ impl Files {
     /// them.
     pub(crate) fn delete_unused(&self) -> io::Result<usize> {
         let current = self.writer.lock().current;
-        let mut open = self.open.write();
-        let unused: Vec<u32> = open
-            .iter()
-            .filter(|(number, file)| {
-                **number != current && file.live_units.load(Ordering::Relaxed) == 0
-            })
-            .map(|(number, _)| *number)
-            .collect();
-        for number in &unused {
-            if let Some(file) = open.remove(number) {
-                std::fs::remove_file(&file.path)?;
-            }
+        let is_unused = |number: &u32, file: &mut Arc<QueueFile>| {
+            *number < current && file.live_units.load(Ordering::Relaxed) == 0
+        };
+        // Readers need the lock, so the files are deleted and closed after it is released.
+        let unused: Vec<_> = self.open.write().extract_if(is_unused).collect();
+        for (_, file) in &unused {
+            std::fs::remove_file(&file.path)?;
         }
         Ok(unused.len())
     }

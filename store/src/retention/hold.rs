@@ -6,7 +6,8 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 /// While this value exists, retention does not delete the log at or after its position.
-#[derive(Debug)]
+/// Clones share the position.
+#[derive(Clone, Debug)]
 pub struct Hold(Arc<AtomicU64>);
 
 impl Hold {

@@ -6,18 +6,18 @@ use store::{LogRange, NewMessage, Receiver};
 use super::*;
 
 const MEMBERS: [(&str, i32); 3] = [("t", 0), ("state", 0), ("t", 1)];
-const FILE_BYTES: u64 = 16 << 10;
+pub(crate) const FILE_BYTES: u64 = 16 << 10;
 
-fn small(root: &Path) -> Config {
+pub(crate) fn small(root: &Path) -> Config {
     Config { segment_bytes: FILE_BYTES, ..config(root) }
 }
 
-fn open_small(root: &Path) -> Arc<Store> {
+pub(crate) fn open_small(root: &Path) -> Arc<Store> {
     Store::open(small(root)).unwrap()
 }
 
 /// Appends a group with one message for each of [`MEMBERS`].
-fn group(store: &Store, body: &[u8], properties: &[u8]) -> store::Appended {
+pub(crate) fn group(store: &Store, body: &[u8], properties: &[u8]) -> store::Appended {
     let mut batch = Batch::new();
     for (topic, queue_id) in MEMBERS {
         let queue = store.queue(topic, queue_id).unwrap();
@@ -28,7 +28,7 @@ fn group(store: &Store, body: &[u8], properties: &[u8]) -> store::Appended {
 }
 
 /// The number of groups that readers see. Fails if they see a part of one.
-fn groups(store: &Store) -> i64 {
+pub(crate) fn groups(store: &Store) -> i64 {
     let ends =
         MEMBERS.map(|(topic, queue_id)| store.max_offset(store.queue(topic, queue_id).unwrap()));
     assert_eq!(ends, [ends[0]; 3], "a part of a group is visible");

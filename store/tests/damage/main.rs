@@ -7,6 +7,7 @@ mod derived;
 mod full_disk;
 mod groups;
 mod log_end;
+mod power_loss;
 mod records;
 mod stock;
 

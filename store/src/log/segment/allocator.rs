@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing::warn;
 
 use super::Segment;
@@ -20,8 +20,12 @@ pub(crate) struct Allocator {
 #[derive(Debug, Default)]
 struct State {
     wanted: Option<u64>,
-    making: bool,
-    ready: Option<Segment>,
+    is_creating: bool,
+    ready: Option<Arc<Segment>>,
+    /// The newest file, ready or already in use, until its blocks are allocated.
+    sparse: Option<Arc<Segment>>,
+    /// Whether the last allocation of blocks failed.
+    has_failed: bool,
     stopped: bool,
 }
 
@@ -42,48 +46,73 @@ impl Allocator {
     /// Whether the disk space for the log file that starts at `base` is allocated, or is being allocated.
     pub(crate) fn has_space(&self, base: u64) -> bool {
         let state = self.state.lock();
-        state.making || state.ready.as_ref().is_some_and(|ready| ready.base == base)
+        state.is_creating || state.ready.as_ref().is_some_and(|ready| ready.base == base)
     }
 
-    /// Returns the prepared log file that starts at `base`, or creates it now.
-    pub(crate) fn take(&self, base: u64) -> io::Result<Arc<Segment>> {
+    /// Returns the prepared log file that starts at `base`, or creates it now. If the disk `has_room`, missing blocks are
+    /// allocated in the background. Otherwise the caller waits for them, to learn whether the file fits.
+    pub(crate) fn take(&self, base: u64, bytes: u64, has_room: bool) -> io::Result<Arc<Segment>> {
         let mut state = self.state.lock();
-        while state.making {
+        let must_wait = |state: &State| !has_room || state.has_failed;
+        while state.is_creating || state.sparse.is_some() && must_wait(&state) && !state.stopped {
             self.changed.wait(&mut state);
         }
         state.wanted = None;
         match state.ready.take() {
-            Some(ready) if ready.base == base => Ok(Arc::new(ready)),
-            other => {
-                discard(other);
-                Segment::create(&self.dir, base, self.segment_bytes).map(Arc::new)
-            }
+            Some(ready) if (ready.base, ready.bytes) == (base, bytes) => return Ok(ready),
+            other => discard(other),
         }
+        let made = Arc::new(Segment::create_sparse(&self.dir, base, bytes)?);
+        if must_wait(&state) {
+            made.reserve().inspect_err(|_| discard(Some(made.clone())))?;
+            state.has_failed = false;
+        } else {
+            state.sparse = Some(made.clone());
+            self.changed.notify_all();
+        }
+        Ok(made)
     }
 
     /// The main loop of the allocator thread. Returns after `stop`.
     pub(crate) fn run(&self) {
         let mut state = self.state.lock();
         loop {
-            if state.stopped {
-                discard(state.ready.take());
-                return;
-            }
-            let Some(base) = state.wanted.take() else {
+            if let Some(segment) = state.sparse.clone() {
+                Self::reserve(&mut state, &segment);
+            } else if state.stopped {
+                return discard(state.ready.take());
+            } else if let Some(base) = state.wanted.take() {
+                self.create(&mut state, base);
+            } else {
                 self.changed.wait(&mut state);
                 continue;
-            };
-            state.making = true;
-            discard(state.ready.take());
-            drop(state);
-            let made = Segment::create(&self.dir, base, self.segment_bytes);
-            state = self.state.lock();
-            state.making = false;
-            match made {
-                Ok(segment) => state.ready = Some(segment),
-                Err(error) => warn!(base, %error, "cannot prepare the next log file"),
             }
             self.changed.notify_all();
+        }
+    }
+
+    fn create(&self, state: &mut MutexGuard<'_, State>, base: u64) {
+        state.is_creating = true;
+        let unused = state.ready.take();
+        let made = MutexGuard::unlocked(state, || {
+            discard(unused);
+            Segment::create_sparse(&self.dir, base, self.segment_bytes)
+        });
+        state.is_creating = false;
+        let made =
+            made.inspect_err(|error| warn!(base, %error, "cannot prepare the next log file"));
+        state.ready = made.ok().map(Arc::new);
+        state.sparse = state.ready.clone();
+    }
+
+    fn reserve(state: &mut MutexGuard<'_, State>, segment: &Arc<Segment>) {
+        let reserved = MutexGuard::unlocked(state, || segment.reserve());
+        state.sparse.take_if(|sparse| Arc::ptr_eq(sparse, segment));
+        state.has_failed = reserved.is_err();
+        if let Err(error) = reserved {
+            warn!(base = segment.base, %error, "cannot allocate disk space for a log file");
+            // A file that is already in use stays sparse, and a write that finds no space is refused.
+            discard(state.ready.take_if(|ready| Arc::ptr_eq(ready, segment)));
         }
     }
 
@@ -94,7 +123,7 @@ impl Allocator {
 }
 
 /// Deletes a prepared file that was never used, so that the next start does not find it.
-fn discard(segment: Option<Segment>) {
+fn discard(segment: Option<Arc<Segment>>) {
     if let Some(segment) = segment
         && let Err(error) = std::fs::remove_file(&segment.path)
     {
