@@ -30,12 +30,3 @@ fn failed(remark: impl std::fmt::Display) -> Refusal {
 fn unreadable(error: JsonError) -> Refusal {
     failed(format_args!("cannot parse the request body: {error}"))
 }
-
-/// Does what takes long without keeping the other connections of this thread waiting.
-fn at_leisure<T>(work: impl FnOnce() -> T) -> T {
-    use tokio::runtime::{Handle, RuntimeFlavor};
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
-    }
-}

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use auth::Credentials;
 use bytes::BytesMut;
+use parking_lot::Mutex;
+use remoting::blocking::in_place;
 use remoting::process::Shutdown;
 use remoting::server::host_of;
 use remoting::socket;
@@ -15,7 +17,7 @@ use tracing::{debug, info};
 
 use crate::authentication::{self, Side};
 use crate::frame::{Frame, GREETING, Hello, Offer, PROBE, Start};
-use crate::leader::{LeaderError, read_frame, send};
+use crate::leader::{LeaderError, read_frame, send, with_heartbeats};
 use crate::{SILENCE_MAX, STOCK_SILENCE, evidence, intact, stock};
 
 /// Whom to follow, and as who.
@@ -293,7 +295,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
         loop {
             // All that is here already is answered at once.
             while let Some(frame) = Frame::decode(&mut input)? {
-                self.take(frame)?;
+                self.take(frame, &mut writer).await?;
                 (self.told)(News::Heard);
             }
             let synced = self.store.durable_position();
@@ -301,7 +303,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
                 intact::note_flushed(self.store.root(), end);
             }
             let all = synced >= self.store.appended_position();
-            let ack = (self.end, if all { self.end } else { synced.min(self.end) });
+            let ack = self.progress(synced);
             if acked != Some(ack) {
                 send(&mut writer, &Frame::Ack { received: ack.0, synced: ack.1 }).await?;
                 acked = Some(ack);
@@ -332,10 +334,21 @@ impl<T: FnMut(News)> Copy<'_, T> {
         }
     }
 
-    fn take(&mut self, frame: Frame) -> Result<(), Ended> {
+    /// The received and the flushed position, as the master counts, if the log is durable up to `synced`.
+    fn progress(&self, synced: u64) -> (u64, u64) {
+        let all = synced >= self.store.appended_position();
+        (self.end, if all { self.end } else { synced.min(self.end) })
+    }
+
+    async fn take(
+        &mut self,
+        frame: Frame,
+        writer: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), Ended> {
         match frame {
             Frame::Data { confirmed, held_from, range } => {
-                self.begin_epochs(range.position.saturating_sub(self.receiver.held_bytes()))?;
+                let start = range.position.saturating_sub(self.receiver.held_bytes());
+                self.begin_epochs(start, writer).await?;
                 self.end = self.receiver.append(self.store, range)?.unwrap_or(self.end);
                 self.hold.move_to(held_from);
                 self.confirm(confirmed);
@@ -345,8 +358,8 @@ impl<T: FnMut(News)> Copy<'_, T> {
             Frame::Beat { confirmed, held_from, end } => {
                 // A master beats only when it has sent its whole log.
                 self.receiver.finish(self.store)?;
+                self.begin_epochs(end, writer).await?;
                 self.end = self.end.max(end);
-                self.begin_epochs(end)?;
                 self.hold.move_to(held_from);
                 self.confirm(confirmed);
                 self.check_caught_up(end);
@@ -378,12 +391,24 @@ impl<T: FnMut(News)> Copy<'_, T> {
     }
 
     /// Epochs are on disk before the first byte of them, and those without any, too.
-    fn begin_epochs(&mut self, position: u64) -> Result<(), Ended> {
+    async fn begin_epochs(
+        &mut self,
+        position: u64,
+        writer: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), Ended> {
         let mut known = self.theirs.clone();
         known.truncate(position);
         if known != self.ours {
             debug!(epochs = ?known.all(), "the replicated log has entered a new master epoch");
-            known.write(self.store.root())?;
+            let (received, synced) = self.progress(self.store.durable_position());
+            let pending = PendingWrite::default();
+            let (is_cancelled, store, epochs) =
+                (pending.0.clone(), self.store.clone(), known.clone());
+            let write = move || {
+                let is_cancelled = is_cancelled.lock();
+                if *is_cancelled { Ok(()) } else { epochs.write(store.root()) }
+            };
+            with_heartbeats(writer, &Frame::Ack { received, synced }, write).await??;
             self.ours = known;
         }
         Ok(())
@@ -399,6 +424,17 @@ impl<T: FnMut(News)> Copy<'_, T> {
         if !more.is_empty() {
             (self.told)(News::Visible(more));
         }
+    }
+}
+
+/// Dropping this value cancels a write in the blocking pool, or waits until it has ended. Otherwise the write could
+/// replace the epoch file of this broker's next role.
+#[derive(Debug, Default)]
+struct PendingWrite(Arc<Mutex<bool>>);
+
+impl Drop for PendingWrite {
+    fn drop(&mut self) {
+        *self.0.try_lock().unwrap_or_else(|| in_place(|| self.0.lock())) = true;
     }
 }
 

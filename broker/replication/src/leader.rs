@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
+use remoting::blocking::in_place;
 use remoting::clock;
 use remoting::detect::{self, Prefixed, Refused, Stream};
 use remoting::process::Shutdown;
@@ -124,10 +125,10 @@ impl Leader {
         // A broker that neither expects a replica nor has ever had one writes no epochs.
         let expects_replicas = settings.epoch.is_some() || settings.rule != Rule::Own;
         if !goes_on && (expects_replicas || epochs.last().is_some()) {
-            begin_epoch(&mut epochs, settings.epoch, begun_at, root)?;
+            in_place(|| begin_epoch(&mut epochs, settings.epoch, begun_at, root))?;
         }
         if !settings.synced {
-            intact::revoke(root)?;
+            in_place(|| intact::revoke(root))?;
         }
         if settings.rule != Rule::Own {
             store.wait_for_confirmation();
@@ -389,10 +390,11 @@ impl Leader {
     }
 
     fn forget_absent_slaves(&self) {
-        if let Some(roster) = &self.roster {
+        // A follower's connection holds the lock while it writes the roster.
+        if let Some(mut roster) = self.roster.as_ref().and_then(Mutex::try_lock) {
             let connected: Vec<i64> =
                 self.ask(|set| set.followers().filter(|it| it.2).map(|(id, ..)| id).collect());
-            roster.lock().forget_absent(&connected, self.now_ms());
+            roster.forget_absent(&connected, self.now_ms());
         }
     }
 
@@ -515,7 +517,7 @@ impl Leader {
             }
         };
         if let Some(roster) = self.roster.as_ref().filter(|_| start != Start::Compare) {
-            roster.lock().add(hello.id, &hello.address, self.now_ms());
+            in_place(|| roster.lock().add(hello.id, &hello.address, self.now_ms()));
         }
         info!(%remote, id = hello.id, end = hello.end, ?start, "follower connected");
         let synced = self.settings.synced;
@@ -576,7 +578,7 @@ impl Leader {
         loop {
             let end = self.store.appended_position();
             if end > from {
-                let Some(range) = read_log(&self.store, from, DATA_BYTES_MAX).await? else {
+                let Some(range) = read_log(&self.store, from, writer).await? else {
                     // The rest of a file is blank, and the next one empty.
                     from = end;
                     continue;
@@ -658,19 +660,35 @@ fn begin_epoch(
     epochs.write(root)
 }
 
-/// The next records of the log, also if the disk has to be waited for.
+/// The next records of the log. While they are read from the disk, the follower gets heartbeats.
 async fn read_log(
     store: &Arc<Store>,
     from: u64,
-    bytes_max: usize,
+    writer: &mut (impl AsyncWrite + Unpin),
 ) -> Result<Option<LogRange>, LeaderError> {
-    match store.log(from, bytes_max, Access::Cached) {
+    match store.log(from, DATA_BYTES_MAX, Access::Cached) {
         Err(CopyError::Cold) => {
             let store = store.clone();
-            let read = move || store.log(from, bytes_max, Access::Blocking);
-            Ok(tokio::task::spawn_blocking(read).await.map_err(std::io::Error::other)??)
+            let read = move || store.log(from, DATA_BYTES_MAX, Access::Blocking);
+            // `Frame::Beat` would say that the follower has the whole log. Every release ignores an empty list.
+            Ok(with_heartbeats(writer, &Frame::QueueEnds(Vec::new()), read).await??)
         }
         read => Ok(read?),
+    }
+}
+
+/// Runs `work` in the blocking pool, and sends `heartbeat` regularly until it has ended.
+pub(crate) async fn with_heartbeats<T: Send + 'static>(
+    writer: &mut (impl AsyncWrite + Unpin),
+    heartbeat: &Frame,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<T> {
+    let mut work = tokio::task::spawn_blocking(work);
+    loop {
+        match tokio::time::timeout(BEAT, &mut work).await {
+            Ok(done) => return done.map_err(std::io::Error::other),
+            Err(_) => send(writer, heartbeat).await?,
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use machine::atomic_file::write_atomically;
+use remoting::blocking::in_place;
 use tracing::{info, warn};
 
 /// One line for each slave: its id and its address for clients.
@@ -99,7 +100,7 @@ impl Roster {
         for (id, slave) in &self.slaves {
             let _ = writeln!(text, "{id} {}", slave.address);
         }
-        if let Err(error) = write_atomically(&self.path, text.as_bytes()) {
+        if let Err(error) = in_place(|| write_atomically(&self.path, text.as_bytes())) {
             warn!(path = %self.path.display(), %error, "cannot write the list of slaves; after a restart, the master might not wait for its slaves to reconnect");
         }
     }

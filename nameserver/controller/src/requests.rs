@@ -584,7 +584,8 @@ async fn update_config(controller: &Controller, request: &Command<'_>) -> Answer
     if changes.is_empty() {
         return Ok(Command::reply(&Empty {}));
     }
-    let kept = controller.reconfigure(&changes).map_err(|error| match error {
+    let kept = remoting::blocking::in_place(|| controller.reconfigure(&changes));
+    let kept = kept.map_err(|error| match error {
         config::Refused::Protected => Refusal::new(ReplyCode::NoPermission, error.to_string()),
         error => Refusal::new(ReplyCode::InvalidParameter, error.to_string()),
     })?;

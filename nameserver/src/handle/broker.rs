@@ -15,9 +15,10 @@ use protocol::header::route::{
 use protocol::json::{self, Dialect};
 use protocol::language::version;
 use protocol::reply::Refusal;
+use remoting::blocking::in_place;
 use tracing::{info, warn};
 
-use super::{Answer, at_leisure, body, done, failed, unreadable};
+use super::{Answer, body, done, failed, unreadable};
 use crate::dispatch::Connection;
 use crate::handle::topic::ZONE_NAME;
 use crate::kv::ORDER_TOPIC_CONFIG;
@@ -50,7 +51,7 @@ pub(crate) fn register(
     let answer = if request.body.len() < LARGE_BODY_BYTES {
         take_in(server, connection.peer.id, header, request)?
     } else {
-        at_leisure(|| take_in(server, connection.peer.id, header, request))?
+        in_place(|| take_in(server, connection.peer.id, header, request))?
     };
     let mut reply = Command::reply(&RegisterBrokerReply {
         ha_server_addr: answer.master.as_ref().map(|master| master.ha_address.clone()),

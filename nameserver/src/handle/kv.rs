@@ -6,13 +6,14 @@ use protocol::header::route::{
     DeleteKvConfig, GetKvConfig, GetKvConfigReply, GetKvListByNamespace, PutKvConfig,
 };
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::in_place;
 
-use super::{Answer, at_leisure, body, done, failed};
+use super::{Answer, body, done, failed};
 use crate::server::NameServer;
 
 pub(crate) fn put(server: &NameServer, request: &Command<'_>) -> Answer {
     let PutKvConfig { namespace, key, value } = request.fields.read()?;
-    at_leisure(|| server.kv.put(&namespace, &key, &value)).map_err(failed)?;
+    in_place(|| server.kv.put(&namespace, &key, &value)).map_err(failed)?;
     Ok(done())
 }
 
@@ -26,7 +27,7 @@ pub(crate) fn get(server: &NameServer, request: &Command<'_>) -> Answer {
 
 pub(crate) fn delete(server: &NameServer, request: &Command<'_>) -> Answer {
     let DeleteKvConfig { namespace, key } = request.fields.read()?;
-    at_leisure(|| server.kv.delete(&namespace, &key)).map_err(failed)?;
+    in_place(|| server.kv.delete(&namespace, &key)).map_err(failed)?;
     Ok(done())
 }
 

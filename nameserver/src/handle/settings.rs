@@ -3,8 +3,9 @@
 use protocol::frame::Command;
 use protocol::java_properties;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::in_place;
 
-use super::{Answer, at_leisure, done, failed};
+use super::{Answer, done, failed};
 use crate::config::NotChanged;
 use crate::server::NameServer;
 
@@ -14,7 +15,7 @@ pub(crate) fn update(server: &NameServer, request: &Command<'_>) -> Answer {
     if changes.is_empty() {
         return Ok(done());
     }
-    let kept = at_leisure(|| server.reconfigure(&changes)).map_err(|error| match error {
+    let kept = in_place(|| server.reconfigure(&changes)).map_err(|error| match error {
         NotChanged::Protected => Refusal::new(ReplyCode::NoPermission, error.to_string()),
         NotChanged::StartOnly(_) | NotChanged::Refused(_) => {
             Refusal::new(ReplyCode::InvalidParameter, error.to_string())

@@ -10,9 +10,10 @@ use protocol::json::{self, Dialect};
 use protocol::language::version;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{name, paging};
+use remoting::blocking::in_place;
 use tracing::warn;
 
-use super::{Answer, at_leisure, body, done, failed, unreadable};
+use super::{Answer, body, done, failed, unreadable};
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::routes::{UnitKind, View};
 use crate::server::NameServer;
@@ -84,7 +85,7 @@ pub(crate) fn list_all(server: &NameServer, request: &Command<'_>) -> Answer {
     let Some(from) = request.fields.get(paging::FROM) else {
         return list(server, |routes| routes.topics());
     };
-    Ok(at_leisure(|| {
+    Ok(in_place(|| {
         let (page, next) = server.routes.read().topics_from(from, PAGE_TOPICS);
         let mut reply = body(&page);
         reply.fields = Fields::default().with(paging::NEXT, next.unwrap_or_default());
@@ -109,7 +110,7 @@ pub(crate) fn list_unit(server: &NameServer, kind: UnitKind) -> Answer {
 
 /// A list may name every topic there is.
 fn list(server: &NameServer, of: impl FnOnce(&crate::routes::Table) -> TopicList) -> Answer {
-    let reply = at_leisure(|| {
+    let reply = in_place(|| {
         let list = of(&server.routes.read());
         body(&list)
     });

@@ -49,6 +49,8 @@ struct Here {
     asleep_since: Cell<Instant>,
     turns: Cell<u32>,
     guests: mpsc::UnboundedSender<Arc<Task>>,
+    /// The tasks of other workers that wait for this thread, or run on it.
+    guest_count: Cell<usize>,
     woken: Cell<u64>,
 }
 
@@ -77,12 +79,14 @@ pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
         asleep_since: Cell::new(clock::instant()),
         turns: Cell::new(0),
         guests,
+        guest_count: Cell::new(0),
         woken: Cell::new(0),
     };
     assert!(HERE.with(|cell| cell.set(here).is_ok()), "a thread becomes a worker once");
     async move {
         while let Some(task) = arriving.recv().await {
             task.run_as_guest();
+            with_here(|here| here.guest_count.update(|count| count - 1));
         }
     }
 }
@@ -106,6 +110,11 @@ pub(crate) fn spawn_on(runtime: &Handle, future: Job) {
 /// How many tasks this thread has woken that it will run itself.
 pub(crate) fn woken() -> u64 {
     with_here(|here| here.woken.get()).unwrap_or(0)
+}
+
+/// Whether a task of another worker runs on this thread, or waits for it.
+pub(crate) fn has_guests() -> bool {
+    with_here(|here| here.guest_count.get() > 0).unwrap_or(false)
 }
 
 /// Lets the tasks run that are ready on this thread. Unlike `yield_now`, it does not ask the kernel for more.
@@ -156,6 +165,7 @@ impl Here {
         }
         self.turns.set(self.turns.get() - 1);
         self.woken.set(self.woken.get() + 1);
+        self.guest_count.update(|count| count + 1);
         self.guests.send(task.clone()).is_ok()
     }
 }

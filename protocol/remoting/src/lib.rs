@@ -2,6 +2,7 @@
 
 pub mod admission;
 pub mod audit;
+pub mod blocking;
 mod busy_poll;
 pub mod cache;
 pub mod clock;

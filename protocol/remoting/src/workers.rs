@@ -1,5 +1,6 @@
 //! Threads that serve connections. Each has a runtime of its own, and a connection belongs to the one where it began.
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -20,24 +21,68 @@ const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 /// that always ends within a second, the time limits of requests do not.
 const PULSE: Duration = Duration::from_secs(1);
 
+/// The tasks of a worker that serves nothing: its pulse, and the task that runs the tasks of other workers.
+const OWN_TASKS: usize = 2;
+/// The value of `Workers::claimed` while no thread is claimed.
+const NONE: usize = usize::MAX;
+
+thread_local! {
+    /// Empty on a thread that is no worker, and on the only worker of a process.
+    static HERE: OnceCell<Here> = const { OnceCell::new() };
+}
+
 /// The threads, for as long as this is kept; whoever drops it has waited for the connections.
 #[derive(Debug)]
 pub struct Workers {
     list: Vec<Worker>,
+    /// The number of the worker that has a [`Claim`].
+    claimed: Arc<AtomicUsize>,
     _stop: Option<DropGuard>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Worker {
     runtime: Handle,
     connections: Arc<AtomicUsize>,
+}
+
+/// What a worker needs to claim its thread.
+struct Here {
+    number: usize,
+    worker: Worker,
+    claimed: Arc<AtomicUsize>,
+}
+
+/// While this value exists, its thread serves only the current connection, and new connections go to other threads.
+#[derive(Debug)]
+pub struct Claim(Arc<AtomicUsize>);
+
+/// Claims this thread for a call that may block. Returns `None` if the call could delay another connection.
+pub fn claim_thread() -> Option<Claim> {
+    HERE.with(|here| {
+        let Here { number, worker, claimed } = here.get()?;
+        if worker.runtime.metrics().num_alive_tasks() > OWN_TASKS + 1 || handoff::has_guests() {
+            return None;
+        }
+        claimed.compare_exchange(NONE, *number, Ordering::SeqCst, Ordering::SeqCst).ok()?;
+        let claim = Claim(claimed.clone());
+        // `Workers::spawn` counts first and then looks for a claim, so at least one side sees the other.
+        (worker.connections.load(Ordering::SeqCst) <= 1).then_some(claim)
+    })
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.0.store(NONE, Ordering::SeqCst);
+    }
 }
 
 impl Workers {
     /// The runtime this is called in, for servers that are asked little.
     pub fn here() -> Self {
         let connections = Arc::new(AtomicUsize::new(0));
-        Self { list: vec![Worker { runtime: Handle::current(), connections }], _stop: None }
+        let list = vec![Worker { runtime: Handle::current(), connections }];
+        Self { list, claimed: Arc::new(AtomicUsize::new(NONE)), _stop: None }
     }
 
     /// One thread for each core.
@@ -47,6 +92,7 @@ impl Workers {
     pub fn start() -> std::io::Result<Self> {
         let count = thread::available_parallelism().map_or(1, usize::from);
         let (stop, team) = (Shutdown::new(), Team::default());
+        let claimed = Arc::new(AtomicUsize::new(NONE));
         let mut list = Vec::with_capacity(count);
         for number in 0..count {
             let runtime = handoff::watch_sleep(&mut Builder::new_current_thread())
@@ -55,7 +101,8 @@ impl Workers {
                 .max_blocking_threads((BLOCKING_THREADS_MAX / count).max(1))
                 .thread_keep_alive(BLOCKING_THREAD_IDLE_MAX)
                 .build()?;
-            let handle = runtime.handle().clone();
+            let worker = Worker { runtime: runtime.handle().clone(), connections: Arc::default() };
+            let here = Here { number, worker: worker.clone(), claimed: claimed.clone() };
             runtime.spawn(async {
                 loop {
                     tokio::time::sleep(PULSE).await;
@@ -63,12 +110,15 @@ impl Workers {
             });
             let (stopped, team) = (stop.clone(), team.clone());
             thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
+                if count > 1 {
+                    HERE.with(|cell| cell.set(here).ok());
+                }
                 runtime.spawn(handoff::join(team));
                 runtime.block_on(stopped.cancelled());
             })?;
-            list.push(Worker { runtime: handle, connections: Arc::default() });
+            list.push(worker);
         }
-        Ok(Self { list, _stop: Some(stop.drop_guard()) })
+        Ok(Self { list, claimed, _stop: Some(stop.drop_guard()) })
     }
 
     /// Runs a connection where there are the fewest.
@@ -76,14 +126,25 @@ impl Workers {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let load = |worker: &&Worker| worker.connections.load(Ordering::Relaxed);
-        let worker = self.list.iter().min_by_key(load).expect("there is at least one worker");
-        let counted = Counted::take(&worker.connections);
+        let (worker, counted) = self.choose();
         let connection = async move {
             connection.await;
             drop(counted);
         };
         handoff::spawn_on(&worker.runtime, Box::pin(tasks.track_future(connection)));
+    }
+
+    fn choose(&self) -> (&Worker, Counted) {
+        let is_free = |number: usize| self.claimed.load(Ordering::SeqCst) != number;
+        loop {
+            let free = self.list.iter().enumerate().filter(|(number, _)| is_free(*number));
+            let least = free.min_by_key(|(_, worker)| worker.connections.load(Ordering::Relaxed));
+            let Some((number, worker)) = least else { continue };
+            let counted = Counted::take(&worker.connections);
+            if is_free(number) {
+                return (worker, counted);
+            }
+        }
     }
 }
 
@@ -92,7 +153,7 @@ struct Counted(Arc<AtomicUsize>);
 
 impl Counted {
     fn take(connections: &Arc<AtomicUsize>) -> Self {
-        connections.fetch_add(1, Ordering::Relaxed);
+        connections.fetch_add(1, Ordering::SeqCst);
         Self(connections.clone())
     }
 }
@@ -124,5 +185,30 @@ mod tests {
         tasks.close();
         Builder::new_current_thread().build().unwrap().block_on(tasks.wait());
         assert_eq!(loads(), vec![0; count], "a connection that ends is no longer counted");
+    }
+
+    #[test]
+    fn a_thread_is_claimed_only_by_its_only_connection_and_gets_no_other_meanwhile() {
+        let (workers, tasks, end) =
+            (Workers::start().unwrap(), TaskTracker::new(), Shutdown::new());
+        let (tell, told) = std::sync::mpsc::channel();
+        let connect = || {
+            let (tell, end) = (tell.clone(), end.clone());
+            workers.spawn(&tasks, async move {
+                tell.send((thread::current().id(), claim_thread())).unwrap();
+                end.cancelled().await;
+            });
+            told.recv().unwrap()
+        };
+        let (count, (first, claim)) = (workers.list.len(), connect());
+        assert_eq!(claim.is_some(), count > 1);
+        for _ in 0..2 * (count - 1) {
+            let (thread, other) = connect();
+            assert!(thread != first && other.is_none());
+        }
+        drop(claim);
+        let (thread, shared) = connect();
+        assert!(thread == first && shared.is_none());
+        assert!(claim_thread().is_none(), "this thread is no worker");
     }
 }

@@ -6,6 +6,7 @@ use std::{fs, io};
 use machine::atomic_file::write_atomically;
 use protocol::header::controller::{ApplyBrokerId, GetNextBrokerId};
 use protocol::reply::ReplyCode;
+use remoting::blocking::in_place;
 use remoting::clock;
 use remoting::pool::Failed;
 use store::Epochs;
@@ -36,7 +37,8 @@ impl Links {
     /// Keeps the code under which the controllers know this id.
     pub(super) fn keep_check_code(&mut self, id: i64, code: &str) -> io::Result<()> {
         let Settings { cluster, group, root, .. } = &self.settings;
-        write_atomically(&root.join(GIVEN), format!("{cluster}#{group}#{id}#{code}").as_bytes())?;
+        let text = format!("{cluster}#{group}#{id}#{code}");
+        in_place(|| write_atomically(&root.join(GIVEN), text.as_bytes()))?;
         self.check_code = Some(code.to_owned());
         Ok(())
     }
@@ -74,7 +76,7 @@ impl Links {
                 let (next, _) = self.ask(&next, Vec::new(), ANSWER).await?;
                 let id = next.next_broker_id.unwrap_or(1);
                 let code = format!("{address};{}", clock::now_ms());
-                write_atomically(&asked, format!("{wanted}{id}#{code}").as_bytes())?;
+                in_place(|| write_atomically(&asked, format!("{wanted}{id}#{code}").as_bytes()))?;
                 (id, code)
             }
         };
@@ -95,9 +97,9 @@ impl Links {
             }
         }
         // The log's epochs come from fixed roles or from an earlier registration. They would pass for these controllers'.
-        Epochs::discard(&root)?;
+        in_place(|| Epochs::discard(&root))?;
         self.keep_check_code(id, &code)?;
-        write_atomically(&identity, format!("{wanted}{id}").as_bytes())?;
+        in_place(|| write_atomically(&identity, format!("{wanted}{id}").as_bytes()))?;
         fs::remove_file(&asked)?;
         info!(id, "obtained a broker id from the controller");
         Ok(id)

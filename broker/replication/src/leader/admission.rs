@@ -1,6 +1,7 @@
 //! Decides whether a master accepts a follower: its credentials, its group and id, and whether its log would be lost.
 
 use bytes::BytesMut;
+use remoting::blocking::in_place;
 use remoting::detect::{Prefixed, Stream};
 use store::Epochs;
 use tracing::warn;
@@ -96,7 +97,7 @@ impl Leader {
             };
             shared = tokio::task::spawn_blocking(find).await.map_err(std::io::Error::other)?;
         }
-        let epochs = self.epochs_for_followers()?;
+        let epochs = in_place(|| self.epochs_for_followers())?;
         let (min, end) = (self.store.min_position(), self.store.appended_position());
         let own = Log { epochs: &epochs, min, end };
         let start = history::start(hello, own, looks_unrelated, |mark| shared.contains(mark));

@@ -40,12 +40,13 @@ enum Record {
 
 /// The log of one controller; clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Log(Arc<Mutex<Kept>>);
+pub(super) struct Log(Arc<Kept>);
 
 #[derive(Debug)]
 struct Kept {
-    journal: Journal,
-    state: State,
+    /// Held during a write, which can wait for the disk. Readers therefore take only `state`.
+    journal: Mutex<Journal>,
+    state: Mutex<State>,
 }
 
 /// The journal's records folded.
@@ -96,13 +97,13 @@ impl Log {
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let (journal, records) = Journal::open(path)?;
         let state = State::of(&records)?;
-        Ok(Self(Arc::new(Mutex::new(Kept { journal, state }))))
+        Ok(Self(Arc::new(Kept { journal: Mutex::new(journal), state: Mutex::new(state) })))
     }
 
     /// Whether nothing was ever written here.
     pub(super) fn is_empty(&self) -> bool {
-        let kept = self.0.lock();
-        kept.state.vote.is_none() && kept.state.entries.is_empty() && kept.state.purged.is_none()
+        let state = self.0.state.lock();
+        state.vote.is_none() && state.entries.is_empty() && state.purged.is_none()
     }
 
     /// Writes the records, in the order of the calls, and takes them into account.
@@ -110,16 +111,17 @@ impl Log {
         let log = self.0.clone();
         let writing = tokio::task::spawn_blocking(move || {
             let bytes = encoded(&records)?;
-            let mut kept = log.lock();
-            kept.journal.append(&bytes, sync)?;
-            for record in records {
-                kept.state.take(record);
-            }
-            if kept.journal.bytes > REWRITE_BYTES {
-                let whole = encoded(&kept.state.records())?;
+            let mut journal = log.journal.lock();
+            journal.append(&bytes, sync)?;
+            let mut state = log.state.lock();
+            records.into_iter().for_each(|record| state.take(record));
+            let all = (journal.bytes > REWRITE_BYTES).then(|| state.records());
+            drop(state);
+            if let Some(all) = all {
+                let whole = encoded(&all)?;
                 // Not worth the trouble unless most of it is void.
                 if whole.iter().map(Vec::len).sum::<usize>() as u64 * 2 < REWRITE_BYTES {
-                    kept.journal.replace(&whole)?;
+                    journal.replace(&whole)?;
                 }
             }
             Ok(())
@@ -137,7 +139,7 @@ impl RaftLogReader<Types> for Log {
         &mut self,
         range: R,
     ) -> Result<Vec<Entry>, Failed> {
-        Ok(self.0.lock().state.entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.0.state.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 }
 
@@ -145,9 +147,9 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, Failed> {
-        let kept = self.0.lock();
-        let last = kept.state.entries.values().next_back().map(|entry| entry.log_id);
-        let purged = kept.state.purged;
+        let state = self.0.state.lock();
+        let last = state.entries.values().next_back().map(|entry| entry.log_id);
+        let purged = state.purged;
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
     }
 
@@ -161,7 +163,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, Failed> {
-        Ok(self.0.lock().state.vote)
+        Ok(self.0.state.lock().vote)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<NodeId>>) -> Result<(), Failed> {
@@ -171,7 +173,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<NodeId>>, Failed> {
-        Ok(self.0.lock().state.committed)
+        Ok(self.0.state.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), Failed>
