@@ -116,6 +116,8 @@ pub struct Broker {
     /// Held while a change of topics, groups or settings is decided and recorded, so that two are not
     /// decided on the same ground.
     pub deciding: Mutex<()>,
+    /// Held while settings are changed and saved. Workers take `deciding`, so that lock is not held during disk access.
+    pub(crate) configuring: Mutex<()>,
     /// What operators have changed a moment ago.
     pub repeats: Mutex<Repeats>,
     pub light_queues: light_queues::Quota,
@@ -145,9 +147,9 @@ impl Broker {
         let (state, replaced) = State::open(&store, &stats, &config, store_host, follower_tables)?;
         let timers = Timers::open(&store, &config, &state.timers.lock())?;
         let broker = Self {
+            transactions: Transactions::new(&store),
             store,
             state,
-            transactions: Transactions::default(),
             clients: Clients::default(),
             grpc_consumers: GrpcConsumers::default(),
             waiting_pulls: Arc::default(),
@@ -179,6 +181,7 @@ impl Broker {
             connections: Arc::default(),
             unsigned: Unsigned::default(),
             deciding: Mutex::new(()),
+            configuring: Mutex::new(()),
             repeats: Mutex::default(),
             light_queues: light_queues::Quota::default(),
             lite: Lite::default(),
@@ -229,6 +232,13 @@ impl Broker {
     ) -> Result<Appended, Refusal> {
         let recorded = self.state.record_own_with(batch, events);
         let appended = recorded.map_err(unwritten)?;
+        self.arrived(batch);
+        Ok(appended)
+    }
+
+    /// Appends records that let retention delete a log file. It also succeeds while the disk is full.
+    pub(crate) fn append_own(&self, batch: &mut Batch) -> Result<Appended, Refusal> {
+        let appended = self.store.append_own(batch, clock::now_ms()).map_err(refused)?;
         self.arrived(batch);
         Ok(appended)
     }
@@ -419,6 +429,7 @@ pub(crate) mod tests {
         broker.state.pops.write(&broker.store, now_ms, true).unwrap();
         crate::delay::deliver::step(broker).unwrap();
         crate::compaction::step(broker).unwrap();
+        crate::transaction::check::step(broker);
         delete().unwrap();
     }
 

@@ -14,6 +14,7 @@ use std::io;
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use protocol::body::scaling::RELEASED_TIMERS_TOPIC;
 use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
@@ -39,6 +40,8 @@ pub struct Timers {
     pending: Mutex<Pending>,
     /// What waits in the log from here on is not deleted.
     hold: Hold,
+    /// The same for messages that a retirement has released and not yet moved to another broker group.
+    released_hold: Hold,
     arrived: Notify,
 }
 
@@ -74,7 +77,12 @@ impl Timers {
         }
         let index = Index::open(files, &manifest.runs, progress)?;
         let followed = manifest.followed.max(min);
-        let first = store.position_from(queue, min)?;
+        // The queues of the delay levels are emptied before the hold first moves.
+        let mut first = store.appended_position();
+        for (_, queue) in store.queues_of(name::SCHEDULE_TOPIC).into_iter().chain([(0, queue)]) {
+            first =
+                first.min(store.position_from(queue, store.min_offset(queue))?.unwrap_or(first));
+        }
         let started = clock::instant();
         Ok(Self {
             queue,
@@ -92,7 +100,8 @@ impl Timers {
                 clock_unsure: true,
                 levels: (1..=config.delay_levels_ms.len() as i32).collect(),
             }),
-            hold: store.hold(first.unwrap_or_else(|| store.appended_position())),
+            hold: store.hold(first),
+            released_hold: store.hold(first_released(store)?.unwrap_or(u64::MAX)),
             arrived: Notify::new(),
         })
     }
@@ -167,6 +176,16 @@ impl Timers {
     }
 }
 
+/// The log position of the first released message that is not purged. It is 0 if the replicas have not confirmed it.
+fn first_released(store: &Store) -> io::Result<Option<u64>> {
+    let Some(queue) = store.find_queue(RELEASED_TIMERS_TOPIC, 0) else { return Ok(None) };
+    let first = store.min_offset(queue).max(store.purged(queue));
+    if first >= store.next_offset(queue) {
+        return Ok(None);
+    }
+    Ok(Some(store.position_from(queue, first)?.unwrap_or(0)))
+}
+
 /// What a record of the queue stands for.
 fn entry(record: &Record<'_>, position: u64, size: u32) -> Option<Entry> {
     let (mut due_ms, mut topic, mut is_recall) = (None, "", false);
@@ -200,7 +219,7 @@ mod tests {
 
     use super::*;
     use crate::broker::Broker;
-    use crate::broker::tests::{blank, delete_expired, make_static, put};
+    use crate::broker::tests::{blank, delete_expired, make_static, put, put_body};
     use crate::state::events::Event;
     use crate::state::topics::plain;
 
@@ -254,6 +273,21 @@ mod tests {
             assert_eq!(pending.index.take(i64::MAX, &progress).unwrap().unwrap().due_ms, FAR_MS);
             assert_eq!(pending.index.take(i64::MAX, &progress).unwrap(), None);
         }
+    }
+
+    #[test]
+    fn retention_keeps_released_messages_until_they_have_moved() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        wait(&broker, "a", FAR_MS);
+        deliver::release(&broker).unwrap();
+        (0..4).for_each(|_| put_body(&broker, "filler", "", &vec![0; 600_000]));
+        delete_expired(&broker);
+        assert_eq!(broker.store.min_position(), 0);
+        let topic = RELEASED_TIMERS_TOPIC.to_owned();
+        broker.record(&[Event::Purged { topic, queue_id: 0, offset: 1 }]).unwrap();
+        delete_expired(&broker);
+        assert!(broker.store.min_position() > 0);
     }
 
     #[test]

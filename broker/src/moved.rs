@@ -19,8 +19,14 @@ use crate::broker::Broker;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Does the background work of a master, until its role ends.
-pub async fn run(broker: Arc<Broker>) {
-    let (mut reporter, mut forwarder) = (sync::Reporter::default(), outbox::Forwarder::default());
+pub fn run(broker: Arc<Broker>) -> impl Future<Output = ()> {
+    // The outbox is protected from retention when this returns, before the task first runs.
+    let forwarder = outbox::Forwarder::new(&broker.store);
+    work(broker, forwarder)
+}
+
+async fn work(broker: Arc<Broker>, mut forwarder: outbox::Forwarder) {
+    let mut reporter = sync::Reporter::default();
     loop {
         let round = async {
             tokio::time::sleep(PERIOD).await;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
+use remoting::blocking::in_place;
 use remoting::clock;
 use remoting::pool::{Pool, host_of};
 use remoting::process::{DropGuard, Shutdown, Starting};
@@ -20,7 +21,7 @@ use remoting::workers::Workers;
 use replication::InSync;
 use replication::leader::{Leader, Settings};
 use replication::replica_set::Rule;
-use store::{Epochs, QueueRef, Store};
+use store::{Epochs, Hold, QueueRef, Store};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
@@ -97,9 +98,19 @@ pub(crate) struct Ports {
     workers: Arc<Workers>,
     /// What the store asks the broker of the moment.
     pub(crate) current: Arc<CurrentBroker>,
+    /// Protects the log while the broker has no role, and therefore no holds for its state, timers and transactions.
+    hold: Mutex<Option<Hold>>,
 }
 
 impl Ports {
+    /// Keeps retention from deleting log files until the broker is a master, or a master moves the returned hold.
+    pub(crate) fn hold_log(&self, store: &Store) -> Hold {
+        let hold = store.hold(u64::MAX);
+        hold.move_to(store.min_position());
+        *self.hold.lock() = Some(hold.clone());
+        hold
+    }
+
     pub(crate) fn listen(&self) -> std::io::Result<Server> {
         let ended = || std::io::Error::other("the process is shutting down");
         let server = self.port.lock().as_ref().ok_or_else(ended)?.server()?;
@@ -139,14 +150,18 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
     }
     let current = Arc::default();
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
-    Ok((config, Ports { tls, port: Mutex::new(Some(port)), workers, current }))
+    Ok((
+        config,
+        Ports { tls, port: Mutex::new(Some(port)), workers, current, hold: Mutex::default() },
+    ))
 }
 
 pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result<Arc<Store>> {
     let mut settings = config.store_settings();
     settings.tier = tiering::settings(config, ports.current.clone(), ports.current.counts.clone())?;
     let store = tokio::task::spawn_blocking(move || Store::open(settings)).await??;
-    if let Err(error) = Epochs::fit_to_log(store.root(), store.appended_position()) {
+    ports.hold_log(&store);
+    if let Err(error) = in_place(|| Epochs::fit_to_log(store.root(), store.appended_position())) {
         // An election would wait for the position of this log for as long as the broker runs.
         if config.replicas.by_controller {
             return Err(error).context("cannot read the epochs of the log");
@@ -293,6 +308,7 @@ pub(crate) async fn serve(
         serving.spawn(lite::expiry::run(broker.clone()));
         let for_pops = broker.clone();
         serving.spawn_blocking(move || load_in_background(&for_pops));
+        ports.hold.lock().take();
         tokio::spawn(write_files(broker.clone(), root))
     };
     let (calls, current) = (calls.drop_guard(), ports.current.clone());

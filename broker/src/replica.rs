@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use remoting::blocking::in_place;
 use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::{DropGuard, Shutdown, Starting};
@@ -303,6 +304,7 @@ impl Host {
             // Another epoch begins: whoever waits for replicas would wait in vain.
             leader.end();
         }
+        self.ports.hold_log(store);
         life.cancel();
         let broker = running.broker.clone();
         running.ended().await?;
@@ -319,7 +321,7 @@ impl Host {
         life: &Shutdown,
     ) -> Result<Next> {
         store.follow();
-        forget_derived(&self.config.store_root);
+        in_place(|| forget_derived(&self.config.store_root));
         Roster::read(&self.config.store_root).remove(|_| true);
         self.config.id = self.replica.id().unwrap_or(self.config.id);
         let mut config = self.config.clone();
@@ -354,8 +356,9 @@ impl Host {
         };
         // Who is about to end copies no more: the master would wait for it.
         let is_leaving = self.told.is_cancelled();
+        let hold = self.ports.hold_log(store);
         let seeking = async {
-            if is_leaving { std::future::pending().await } else { finder.run(life).await }
+            if is_leaving { std::future::pending().await } else { finder.run(&hold, life).await }
         };
         let next = tokio::select! {
             next = self.next_order() => next,
@@ -396,8 +399,8 @@ async fn cut(
         tokio::time::sleep(A_MOMENT).await;
     }
     match position {
-        Some(position) => Store::truncate(&config.store_root, position)?,
-        None => put_aside(config)?,
+        Some(position) => in_place(|| Store::truncate(&config.store_root, position))?,
+        None => in_place(|| put_aside(config))?,
     }
     loop {
         match process::open_store(config, ports).await {

@@ -47,9 +47,10 @@ pub struct Request {
     pub always_signed: bool,
     /// Clients or replicas send it all the time, so the audit trail leaves it out.
     routine: bool,
-    /// It enters the log, and waits like sends while the disk is behind.
+    /// It enters the log.
     pub writes: bool,
-    /// It is refused while too few replicas are in sync, and no success before enough have it.
+    /// It is refused while too few replicas are in sync, and no success before enough have it. It waits like sends while
+    /// the disk is behind.
     pub needs_copies: bool,
     /// It is also served at the port for sends, where nothing may wait that consumers wait with.
     pub fast_port: bool,

@@ -328,7 +328,9 @@ impl Session {
         {
             return out.now.refuse(to, &refusal);
         }
-        let behind = self.broker.store.behind().filter(|_| row.is_some_and(|row| row.writes));
+        self.sends.has_consumer |= row.is_some_and(|row| !row.fast_port);
+        // Pops, acknowledgements and offsets do not wait: the store accepts them beyond its limit for messages.
+        let behind = self.broker.store.behind().filter(|_| row.is_some_and(|row| row.needs_copies));
         if let Some(position) = behind
             && !out.is_paused()
             && self.may_wait()

@@ -9,6 +9,7 @@ pub mod ledger;
 pub mod pending;
 pub mod requests;
 
+use bytes::Bytes;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::transaction::{EndTransaction, ResumeCheckHalfMessage};
@@ -61,12 +62,14 @@ pub fn end(context: &Context<'_>) -> Outcome {
         || Refusal::new(ReplyCode::SystemError, "Find prepared transaction message failed");
     let position = u64::try_from(request.commit_log_offset).map_err(|_| missing())?;
     let record = broker.store.appended_message_at(position).map_err(unreadable)?;
+    let is_copy = record.is_none() && position < broker.store.min_position();
+    let record = if is_copy { newest_copy(broker, &request)? } else { record };
     let record = record.ok_or_else(missing)?;
     let (message, _) = Record::decode(&record).map_err(|_| missing())?;
     if message.topic != name::TRANSACTION_HALF_TOPIC {
         return Err(missing());
     }
-    check(&request, &message)?;
+    check(&request, &message, is_copy)?;
     Permit::of(context).check(broker, &message)?;
     let asked = request.from_transaction_check == Some(true);
     if !asked && too_late(&message, &broker.config.load(), clock::now_ms()) {
@@ -77,12 +80,26 @@ pub fn end(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&Empty {}))
 }
 
-/// Whether the request means this half message.
-fn check(request: &EndTransaction, half: &Record<'_>) -> Result<(), Refusal> {
+/// The current half message of an open transaction whose first one was deleted with its log file.
+fn newest_copy(broker: &Broker, request: &EndTransaction) -> Result<Option<Bytes>, Refusal> {
+    let half = broker.transactions.ledger.lock().get(request.tran_state_table_offset);
+    half.map_or(Ok(None), |half| {
+        broker.store.appended_message_at(half.position).map_err(unreadable)
+    })
+}
+
+/// Whether the request means this half message. A copy has another offset and position, so its id is compared.
+fn check(request: &EndTransaction, half: &Record<'_>, is_copy: bool) -> Result<(), Refusal> {
     let wrong = |what: &'static str| Err(Refusal::new(ReplyCode::SystemError, what));
     let group = properties::get_str(half.properties, property::PRODUCER_GROUP);
     if group != Some(&*request.producer_group) {
         return wrong("The producer group wrong");
+    }
+    if is_copy {
+        let id = properties::get_str(half.properties, property::UNIQ_KEY);
+        let is_named =
+            id == Some(&*request.msg_id) || id.is_some() && id == request.transaction_id.as_deref();
+        return if is_named { Ok(()) } else { wrong("The transaction id wrong") };
     }
     if half.queue_offset != request.tran_state_table_offset {
         return wrong("The transaction state table offset wrong");

@@ -6,6 +6,7 @@ use auth::Credentials;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
+use remoting::blocking::in_place;
 use remoting::process::Shutdown;
 use remoting::server::host_of;
 use remoting::socket;
@@ -207,15 +208,20 @@ async fn of_ours(
     // Only a controller can make a follower the master without an operator.
     let stays_intact = synced && target.master_epoch.is_some();
     if !stays_intact || start == Start::Anew {
-        let root = store.root().to_owned();
-        spawn_blocking(move || intact::revoke(&root)).await??;
+        in_place(|| intact::revoke(store.root()))?;
+    }
+    let mut ours = hello.epochs;
+    if matches!(offer, Offer::Made(_)) {
+        // The log has proved to be a part of the master's, and so takes its epochs.
+        ours.clone_from(&theirs);
+        ours.truncate(end);
+        in_place(|| ours.write(store.root()))?;
     }
     info!(master = target.address, end, encrypted = target.tls.is_some(), "following");
     told(News::Following);
     if target.master_epoch.is_some() {
         store.wait_for_confirmation();
     }
-    let ours = hello.epochs;
     let (receiver, has_caught_up) = (Receiver::default(), false);
     let mut copy = Copy {
         store,
@@ -231,10 +237,6 @@ async fn of_ours(
         intact_at: None,
         told,
     };
-    if matches!(offer, Offer::Made(_)) {
-        // The log has proved to be a part of the master's, and so takes its epochs.
-        copy.begin_epochs(end)?;
-    }
     if let Some(master_end) = master_end {
         copy.check_caught_up(master_end);
     }

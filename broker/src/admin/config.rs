@@ -42,7 +42,7 @@ pub fn update(context: &Context<'_>) -> Outcome {
         requests::takes_super(context, "auth.mode can only be changed by a super user")?;
     }
     let broker = context.broker;
-    let _deciding = broker.deciding.lock();
+    let _configuring = broker.configuring.lock();
     let before = broker.config.load_full();
     let config = before.updated(changes).map_err(refusal)?;
     config
@@ -68,7 +68,7 @@ pub fn reload(
     broker: &Broker,
     changes: impl IntoIterator<Item = (String, String)>,
 ) -> Result<Vec<String>, ConfigError> {
-    let _deciding = broker.deciding.lock();
+    let _configuring = broker.configuring.lock();
     let before = broker.config.load_full();
     let (config, later) = before.reloaded(changes)?;
     put_in_force(broker, &before, config);
@@ -76,6 +76,7 @@ pub fn reload(
 }
 
 fn put_in_force(broker: &Broker, before: &Config, mut config: Config) {
+    let _deciding = broker.deciding.lock();
     let now_ms = clock::now_ms();
     config.version.next_version(0, now_ms);
     broker.store.set_retention(config.retention());

@@ -93,13 +93,17 @@ pub(crate) fn step(broker: &Broker) -> Result<Duration, Refusal> {
             pending.clock_unsure = false;
         }
         pending.now_ms = now_ms;
+        if timers.released_hold.position() != u64::MAX
+            && let Ok(first) = super::first_released(&broker.store)
+        {
+            timers.released_hold.move_to(first.unwrap_or(u64::MAX));
+        }
         if pending.take_over_levels(broker, now_ms)?
             || pending.deliver(broker, now_ms, Outcome::Deliver)?
         {
             continue;
         }
-        if broker.store.is_wanted(&timers.hold) {
-            pending.roll(broker)?;
+        if broker.store.is_wanted(&timers.hold) && pending.roll(broker)? {
             continue;
         }
         let progress = broker.state.timers.lock().clone();
@@ -119,6 +123,8 @@ pub(crate) fn release(broker: &Broker) -> Result<(), Refusal> {
     let queue = broker.topic_or_create(RELEASED_TIMERS_TOPIC, 1, 0)?.queue(&broker.store, 0)?;
     let mut pending = broker.timers.pending.lock();
     pending.follow(broker)?;
+    let hold = &broker.timers.released_hold;
+    hold.move_to(hold.position().min(broker.store.appended_position()));
     // A group can consist of recalled messages only.
     let end = broker.store.next_offset(queue);
     while broker.store.next_offset(queue) == end
@@ -240,8 +246,8 @@ impl Pending {
         }
     }
 
-    /// Writes messages again that wait at the front of the log, whose files are to go.
-    fn roll(&mut self, broker: &Broker) -> Result<(), Refusal> {
+    /// Writes messages again that wait at the front of the log, whose files are to go. False if the hold did not move.
+    fn roll(&mut self, broker: &Broker) -> Result<bool, Refusal> {
         let timers = &broker.timers;
         let progress = broker.state.timers.lock().clone();
         let limits = Limits { messages: GROUP_MESSAGES, bytes: GROUP_BYTES, scan: LIMITS.scan };
@@ -263,9 +269,11 @@ impl Pending {
             broker.append_own_with(&mut batch, &[Event::Timers(change)])?;
         }
         self.rolled = read.next_offset;
+        // The queue does not show messages that the replicas have not confirmed, such as the new copies.
+        let (before, end) = (timers.hold.position(), broker.store.confirmed_position());
         let first = broker.store.position_from(timers.queue, self.rolled).map_err(unreadable)?;
-        timers.hold.move_to(first.unwrap_or_else(|| broker.store.appended_position()));
-        Ok(())
+        timers.hold.move_to(first.unwrap_or(end));
+        Ok(timers.hold.position() > before)
     }
 
     /// After the clock was set back: messages that came while it was ahead wait as long as they were to wait, those

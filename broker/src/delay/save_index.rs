@@ -21,7 +21,8 @@ pub async fn run(broker: Arc<Broker>) {
             _ = period.tick() => {}
             () = broker.shutdown.cancelled() => return,
         }
-        if broker.store.is_wanted(&broker.timers.hold) {
+        let holds = [&broker.timers.hold, &broker.timers.released_hold];
+        if holds.into_iter().any(|hold| broker.store.is_wanted(hold)) {
             broker.timers.arrived();
         }
         periods = periods.wrapping_add(1);

@@ -10,7 +10,7 @@ use protocol::properties;
 use protocol::record::Record;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
-use store::{Access, Batch, Limits, NewMessage};
+use store::{Access, Batch, Hold, Limits, NewMessage, Store};
 use tracing::warn;
 
 use super::peers;
@@ -88,28 +88,64 @@ struct Run {
 }
 
 /// Empties the outbox.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Forwarder {
+    /// Protects the messages that are not forwarded yet from retention.
+    hold: Hold,
     /// Whether the last round failed. A failure is logged once.
     is_failing: bool,
 }
 
 impl Forwarder {
+    pub(super) fn new(store: &Store) -> Self {
+        Self { hold: store.hold(store.min_position()), is_failing: false }
+    }
+
     pub(super) async fn round(&mut self, broker: &Arc<Broker>) {
         let result = forward_all(broker).await;
         if let (Err(error), false) = (&result, self.is_failing) {
             warn!(%error, "cannot forward delayed or transactional messages to the leader of their queue; retrying");
         }
         self.is_failing = result.is_err();
+        let (broker, hold) = (broker.clone(), self.hold.clone());
+        let released = tokio::task::spawn_blocking(move || release_log(&broker, &hold)).await;
+        if let Err(error) = released.unwrap_or_else(|_| Err(defect())) {
+            warn!(%error, "cannot copy messages for moved queues to the end of the log, so their log file is not deleted yet");
+        }
     }
+}
+
+/// Moves the hold to the first waiting message, and copies the messages of a file that retention wants to delete.
+fn release_log(broker: &Broker, hold: &Hold) -> Result<(), Refusal> {
+    let store = &broker.store;
+    while !broker.shutdown.is_cancelled() {
+        let (end, queue) = (store.confirmed_position(), store.find_queue(TOPIC, 0));
+        let from = broker.state.offsets.committed(GROUP, TOPIC, 0).unwrap_or(0);
+        let first =
+            queue.map(|queue| store.position_from(queue, from.max(store.min_offset(queue))));
+        let first = first.transpose().map_err(unreadable)?.flatten();
+        hold.move_to(first.unwrap_or(end));
+        let Some(queue) = queue.filter(|_| first.is_some() && store.is_wanted(hold)) else { break };
+        let read =
+            store.read(queue, from, LIMITS, Access::Blocking, store::All).map_err(unreadable)?;
+        let mut batch = Batch::new();
+        for (record, _) in read.records().filter_map(|(_, bytes)| Record::decode(bytes).ok()) {
+            let copy = crate::transaction::copy(broker, &record);
+            let message = NewMessage { properties: &[record.properties], ..copy };
+            store.push(&mut batch, queue, &message).map_err(not_pushed)?;
+        }
+        broker.append_own_with(&mut batch, &[forwarded_before(read.next_offset.max(from + 1))])?;
+    }
+    Ok(())
+}
+
+fn forwarded_before(offset: i64) -> Event {
+    Event::Offset { group: GROUP.to_owned(), topic: TOPIC.to_owned(), queue_id: 0, offset }
 }
 
 async fn forward_all(broker: &Arc<Broker>) -> Result<(), Refusal> {
     let Some(queue) = broker.store.find_queue(TOPIC, 0) else { return Ok(()) };
-    let commit = |offset| {
-        let (group, topic) = (GROUP.to_owned(), TOPIC.to_owned());
-        broker.record(&[Event::Offset { group, topic, queue_id: 0, offset }])
-    };
+    let commit = |offset| broker.record(&[forwarded_before(offset)]);
     let end = broker.store.max_offset(queue);
     loop {
         let from = broker.state.offsets.committed(GROUP, TOPIC, 0).unwrap_or(0);
@@ -167,4 +203,33 @@ async fn forward(broker: &Broker, run: Run) -> Result<(), Refusal> {
         leader.ok_or_else(|| failed(format!("queue {queue_id} of topic {topic} has no leader")))?;
     let request = Command::request(RequestCode::AppendToMovedQueue.to_wire(), &Empty {});
     peers::ask(broker, &leader.bname, request.with_body(records)).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::tests::{blank, delete_expired, put_body};
+
+    #[test]
+    fn messages_that_are_not_forwarded_outlive_their_log_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let Forwarder { hold, .. } = Forwarder::new(&broker.store);
+        for body in [b"forwarded", b"waiting 1", b"waiting 2"] {
+            put_body(&broker, TOPIC, "MOVED_TO\u{1}t:0\u{2}", body);
+        }
+        broker.record(&[forwarded_before(1)]).unwrap();
+        (0..4).for_each(|_| put_body(&broker, "filler", "", &vec![0; 600_000]));
+        for _ in 0..3 {
+            delete_expired(&broker);
+            release_log(&broker, &hold).unwrap();
+        }
+        assert!(broker.store.min_position() > 0);
+        let from = broker.state.offsets.committed(GROUP, TOPIC, 0).unwrap();
+        let queue = broker.queue(TOPIC, 0).unwrap();
+        let read = broker.store.read(queue, from, LIMITS, Access::Blocking, store::All).unwrap();
+        let records = read.records().map(|(_, bytes)| Record::decode(bytes).unwrap().0);
+        let waiting: Vec<_> = records.map(|it| (destination(&it), it.body)).collect();
+        assert_eq!(waiting, [b"waiting 1", b"waiting 2"].map(|it| (Some(("t", 0)), &it[..])));
+    }
 }

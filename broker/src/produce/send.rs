@@ -61,6 +61,8 @@ pub struct SendBatch {
     /// Since when the batch waits for the disk.
     behind_since: Option<Instant>,
     has_delayed: bool,
+    /// The connection has pulled or popped, so its thread never flushes the log.
+    pub(crate) has_consumer: bool,
     /// A topic was made for one of the pending messages.
     made_topic: bool,
     /// One of the pending messages changes the configuration of the event bridge, so the answers wait for the disk.
@@ -143,6 +145,7 @@ impl SendBatch {
             pending: Vec::new(),
             behind_since: None,
             has_delayed: false,
+            has_consumer: false,
             made_topic: false,
             flushes: false,
             keys: Vec::new(),
@@ -538,7 +541,11 @@ impl SendBatch {
         commit::may_begin(broker)?;
         let appended = if let Some(condition) = &self.condition {
             broker.state.compaction.append(&broker.store, &mut self.batch, condition, now_ms)?
-        } else if out.alone {
+        } else if out.alone
+            && !self.has_consumer
+            && broker.config.load().sync_flush
+            && let Some(_claim) = remoting::workers::claim_thread()
+        {
             broker.store.append_alone(&mut self.batch, now_ms)
         } else {
             broker.store.append(&mut self.batch, now_ms)

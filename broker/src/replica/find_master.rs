@@ -40,16 +40,12 @@ pub(super) struct MasterFinder {
 }
 
 impl MasterFinder {
-    /// Returns when the log has to be cut: where, or nothing if all of it goes.
-    pub(super) async fn run(&self, life: &Shutdown) -> Option<u64> {
-        let broker = &self.broker;
-        // Until the master has said what it needs itself.
-        let hold = broker.store.hold(u64::MAX);
-        hold.move_to(broker.store.min_position());
+    /// Returns when the log has to be cut: where, or nothing if all of it goes. The master moves `hold`.
+    pub(super) async fn run(&self, hold: &Hold, life: &Shutdown) -> Option<u64> {
         let (mut again, mut stock) = (AGAIN, StockMaster::default());
         loop {
             let Master { clients, replicas: address } = self.until_found().await;
-            let ended = Box::pin(self.follow(&address, clients, &mut stock, &hold, life)).await;
+            let ended = Box::pin(self.follow(&address, clients, &mut stock, hold, life)).await;
             let role = self.replica.roles().borrow().clone();
             if matches!(role, Role::Follower { connected: true, .. }) {
                 again = AGAIN;

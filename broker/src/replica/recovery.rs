@@ -334,7 +334,7 @@ impl Recovery<'_> {
             receiver.finish(store).context("cannot append the slave's records")?;
         }
         store.durable(store.appended_position()).await?;
-        Epochs::fit_to_log(root, store.appended_position())?;
+        remoting::blocking::in_place(|| Epochs::fit_to_log(root, store.appended_position()))?;
         store.lead();
         Ok(outcome)
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Action, Kind, Named};
+use bytes::Bytes;
 use protocol::fields::Sink;
 use protocol::frame::Command;
 use protocol::header::transaction::CheckTransactionState;
@@ -14,15 +15,15 @@ use protocol::record::Record;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
 use remoting::clock;
-use store::{Access, Batch, Limits, NewMessage, ReadError, Status};
-use tracing::{debug, error, info, warn};
+use store::{Access, Appended, Batch, Limits, NewMessage, ReadError, Status};
+use tracing::{debug, error, warn};
 
 use super::ledger::{Due, End, Half, Ledger, Rules, State};
+use super::pending::Transactions;
 use super::{GROUP, QUEUE, copy, first_offset, own_immunity_ms, push_end, since_ms};
 use crate::broker::Broker;
 use crate::config::Config;
-use crate::error::not_pushed;
-use crate::error::unreadable;
+use crate::error::{failed, not_pushed, unreadable};
 use crate::state::clients::Member;
 
 /// How often the queue of halves is looked at when nothing is due before.
@@ -33,6 +34,8 @@ const STEP_MESSAGES: usize = 256;
 const STEP_MS: i64 = 20;
 /// After a failure a half message rests this long.
 const REST_MS: i64 = 1000;
+/// A transaction waits at least this long for a producer, however low `fileReservedTime` is.
+const PRODUCER_WAIT_HOURS_MIN: u64 = 72;
 
 /// Reads what was ended among the half messages that are not done with.
 pub fn load(broker: &Broker) -> Result<(), ReadError> {
@@ -127,7 +130,7 @@ pub async fn run(broker: Arc<Broker>) {
 }
 
 /// Reads what has come, asks about what is due, and notes what is done with; returns when to come again.
-fn step(broker: &Broker) -> i64 {
+pub(crate) fn step(broker: &Broker) -> i64 {
     let rules = rules(&broker.config.load());
     if let Err(error) = read_halves(broker, &rules) {
         warn!(%error, "cannot read the half messages");
@@ -141,19 +144,49 @@ fn step(broker: &Broker) -> i64 {
             broker.transactions.ledger.lock().put_off(half.first, now_ms + REST_MS);
         }
     }
+    let has_more = release_log(broker).unwrap_or_else(|refusal| {
+        warn!(error = %refusal, "cannot copy a half message to the end of the log, so its log file is not deleted yet");
+        false
+    });
     note_done(broker);
-    if due.len() == STEP_MESSAGES {
+    if has_more || due.len() == STEP_MESSAGES {
         return clock::now_ms() + STEP_MS;
     }
     let next_ms = broker.transactions.ledger.lock().next_due();
     next_ms.unwrap_or(i64::MAX)
 }
 
+/// Moves the hold to the oldest open transaction, and copies the half messages of a file that retention wants to delete.
+/// Returns whether more of them remain.
+fn release_log(broker: &Broker) -> Result<bool, Refusal> {
+    let (store, Transactions { ledger, hold }) = (&broker.store, &broker.transactions);
+    for _ in 0..STEP_MESSAGES {
+        let log_end = store.appended_position();
+        let queue = store.find_queue(name::TRANSACTION_HALF_TOPIC, QUEUE);
+        let end = queue.map_or(0, |queue| store.next_offset(queue));
+        let (needed_from, oldest) = {
+            let ledger = ledger.lock();
+            (ledger.needed_from(end, log_end), ledger.oldest())
+        };
+        hold.move_to(needed_from.max(hold.position()));
+        // Unread half messages can come before the copies. They are in the ledger at the next step.
+        let Some(half) =
+            oldest.filter(|it| it.position <= hold.position() && store.is_wanted(hold))
+        else {
+            return Ok(false);
+        };
+        let Some(bytes) = read_half(broker, &half)? else { continue };
+        let (message, _) = Record::decode(&bytes).map_err(failed)?;
+        write_again(broker, &half, &message, Broker::append_own, Ledger::moved)?;
+    }
+    Ok(true)
+}
+
 fn rules(config: &Config) -> Rules {
     Rules {
         interval_ms: config.transaction_check_interval_ms,
         checks_max: config.transaction_checks_max,
-        reserved_ms: (config.reserved_hours * 3_600_000).cast_signed(),
+        age_max_ms: (config.reserved_hours.max(PRODUCER_WAIT_HOURS_MIN) * 3_600_000).cast_signed(),
     }
 }
 
@@ -188,73 +221,124 @@ fn half(record: &Record<'_>, timeout_ms: i64) -> Half {
 
 /// Does what is due with one half message.
 fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<(), Refusal> {
-    let record = broker.store.known_message_at(half.position).map_err(unreadable)?;
-    let message = record.as_deref().and_then(|record| Record::decode(record).ok());
-    let Some((message, _)) = message.filter(|(it, _)| it.queue_offset == half.offset) else {
-        warn!(offset = half.offset, "a half message was deleted before its transaction ended");
-        return give_up(broker, half, Batch::new());
-    };
+    let Some(bytes) = read_half(broker, half)? else { return Ok(()) };
+    let (message, _) = Record::decode(&bytes).map_err(failed)?;
+    let renewed = |ledger: &mut Ledger, half| ledger.renewed(half, rules);
+    match what {
+        Due::GiveUp => {
+            discard(broker, half, &message, "its outcome is unknown after the last check")
+        }
+        Due::Carry => write_again(broker, half, &message, Broker::append, renewed).map(drop),
+        // Unanswered questions end a transaction, unheard ones must not.
+        Due::Ask(_) if producers(broker, message.properties).is_empty() => {
+            if broker.transactions.ledger.lock().postpone(half.first, clock::now_ms(), rules) {
+                return Ok(());
+            }
+            discard(
+                broker,
+                half,
+                &message,
+                "it is too old, and no producer of its group is connected",
+            )
+        }
+        Due::Ask(checks) => {
+            let mut properties = message.properties.to_vec();
+            let first = property::TRANSACTION_PREPARED_QUEUE_OFFSET;
+            properties::set(&mut properties, first, half.first.to_string().as_bytes());
+            let times = property::TRANSACTION_CHECK_TIMES;
+            properties::set(&mut properties, times, checks.to_string().as_bytes());
+            let (half, message) =
+                (Half { checks, ..*half }, Record { properties: &properties, ..message });
+            if let Some(half) = write_again(broker, &half, &message, Broker::append, renewed)? {
+                ask(broker, &half, &message);
+            }
+            Ok(())
+        }
+    }
+}
+
+/// The record of a half message. If it is damaged, or an earlier release has deleted it, the transaction ends.
+fn read_half(broker: &Broker, half: &Half) -> Result<Option<Bytes>, Refusal> {
+    let bytes = broker.store.known_message_at(half.position).map_err(unreadable)?;
+    let is_intact =
+        |bytes: &Bytes| Record::decode(bytes).is_ok_and(|(it, _)| it.queue_offset == half.offset);
+    let bytes = bytes.filter(is_intact);
+    if bytes.is_none() {
+        let Half { offset, position, .. } = *half;
+        error!(
+            offset,
+            position, "a transaction is lost, because its half message is damaged or deleted"
+        );
+        give_up(broker, half, Batch::new())?;
+    }
+    Ok(bytes)
+}
+
+/// Replaces a half message with a copy at the end of the log, and lets `enter` put the copy into the ledger. Returns
+/// `None` if the transaction has ended meanwhile.
+fn write_again(
+    broker: &Broker,
+    half: &Half,
+    message: &Record<'_>,
+    append: fn(&Broker, &mut Batch) -> Result<Appended, Refusal>,
+    enter: impl FnOnce(&mut Ledger, Half),
+) -> Result<Option<Half>, Refusal> {
     let mut properties = message.properties.to_vec();
     let first = property::TRANSACTION_PREPARED_QUEUE_OFFSET;
-    let mut batch = Batch::new();
-    if what == Due::GiveUp {
-        properties::remove(&mut properties, first);
-        let topic = broker.topic_or_create(name::TRANSACTION_EXPIRED_TOPIC, 1, 0)?;
-        let queue = topic.queue(&broker.store, 0)?;
-        let last = NewMessage { properties: &[&properties], ..copy(broker, &message) };
-        broker.store.push(&mut batch, queue, &last).map_err(not_pushed)?;
-        let topic = properties::get_str(&properties, property::REAL_TOPIC).unwrap_or_default();
-        info!(
-            topic,
-            checks = half.checks,
-            "discarding a transaction whose outcome is still unknown after the last check"
-        );
-        return give_up(broker, half, batch);
-    }
-    if matches!(what, Due::Ask(_)) && producers(broker, &properties).is_empty() {
-        // Unanswered questions end a transaction, unheard ones must not.
-        let later_ms = clock::now_ms() + rules.interval_ms;
-        broker.transactions.ledger.lock().postpone(half.first, later_ms);
-        return Ok(());
-    }
     properties::set(&mut properties, first, half.first.to_string().as_bytes());
     properties::set(&mut properties, super::FIRST_STORE_TIME, half.since_ms.to_string().as_bytes());
-    let mut renewed = *half;
-    if let Due::Ask(times) = what {
-        renewed.checks = times;
-        let checks = property::TRANSACTION_CHECK_TIMES;
-        properties::set(&mut properties, checks, times.to_string().as_bytes());
-    }
-    let again = NewMessage { properties: &[&properties], ..copy(broker, &message) };
-    let queue = broker.queue(name::TRANSACTION_HALF_TOPIC, QUEUE)?;
+    let again = NewMessage { properties: &[&properties], ..copy(broker, message) };
+    let (mut batch, queue) = (Batch::new(), broker.queue(name::TRANSACTION_HALF_TOPIC, QUEUE)?);
     broker.store.push(&mut batch, queue, &again).map_err(not_pushed)?;
     push_end(broker, &mut batch, half.offset)?;
-    {
-        let mut ledger = broker.transactions.ledger.lock();
-        if ledger.state(half.first, half.offset) != (State::Waiting { offset: half.offset }) {
-            // It has ended meanwhile.
-            return Ok(());
-        }
-        renewed.stored_ms = broker.append(&mut batch)?.store_timestamp;
-        let stored = batch.entries().next().expect("it was just appended");
-        (renewed.offset, renewed.position) = (stored.queue_offset, stored.position);
-        ledger.renewed(renewed, rules);
+    let mut ledger = broker.transactions.ledger.lock();
+    if ledger.state(half.first, half.offset) != (State::Waiting { offset: half.offset }) {
+        return Ok(None);
     }
-    if let Due::Ask(_) = what {
-        ask(broker, &renewed, &Record { properties: &properties, ..message });
+    let stored_ms = append(broker, &mut batch)?.store_timestamp;
+    let stored = batch.entries().next().expect("it was just appended");
+    let copy = Half { offset: stored.queue_offset, position: stored.position, stored_ms, ..*half };
+    enter(&mut ledger, copy);
+    Ok(Some(copy))
+}
+
+/// Ends a transaction without an outcome, and keeps its message where an operator can restart the checks.
+fn discard(
+    broker: &Broker,
+    half: &Half,
+    message: &Record<'_>,
+    reason: &str,
+) -> Result<(), Refusal> {
+    let mut properties = message.properties.to_vec();
+    properties::remove(&mut properties, property::TRANSACTION_PREPARED_QUEUE_OFFSET);
+    let topic = broker.topic_or_create(name::TRANSACTION_EXPIRED_TOPIC, 1, 0)?;
+    let (mut batch, queue) = (Batch::new(), topic.queue(&broker.store, 0)?);
+    let last = NewMessage { properties: &[&properties], ..copy(broker, message) };
+    broker.store.push(&mut batch, queue, &last).map_err(not_pushed)?;
+    if give_up(broker, half, batch)? {
+        let text = |name| properties::get_str(&properties, name).unwrap_or_default();
+        warn!(
+            topic = text(property::REAL_TOPIC),
+            group = text(property::PRODUCER_GROUP),
+            id = text(property::UNIQ_KEY),
+            checks = half.checks,
+            "moved a transaction to {}: {reason}",
+            name::TRANSACTION_EXPIRED_TOPIC
+        );
     }
     Ok(())
 }
 
-/// Ends a transaction that nobody ended; `batch` holds what is left of it.
-fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<(), Refusal> {
+/// Ends a transaction that nobody ended; `batch` holds what is left of it. Returns false if it has ended meanwhile.
+fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<bool, Refusal> {
     push_end(broker, &mut batch, half.offset)?;
     let mut ledger = broker.transactions.ledger.lock();
-    if ledger.state(half.first, half.offset) == (State::Waiting { offset: half.offset }) {
-        broker.append(&mut batch)?;
+    let is_open = ledger.state(half.first, half.offset) == (State::Waiting { offset: half.offset });
+    if is_open {
+        broker.append_own(&mut batch)?;
         ledger.ended(half.first, half.offset, End::GivenUp);
     }
-    Ok(())
+    Ok(is_open)
 }
 
 /// Sends the question to one of the producers of the group, another one each time.

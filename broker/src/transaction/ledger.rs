@@ -40,8 +40,8 @@ pub struct Half {
 pub struct Rules {
     pub interval_ms: i64,
     pub checks_max: u32,
-    /// How long messages are kept at all.
-    pub reserved_ms: i64,
+    /// The longest immunity, and the age at which a transaction is discarded if its producers stay away.
+    pub age_max_ms: i64,
 }
 
 /// What is to be done with a half message whose time has come.
@@ -51,7 +51,7 @@ pub enum Due {
     Ask(u32),
     /// It is written again so that it does not hold up the end of the queue; nobody is asked yet.
     Carry,
-    /// It was asked about too often, or is too old.
+    /// It was asked about too often.
     GiveUp,
 }
 
@@ -85,6 +85,10 @@ pub struct Ledger {
     early: BTreeSet<i64>,
     /// The next offset to be read.
     next: i64,
+    /// The log position of the last half message that was read.
+    read_position: u64,
+    /// The transactions whose last checks found no producer, and the number of those checks.
+    unheard: HashMap<i64, u32>,
     ends: HashMap<i64, End>,
     ends_by_age: VecDeque<i64>,
     /// Ends before the second place are about halves before the first.
@@ -118,6 +122,18 @@ impl Ledger {
         self.waiting.get(&first).copied()
     }
 
+    /// The open half message that comes first in the log.
+    pub fn oldest(&self) -> Option<Half> {
+        self.newest.first_key_value().and_then(|(_, first)| self.get(*first))
+    }
+
+    /// The position from which the log may have half messages of open transactions. `end` is the end of the queue of
+    /// halves at a time when the log had reached `log_end`.
+    pub fn needed_from(&self, end: i64, log_end: u64) -> u64 {
+        let unread = if self.next >= end { log_end } else { self.read_position };
+        self.oldest().map_or(unread, |half| half.position.min(unread))
+    }
+
     /// The offsets of the first copies of the open half messages, in no order.
     pub fn firsts(&self) -> Vec<i64> {
         self.waiting.keys().copied().collect()
@@ -140,7 +156,7 @@ impl Ledger {
 
     /// The half message at `next` was read.
     pub fn read(&mut self, half: Half, rules: &Rules) {
-        self.next = half.offset + 1;
+        (self.next, self.read_position) = (half.offset + 1, half.position);
         if self.early.remove(&half.offset) {
             return;
         }
@@ -189,6 +205,17 @@ impl Ledger {
             self.end_read(old.offset);
         }
         self.insert(half, half.due_ms(rules));
+    }
+
+    /// A copy was written only because retention wants the log file, so the next check stays where it was.
+    pub fn moved(&mut self, half: Half) {
+        let Some(due_ms) = self.due_of.get(&half.first).copied() else { return };
+        let unheard = self.unheard.remove_entry(&half.first);
+        if let Some(old) = self.forget(half.first) {
+            self.end_read(old.offset);
+        }
+        self.insert(half, due_ms);
+        self.unheard.extend(unheard);
     }
 
     /// What could not be done now is tried again then.
@@ -253,14 +280,17 @@ impl Ledger {
         }
     }
 
-    /// There is nobody to ask: the question comes later, and does not count.
-    pub fn postpone(&mut self, first: i64, due_ms: i64) {
-        if self.waiting.contains_key(&first)
-            && let Some(before_ms) = self.due_of.insert(first, due_ms)
-        {
-            self.due.remove(&(before_ms, first));
-            self.due.insert((due_ms, first));
+    /// There is nobody to ask: the question comes later, and does not count. Returns false if the transaction is to be
+    /// discarded instead. Age alone is not enough for that, because producers need time to return after a start.
+    pub fn postpone(&mut self, first: i64, now_ms: i64, rules: &Rules) -> bool {
+        let Some(half) = self.get(first) else { return true };
+        let unheard = self.unheard.entry(first).or_default();
+        if *unheard >= rules.checks_max && now_ms.saturating_sub(half.since_ms) > rules.age_max_ms {
+            return false;
         }
+        *unheard = unheard.saturating_add(1);
+        self.put_off(first, now_ms + rules.interval_ms);
+        true
     }
 
     fn insert(&mut self, half: Half, due_ms: i64) {
@@ -273,6 +303,7 @@ impl Ledger {
     fn forget(&mut self, first: i64) -> Option<Half> {
         let half = self.waiting.remove(&first)?;
         self.newest.remove(&half.offset);
+        self.unheard.remove(&first);
         if let Some(due_ms) = self.due_of.remove(&first) {
             self.due.remove(&(due_ms, first));
         }
@@ -289,16 +320,19 @@ impl Half {
 
     fn due_ms(&self, rules: &Rules) -> i64 {
         match self.checks {
-            0 => (self.since_ms + self.immune_ms).min(self.stored_ms + CARRY_MS),
+            0 => self
+                .since_ms
+                .saturating_add(self.immune_ms.min(rules.age_max_ms))
+                .min(self.stored_ms + CARRY_MS),
             _ => self.stored_ms + rules.interval_ms,
         }
     }
 
     fn due(&self, now_ms: i64, rules: &Rules) -> Due {
-        let age_ms = now_ms - self.since_ms;
-        if self.checks >= rules.checks_max || age_ms > rules.reserved_ms {
+        let age_ms = now_ms.saturating_sub(self.since_ms);
+        if self.checks >= rules.checks_max {
             Due::GiveUp
-        } else if self.checks == 0 && (0..self.immune_ms).contains(&age_ms) {
+        } else if self.checks == 0 && (0..self.immune_ms.min(rules.age_max_ms)).contains(&age_ms) {
             Due::Carry
         } else {
             Due::Ask(self.checks + 1)

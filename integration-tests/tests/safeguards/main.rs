@@ -9,3 +9,4 @@ mod recall;
 mod retention;
 mod rules;
 mod server;
+mod transactions;

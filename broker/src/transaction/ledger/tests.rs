@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
-const RULES: Rules = Rules { interval_ms: 30_000, checks_max: 3, reserved_ms: 1_000_000 };
+const RULES: Rules = Rules { interval_ms: 30_000, checks_max: 3, age_max_ms: 1_000_000 };
 
 fn half(offset: i64, stored_ms: i64) -> Half {
     Half {
@@ -60,12 +60,34 @@ fn a_long_immunity_is_carried_along_without_a_question() {
 }
 
 #[test]
-fn what_is_older_than_messages_are_kept_is_given_up() {
+fn an_old_transaction_is_checked_and_is_discarded_only_if_its_producers_stay_away() {
+    let old_ms = RULES.age_max_ms + 1;
     let mut ledger = Ledger::new(0);
-    ledger.read(half(0, 0), &RULES);
-    assert_eq!(due(&mut ledger, RULES.reserved_ms + 1), [(0, Due::GiveUp)]);
-    ledger.put_off(0, RULES.reserved_ms + 500);
-    assert_eq!(due(&mut ledger, RULES.reserved_ms + 499), []);
+    ledger.read(Half { immune_ms: i64::MAX, ..half(0, 1) }, &RULES);
+    ledger.read(half(1, 0), &RULES);
+    assert_eq!(due(&mut ledger, old_ms), [(1, Due::Ask(1)), (0, Due::Ask(1))]);
+    assert!((0..10).all(|_| ledger.postpone(1, RULES.age_max_ms, &RULES)));
+    assert!(!ledger.postpone(1, old_ms, &RULES));
+    // After a start, or after a check that found a producer, the producers get the time of all checks.
+    ledger.renewed(Half { offset: 2, checks: 1, ..half(1, 0) }, &RULES);
+    assert!((0..RULES.checks_max).all(|_| ledger.postpone(1, old_ms, &RULES)));
+    ledger.moved(Half { offset: 3, checks: 1, ..half(1, 0) });
+    assert!(!ledger.postpone(1, old_ms, &RULES));
+}
+
+#[test]
+fn a_copy_for_retention_releases_the_log_and_does_not_delay_the_next_check() {
+    let mut ledger = Ledger::new(0);
+    assert_eq!((ledger.needed_from(0, 50), ledger.needed_from(1, 150)), (50, 0));
+    ledger.read(Half { checks: 1, ..half(1, 0) }, &RULES);
+    assert_eq!(ledger.needed_from(2, 900), 100);
+    let copy = Half { first: 1, since_ms: 0, checks: 1, ..half(9, 20_000) };
+    ledger.moved(copy);
+    assert_eq!(ledger.needed_from(10, 1000), 100, "the offsets before the copy are unread");
+    ledger.read(copy, &RULES);
+    assert_eq!((ledger.needed_from(10, 1000), ledger.next_due()), (900, Some(RULES.interval_ms)));
+    ledger.ended(1, 9, End::Committed);
+    assert_eq!(ledger.needed_from(10, 1000), 1000);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Measures the disks, and keeps the logs of brokers short.
 //!
-//! `fileReservedTime` counts hours, and with 0 a broker discards open transactions instead of checking them. So the brokers
+//! `fileReservedTime` counts hours, and with 0 a broker deletes messages before they are read. So the brokers
 //! delete log files when their disks fill, and a ballast file leaves the same room for the log at all times.
 
 use std::fs::{self, File};
