@@ -20,6 +20,12 @@ fn a_master_that_is_cut_off_acknowledges_and_shows_nothing_that_is_lost() {
 }
 
 #[test]
+#[ignore = "needs `ip`, `strace`, and user and network namespaces"]
+fn consumers_and_heartbeats_do_not_wait_for_a_stalled_disk() {
+    survives(&["slow-disk"]);
+}
+
+#[test]
 #[ignore = "needs `ip`, and user and network namespaces"]
 fn damaged_records_are_repaired_from_another_replica_and_not_copied() {
     survives(&["flipped-bits-at-master"]);

@@ -31,6 +31,7 @@ pub(crate) const ALL: [(&str, Fault); 21] = [
     ("follower-unheard", follower_unheard),
     ("all-killed", all_killed),
     ("slow-follower", slow_follower),
+    ("slow-disk", crate::slow_disk::slow_disk),
     ("full-follower", full_follower),
     ("failed-disk", failed_disk),
     ("lost-disk", lost_disk),
@@ -49,7 +50,7 @@ fn follower(master: usize) -> usize {
 }
 
 /// Lets a fault last: for `FERROMQ_FAULT_SECONDS`, or else for so many.
-fn last(seconds: u64) {
+pub(crate) fn last(seconds: u64) {
     let given = std::env::var("FERROMQ_FAULT_SECONDS").ok().and_then(|text| text.parse().ok());
     sleep(Duration::from_secs(given.unwrap_or(seconds)));
 }
@@ -138,9 +139,14 @@ fn all_killed(group: &mut Group, _: usize) -> Result<()> {
 
 /// Changes what every `fdatasync` of a broker does, until what is returned ends.
 fn tamper(node: &Node, how: &str) -> Result<Process> {
+    tamper_with(node, "fdatasync", how)
+}
+
+/// The same for a set of system calls, in the syntax of `strace`.
+pub(crate) fn tamper_with(node: &Node, calls: &str, how: &str) -> Result<Process> {
     let mut command = Command::new("strace");
-    command.args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync", "-e"]);
-    command.arg(format!("inject=fdatasync:{how}")).args(["-p", &node.process.id().to_string()]);
+    command.args(["-f", "-o", "/dev/null", "-e", &format!("trace={calls}"), "-e"]);
+    command.arg(format!("inject={calls}:{how}")).args(["-p", &node.process.id().to_string()]);
     let tracer = Process::start(command)?;
     tracer.line(|line| line.contains("attached").then_some(()))?;
     Ok(tracer)
@@ -227,7 +233,10 @@ fn flipped_bits_read(group: &mut Group, master: usize) -> Result<()> {
 }
 
 /// Fails if another master was elected while `fault` happened.
-fn without_a_switch(group: &mut Group, fault: impl FnOnce(&mut Group) -> Result<()>) -> Result<()> {
+pub(crate) fn without_a_switch(
+    group: &mut Group,
+    fault: impl FnOnce(&mut Group) -> Result<()>,
+) -> Result<()> {
     let before = group.agreed("a controller", |_| true)?.master_epoch;
     fault(group)?;
     group.master()?;

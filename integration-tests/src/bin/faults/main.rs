@@ -11,6 +11,7 @@ mod hosts;
 mod moves;
 mod named;
 mod round;
+mod slow_disk;
 
 use std::time::Duration;
 
