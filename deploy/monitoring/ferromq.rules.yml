@@ -14,7 +14,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.node_id }} rejects messages because its disk is full"
-          description: "Free disk space, or shorten the retention time (fileReservedTime)."
+          description: "Enlarge the disk, add a broker group, or enable tiered storage."
       - alert: FerroMQDiskFillsUp
         expr: predict_linear(ferromq_disk_available_bytes[6h], 24 * 3600) < 0
         for: 30m

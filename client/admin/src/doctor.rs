@@ -387,7 +387,7 @@ fn disk_of(report: &BrokerReport) -> Option<Finding> {
     let percent = disk_percent(report)?;
     let subject = format!("disk of {} ({})", report.name, report.address);
     let message = format!("{percent} % full");
-    let advice = "enlarge the disk or lower `fileReservedTime`; the broker rejects messages when the disk is full";
+    let advice = "enlarge the disk, add a broker group or enable tiered storage; a broker that lacks space can delete unread messages, and rejects new ones when the disk is full";
     let finding = if percent >= limit {
         Finding::problem(subject, message, advice)
     } else if percent >= forced - 10.0 {

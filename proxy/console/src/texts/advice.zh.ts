@@ -32,8 +32,8 @@ export default new Map([
     "请用 NTP 同步两边的时钟。定时消息、消息过期和按时间查询都依赖时钟。",
   ],
   [
-    "enlarge the disk or lower `fileReservedTime`; the broker rejects messages when the disk is full",
-    "请扩容磁盘或调低 fileReservedTime。磁盘写满后，Broker 将拒绝消息。",
+    "enlarge the disk, add a broker group or enable tiered storage; a broker that lacks space can delete unread messages, and rejects new ones when the disk is full",
+    "请扩容磁盘、添加 Broker 组或启用分级存储。空间不足时，Broker 可能删除尚未消费的消息；磁盘写满后将拒绝新消息。",
   ],
   [
     "restore access to the object store; until then, log files stay on the local disk and can fill it",
