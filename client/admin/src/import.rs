@@ -11,6 +11,7 @@ use crate::batch::{Writer, delete_routes, group_config, topic_config};
 use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::order_keys::{MovedKeys, QueueChange};
 use crate::query::is_compacted;
 use crate::setup::{self, Kind, Setup};
 use crate::{hidden, validate};
@@ -32,7 +33,7 @@ pub struct Change {
     pub kind: Kind,
     pub name: String,
     pub action: Action,
-    /// The masters that get the change: those that lack the topic or group, or hold a compacted topic. Empty means all.
+    /// The masters that get the change: those that have the topic, or that lack the topic or group. Empty means all.
     pub masters: Vec<Master>,
 }
 
@@ -51,6 +52,7 @@ pub struct ImportPlan {
     pub changes: Vec<Change>,
     /// For each affected topic and broker, a description of the messages that consumers could no longer read.
     pub hidden: Vec<String>,
+    pub moved_keys: MovedKeys,
     /// The broker groups that will not get the changes, because they have no master.
     pub skipped: Vec<String>,
     /// The parts of the cluster that could not be compared.
@@ -81,6 +83,7 @@ impl Admin {
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),
             hidden: Vec::new(),
+            moved_keys: MovedKeys::default(),
             skipped: cluster.groups_without_master().await?,
             warnings: export.warnings,
             desired,
@@ -92,7 +95,8 @@ impl Admin {
             plan.add_missing(&masters).await?;
         }
         plan.validate(&masters).await?;
-        plan.check_topics(&masters).await?;
+        let queues = plan.place_topics(&masters, options.every_broker).await?;
+        plan.moved_keys = self.moved_keys(queues).await;
         Ok(plan)
     }
 }
@@ -264,35 +268,52 @@ impl ImportPlan {
         Ok(())
     }
 
-    /// Keeps each compacted topic on one broker, and finds the messages that changes of topics would hide.
-    async fn check_topics(&mut self, masters: &[Master]) -> Result<(), Error> {
-        let mut changed = Vec::new();
+    /// Limits each change of an existing topic to the masters that have it, unless `every_broker` is set. Keeps each
+    /// compacted topic on one broker, and finds the messages that would be hidden. Returns the changes of the queues.
+    async fn place_topics(
+        &mut self,
+        masters: &[Master],
+        every_broker: bool,
+    ) -> Result<BTreeMap<String, QueueChange>, Error> {
+        let (mut existing, mut queues) = (Vec::new(), BTreeMap::<String, QueueChange>::new());
         for change in self.changes.iter_mut().filter(|it| it.kind == Kind::Topic) {
-            match change.action {
-                Action::Create if is_compacted(&self.desired.topics[&change.name].attributes) => {
+            match (change.action, self.current.topics.get(&change.name)) {
+                (Action::Delete, _) => {}
+                (_, Some(current)) => existing.push((change, current)),
+                _ if is_compacted(&self.desired.topics[&change.name].attributes) => {
                     change.masters = masters[..1].to_vec();
                 }
-                Action::Change => changed.push(change),
                 _ => {}
             }
         }
-        if changed.is_empty() {
-            return Ok(());
+        if existing.is_empty() {
+            return Ok(queues);
         }
         for master in masters {
             // The number of queues may differ between brokers.
             let configs = self.cluster.topic_configs(&master.address).await?.topic_config_table;
-            for change in &mut changed {
-                let Some(old) = configs.get(&change.name) else { continue };
-                if is_compacted(&old.attributes) {
+            for (change, current) in &mut existing {
+                let (old, new) = (configs.get(&change.name), &self.desired.topics[&change.name]);
+                let spreads = every_broker && !is_compacted(&current.attributes);
+                if change.action == Action::Change && (old.is_some() || spreads) {
                     change.masters.push(master.clone());
                 }
-                let new = &self.desired.topics[&change.name];
-                let remaining = hidden::remaining(old, new.read_queues, new.perm);
-                self.hidden.extend(hidden::messages(&self.cluster, master, old, remaining).await?);
+                let is_changed = change.masters.contains(master);
+                let config = is_changed.then(|| topic_config(&change.name, new, None));
+                let entry = queues.entry(change.name.clone()).or_default();
+                entry.add(&master.name, old, config.as_ref());
+                if let Some(old) = old.filter(|_| is_changed) {
+                    let remaining = hidden::remaining(old, new.read_queues, new.perm);
+                    let found = hidden::messages(&self.cluster, master, old, remaining).await?;
+                    self.hidden.extend(found);
+                }
             }
         }
-        Ok(())
+        // A change without masters would go to all of them.
+        match existing.iter().find(|(change, _)| change.masters.is_empty()) {
+            Some((change, _)) => Err(Error::no_such("topic", &change.name)),
+            None => Ok(queues),
+        }
     }
 }
 

@@ -20,6 +20,7 @@ pub mod locate;
 pub mod masters;
 pub mod message;
 pub mod offsets;
+pub mod order_keys;
 pub mod pending;
 pub mod policies;
 pub mod pull;

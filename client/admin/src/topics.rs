@@ -16,6 +16,7 @@ use serde::Serialize;
 use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::order_keys::{MovedKeys, QueueChange};
 use crate::query::{
     backlog, is_closed, is_compacted, is_internal, known_time, last_consumed, message_count,
 };
@@ -145,7 +146,7 @@ impl Admin {
         Ok(TopicPlan { brokers: brokers.collect(), ..TopicPlan::empty(self) })
     }
 
-    /// Plans a change of a topic. Masters that lack the topic get it too, unless it is compacted.
+    /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
     pub async fn plan_update_topic(&self, spec: &TopicSpec) -> Result<TopicPlan, Error> {
         if !self.topic_exists(spec).await? {
             return Err(Error::no_such("topic", &spec.name));
@@ -154,23 +155,30 @@ impl Admin {
         for master in self.cluster.masters().await? {
             current.push((self.cluster.topic_config(&master.address, &spec.name).await?, master));
         }
+        let first = current.iter().find_map(|(old, _)| old.clone());
+        let first = first.ok_or_else(|| self.cluster.no_master())?;
         let is_static =
             crate::cluster::static_leaders(&self.cluster.route(&spec.name).await?).is_some();
         if is_static && spec.queues.is_some() {
             let text = "add queues to a static topic with `ferromq admin updateStaticTopic`";
             return Err(Error::Invalid(text.to_owned()));
         }
-        if is_static
-            || current.iter().flat_map(|(old, _)| old).any(|old| is_compacted(&old.attributes))
-        {
-            current.retain(|(old, _)| old.is_some());
+        let mut open = Vec::new();
+        if spec.every_broker {
+            if is_static || is_compacted(&first.attributes) {
+                let text = "a static or compacted topic cannot be added to other broker groups";
+                return Err(Error::Invalid(text.to_owned()));
+            }
+            open = self.in_service(current.iter().map(|(_, it)| it.clone()).collect()).await;
         }
-        let mut plan = TopicPlan::empty(self);
-        if let Some(old) = current.iter().find_map(|(old, _)| old.as_ref()) {
-            plan.retyped = self.retyping(old, &spec.applied_to(None)).await;
-        }
+        current.retain(|(old, master)| old.is_some() || open.contains(master));
+        let (mut plan, mut change) = (TopicPlan::empty(self), QueueChange::default());
+        plan.retyped = self.retyping(&first, &spec.applied_to(None)).await;
         for (old, master) in current {
-            let config = spec.applied_to(old.clone());
+            let config = match &old {
+                Some(old) => spec.applied_to(Some(old.clone())),
+                None => spec.applied_to_copy(&first),
+            };
             if let Some(old) = &old {
                 let remaining = hidden::remaining(old, config.read_queue_nums, config.perm);
                 // The broker will refuse to remove queues of a compacted topic, so no warning is needed for that.
@@ -179,7 +187,11 @@ impl Admin {
                         .extend(hidden::messages(&self.cluster, &master, old, remaining).await?);
                 }
             }
+            change.add(&master.name, old.as_ref(), Some(&config));
             plan.brokers.push(Placement { master, config });
+        }
+        if !is_static {
+            plan.moved_keys = self.moved_keys([(spec.name.clone(), change)].into()).await;
         }
         Ok(plan)
     }
@@ -248,9 +260,22 @@ pub struct TopicSpec {
     pub access: Option<Access>,
     /// The attributes to set. An empty value removes the attribute.
     pub attributes: Vec<(String, String)>,
+    /// Whether a change also creates the topic on the broker groups in service that lack it.
+    pub every_broker: bool,
 }
 
 impl TopicSpec {
+    /// The configuration for a broker that lacks the topic. It begins as a copy of another broker's, with its attributes.
+    fn applied_to_copy(&self, original: &TopicConfig) -> TopicConfig {
+        let mut config = self.applied_to(Some(original.clone()));
+        let edits = std::mem::take(&mut config.attributes);
+        let kept =
+            original.attributes.iter().filter(|(name, _)| !edits.contains_key(&format!("-{name}")));
+        config.attributes = kept.map(|(name, value)| (format!("+{name}"), value.clone())).collect();
+        config.attributes.extend(edits.into_iter().filter(|(name, _)| name.starts_with('+')));
+        config
+    }
+
     fn applied_to(&self, old: Option<TopicConfig>) -> TopicConfig {
         let mut config = old.unwrap_or_else(|| TopicConfig {
             topic_name: self.name.clone(),
@@ -282,6 +307,7 @@ pub struct TopicPlan {
     /// A warning that the message type of a used topic changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retyped: Option<String>,
+    pub moved_keys: MovedKeys,
     #[serde(skip)]
     admin: Admin,
 }
@@ -295,7 +321,8 @@ pub struct Placement {
 
 impl TopicPlan {
     fn empty(admin: &Admin) -> Self {
-        Self { brokers: Vec::new(), hidden: Vec::new(), retyped: None, admin: admin.clone() }
+        let (moved_keys, admin) = (MovedKeys::default(), admin.clone());
+        Self { brokers: Vec::new(), hidden: Vec::new(), retyped: None, moved_keys, admin }
     }
 
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].

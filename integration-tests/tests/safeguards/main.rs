@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 mod compacted;
+mod order_keys;
 mod output;
 mod plans;
 mod queues;

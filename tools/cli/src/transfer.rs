@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::events::print::counted;
 use crate::events::server::Server;
 use crate::failure::Failure;
-use crate::manage::common::{Common, hiding_action, warn_of_skipped};
+use crate::manage::common::{Common, hiding_action, warn_of_other_keys, warn_of_skipped};
 use crate::output::{Format, Table};
 use crate::progress::{self, Progress};
 use crate::terminal::{notice, report};
@@ -214,7 +214,8 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the plan's warnings, and asks for confirmation if it deletes anything, hides messages or drops events.
+/// Prints the plan's warnings, and asks for confirmation if it deletes anything, hides messages, moves order keys
+/// or drops events.
 fn confirm(
     common: &Common,
     plan: &ImportPlan,
@@ -225,8 +226,10 @@ fn confirm(
         notice(warning);
     }
     warn_of_skipped(&plan.skipped);
+    warn_of_other_keys(&plan.moved_keys);
     let deleted: Vec<_> = plan.changes.iter().filter(|it| it.action == Action::Delete).collect();
     let mut losses: Vec<String> = hiding_action(&plan.hidden).into_iter().collect();
+    losses.extend(plan.moved_keys.action());
     if let Some(proxy) = proxy {
         losses.extend(bridge::dropped_events(proxy, plan)?);
         losses.extend(archives::check(proxy, plan)?);

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::attributes::MESSAGE_TYPE;
-use protocol::body::{ClusterInfo, TopicConfig};
+use protocol::body::ClusterInfo;
 use protocol::{flows, mirrors, name};
 use serde::Serialize;
 
@@ -13,6 +12,7 @@ use super::group::{Group, TIMEOUT};
 use super::spread::Spread;
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::order_keys::is_declared_ordered;
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AddOptions {
@@ -91,19 +91,11 @@ impl Admin {
         from: &[Group],
         spread: &Spread,
     ) -> Result<BTreeSet<String>, Error> {
-        let is_ordered = |it: &&TopicConfig| {
-            it.order
-                || it.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO" || it == "LITE")
-        };
-        let mut topics: Vec<String> =
-            spread.topics.values().filter(is_ordered).map(|it| it.topic_name.clone()).collect();
+        let declared = spread.topics.values().filter(|it| is_declared_ordered(it));
+        let mut topics: Vec<String> = declared.map(|it| it.topic_name.clone()).collect();
         if !from.is_empty() {
-            let figures = self.figures().await?;
-            let consumed =
-                figures.groups.iter().filter(|it| it.ordered).flat_map(|it| &it.subscriptions);
-            topics.extend(
-                consumed.map(|it| it.topic.clone()).filter(|it| spread.topics.contains_key(it)),
-            );
+            let consumed = self.consumed_in_order().await?;
+            topics.extend(consumed.into_iter().filter(|it| spread.topics.contains_key(it)));
         }
         Ok(of_users(topics.iter()).into_iter().collect())
     }

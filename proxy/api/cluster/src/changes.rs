@@ -77,13 +77,12 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         kind: None,
         access: body.access,
         attributes,
+        every_broker: false,
     };
     let mut plan = match created {
         true => Box::pin(admin.plan_create_topic(&spec)).await?,
         false => Box::pin(admin.plan_update_topic(&spec)).await?,
     };
-    // Adding the topic to more brokers would move its order keys, which a change of a setting must not do.
-    plan.brokers.retain(|it| created || current.contains_key(&it.master.name));
     let mut warnings = std::mem::take(&mut plan.hidden);
     if !warnings.is_empty() && !call.caller.may(Kind::Group, "", LIST) {
         warnings = vec![format!("unread messages in {topic}")];
@@ -95,12 +94,14 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         ));
         return Err(error.code("hidesMessages").with("warnings", warnings));
     }
-    if let Some(retyped) = plan.retyped.take() {
+    let moving = plan.moved_keys.action().map(|action| format!("the change would {action}"));
+    for (code, warning) in [("changesType", plan.retyped.take()), ("movesOrderKeys", moving)] {
+        let Some(warning) = warning else { continue };
         if !body.force && !call.dry_run {
-            let error = Error::conflict(format!("{retyped}; set `force` to make this change"));
-            return Err(error.code("changesType").with("warnings", vec![retyped]));
+            let error = Error::conflict(format!("{warning}; set `force` to make this change"));
+            return Err(error.code(code).with("warnings", vec![warning]));
         }
-        warnings.push(retyped);
+        warnings.push(warning);
     }
     let brokers = plan.brokers.iter().map(|it| it.master.name.clone()).collect();
     if !call.dry_run {

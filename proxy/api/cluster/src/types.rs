@@ -54,8 +54,8 @@ pub(crate) struct TopicBody {
     pub attributes: BTreeMap<String, String>,
     /// Fails with status 409 if the topic exists.
     pub create_only: bool,
-    /// Allows a change that makes unread messages unreadable, or that changes the type of a used topic. Without it, such a
-    /// change fails with status 409.
+    /// Allows a change that makes unread messages unreadable, moves the order keys of an ordered topic, or changes the
+    /// type of a used topic. Without it, such a change fails with status 409.
     pub force: bool,
 }
 

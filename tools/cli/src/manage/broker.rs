@@ -7,7 +7,7 @@ use admin::Admin;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
-use super::common::{Common, Output};
+use super::common::{Common, Output, warn_of_keys_on};
 use super::scaling;
 use crate::complete;
 use crate::failure::Failure;
@@ -132,6 +132,9 @@ async fn settings(admin: &Admin, broker: &str, key: Option<&str>) -> Result<Outp
 async fn set(admin: &Admin, args: &BrokerArgs, key: &str, value: &str) -> Result<Output, Failure> {
     let plan = admin.plan_broker_setting(&args.broker, key, value).await?;
     let change = format!("set {key}={value} on {} ({})", args.broker, plan.addresses.join(", "));
+    if key == "brokerPermission" {
+        warn_of_keys_on(admin, &args.broker).await;
+    }
     if args.common.dry_run {
         plan.validate().await?;
         return Ok(Output::dry_run(&change));
@@ -153,6 +156,7 @@ async fn drain(admin: &Admin, args: &BrokerArgs) -> Result<Output, Failure> {
             first.name
         ));
     }
+    warn_of_keys_on(admin, &broker).await;
     if !args.common.confirm(&action)? {
         return Ok(Output::dry_run(&action));
     }
@@ -166,6 +170,7 @@ async fn drain(admin: &Admin, args: &BrokerArgs) -> Result<Output, Failure> {
 async fn resume(admin: &Admin, args: &BrokerArgs) -> Result<Output, Failure> {
     let plan = admin.plan_broker_writable(&args.broker, true).await?;
     let broker = plan.broker.clone();
+    warn_of_keys_on(admin, &broker).await;
     if args.common.dry_run {
         return Ok(Output::dry_run(&format!("let producers send to {broker} again")));
     }

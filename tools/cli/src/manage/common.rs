@@ -4,6 +4,7 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::masters::MissingBroker;
+use admin::order_keys::{self, MovedKeys};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -150,6 +151,24 @@ pub(crate) fn warn_of_skipped(groups: &[String]) {
             "{name} is skipped because it has no master. Its users are unchanged; repeat the command when it has a master"
         ));
     }
+}
+
+/// Warns about the topics whose keys move without a confirmation.
+pub(crate) fn warn_of_other_keys(moved: &MovedKeys) {
+    if let Some(warning) = moved.warning() {
+        terminal::notice(&format!("warning: {warning}"));
+    }
+}
+
+/// Warns about the ordered topics of a broker group that stops or starts to accept messages. A cluster that cannot list
+/// them must not prevent such a change.
+pub(crate) async fn warn_of_keys_on(admin: &Admin, broker: &str) {
+    let action = match Box::pin(admin.ordered_topics_on(broker)).await {
+        Ok(topics) if topics.is_empty() => return,
+        Ok(topics) => order_keys::describe(&topics),
+        Err(_) => order_keys::describe(&[format!("any ordered topics of {broker}")]),
+    };
+    terminal::notice(&format!("warning: this change will {action}"));
 }
 
 /// Describes, for a prompt, the messages that a change would hide; `None` if there are none.

@@ -3,13 +3,14 @@
 use std::io::Write;
 use std::time::Duration;
 
+use admin::order_keys::MovedKeys;
 use admin::scaling::{AddOptions, AddPlan, DEFAULT_GRACE, RetireOptions, RetirePlan, RetireReport};
 use admin::{Admin, ErrorKind};
 use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
 use serde_json::json;
 
-use super::common::{Common, print_record};
+use super::common::{Common, print_record, warn_of_keys_on, warn_of_other_keys};
 use crate::failure::Failure;
 use crate::output::{Format, Table, text};
 use crate::progress::Progress;
@@ -78,6 +79,8 @@ pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failu
     }
     let what =
         format!("{} topics, {} groups and {} users", topics.len(), groups.len(), users.len());
+    let others = topics.iter().filter(|it| ordered.binary_search(it).is_err()).cloned().collect();
+    warn_of_other_keys(&MovedKeys { others, ..MovedKeys::default() });
     if !args.skip_ordered && !ordered.is_empty() {
         notice(&format!(
             "order keys will move to other queues in {}, so a new message can overtake an unread one with the same \
@@ -104,6 +107,10 @@ pub(super) async fn retire(args: &RetireArgs, out: &mut dyn Write) -> Result<(),
     let options = RetireOptions { target, grace, skip_unconsumed: args.skip_unconsumed };
     let plan = Box::pin(admin.plan_retire_broker(&args.broker, options)).await?;
     let RetirePlan { broker, target, has_begun, .. } = &plan;
+    // The start of a retirement and its cancellation change the queues that producers use.
+    if args.cancel == *has_begun {
+        warn_of_keys_on(&admin, broker).await;
+    }
     if args.cancel {
         return cancel(&plan, common, out).await;
     }

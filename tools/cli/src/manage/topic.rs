@@ -6,7 +6,7 @@ use admin::Admin;
 use admin::topics::{self, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 
-use super::common::{Attributes, Common, Output, hiding_action};
+use super::common::{Attributes, Common, Output, hiding_action, warn_of_other_keys};
 use super::contents;
 use crate::complete;
 use crate::failure::Failure;
@@ -46,9 +46,15 @@ enum Command {
     },
     /// Move queues of a static topic to other broker groups, or complete an interrupted move
     Move(super::static_topic::MoveArgs),
-    /// Change a topic; asks for confirmation if the change would hide unread messages
+    /// Change a topic; asks for confirmation if the change would hide unread messages or move order keys
     #[command(alias = "set")]
-    Update(Settings),
+    Update {
+        #[command(flatten)]
+        settings: Settings,
+        /// Also create the topic on the broker groups that lack it, which moves its order keys
+        #[arg(long)]
+        every_broker: bool,
+    },
     /// Remove all messages of a topic, and keep the topic and its groups
     Purge(TopicName),
     /// Delete a topic and all its messages
@@ -113,6 +119,7 @@ impl Settings {
                 Access::None => topics::Access::None,
             }),
             attributes: self.more.attributes.clone(),
+            every_broker: false,
         }
     }
 }
@@ -141,8 +148,9 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             let plan = admin.plan_create_topic(&settings.spec()).await?;
             save(&common, &settings.name.topic, plan, "created").await
         }
-        Command::Update(settings) => {
-            let plan = admin.plan_update_topic(&settings.spec()).await?;
+        Command::Update { settings, every_broker } => {
+            let spec = TopicSpec { every_broker: *every_broker, ..settings.spec() };
+            let plan = admin.plan_update_topic(&spec).await?;
             save(&common, &settings.name.topic, plan, "changed").await
         }
         Command::Describe(TopicName { topic }) => contents::describe(admin, topic).await,
@@ -161,13 +169,18 @@ async fn save(
     let describe =
         |it: &Placement| format!("{} ({} queues)", it.master.name, it.config.write_queue_nums);
     let brokers = plan.brokers.iter().map(describe).collect::<Vec<_>>().join(", ");
-    let hiding = hiding_action(&plan.hidden);
+    let (hiding, moving) = (hiding_action(&plan.hidden), plan.moved_keys.action());
+    let action = hiding.into_iter().chain(moving).reduce(|all, it| format!("{all} and {it}"));
+    warn_of_other_keys(&plan.moved_keys);
     if common.dry_run {
         plan.validate().await?;
-        let warning = hiding.map(|it| format!("; this would {it}")).unwrap_or_default();
+        let warning = action.map(|it| format!("; this would {it}")).unwrap_or_default();
         return Ok(Output::dry_run(&format!("would have {verb} {topic} on {brokers}{warning}")));
     }
-    if let Some(action) = hiding {
+    if let Some(action) = action {
+        if common.yes {
+            notice(&format!("warning: this change will {action}"));
+        }
         common.confirm(&action)?;
     }
     report(plan.apply().await)?;
