@@ -185,3 +185,49 @@ fn a_replay_reports_its_archive_and_lists_can_select_it() {
         assert_eq!(amazon(proxy, "ListArchives", invalid)["__type"], "ValidationException");
     }
 }
+
+/// The first deliveries become dead letters, so the events pass through every topic of the bus.
+#[test]
+fn the_longest_names_and_the_largest_events_of_amazon_are_delivered() {
+    let (_server, proxy, target) = start(REFUSES);
+    let (bus, name) = ("b.".repeat(128), "n".repeat(64));
+    let arn = format!("arn:aws:events:eu-west-1:000000000000:event-bus/{bus}");
+    let pattern = r#"{"resources": [{"prefix": "149:"}]}"#;
+    let targets = json!([{"Id": name, "Arn": target.url(), "InputPath": "$.resources"}]);
+    let lists = [100, 2048]
+        .map(|bytes| Vec::from_iter((0..150).map(|n| format!("{:r<bytes$}", format!("{n}:")))));
+    let entries = lists.each_ref().map(|resources| {
+        json!({"EventBusName": arn, "Source": "s", "DetailType": "t", "Detail": "{}", "Resources": resources})
+    });
+    for (operation, input) in [
+        ("CreateEventBus", json!({"Name": bus})),
+        ("CreateArchive", json!({"ArchiveName": name[..48], "EventSourceArn": arn})),
+        ("PutRule", json!({"Name": name, "EventBusName": bus, "EventPattern": pattern})),
+        ("PutTargets", json!({"Rule": name, "EventBusName": bus, "Targets": targets})),
+        ("PutEvents", json!({"Entries": entries})),
+    ] {
+        let output = amazon(proxy, operation, input);
+        let failed = output["FailedEntryCount"].as_u64().unwrap_or(0);
+        assert!(output["__type"].is_null() && failed == 0, "{operation}: {output}");
+    }
+    wait_until("two dead letters", || {
+        let path = format!("/v1/buses/{bus}/dead-letters");
+        ask(proxy, "GET", &path, &Value::Null)["deadLetters"].get(1).cloned()
+    });
+    target.set(TAKES);
+    assert_eq!(
+        ask(proxy, "POST", &format!("/v1/buses/{bus}/redrive"), &Value::Null)["redriven"],
+        2
+    );
+    let got = wait_until("both events", || Some(target.got()).filter(|it| it.len() >= 2));
+    for list in lists {
+        assert!(got.iter().any(|it| it.body == json!(list).to_string()));
+    }
+
+    let deep = format!(r#"{{"a": {}{}}}"#, "[".repeat(500), "]".repeat(500));
+    let entries = json!([{"Source": "s", "DetailType": "t", "Detail": deep}]);
+    let refused = amazon(proxy, "PutEvents", json!({"Entries": entries})).to_string();
+    assert!(refused.contains("more than 128 levels"), "{refused}");
+    let refused = amazon(proxy, "CreateEventBus", json!({"Name": bus + "b"})).to_string();
+    assert!(refused.contains("256 bytes"), "{refused}");
+}

@@ -16,6 +16,10 @@ pub const TRACEPARENT: &str = "traceparent";
 pub const TRACESTATE: &str = "tracestate";
 /// An attribute's value in bytes; what RocketMQ's properties have room for.
 pub const ATTRIBUTE_BYTES_MAX: usize = 8192;
+/// The attribute with the resources of an event from Amazon's API, as a JSON array.
+pub const RESOURCES: &str = "resources";
+/// Amazon limits only the size of a whole event, to 1 MiB. JSON adds quotes and commas.
+const RESOURCES_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The attribute of a replayed event that holds the name of the replay.
 pub const REPLAY: &str = "ebreplay";
 
@@ -176,7 +180,11 @@ fn check(name: &str, value: &str) -> Result<(), EventError> {
     if value.chars().any(char::is_control) {
         return Err(wrong(name, "contains a control character"));
     }
-    if value.len() > ATTRIBUTE_BYTES_MAX {
+    if name == RESOURCES && value.starts_with('[') {
+        if value.len() > RESOURCES_BYTES_MAX {
+            return Err(wrong(name, "is longer than 2 MiB"));
+        }
+    } else if value.len() > ATTRIBUTE_BYTES_MAX {
         return Err(wrong(name, "is longer than 8192 bytes"));
     }
     let core = ["id", "source", "type", "subject", "datacontenttype", "dataschema"];

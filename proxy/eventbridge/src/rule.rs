@@ -21,8 +21,8 @@ pub use target::{
 
 /// The bus that is there without being made.
 pub const DEFAULT_BUS: &str = "default";
-/// Bytes of the name of a bus, which is also part of names of topics and groups.
-pub const BUS_BYTES_MAX: usize = 64;
+/// Bytes of the name of a bus, as at Amazon. The names of its topics and groups are shortened where necessary.
+pub const BUS_BYTES_MAX: usize = 256;
 /// Bytes of the name of a rule, a target or a connection.
 pub const NAME_BYTES_MAX: usize = 64;
 /// Targets of one rule.
@@ -316,19 +316,21 @@ impl Rule {
     }
 }
 
-pub(crate) fn check_bus_name(field: &str, name: &str) -> Result<(), Invalid> {
+/// Whether a bus may be called so.
+pub fn check_bus_name(field: &str, name: &str) -> Result<(), Invalid> {
     if name.len() > BUS_BYTES_MAX {
         return invalid(field, format!("must not be longer than {BUS_BYTES_MAX} bytes"));
     }
     if name.starts_with('.') {
         return invalid(field, "a bus name must not begin with a dot");
     }
-    check_name(field, name)
+    check_characters(field, name)
 }
 
-/// The form of a bus name inside topic names, which cannot contain dots. Bus names cannot contain `|`.
-pub fn topic_name(bus: &str) -> String {
-    bus.replace('.', "|")
+/// Makes a topic name from a text with the name of a bus. A dot becomes `|`, which bus names cannot contain, and a name
+/// that is too long ends with a hash.
+pub fn topic_name(text: &str) -> String {
+    protocol::flows::fit(text.to_owned(), protocol::name::TOPIC_BYTES_MAX)
 }
 
 fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Invalid> {
@@ -355,6 +357,10 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Invalid> {
     if name.len() > NAME_BYTES_MAX {
         return invalid(field, format!("must not be longer than {NAME_BYTES_MAX} bytes"));
     }
+    check_characters(field, name)
+}
+
+fn check_characters(field: &str, name: &str) -> Result<(), Invalid> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
     if name.is_empty() || !name.bytes().all(allowed) {
         return invalid(field, "a name must consist of letters, digits, `.`, `_` and `-`");
@@ -387,6 +393,17 @@ mod tests {
         );
         let again: Rule = serde_json::from_value(serde_json::to_value(&rule).unwrap()).unwrap();
         assert_eq!(again, rule);
+    }
+
+    #[test]
+    fn long_bus_names_get_valid_and_different_topics_and_short_ones_keep_theirs() {
+        assert_eq!(topic_name("shop.orders"), "shop|orders");
+        assert_eq!(topic_name(&"b".repeat(127)), "b".repeat(127));
+        let names = ["1", "2"].map(|end| "b.".repeat(127) + "b" + end);
+        assert_ne!(topic_name(&names[0]), topic_name(&names[1]));
+        protocol::name::check_topic(&topic_name(&names[0])).unwrap();
+        assert_eq!(Bus::named(&names[0]).check(), Ok(()));
+        assert!(Bus::named(&"b".repeat(257)).check().unwrap_err().reason.contains("256"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::event::{DataForm, Event, REPLAY};
+use crate::event::{DataForm, Event, REPLAY, RESOURCES};
 use crate::json::{self, Json, Member, Value};
 
 /// Keys below this depth are not split at their dots, which bounds the recursion.
@@ -40,7 +40,7 @@ fn data(event: &Event) -> Option<Value<'_>> {
 
 /// Attributes are text. Amazon's `resources` are several, which come as a JSON array in the text.
 pub(crate) fn attribute<'a>(name: &str, text: &'a str) -> Value<'a> {
-    if name == "resources"
+    if name == RESOURCES
         && text.starts_with('[')
         && let Ok(json) = json::parse(text.as_bytes())
     {
@@ -55,7 +55,7 @@ fn aws_envelope<'a>(
     type_key: &'static str,
 ) -> impl Iterator<Item = (&'a str, Value<'a>)> {
     let text = |name| Value::Text(event.attribute(name).unwrap_or_default().into());
-    let resources = event.attribute("resources").map(|text| attribute("resources", text));
+    let resources = event.attribute(RESOURCES).map(|text| attribute(RESOURCES, text));
     let resources = resources.filter(|value| matches!(value, Value::Array(_)));
     let fields: [(&'a str, Value<'a>); 8] = [
         ("version", Value::Text("0".into())),

@@ -64,7 +64,7 @@ impl Source {
         let config = field.required("config")?;
         let names = if kind == SourceKind::Bus {
             config.only(&["bus", "tags", "sql", "group", "start"])?;
-            names(&config.required("bus")?, resource_name)?
+            names(&config.required("bus")?, bus_name)?
         } else {
             config.only(&["topic", "tags", "sql", "group", "start", "nameserver", "namespace"])?;
             names(&config.required("topic")?, topic)?
@@ -125,7 +125,12 @@ pub(crate) fn topic(field: &Field<'_>) -> Checked<String> {
     field.string()
 }
 
-/// Reads the name of a bus or a connection.
+fn bus_name(field: &Field<'_>) -> Checked<String> {
+    rule::check_bus_name("", field.text()?).map_err(|invalid| field.error(invalid.reason))?;
+    field.string()
+}
+
+/// Reads the name of a connection.
 pub(crate) fn resource_name(field: &Field<'_>) -> Checked<String> {
     rule::check_name("", field.text()?).map_err(|invalid| field.error(invalid.reason))?;
     field.string()

@@ -21,7 +21,7 @@ pub(crate) const QUEUES: i32 = 4;
 
 /// The dead-letter topic of a bus.
 pub(crate) fn dead_letter_topic(bus: &str) -> String {
-    format!("{DEAD_PREFIX}{}", eventbridge::rule::topic_name(bus))
+    eventbridge::rule::topic_name(&format!("{DEAD_PREFIX}{bus}"))
 }
 
 /// A consumer of a topic. Each reader has its own consumer group, and therefore its own offsets.

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
+use super::structured::is_core;
 use super::{Event, EventError, legacy, wrong};
 
 pub const STRUCTURED: &str = "application/cloudevents+json";
@@ -66,7 +67,15 @@ impl Event {
             // SDKs that do not encode headers send the `%20` of a URI as it is, and no URI has a blank.
             let is_raw =
                 matches!(name, "source" | "dataschema" | "schemaurl") && decoded.contains(' ');
-            event.set(name, if is_raw { value } else { &decoded })?;
+            let value = if is_raw { value } else { &decoded };
+            // HTTP defines a repeated header as a list of its values, which only an extension can hold.
+            match event.attribute(name).filter(|known| !known.is_empty() && *known != value) {
+                Some(known) if !is_core(name) => event.set(name, &format!("{known}, {value}"))?,
+                Some(_) if !matches!(name, "specversion" | "datacontenttype") => {
+                    return Err(wrong(name, "appears twice, with different values"));
+                }
+                _ => event.set(name, value)?,
+            }
             if name == "specversion" {
                 version = Some(decoded);
             }

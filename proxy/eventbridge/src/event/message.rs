@@ -6,7 +6,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use protocol::properties::{self, name as property};
 
-use super::{Event, EventError, TRACEPARENT, TRACESTATE, http, legacy, wrong};
+use super::{DataForm, Event, EventError, RESOURCES, TRACEPARENT, TRACESTATE, http, legacy, wrong};
+use crate::json;
 
 const PREFIX: &str = "CE_";
 const CONTENT_TYPE: &str = "CE_contenttype";
@@ -38,6 +39,8 @@ const NO_DATA: &[u8] = &[0];
 const USUAL_PROPERTIES_BYTES: usize = 448;
 /// Marks an event whose data could be misread: it is [`NO_DATA`], or an event itself.
 const HAS_DATA: &str = "EB_HAS_DATA";
+/// A longer list of resources does not become a property, because all properties together have 32 KiB.
+const RESOURCES_PROPERTY_BYTES_MAX: usize = 16 * 1024;
 const TRACEPARENT_BYTES: usize = 55;
 /// The extension by which events are kept in order.
 pub const PARTITION_KEY: &str = "partitionkey";
@@ -48,9 +51,36 @@ const BARE: &[&str] =
 impl Event {
     /// The properties of a message that carries the event, in their stored form, and its body.
     pub fn to_message(&self) -> (Vec<u8>, Bytes) {
+        if self.has_long_resources() && self.fits_json_form() {
+            let mut stored = self.stored_properties(&[RESOURCES, "datacontenttype"]);
+            properties::append(&mut stored, CONTENT_TYPE, http::STRUCTURED.as_bytes());
+            return (stored, self.to_json().into());
+        }
+        self.with_data(self.stored_properties(&[]))
+    }
+
+    /// The properties of a message whose body is not the event's data. They omit a list of resources that is too long.
+    pub fn properties_for_other_body(&self) -> Vec<u8> {
+        let omitted: &[&str] = if self.has_long_resources() { &[RESOURCES] } else { &[] };
+        self.with_data(self.stored_properties(omitted)).0
+    }
+
+    fn has_long_resources(&self) -> bool {
+        !self.is_plain()
+            && self.attribute(RESOURCES).is_some_and(|it| it.len() > RESOURCES_PROPERTY_BYTES_MAX)
+    }
+
+    /// Whether the event's JSON can be read again. It nests the data one level deeper.
+    fn fits_json_form(&self) -> bool {
+        !matches!(self.data_form(), DataForm::Json(text) if !json::is_embeddable(text, 1))
+    }
+
+    /// The properties for all attributes except the `omitted` ones.
+    fn stored_properties(&self, omitted: &[&str]) -> Vec<u8> {
         let mut stored = Vec::with_capacity(USUAL_PROPERTIES_BYTES);
         // Stock has no empty values: a pair without one is passed over when it is read.
-        for (name, value) in self.attributes().filter(|(_, value)| !value.is_empty()) {
+        let is_stored = |(name, value): &(&str, &str)| !value.is_empty() && !omitted.contains(name);
+        for (name, value) in self.attributes().filter(is_stored) {
             if name == "datacontenttype" {
                 properties::append(&mut stored, CONTENT_TYPE, value.as_bytes());
             } else if self.is_plain() && is_users(name) {
@@ -88,6 +118,11 @@ impl Event {
         if let Some(key) = self.attribute(PARTITION_KEY).filter(|key| !key.is_empty()) {
             properties::append(&mut stored, property::SHARDING_KEY, key.as_bytes());
         }
+        stored
+    }
+
+    /// Completes a message whose body is the data.
+    fn with_data(&self, mut stored: Vec<u8>) -> (Vec<u8>, Bytes) {
         let data =
             self.data.as_ref().map(|data| data.bytes().clone()).filter(|data| !data.is_empty());
         if data.as_deref() == Some(NO_DATA) || is_structured(self.datacontenttype.as_deref()) {
@@ -137,7 +172,7 @@ impl Event {
     /// Every property by which an SQL92 expression may ask: those of the message that carries the event, and each
     /// attribute by its own name.
     pub fn properties(&self) -> Vec<u8> {
-        let (mut stored, _) = self.to_message();
+        let (mut stored, _) = self.with_data(self.stored_properties(&[]));
         for (name, value) in self.attributes().filter(|(_, value)| !value.is_empty()) {
             if properties::get(&stored, name).is_none() {
                 properties::append(&mut stored, name, value.as_bytes());

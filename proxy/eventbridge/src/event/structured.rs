@@ -183,7 +183,7 @@ fn text_of<'j>(json: &'j Json<'_>) -> Option<&'j str> {
     }
 }
 
-fn is_core(name: &str) -> bool {
+pub(super) fn is_core(name: &str) -> bool {
     ["specversion", "id", "source", "type", "subject", "time", "datacontenttype", "dataschema"]
         .contains(&name)
 }

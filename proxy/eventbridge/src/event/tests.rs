@@ -234,3 +234,32 @@ fn a_header_from_another_system_never_becomes_a_system_property() {
         assert_eq!(protocol::properties::get_str(&stored, name), value, "{name}");
     }
 }
+
+#[test]
+fn a_repeated_header_loses_no_value() {
+    let read = |more: [(&'static str, &'static str); 2]| {
+        let core =
+            [("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-source", "/s"), ("ce-type", "t")];
+        let headers = core.into_iter().chain(more).map(|(name, value)| (name, value.as_bytes()));
+        Event::from_headers(headers, Bytes::new())
+    };
+    assert_eq!(read([("ce-tag", "a"), ("CE-Tag", "b")]).unwrap().attribute("tag"), Some("a, b"));
+    assert_eq!(read([("ce-id", "1"), ("ce-type", "t")]), Ok(Event::new("1", "/s", "t")));
+    let refused = read([("ce-subject", "a"), ("ce-subject", "b")]).unwrap_err();
+    assert!(refused.to_string().contains("`subject` appears twice"), "{refused}");
+}
+
+#[test]
+fn a_long_list_of_resources_is_stored_whole() {
+    for (count, is_in_body) in [(150, false), (9000, true)] {
+        let mut event = Event { data: Some(r#"{"sum": 1.50}"#.into()), ..order() };
+        event.set(RESOURCES, &serde_json::json!(vec!["r".repeat(100); count]).to_string()).unwrap();
+        let (properties, body) = event.to_message();
+        assert!(properties.len() < 20_000 && event.properties_for_other_body().len() < 20_000);
+        assert_eq!(body.len() > 1000, is_in_body);
+        assert_eq!(protocol::properties::get_str(&properties, "TAGS"), Some("order.paid"));
+        assert_eq!(Event::from_message("t", &properties, body), Ok(event.clone()));
+        let other = Event::from_message("t", &event.properties_for_other_body(), "[]".into());
+        assert_eq!(other.unwrap().data, Some("[]".into()));
+    }
+}

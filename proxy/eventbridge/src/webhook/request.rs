@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::form::Form;
 use super::outcome::Rejection;
@@ -107,11 +107,8 @@ impl Request {
             data.push_str(r#","Form":"#);
             form.write(&mut data);
         }
-        // The CloudEvents webhook specification defines `access_token` as a credential.
-        let query = self.query.iter().filter(|(name, _)| name != "access_token");
-        let query: BTreeMap<_, _> = query.map(|(name, value)| (name, value)).collect();
         let rest = json!({"Headers": self.stored_headers(), "HttpMethod": self.method,
-            "Path": self.path, "QueryString": query});
+            "Path": self.path, "QueryString": self.stored_query()});
         data.push(',');
         data.push_str(&rest.to_string()[1..]);
         Event {
@@ -119,6 +116,20 @@ impl Request {
             data: Some(data.into()),
             ..Event::new(id, source, kind)
         }
+    }
+
+    /// The query parameters without credentials. A repeated parameter becomes an array, as in a form.
+    fn stored_query(&self) -> BTreeMap<&str, Value> {
+        let mut all = BTreeMap::<&str, Vec<&str>>::new();
+        // The CloudEvents webhook specification defines `access_token` as a credential.
+        for (name, value) in self.query.iter().filter(|(name, _)| name != "access_token") {
+            all.entry(name).or_default().push(value);
+        }
+        let stored = |values: Vec<&str>| match values[..] {
+            [one] => json!(one),
+            _ => json!(values),
+        };
+        all.into_iter().map(|(name, values)| (name, stored(values))).collect()
     }
 
     /// The headers without credentials. The values of a repeated header are joined with commas.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::signature::base64;
 use super::template::{self, Part};
 use crate::address::parse_network;
-use crate::rule::{DEFAULT_BUS, HIDDEN, Invalid, check_name};
+use crate::rule::{DEFAULT_BUS, HIDDEN, Invalid, check_bus_name, check_name};
 
 /// The prefix of a secret in Standard Webhooks.
 pub(super) const STANDARD_PREFIX: &str = "whsec_";
@@ -148,7 +148,7 @@ impl Source {
     }
 
     pub fn check(&self) -> Result<(), Invalid> {
-        check_name("bus", &self.bus)?;
+        check_bus_name("bus", &self.bus)?;
         check_name("name", &self.name)?;
         ensure(!self.name.starts_with('.'), "name", "must not begin with a dot")?;
         let too_long = format!("must not be longer than {DESCRIPTION_BYTES_MAX} bytes");

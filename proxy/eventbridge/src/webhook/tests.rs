@@ -427,6 +427,19 @@ fn the_fields_of_a_form_are_in_the_event() {
 }
 
 #[test]
+fn repeated_parameters_fields_and_headers_keep_all_their_values() {
+    let form = ("content-type", "application/x-www-form-urlencoded");
+    let request = Request {
+        query: pairs(&[("a", "2"), ("b", "x"), ("a", ""), ("a", "2")]),
+        ..request(&[form, ("x-a", "2"), ("x-a", "1")], "a=2&a=1")
+    };
+    let data = data(&unverified(&request));
+    assert_eq!(data["QueryString"], json!({"a": ["2", "", "2"], "b": "x"}));
+    assert_eq!(data["Form"], json!({"a": ["2", "1"]}));
+    assert_eq!(data["Headers"]["x-a"], "2, 1");
+}
+
+#[test]
 fn a_target_gets_the_exact_bytes_of_the_body() {
     let transform = Transform::path("$.data.Body", Dialect::Ferro).unwrap().for_body();
     let deep = |levels| "[".repeat(levels) + &"]".repeat(levels);

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use api::Effect;
-use eventbridge::event::Event;
+use eventbridge::event::{Event, RESOURCES};
+use eventbridge::json;
 use eventbridge::pattern::{Dialect, Pattern};
 use eventbridge::rule::{ACCOUNT, Bus, REGION, Rule, State, arn, rule_arn};
 use eventbridge::schedule::Missed;
@@ -203,7 +204,7 @@ async fn put_events(
         let entry = Input(entry.as_object().cloned().unwrap_or_default());
         let outcome = match event_in(&entry, bridge.buses.message_id().to_lowercase()) {
             Ok(event) if !has_object_detail(&event) => {
-                refused("MalformedDetail", "Detail is malformed.".to_owned())
+                refused("MalformedDetail", malformed_detail(&event))
             }
             Ok(mut event) => {
                 super::put::keep_trace(request, &mut event);
@@ -235,7 +236,17 @@ async fn put_events(
 }
 
 fn has_object_detail(event: &Event) -> bool {
-    matches!(event.data.as_deref().map(serde_json::from_slice), Some(Ok(Value::Object(_))))
+    let parsed = json::parse(event.data.as_deref().unwrap_or_default());
+    parsed.is_ok_and(|it| matches!(it.value, json::Value::Object(_)))
+}
+
+/// Amazon's message, with the reason if Amazon would accept the JSON.
+fn malformed_detail(event: &Event) -> String {
+    let data = event.data.as_deref().unwrap_or_default();
+    match (json::parse(data), serde_json::from_slice::<serde::de::IgnoredAny>(data)) {
+        (Err(error), Ok(_)) => format!("Detail is not supported: {}", error.what),
+        _ => "Detail is malformed.".to_owned(),
+    }
 }
 
 fn event_in(entry: &Input, id: String) -> Result<Event, Problem> {
@@ -255,7 +266,7 @@ fn event_in(entry: &Input, id: String) -> Result<Event, Problem> {
     set("account", ACCOUNT)?;
     set("region", REGION)?;
     if let Some(resources) = entry.0.get("Resources").filter(|list| list.is_array()) {
-        set("resources", &resources.to_string())?;
+        set(RESOURCES, &resources.to_string())?;
     }
     event.check().map_err(|error| Problem::bad(error.to_string()))?;
     Ok(event)

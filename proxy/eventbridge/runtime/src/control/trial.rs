@@ -76,8 +76,8 @@ fn settings(resource: &impl Serialize) -> Value {
 /// Validates a bus, and names its topic if the name of the bus cannot be that of a topic.
 pub(super) fn completed_bus(mut bus: Bus) -> Result<Bus, Problem> {
     bus.check()?;
-    if bus.topic.is_none() && bus.name.contains('.') {
-        bus.topic = Some(topic_name(&bus.name));
+    if bus.topic.is_none() {
+        bus.topic = Some(topic_name(&bus.name)).filter(|topic| *topic != bus.name);
     }
     Ok(bus)
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use eventbridge::rule::{
-    Auth, ClientIn, Connection, Destination, HIDDEN, HTTP_PARAMETERS_MAX, HttpParameter,
-    Invocation, Tls, arn,
+    Auth, ClientIn, Connection, Destination, HIDDEN, HttpParameter, Invocation, Tls, arn,
 };
 use serde_json::{Value, json};
 
@@ -231,8 +230,16 @@ fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth, Problem> {
                 let value = one["Value"].as_str().or_else(|| known["parameters"][name].as_str());
                 Some((name.to_owned(), value.unwrap_or_default().to_owned()))
             };
-            parameters =
-                http["BodyParameters"].as_array().into_iter().flatten().filter_map(pair).collect();
+            parameters.clear();
+            let given = http["BodyParameters"].as_array().into_iter().flatten();
+            for (name, value) in given.filter_map(pair) {
+                if parameters.insert(name.clone(), value.clone()).is_some_and(|it| it != value) {
+                    return Err(Problem::bad(format!(
+                        "`OAuthHttpParameters` has two values for the body parameter `{name}`; a token request \
+                         can have only one"
+                    )));
+                }
+            }
         }
         return Ok(Auth::Oauth {
             endpoint: text(&oauth["AuthorizationEndpoint"], "endpoint"),
@@ -259,7 +266,7 @@ fn parameter_out(parameter: &HttpParameter) -> Value {
 /// rejected.
 fn parameters_in(given: &Value, before: &[HttpParameter]) -> Vec<HttpParameter> {
     let mut parameters: Vec<HttpParameter> = Vec::new();
-    for one in given.as_array().into_iter().flatten().take(HTTP_PARAMETERS_MAX) {
+    for one in given.as_array().into_iter().flatten() {
         let Some(name) = one["Key"].as_str().filter(|name| !name.is_empty()) else { continue };
         let secret = one["IsValueSecret"].as_bool().unwrap_or(false);
         let value = one["Value"].as_str().unwrap_or(if secret { HIDDEN } else { "" });
