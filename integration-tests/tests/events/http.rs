@@ -47,6 +47,35 @@ fn a_value_in_a_url_template_cannot_select_another_path() {
 }
 
 #[test]
+fn a_value_stays_one_form_field_wherever_the_content_type_is_set() {
+    const FORM: &str = "Application/X-WWW-Form-URLEncoded; charset=UTF-8";
+    let (_server, proxy, target) = start(TAKES);
+    let headers = json!([{"name": "CONTENT-TYPE", "value": FORM}]);
+    let connection = json!({"auth": {"type": "none"}, "invocation": {"headers": headers}});
+    ask(proxy, "PUT", "/v1/connections/form", &connection);
+    let template =
+        |text| json!({"form": "TEMPLATE", "value": r#"{"n": "$.data.n"}"#, "template": text});
+    let settings = [
+        json!({"config": {"contentType": FORM}}),
+        json!({"config": {"contentType": "text/plain", "header.Content-type": FORM}}),
+        json!({"config": {"header.content-type": "text/xml"}, "connection": "form"}),
+    ];
+    for (name, mut options) in settings.into_iter().enumerate() {
+        options["config"]["url"] = target.url().into();
+        options["config"]["body"] = template("a=5&n=${n}");
+        options["config"]["header.Cookie"] = template("n=${n}");
+        rule(proxy, &name.to_string(), &target.with(options));
+    }
+    let mut event = event(0, 0);
+    event["data"]["n"] = "t&a=6;b".into();
+    ask(proxy, "POST", EVENTS, &event);
+    for got in wait_until("three requests", || Some(target.got()).filter(|it| it.len() >= 3)) {
+        assert_eq!(got.body, "a=5&n=t%26a%3D6%3Bb");
+        assert_eq!([&got.headers["content-type"], &got.headers["cookie"]], [FORM, "n=t&a=6%3Bb"]);
+    }
+}
+
+#[test]
 fn a_compressed_request_is_decompressed_or_rejected() {
     /// The text `hi`.
     const GZIP: &[u8] =

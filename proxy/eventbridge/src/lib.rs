@@ -4,6 +4,7 @@ pub mod address;
 pub mod cesql;
 mod decimal;
 pub mod delivery;
+pub mod encoding;
 pub mod event;
 pub mod filter;
 mod hash;

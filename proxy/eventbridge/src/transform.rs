@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::encoding::{Place, UnfitValue};
 use crate::event::Event;
 use crate::json::{Json, Value};
 use crate::pattern::Dialect;
@@ -108,6 +109,8 @@ pub enum TransformError {
     Missing(String),
     #[error("the result would be longer than {max} bytes", max = OUTPUT_BYTES_MAX)]
     TooLong,
+    #[error("{0}")]
+    Unfit(#[from] UnfitValue),
     #[error("`{path}` cannot be changed: {what}")]
     Edit { path: String, what: &'static str },
     #[error("the edited event is invalid: {0}")]
@@ -221,6 +224,21 @@ impl Transform {
                 Ok(Output { text: text.ok_or_else(|| missing(path))?, is_json: true })
             }
             Body::Template(template) => template.apply(event, &self.view(event), context, |_| {}),
+        }
+    }
+
+    /// Like [`Self::apply_in`], but encodes the values of a template for `place`.
+    pub fn apply_for(
+        &self,
+        place: Place<'_>,
+        event: &Event,
+        context: &Context<'_>,
+    ) -> Result<Output, TransformError> {
+        match &self.body {
+            Body::Template(template) => {
+                template.apply_for(place, event, &self.view(event), context)
+            }
+            _ => self.apply_in(event, context),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use eventbridge::encoding::{Draft, Kind, Place};
 use eventbridge::json;
 
 use crate::budget::check_length;
@@ -81,6 +82,36 @@ impl Expression {
             Self::Path(path) => path.require(view),
             _ => Ok(self.evaluate(view)?.unwrap_or(Found::Text(""))),
         }
+    }
+
+    /// The text of the value for a body or a header, with the values of a template encoded for `place`. `found` is the
+    /// result of [`Self::evaluate`].
+    pub(crate) fn encoded(
+        &self,
+        found: &Found<'_>,
+        place: Place<'_>,
+        view: &View<'_>,
+    ) -> Result<String, Failure> {
+        let parts = match self {
+            Self::Template(parts) => parts,
+            Self::List(_) | Self::Map(_) => {
+                return Ok(place.protect_json(found.text().into_owned()));
+            }
+            Self::Constant(_) | Self::Path(_) => return Ok(found.text().into_owned()),
+        };
+        let mut draft = Draft::default();
+        for part in parts {
+            match part {
+                Part::Text(text) => draft.push(Kind::Literal, text),
+                Part::Path(path) => match path.find(view)? {
+                    Some(value) if value.is_string() => draft.push(Kind::Text, &value.text()),
+                    Some(value) => draft.push(Kind::Json, &value.text()),
+                    None => draft.push(Kind::Missing, ""),
+                },
+            }
+        }
+        let text = draft.encode(place).map_err(|unfit| Failure::new(unfit.to_string()))?;
+        check_length(&text).map(|()| text)
     }
 
     /// Appends the value as JSON, and returns whether it is present. An absent value is omitted from a mapping, is

@@ -14,6 +14,11 @@ pub trait Services {
     fn lookup(&self, topic: &str, key: &str)
     -> impl Future<Output = Result<Option<Bytes>, String>>;
 
+    /// The content type that a connection sets for its requests.
+    fn content_type(&self, _connection: &str) -> impl Future<Output = Option<String>> {
+        std::future::ready(None)
+    }
+
     /// Sends a request. The statuses 401, 403, 407, 408, 425, 429 and 5xx count as an outage.
     fn call(&self, request: &Request) -> impl Future<Output = Result<Response, String>>;
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use eventbridge::encoding::Place;
 use eventbridge::event::{Event, REPLAY};
 use eventbridge::pattern::Dialect;
 use eventbridge::rule::{
@@ -37,6 +38,8 @@ pub struct CompiledTarget {
     edits: Edits,
     rule_arn: String,
     parameters: Vec<(String, Transform)>,
+    /// The parameter that sets the content type of a message, such as `header.Content-Type`.
+    content_type_key: Option<String>,
 }
 
 impl CompiledTarget {
@@ -81,6 +84,7 @@ impl CompiledTarget {
             is_amazon_destination: rule.dialect == Dialect::Aws && target.destination.is_some(),
             edits: Edits::parse(&target.edits).map_err(|why| Invalid::new("edits", why))?,
             rule_arn: rule_arn(&rule.bus, &rule.name),
+            content_type_key: target.config.keys().rfind(|key| is_content_type(key)).cloned(),
             target,
             parameters,
         })
@@ -103,10 +107,30 @@ impl CompiledTarget {
 
     /// The parameter `body` if it is set, or else the event's data. `event` comes from [`Self::outgoing`].
     pub fn payload(&self, event: &Event) -> Result<Bytes, SinkError> {
-        Ok(match self.text("body", event)? {
+        Ok(match self.body(event)? {
             Some(body) => body.into(),
             None => event.data.as_ref().map(|data| data.bytes().clone()).unwrap_or_default(),
         })
+    }
+
+    /// The parameter `body`, encoded for the content type that the target sets in a header or a property.
+    pub fn body(&self, event: &Event) -> Result<Option<String>, SinkError> {
+        let key = self.content_type_key.as_deref();
+        let content_type = key.map(|key| self.text(key, event)).transpose()?.flatten();
+        let place = Place::Body(content_type.as_deref().unwrap_or_default());
+        Ok(self.encoded("body", place, event)?.map(|output| output.text))
+    }
+
+    /// Like [`Self::parameter`], but encodes the values of a template for `place`.
+    pub fn encoded(
+        &self,
+        key: &str,
+        place: Place<'_>,
+        event: &Event,
+    ) -> Result<Option<Output>, SinkError> {
+        let found = self.parameters.iter().find(|(known, _)| known == key);
+        let output = found.map(|(_, it)| it.apply_for(place, event, &self.context(event)));
+        output.transpose().map_err(|error| SinkError::refused(format!("{key}: {error}")))
     }
 
     /// The paths of the event fields that the parameters read.
@@ -215,10 +239,10 @@ impl CompiledTarget {
         if keys.is_empty() {
             return vec![batch];
         }
-        // Two URLs with the same text differ after encoding if the text is divided differently among their values.
-        let value = |key: &str, event: &Event| match key {
-            "url" => self.segments(key, event).ok(),
-            _ => self.text(key, event).ok().flatten().map(|text| vec![Segment::Literal(text)]),
+        // Two URLs or headers with the same text differ after encoding if their values divide the text differently.
+        let value = |key: &str, event: &Event| match key == "url" || key.starts_with("header.") {
+            true => self.segments(key, event).ok(),
+            false => self.text(key, event).ok().flatten().map(|text| vec![Segment::Literal(text)]),
         };
         let mut groups: BTreeMap<Option<Vec<Vec<Segment>>>, Vec<T>> = BTreeMap::new();
         for item in batch {
@@ -244,4 +268,12 @@ impl CompiledTarget {
             ingestion_time: event.time.as_deref().unwrap_or_default(),
         }
     }
+}
+
+/// Message protocols have no single name for the content type. This accepts `Content-Type`, `contentType`,
+/// `content_type`, and the names that CloudEvents use.
+fn is_content_type(key: &str) -> bool {
+    let name = key.split_once('.').map_or(key, |(_, name)| name);
+    let name = name.replace(['-', '_'], "").to_ascii_lowercase();
+    matches!(name.as_str(), "contenttype" | "cecontenttype" | "cedatacontenttype")
 }

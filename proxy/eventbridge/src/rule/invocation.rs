@@ -53,6 +53,14 @@ impl Invocation {
         [&mut self.headers, &mut self.query, &mut self.body]
     }
 
+    /// The content type that replaces that of a request. An invalid header is not sent, so it does not count.
+    pub fn content_type(&self) -> Option<&str> {
+        let is_valid =
+            |value: &str| !value.contains(|it: char| it.is_ascii_control() && it != '\t');
+        let headers = self.headers.iter().filter(|it| it.name.eq_ignore_ascii_case("content-type"));
+        headers.map(|it| it.value.as_str()).rfind(|value| is_valid(value))
+    }
+
     /// A JSON object with the body parameters as its last members; none if there is nothing to add, or no object. The
     /// other members keep their order and their digits.
     pub fn merge_body(&self, body: &[u8]) -> Option<String> {

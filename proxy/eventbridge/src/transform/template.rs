@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use super::path::Path;
 use super::{Context, Output, TransformError};
+use crate::encoding::{Draft, Kind, Place};
 use crate::event::Event;
 use crate::json::{self, Json, Value};
 use crate::pattern::Dialect;
@@ -156,19 +157,7 @@ impl Template {
         context: &Context<'_>,
         mut on_value: impl FnMut(Range<usize>),
     ) -> Result<Output, TransformError> {
-        let text = |text: &str| Some(Value::Text(text.to_owned().into()));
-        let values: Vec<Option<Value<'_>>> = self
-            .variables
-            .iter()
-            .map(|variable| match variable {
-                Variable::Path(path) => path.find(view).map(|json| json.into_owned().value),
-                Variable::Known(Known::RuleArn) => text(context.rule_arn),
-                Variable::Known(Known::RuleName) => text(context.rule_name),
-                Variable::Known(Known::IngestionTime) => text(context.ingestion_time),
-                Variable::Known(Known::EventSummary) => Some(view::aws_summary(event).value),
-                Variable::Known(Known::Event) => Some(view.value.clone()),
-            })
-            .collect();
+        let values = self.values(event, view, context);
         let mut out = String::new();
         for part in &self.parts {
             match part {
@@ -186,6 +175,75 @@ impl Template {
             }
         }
         Ok(Output { text: out, is_json: self.is_json })
+    }
+
+    /// Like [`Self::apply`], but encodes the values for `place`.
+    pub(super) fn apply_for(
+        &self,
+        place: Place<'_>,
+        event: &Event,
+        view: &Json<'_>,
+        context: &Context<'_>,
+    ) -> Result<Output, TransformError> {
+        // A quoted string or a number is JSON only by chance if the content type is another one, such as CSV.
+        let is_document = match &self.parts[..] {
+            [Part::Text(text), ..] if text.trim_start().starts_with(['{', '[']) => true,
+            parts => parts.len() == 1,
+        };
+        let text = if self.is_json && (is_document || place.accepts_json()) {
+            place.protect_json(self.apply(event, view, context, |_| {})?.text)
+        } else {
+            self.draft(&self.values(event, view, context))?.encode(place)?
+        };
+        if text.len() > OUTPUT_BYTES_MAX {
+            return Err(TransformError::TooLong);
+        }
+        Ok(Output { text, is_json: self.is_json })
+    }
+
+    fn draft(&self, values: &[Option<Value<'_>>]) -> Result<Draft, TransformError> {
+        let mut draft = Draft::default();
+        for part in &self.parts {
+            match part {
+                Part::Text(text) => draft.push(Kind::Literal, text),
+                Part::Value(variable, quoted) => {
+                    let value = values[*variable].as_ref();
+                    let aws = (self.dialect == Dialect::Aws).then(|| aws_text(value, *quoted));
+                    match aws.flatten().as_ref().or(value) {
+                        None => draft.push(Kind::Missing, ""),
+                        Some(Value::Text(text)) => draft.push(Kind::Text, text),
+                        Some(other) => {
+                            let mut json = String::new();
+                            other.write(&mut json);
+                            draft.push(Kind::Json, &json);
+                        }
+                    }
+                }
+            }
+            if draft.text().len() > OUTPUT_BYTES_MAX {
+                return Err(TransformError::TooLong);
+            }
+        }
+        Ok(draft)
+    }
+
+    /// The value of each variable.
+    fn values<'a>(
+        &self,
+        event: &'a Event,
+        view: &'a Json<'a>,
+        context: &Context<'_>,
+    ) -> Vec<Option<Value<'a>>> {
+        let text = |text: &str| Some(Value::Text(text.to_owned().into()));
+        let value = |variable: &Variable| match variable {
+            Variable::Path(path) => path.find(view).map(|json| json.into_owned().value),
+            Variable::Known(Known::RuleArn) => text(context.rule_arn),
+            Variable::Known(Known::RuleName) => text(context.rule_name),
+            Variable::Known(Known::IngestionTime) => text(context.ingestion_time),
+            Variable::Known(Known::EventSummary) => Some(view::aws_summary(event).value),
+            Variable::Known(Known::Event) => Some(view.value.clone()),
+        };
+        self.variables.iter().map(value).collect()
     }
 }
 

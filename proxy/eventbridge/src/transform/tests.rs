@@ -151,3 +151,30 @@ fn fields_are_inserted_changed_removed_renamed_and_masked() {
         assert!(Edits::parse(&[Edit::Delete { path: path.into() }]).is_err(), "{path}");
     }
 }
+
+#[test]
+fn the_content_type_decides_the_encoding_in_both_dialects() {
+    const FORM: &str = "application/x-www-form-urlencoded";
+    let mut event = Event::new("1", "/s", "t");
+    event.data = Some(r#"{"v":"\"&<,"}"#.into());
+    for (content_type, text, expected) in [
+        (FORM, "a=5&n=$", "a=5&n=%22%26%3C%2C"),
+        (FORM, r#""n=$""#, r#""n=%22%26%3C%2C""#),
+        (FORM, r#"{"n":$}"#, r#"{"n":"\"\u0026\u003c,"}"#),
+        ("text/xml", r#"<a n="$"/>"#, r#"<a n="&quot;&amp;&lt;,"/>"#),
+        ("text/csv", r#""$""#, r#""""&<,""#),
+        ("application/x-ndjson", "\"$\"\n\"b\"", "\"\\\"&<,\"\n\"b\""),
+        ("application/json", r#"{"n":$}"#, r#"{"n":"\"&<,"}"#),
+        ("text/plain", "n=$", "n=\"&<,"),
+    ] {
+        for (dialect, path, variable) in
+            [(Dialect::Ferro, "$.data.v", "${v}"), (Dialect::Aws, "$.detail.v", "<v>")]
+        {
+            let paths = [("v".to_owned(), path.to_owned())].into();
+            let template = Transform::template(&paths, &text.replace('$', variable), dialect);
+            let place = Place::Body(content_type);
+            let output = template.unwrap().apply_for(place, &event, &Context::default());
+            assert_eq!(output.unwrap().text, expected, "{content_type} {text} {dialect:?}");
+        }
+    }
+}

@@ -77,6 +77,18 @@ impl flow::Services for Services {
         }
     }
 
+    async fn content_type(&self, connection: &str) -> Option<String> {
+        let mut retry = self.meter.retry(PAUSE_MAX);
+        loop {
+            match self.shared.context.services.connection(connection) {
+                Ok(found) => return found.invocation.content_type().map(str::to_owned),
+                Err(error) => {
+                    retry.failed(format!("the request of a `call` step fails: {error}")).await;
+                }
+            }
+        }
+    }
+
     async fn call(&self, request: &Request) -> Result<Response, String> {
         let mut retry = self.meter.retry(PAUSE_MAX);
         loop {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use eventbridge::encoding::Place;
 use eventbridge::event::Event;
 
 use super::cache::Cache;
@@ -80,7 +81,11 @@ impl Call {
                 },
             }
         }
-        let request = self.request(url, &view)?;
+        let content_type = match self.connection.as_deref().filter(|_| self.body.is_some()) {
+            Some(connection) => services.content_type(connection).await,
+            None => None,
+        };
+        let request = self.request(url, content_type.as_deref(), &view)?;
         if let Some(fetched) = cache.get(&request, services.now_ms()) {
             return Ok(fetched);
         }
@@ -103,33 +108,47 @@ impl Call {
         Ok(fetched)
     }
 
-    fn request(&self, url: String, view: &View<'_>) -> Result<Request, Failure> {
+    /// `connection_type` is the content type of the connection, which replaces that of the step.
+    fn request(
+        &self,
+        url: String,
+        connection_type: Option<&str>,
+        view: &View<'_>,
+    ) -> Result<Request, Failure> {
         let mut headers = Vec::new();
         for (name, expression) in &self.headers {
             let Some(found) = expression.evaluate(view)?.filter(|it| !it.is_null()) else {
                 continue;
             };
-            let value = found.text();
+            let value = expression.encoded(&found, Place::Header(name), view)?;
             if value.len() > LINE_BYTES_MAX || value.contains(char::is_control) {
                 return Err(Failure::new(format!(
                     "the header `{name}` has a control character or more than {LINE_BYTES_MAX} bytes"
                 )));
             }
-            headers.push((name.clone(), value.into_owned()));
+            headers.push((name.clone(), value));
         }
-        let body = self.body.as_ref().map(|body| body.require(view)).transpose()?;
-        if let Some(body) = &body
-            && !headers.iter().any(|(name, _)| name == "content-type")
-        {
-            let kind =
-                if body.is_string() { "text/plain; charset=utf-8" } else { "application/json" };
-            headers.push(("content-type".to_owned(), kind.to_owned()));
+        let mut body = None;
+        if let Some(expression) = &self.body {
+            let found = expression.require(view)?;
+            let own = headers.iter().rfind(|(name, _)| name == "content-type");
+            let content_type = connection_type.or_else(|| own.map(|(_, value)| value.as_str()));
+            let place = Place::Body(content_type.unwrap_or_default());
+            body = Some(Bytes::from(expression.encoded(&found, place, view)?));
+            if own.is_none() {
+                let kind = if found.is_string() {
+                    "text/plain; charset=utf-8"
+                } else {
+                    "application/json"
+                };
+                headers.push(("content-type".to_owned(), kind.to_owned()));
+            }
         }
         Ok(Request {
             method: self.method.to_owned(),
             url,
             headers,
-            body: body.map(|body| Bytes::from(body.text().into_owned())),
+            body,
             connection: self.connection.clone(),
             timeout_ms: self.timeout_ms,
         })

@@ -71,6 +71,24 @@ fn values_stay_text_in_the_url_the_headers_and_the_body() {
 }
 
 #[test]
+fn the_body_of_a_call_is_encoded_for_its_content_type() {
+    let form = "headers: {Content-Type: application/x-www-form-urlencoded}";
+    for (fields, body, expected) in [
+        (form, "'a=5&n=${$.data.v}'", "a=5&n=%22%26a%3D6"),
+        (form, "{n: $.data.v}", r#"{"n":"\"\u0026a=6"}"#),
+        (form, "'${$.data.v}'", "\"&a=6"),
+        (&*format!("{form}, connection: xml"), "'<n>${$.data.v}</n>'", "<n>&quot;&amp;a=6</n>"),
+        ("method: PUT", r#"'{"n": "${$.data.v}"}'"#, r#"{"n": "\"&a=6"}"#),
+        ("method: PUT", "'n=${$.data.v}'", "n=\"&a=6"),
+    ] {
+        let steps = format!("call: {{url: 'https://h/', {fields}, body: {body}, into: $.data.r}}");
+        let (mut stage, mock) = (plan(&steps).stage(0).unwrap(), Mock::default());
+        send(&mut stage, &mock, r#"{"v":"\"&a=6"}"#);
+        assert_eq!(mock.requests.take()[0].body.clone().unwrap(), expected, "{steps}");
+    }
+}
+
+#[test]
 fn a_response_is_cached_until_it_expires_or_the_cache_is_full() {
     let plan = plan("call: {url: 'http://h/${$.data}', cache: 1m, into: $.data}");
     let (mut stage, mock) = (plan.stage(0).unwrap(), Mock::default());

@@ -86,6 +86,10 @@ impl Services for Mock {
         })
     }
 
+    async fn content_type(&self, connection: &str) -> Option<String> {
+        (connection == "xml").then(|| "text/xml".to_owned())
+    }
+
     async fn call(&self, request: &Request) -> Result<Response, String> {
         self.requests.borrow_mut().push(request.clone());
         let status = request.url.rsplit('/').next().and_then(|last| last.parse().ok());

@@ -1,6 +1,7 @@
 //! Delivers events as HTTP requests.
 
 pub(crate) mod call;
+mod headers;
 mod invocation;
 mod url;
 
@@ -11,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use eventbridge::delivery::retry_after_ms;
+use eventbridge::encoding::Place;
 use eventbridge::event::{self, Event, TRACEPARENT, TRACESTATE};
 use eventbridge::rule::{Auth, AuthKind, Connection, Tls};
 use futures_util::future::BoxFuture;
@@ -24,9 +26,10 @@ use crate::context::Context;
 use crate::parameter::Parameter;
 use crate::signature;
 use crate::sink::{Delivery, Outgoing, Receipt, Sink, SinkError};
-use crate::syntax::{check_header_name, check_header_value, check_method, check_url, is_reserved};
+use crate::syntax::{check_header_name, check_header_value, check_method, check_url};
 use crate::target::CompiledTarget;
 use crate::tls::plain_text_refused;
+use headers::{add_header, set_header};
 
 /// The types of connection whose credentials an HTTP request can carry.
 pub const HTTP_CREDENTIALS: &[AuthKind] = &[
@@ -82,7 +85,7 @@ struct HttpSink {
     timeout: Duration,
     /// The parsed URL, if it is valid and the same for all events.
     constant_endpoint: Option<Endpoint>,
-    /// The headers from the `header.NAME` parameters, if they are valid and the same for all events.
+    /// The headers from `contentType` and `header.NAME`, if they are valid and the same for all events.
     constant_headers: Option<HeaderMap>,
 }
 
@@ -91,7 +94,7 @@ impl Sink for HttpSink {
         Box::pin(async move {
             let started = clock::instant();
             let connection = self.context.connection(&self.target)?;
-            let mut request = self.request(batch)?;
+            let mut request = self.request(batch, connection.as_deref())?;
             let mut tls = Tls::default();
             if let Some(connection) = &connection {
                 if !connection.tls.is_empty() && request.endpoint.url.scheme() != "https" {
@@ -120,7 +123,9 @@ impl Sink for HttpSink {
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let Request { method, endpoint, headers, body } = self.request(&[*delivery])?;
+        let connection = self.context.connection(&self.target).ok().flatten();
+        let Request { method, endpoint, headers, body } =
+            self.request(&[*delivery], connection.as_deref())?;
         let headers = headers.iter().map(|(name, value)| {
             (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned())
         });
@@ -138,18 +143,24 @@ impl HttpSink {
         let mut sink =
             Self { target, context, timeout, constant_endpoint: None, constant_headers: None };
         let is_constant = |prefix| !sink.target.computed_keys().any(|key| key.starts_with(prefix));
-        let (url, headers) = (["url", "path.", "query."].map(is_constant), is_constant("header."));
+        let url = ["url", "path.", "query."].map(is_constant);
+        let headers = ["contentType", "header."].map(is_constant);
         let any_event = Event::new("", "", "");
         if url == [true; 3] {
             sink.constant_endpoint = sink.endpoint(&any_event).ok();
         }
-        if headers {
+        if headers == [true; 2] {
             sink.constant_headers = sink.custom_headers(&any_event).ok();
         }
         sink
     }
 
-    fn request(&self, batch: &[Delivery<'_>]) -> Result<Request, SinkError> {
+    /// Builds a request without the parameters of `connection`. Its content type already decides how the body is encoded.
+    fn request(
+        &self,
+        batch: &[Delivery<'_>],
+        connection: Option<&Connection>,
+    ) -> Result<Request, SinkError> {
         let (target, first) = (&self.target, &batch[0]);
         let event = target.outgoing(first)?;
         let endpoint = self.constant_endpoint.clone().map_or_else(|| self.endpoint(&event), Ok)?;
@@ -159,27 +170,26 @@ impl HttpSink {
         };
         let mut headers = HeaderMap::with_capacity(16);
         headers.insert(USER_AGENT, AGENT);
-        let body = match target.target.batch {
-            Some(_) => self.batch_body(batch, &mut headers)?,
-            None => self.single_body(&event, &mut headers)?,
+        let custom =
+            self.constant_headers.clone().map_or_else(|| self.custom_headers(&event), Ok)?;
+        let content_type = match connection.and_then(|it| it.invocation.content_type()) {
+            Some(content_type) => content_type.into(),
+            None => String::from_utf8_lossy(
+                custom.get(CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes()),
+            ),
         };
-        if let Some(content_type) = target.text("contentType", &event)? {
-            set_header(&mut headers, "content-type", &content_type)?;
-        }
+        let place = Place::Body(&content_type);
+        let body = match target.target.batch {
+            Some(_) => self.batch_body(batch, place, &mut headers)?,
+            None => self.single_body(&event, place, &mut headers)?,
+        };
         headers.insert(DELIVERY_ID, first.id.parse().map_err(SinkError::permanent)?);
         headers.insert(ATTEMPT, first.attempt.into());
         if let Some(replay) = first.replay {
             set_header(&mut headers, "eb-replay", replay)?;
         }
         add_trace(batch, &event, &mut headers)?;
-        match &self.constant_headers {
-            Some(constant) => {
-                for (name, value) in constant {
-                    headers.insert(name, value.clone());
-                }
-            }
-            None => headers.extend(self.custom_headers(&event)?),
-        }
+        headers.extend(custom);
         Ok(Request { method, endpoint, headers, body })
     }
 
@@ -206,14 +216,25 @@ impl HttpSink {
 
     fn custom_headers(&self, event: &Event) -> Result<HeaderMap, SinkError> {
         let mut headers = HeaderMap::new();
-        for (name, value) in self.target.prefixed("header.", event)? {
-            set_header(&mut headers, name, &value)?;
+        // `contentType` is sorted before `header.Content-Type`, which therefore replaces it.
+        for key in self.target.target.config.keys() {
+            let name = key.strip_prefix("header.");
+            if let Some(name) = name.or((key == "contentType").then_some("content-type"))
+                && let Some(value) = self.target.encoded(key, Place::Header(name), event)?
+            {
+                add_header(&mut headers, name, &value.text)?;
+            }
         }
         Ok(headers)
     }
 
-    fn single_body(&self, event: &Event, headers: &mut HeaderMap) -> Result<Bytes, SinkError> {
-        if let Some(body) = self.target.parameter("body", event)? {
+    fn single_body(
+        &self,
+        event: &Event,
+        place: Place<'_>,
+        headers: &mut HeaderMap,
+    ) -> Result<Bytes, SinkError> {
+        if let Some(body) = self.target.encoded("body", place, event)? {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(body.content_type()));
             return Ok(body.text.into());
         }
@@ -240,6 +261,7 @@ impl HttpSink {
     fn batch_body(
         &self,
         batch: &[Delivery<'_>],
+        place: Place<'_>,
         headers: &mut HeaderMap,
     ) -> Result<Bytes, SinkError> {
         let mut events = Vec::with_capacity(batch.len());
@@ -258,7 +280,7 @@ impl HttpSink {
             return Ok(event::batch_to_json(&events).into());
         }
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Ok(format!("[{}]", bodies.join(",")).into())
+        Ok(place.protect_json(format!("[{}]", bodies.join(","))).into())
     }
 
     /// Adds the credentials of a connection to the headers of a request.
@@ -353,19 +375,6 @@ fn add_trace(
     }
     set_header(headers, TRACEPARENT, traceparent)?;
     edited.attribute(TRACESTATE).map_or(Ok(()), |state| set_header(headers, TRACESTATE, state))
-}
-
-fn set_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<(), SinkError> {
-    let invalid = |error: &dyn std::fmt::Display| {
-        SinkError::permanent(format!("cannot set the header `{name}`: {error}"))
-    };
-    let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| invalid(&error))?;
-    if is_reserved(&name) {
-        return Err(invalid(&"the HTTP client sets this header itself"));
-    }
-    let value = HeaderValue::from_bytes(value.as_bytes()).map_err(|error| invalid(&error))?;
-    headers.insert(name, value);
-    Ok(())
 }
 
 fn check_format(format: &str) -> Result<(), String> {

@@ -105,10 +105,10 @@ pub fn topic_message(
     let event = target.forwarded(delivery)?;
     let topic = target.required("topic", &event)?;
     check_topic(&topic).map_err(SinkError::permanent)?;
-    let (mut stored, mut body) = event.to_message();
-    if let Some(text) = target.text("body", &event)? {
-        body = text.into();
-    }
+    let (mut stored, body) = match target.body(&event)? {
+        Some(text) => (event.properties_for_other_body(), text.into()),
+        None => event.to_message(),
+    };
     let mut set = |name: &str, value: &str| {
         properties::remove(&mut stored, name);
         if !value.is_empty() {

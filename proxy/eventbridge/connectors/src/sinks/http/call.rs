@@ -10,7 +10,8 @@ use http::HeaderMap;
 use http::header::{RETRY_AFTER, USER_AGENT};
 use remoting::clock;
 
-use super::{AGENT, HTTP_CREDENTIALS, HttpSink, invocation, set_header};
+use super::headers::add_header;
+use super::{AGENT, HTTP_CREDENTIALS, HttpSink, invocation};
 use crate::client::{Request, next_chunk};
 use crate::context::Context;
 use crate::sink::SinkError;
@@ -63,7 +64,7 @@ impl Call {
         let mut headers = HeaderMap::new();
         headers.insert(USER_AGENT, AGENT);
         for (name, value) in &self.headers {
-            set_header(&mut headers, name, value)?;
+            add_header(&mut headers, name, value)?;
         }
         // The server is checked first and alone, so that only a path that is wrong for this call is a permanent error.
         let server: Vec<&str> = self.url.split(['/', '?']).take(3).collect();

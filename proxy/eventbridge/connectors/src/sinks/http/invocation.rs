@@ -1,9 +1,11 @@
 //! Adds the parameters of a connection to an HTTP request.
 
 use eventbridge::rule::{HttpParameter, Invocation};
+use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 
+use super::headers::append;
 use crate::client::{Request, percent_encode};
 
 /// Amazon EventBridge accepts these headers in a connection but does not send them. FerroMQ does the same.
@@ -45,9 +47,11 @@ const REMOVED: &[&str] = &[
 
 /// Adds the parameters to a request. They replace headers, query parameters and body fields of the same name.
 pub(super) fn add(invocation: &Invocation, request: &mut Request) {
+    let mut headers = HeaderMap::new();
     for (name, value) in invocation.headers.iter().filter_map(header) {
-        request.headers.insert(name, value);
+        append(&mut headers, name, value);
     }
+    request.headers.extend(headers);
     if !invocation.query.is_empty() {
         let url = &mut request.endpoint.url;
         let query = merge_query(url.query().unwrap_or_default(), &invocation.query);
@@ -120,6 +124,21 @@ mod tests {
             assert_eq!(request.headers["x-a"], "new");
         }
         assert_eq!(without_secrets(&invocation, "new s&t ?k=s%26t".to_owned()), "new * ?k=*");
+    }
+
+    #[test]
+    fn a_repeated_parameter_keeps_all_its_values() {
+        let twice = |name| json!([{"name": name, "value": "1"}, {"name": name, "value": "2"}]);
+        for (name, expected) in [("x-a", &["1", "2"][..]), ("content-type", &["2"])] {
+            let given = json!({"query": twice("k"), "headers": twice(name)});
+            let endpoint = HttpClient::new(Default::default()).endpoint("http://a/?b=1&b=2&k=0");
+            let headers = [(name.parse().unwrap(), "0".parse().unwrap())].into_iter().collect();
+            let (method, endpoint) = (http::Method::POST, endpoint.unwrap());
+            let mut request = Request { method, endpoint, headers, body: "".into() };
+            add(&serde_json::from_value(given).unwrap(), &mut request);
+            assert_eq!(request.endpoint.url.query(), Some("b=1&b=2&k=1&k=2"));
+            assert_eq!(Vec::from_iter(request.headers.get_all(name)), expected);
+        }
     }
 
     #[test]
