@@ -163,7 +163,7 @@ pub fn blocking(
 }
 
 /// The outcome of work on a thread that may block.
-fn on_thread(
+pub(crate) fn on_thread(
     context: &Context<'_>,
     handler: impl FnOnce(&Context<'_>) -> Outcome + Send + 'static,
 ) -> impl Future<Output = Outcome> + Send + 'static {

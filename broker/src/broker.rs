@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -21,7 +23,7 @@ use remoting::unsigned::Unsigned;
 use replication::leader::Leader;
 use replication::transfer::Transfer;
 use store::{Appended, Batch, QueueRef, Store};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tracing::{debug, info};
 
 use crate::access::connections::Connections;
@@ -91,6 +93,10 @@ pub struct Broker {
     /// The compacted topics of the cluster, as nameservers last listed them.
     pub compacted_claims: Mutex<Claims>,
     pub other_brokers: Addresses,
+    /// One permit, so that a report to an earlier broker of a moved queue cannot undo a reset.
+    pub(crate) report_turn: Semaphore,
+    /// The [`Broker::running`] times of the first and the last of the recent failures in `consume::subscribed`.
+    pub(crate) failed_comparisons: Mutex<Option<Range<Duration>>>,
     pub deleted_unread: Mutex<Counts>,
     pub figures: Memory,
     pub timers: Timers,
@@ -105,8 +111,8 @@ pub struct Broker {
     pub rejection: Mutex<Option<String>>,
     pub forwarding: InFlight,
     pub store_host: SocketAddr,
-    /// The end of the log in which a first message counts as recent: what the store has in memory of it.
-    pub recent_bytes: u64,
+    /// The end of the log in which a first message counts as recent: what the store has in memory of it. Tests lower it.
+    pub recent_bytes: AtomicU64,
     pub started_ms: i64,
     started: Instant,
     /// How many connections each user has.
@@ -165,6 +171,8 @@ impl Broker {
             registered: watch::Sender::new(Reached::new()),
             compacted_claims: Mutex::default(),
             other_brokers: Addresses::default(),
+            report_turn: Semaphore::new(1),
+            failed_comparisons: Mutex::default(),
             deleted_unread: Mutex::default(),
             figures: Memory::default(),
             timers,
@@ -175,7 +183,7 @@ impl Broker {
             master: watch::Sender::new(None),
             forwarding: InFlight::default(),
             store_host,
-            recent_bytes: config.store_settings().hot_bytes_max,
+            recent_bytes: config.store_settings().hot_bytes_max.into(),
             started_ms: clock::now_ms(),
             started: clock::instant(),
             connections: Arc::default(),

@@ -10,3 +10,5 @@ pub mod offsets;
 pub mod pull;
 pub mod readable;
 pub mod send_back;
+pub mod start;
+pub mod subscribed;

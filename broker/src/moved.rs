@@ -7,6 +7,7 @@
 pub mod handover;
 pub mod outbox;
 pub mod peers;
+pub mod progress;
 pub mod reads;
 pub mod sync;
 

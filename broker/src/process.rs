@@ -301,6 +301,7 @@ pub(crate) async fn serve(
         serving.spawn(compaction::run(broker.clone()));
         serving.spawn(crate::placement::run(broker.clone()));
         serving.spawn(crate::moved::run(broker.clone()));
+        serving.spawn(crate::consume::subscribed::run(broker.clone()));
         serving.spawn(crate::monitoring::deleted_unread::run(broker.clone()));
         serving.spawn(crate::history::run(broker.clone()));
         serving.spawn(transaction::check::run(broker.clone()));

@@ -267,7 +267,7 @@ pub const TABLE: &[Request] = &[
     consume(Code::LitePullMessage, Own(pull::pull)).not_on_fast_port().slave_read(),
     consume(Code::ConsumerSendMsgBack, Own(send_back::send_back)).writes(),
     both(SUB_OR_GET, Code::QueryConsumerOffset, Own(consume_offsets::query)).slave_read(),
-    both(SUB_OR_UPDATE, Code::UpdateConsumerOffset, Committed(consume_offsets::update))
+    both(SUB_OR_UPDATE, Code::UpdateConsumerOffset, Own(consume_offsets::update))
         .writes_progress()
         .slave_read()
         .routine(),

@@ -8,6 +8,7 @@ pub mod compaction;
 pub mod dead_letters;
 pub mod events;
 pub mod files;
+pub mod floors;
 pub mod follower_tables;
 pub mod groups;
 pub mod grpc_consumers;
@@ -20,6 +21,7 @@ mod purges;
 pub mod request_modes;
 pub mod scaling;
 pub mod segments;
+pub mod subscriptions;
 pub mod topics;
 pub mod users;
 
@@ -43,6 +45,7 @@ use crate::error::unwritten;
 use crate::monitoring::stats::Stats;
 use events::Event;
 use files::Found;
+use floors::Floors;
 use follower_tables::FollowerTables;
 use groups::Groups;
 use journal::{Journal, JournalError, Reading, Told};
@@ -51,6 +54,7 @@ use offsets::Offsets;
 use pops::Pops;
 use pops::event::Event as PopEvent;
 use request_modes::RequestModes;
+use subscriptions::{Since, Subscriptions};
 use topics::Topics;
 use users::Users;
 
@@ -62,6 +66,8 @@ pub struct State {
     pub topics: Arc<Topics>,
     pub groups: Groups,
     pub offsets: Arc<Offsets>,
+    pub subscriptions: Subscriptions,
+    pub floors: Floors,
     /// Which groups pop which topics.
     pub request_modes: RequestModes,
     /// How far each delay level has been delivered.
@@ -99,6 +105,8 @@ impl State {
             topics: Arc::default(),
             groups: Groups::default(),
             offsets: Arc::default(),
+            subscriptions: Subscriptions::default(),
+            floors: Floors::default(),
             request_modes: RequestModes::default(),
             locks: Locks::default(),
             dead_letters: dead_letters::Settled::default(),
@@ -341,6 +349,8 @@ impl State {
             }
         }
         if found.offsets.replaced {
+            self.subscriptions.clear();
+            self.floors.clear();
             for key in self.offsets.all().keys() {
                 if let Some((topic, group)) = key.split_once('@') {
                     let (group, topic) = (group.to_owned(), Some(topic.to_owned()));
@@ -399,21 +409,7 @@ impl State {
                 self.topics.map(mapping.clone(), &self.stats, now_ms);
                 self.topic_changes.send_replace(());
             }
-            Event::TopicDeleted(topic) => {
-                let was_made = self.topics.made(topic).is_some();
-                self.topics.remove(topic, now_ms);
-                self.forget_pops(None, Some(topic), now_ms);
-                self.request_modes.forget_topic(topic);
-                self.offsets.apply(event);
-                self.stats.forget_topic(topic);
-                self.dead_letters.forget_topic(topic);
-                self.scaling.forget_topic(topic);
-                purges::forget_topic(&self.store, topic);
-                self.compaction.forget(&self.store, topic);
-                if was_made {
-                    self.topic_changes.send_replace(());
-                }
-            }
+            Event::TopicDeleted(topic) => self.delete_topic(topic, now_ms),
             Event::Purged { topic, queue_id, offset } => {
                 purges::set(&self.store, topic, *queue_id, *offset);
             }
@@ -429,10 +425,19 @@ impl State {
                 self.offsets.apply(event);
                 self.move_pops(group, topic, *queue_id, *offset, now_ms);
             }
+            Event::Subscribed { group, topic, time_ms, position } => {
+                let since = Since { time_ms: *time_ms, position: *position };
+                self.subscriptions.insert(group, topic, since);
+            }
+            Event::Floor { group, topic, queue_id, offset } => {
+                self.floors.set(group, topic, *queue_id, *offset);
+            }
             Event::OffsetsRemoved { group, topic } => {
                 // First, since pops that are under way publish offsets until they are forgotten.
                 self.forget_pops(Some(group), topic.as_deref(), now_ms);
                 self.offsets.apply(event);
+                self.subscriptions.forget_group(group, topic.as_deref());
+                self.floors.forget_group(group, topic.as_deref());
             }
             Event::User(user) => self.users.put(user),
             Event::UserDeleted(name) => self.users.remove(name),
@@ -456,6 +461,24 @@ impl State {
             Event::Unlocked(held) => {
                 self.locks.unlock(&held.consumer_group, &held.client_id, &held.mq_set);
             }
+        }
+    }
+
+    fn delete_topic(&self, topic: &str, now_ms: i64) {
+        let was_made = self.topics.made(topic).is_some();
+        self.topics.remove(topic, now_ms);
+        self.forget_pops(None, Some(topic), now_ms);
+        self.request_modes.forget_topic(topic);
+        self.offsets.apply(&Event::TopicDeleted(topic.to_owned()));
+        self.subscriptions.forget_topic(topic);
+        self.floors.forget_topic(topic);
+        self.stats.forget_topic(topic);
+        self.dead_letters.forget_topic(topic);
+        self.scaling.forget_topic(topic);
+        purges::forget_topic(&self.store, topic);
+        self.compaction.forget(&self.store, topic);
+        if was_made {
+            self.topic_changes.send_replace(());
         }
     }
 
@@ -533,6 +556,8 @@ impl State {
             .chain(delayed)
             .chain(self.dead_letters.events())
             .chain(self.scaling.events())
+            .chain(self.subscriptions.events())
+            .chain(self.floors.events())
             .chain(purges::events(&self.store))
             .collect()
     }

@@ -34,6 +34,7 @@ use super::body;
 use crate::access::permit::Permit;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::subscribed;
 use crate::error::unreadable;
 use crate::error::{failed, invalid};
 use crate::state::clients::Member;
@@ -131,6 +132,9 @@ pub fn list(context: &Context<'_>) -> Outcome {
 /// Code 300: groups that consume a topic now, or did.
 pub fn groups_of_topic(context: &Context<'_>) -> Outcome {
     let topic = context.header::<QueryTopicConsumeByWho>()?.topic;
+    if let Some(wanted) = context.request.fields.get(subscribed::AGE_OF) {
+        return body(&subscribed::ages(context.broker, &topic, wanted));
+    }
     let mut now = context.broker.clients.groups_consuming(&topic);
     now.extend(context.broker.grpc_consumers.groups_consuming(&topic));
     let ever = context.broker.state.offsets.groups_of(&topic);

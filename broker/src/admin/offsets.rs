@@ -18,8 +18,10 @@ use super::listing::with_next;
 use super::{body, done, reply, stored_at, views};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::subscribed;
 use crate::error::invalid;
 use crate::monitoring::stats::kind;
+use crate::moved::progress::Progress;
 use crate::state::events::Event;
 use crate::state::names::Start;
 use crate::state::topics::Topic;
@@ -141,7 +143,8 @@ fn add(
         entry.pull_offset = committed.max(pulled).max(popped);
         if let Some(queue) = broker.store.find_queue(&topic.name, queue_id) {
             entry = without_gaps(broker, topic, queue, committed, entry.pull_offset);
-            entry.last_timestamp = stored_at(broker, queue, committed - 1)?;
+            let last = view.last_consumed(topic, in_whole_queue);
+            entry.last_timestamp = last.map_or(Ok(0), |last| stored_at(broker, queue, last))?;
             entry.advanced_timestamp =
                 broker.state.offsets.advanced_ms(group, &topic.name, queue_id);
         }
@@ -293,17 +296,22 @@ pub fn clone(context: &Context<'_>) -> Outcome {
 
 /// Puts a group where another one is in a topic, and nowhere else there.
 fn copy(broker: &Broker, from: &str, to: &str, topic: &str) -> Result<(), Refusal> {
-    let offsets = broker.state.offsets.of_topic(from, topic);
+    let (known, offsets) = (broker.topic(topic)?, broker.state.offsets.of_topic(from, topic));
     let before = broker.state.offsets.of_topic(to, topic);
     let mut events = Vec::new();
     if !offsets.is_empty() && before.keys().any(|queue_id| !offsets.contains_key(queue_id)) {
         let (group, topic) = (to.to_owned(), Some(topic.to_owned()));
         events.push(Event::OffsetsRemoved { group, topic });
     }
-    events.extend(offsets.into_iter().map(|(queue_id, offset)| {
-        let (group, topic) = (to.to_owned(), topic.to_owned());
-        Event::Offset { group, topic, queue_id, offset }
-    }));
+    if let Some(subject) = subscribed::subject(to, topic) {
+        let since = subscribed::since(broker, from, subject);
+        events.extend(since.map(|since| subscribed::event(to, subject, since)));
+    }
+    for (queue_id, committed) in offsets {
+        let source = Progress { broker, topic: &known, queue_id, group: from };
+        let offset = source.whole().unwrap_or(committed);
+        events.extend(Progress { group: to, ..source }.events(offset));
+    }
     for events in events.chunks(CLONED_AT_ONCE) {
         broker.record(events)?;
     }
@@ -314,6 +322,7 @@ fn copy(broker: &Broker, from: &str, to: &str, topic: &str) -> Result<(), Refusa
 mod tests {
     use super::*;
     use crate::broker::tests::blank;
+    use crate::state::topics::plain;
 
     #[test]
     fn a_group_that_is_put_where_another_is_keeps_no_offset_of_its_own() {
@@ -324,6 +333,8 @@ mod tests {
             Event::Offset { group, topic, queue_id, offset }
         };
         let events = [
+            Event::Topic(plain("t", 2, 6)),
+            Event::Topic(plain("other", 2, 6)),
             offset("from", "t", 0, 5),
             offset("to", "t", 0, 1),
             offset("to", "t", 1, 2),

@@ -18,10 +18,13 @@ use super::clients::too_old;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
+use crate::consume::subscribed;
 use crate::error::unreadable;
 use crate::error::{failed, invalid};
+use crate::moved::progress::Progress;
 use crate::moved::reads::WholeQueue;
-use crate::state::events::Event;
+use crate::moved::sync;
+use crate::state::segments;
 use crate::state::topics::Topic;
 
 pub fn reset(context: &Context<'_>) -> Outcome {
@@ -70,22 +73,37 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
             offsets.insert(queue_id, offset_at(broker, topic, queue_id, *timestamp)?);
         }
     }
-    if offsets.is_empty() {
+    // Every broker group has a static topic, and tools stop at the first error.
+    if offsets.is_empty() && known.mapping.is_none() {
         return Err(failed("No queues to reset."));
     }
-    for (queue_id, offset) in &offsets {
-        broker.state.offsets.set_reset(group, topic, *queue_id, *offset);
+    subscribed::note(broker, group, topic);
+    let mut events = Vec::new();
+    for (queue_id, offset) in offsets.iter().map(|(queue_id, offset)| (*queue_id, *offset)) {
+        let progress = Progress { broker, topic: &known, queue_id, group };
+        if known.has_moved(queue_id) && known.leads(queue_id) {
+            sync::reset(progress, offset)?;
+        } else {
+            events.extend(progress.events(before_other_segments(&known, queue_id, offset)));
+        }
+        broker.state.offsets.set_reset(group, topic, queue_id, offset);
     }
-    let event = |(queue_id, offset): (&i32, &i64)| Event::Offset {
-        group: group.clone(),
-        topic: topic.clone(),
-        queue_id: *queue_id,
-        offset: *offset,
-    };
-    broker.record(&offsets.iter().map(event).collect::<Vec<_>>())?;
+    if !events.is_empty() {
+        broker.record(&events)?;
+    }
     broker.lite.offer(topic, Some(group));
     info!(group, topic, ?offsets, "offsets reset");
     body(&ResetOffsetBody { offset_table: by_queue(broker, topic, offsets) })
+}
+
+/// An earlier broker cannot tell whether the start of its segment also stands for messages of other brokers. The group
+/// goes back to the end of the previous own segment, so that an ordered group waits for the leader's report.
+fn before_other_segments(topic: &Topic, queue_id: i32, offset: i64) -> i64 {
+    let mapping = topic.mapping.as_ref().filter(|_| topic.has_moved(queue_id));
+    mapping.map_or(offset, |mapping| {
+        let last = segments::last_on(topic.segments(queue_id), &mapping.bname, offset);
+        last.map_or(0, |last| last + 1)
+    })
 }
 
 fn by_queue(

@@ -55,6 +55,17 @@ impl View {
         stored
     }
 
+    /// The offset of the last message of this row before `committed`.
+    pub(super) fn last_consumed(&self, topic: &Topic, committed: i64) -> Option<i64> {
+        match (&self.segment, &topic.mapping) {
+            (Some(it), _) => (committed > it.start).then(|| committed.min(it.end) - 1),
+            (None, Some(it)) => {
+                segments::last_on(topic.segments(self.queue_id), &it.bname, committed)
+            }
+            (None, None) => Some(committed - 1),
+        }
+    }
+
     /// `committed` is the offset of the group in the whole queue.
     pub(super) fn progress(
         &self,
@@ -73,8 +84,11 @@ impl View {
         };
         stored.broker_offset = self.shown(stored.broker_offset);
         stored.pull_offset = self.shown(stored.pull_offset);
-        // The tools take the offset of a group from the newest segment that has one.
-        let is_reached = committed >= segment.start;
+        // The tools take the offset and the time from the newest segment that has an offset, so only a segment with a
+        // consumed message has one, or else the first segment.
+        let first = topic.segments(self.queue_id).first();
+        let is_first = first.is_some_and(|it| it.logic_offset == segment.start);
+        let is_reached = committed > segment.start || is_first;
         stored.consumer_offset = if is_reached { self.shown(stored.consumer_offset) } else { -1 };
         stored
     }

@@ -17,6 +17,7 @@ use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name};
 use remoting::outbox::Outbox;
+use remoting::pool::Failed;
 use tracing::debug;
 
 use crate::answer::{self, Context, Outcome};
@@ -148,20 +149,32 @@ pub(crate) async fn route(
     nameservers: &[String],
     topic: &str,
 ) -> Option<TopicRouteData> {
+    try_route(broker, nameservers, topic).await.ok().flatten()
+}
+
+/// `None` if a nameserver has answered, but none knows the topic.
+pub(crate) async fn try_route(
+    broker: &Broker,
+    nameservers: &[String],
+    topic: &str,
+) -> Result<Option<TopicRouteData>, Failed> {
+    let (mut is_missing, mut failure) = (false, None);
     for address in nameservers {
         let request =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
-        match broker.pool.ask(address, &request, Vec::new(), ROUTE_TIMEOUT).await {
+        let error = match broker.pool.ask(address, &request, Vec::new(), ROUTE_TIMEOUT).await {
             Ok((_, reply)) => match json::read(&reply.body) {
-                Ok(route) => return Some(route),
-                Err(error) => debug!(topic, address, %error, "cannot parse the route of a topic"),
+                Ok(route) => return Ok(Some(route)),
+                Err(error) => Failed::Unreadable(error.to_string()),
             },
-            Err(error) => {
-                debug!(topic, address, %error, "cannot get the route of a topic from a nameserver")
-            }
-        }
+            Err(error) => error,
+        };
+        debug!(topic, address, %error, "cannot get the route of a topic from a nameserver");
+        let missing = ReplyCode::TopicNotExist.to_wire();
+        is_missing |= matches!(error, Failed::Refused { code, .. } if code == missing);
+        failure = Some(error);
     }
-    None
+    failure.filter(|_| !is_missing).map_or(Ok(None), Err)
 }
 
 /// How queues are shared among the members of a group.

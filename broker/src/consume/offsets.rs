@@ -1,7 +1,9 @@
 //! Offset requests of clients: committed offsets, ends of queues, offsets by time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use protocol::body::{ConsumeFromWhere, ConsumeType};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::offset::{
@@ -9,20 +11,33 @@ use protocol::header::offset::{
     GetMinOffset, GetMinOffsetReply, QueryConsumerOffset, QueryConsumerOffsetReply, SearchOffset,
     SearchOffsetReply, UpdateConsumerOffset,
 };
-use protocol::light;
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::{light, name};
 use remoting::clock;
 use remoting::outbox::Outbox;
-use store::{Access, Boundary, Limits, QueueRef, ReadError, Status, Store};
+use store::{Access, Boundary};
 use tracing::debug;
 
-use crate::answer::{Context, Outcome, answer, blocking};
+use crate::access::requests::takes_super;
+use crate::answer::{
+    Context, Outcome, answer, blocking, blocking_durably, durably, later, on_thread,
+};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
-use crate::error::{unreadable, unwritten};
+use crate::consume::start::{Start, Starter, is_recent};
+use crate::consume::subscribed;
+use crate::error::{invalid, unreadable, unwritten};
+use crate::moved::progress::{POPS_FROM_START, Progress};
 use crate::moved::reads::{WholeQueue, is_forwarded};
-use crate::state::events::Event;
+use crate::moved::{peers, sync};
 use crate::state::topics::{QUEUES_MAX, Topic};
+
+/// A field of FerroMQ in request 14. With `true`, a group that is not new gets its start in a queue without an offset,
+/// even with `setZeroIfNotFound=false`.
+pub const OR_START: &str = "orStart";
+/// Java clients 4.x take every refusal for a missing offset and start at the end. After their timeout of five seconds,
+/// they ask again instead.
+const REFUSAL_DELAY: Duration = Duration::from_secs(6);
 
 /// The topic, if it is static and a client asks about the whole queue. Only the leader of the queue can answer that.
 fn led_static_topic(
@@ -37,70 +52,98 @@ fn led_static_topic(
 
 /// Code 14.
 pub fn query(context: &Context<'_>, out: &mut Outbox) {
-    let request: QueryConsumerOffset = match context.header() {
-        Ok(request) => request,
-        Err(refusal) => return out.now.refuse(context.to, &refusal),
-    };
-    let QueryConsumerOffset { consumer_group: group, topic, queue_id, .. } = &request;
-    let broker = context.broker;
-    if let Err(refusal) = led_static_topic(context, topic, *queue_id) {
-        return out.now.refuse(context.to, &refusal);
+    match committed(context) {
+        Ok(Some(offset)) => out.now.answer(context.to, offset_reply(offset)),
+        Ok(None) => {
+            let (work, shutdown) = (on_thread(context, first), context.broker.shutdown.clone());
+            later(context, out, async move {
+                let outcome = work.await;
+                if outcome.as_ref().is_err_and(|it| it.code == ReplyCode::ServiceNotAvailable) {
+                    shutdown.run_until_cancelled(tokio::time::sleep(REFUSAL_DELAY)).await;
+                }
+                outcome
+            });
+        }
+        Err(refusal) => out.now.refuse(context.to, &refusal),
     }
-    let Some(offset) = broker.state.offsets.committed(group, topic, *queue_id) else {
-        return blocking(context, out, move |context| first(context.broker, &request));
+}
+
+fn offset_reply(offset: i64) -> Command<'static> {
+    Command::reply(&QueryConsumerOffsetReply { offset })
+}
+
+fn committed(context: &Context<'_>) -> Result<Option<i64>, Refusal> {
+    let QueryConsumerOffset { consumer_group: group, topic, queue_id, .. } = context.header()?;
+    let broker = context.broker;
+    let offset = match led_static_topic(context, &topic, queue_id)? {
+        Some(topic) => Progress { broker, topic: &topic, queue_id, group: &group }.whole(),
+        None => broker.state.offsets.committed(&group, &topic, queue_id),
     };
     // What is told is kept: it must not be less after a crash. But where nothing can be kept, a group
     // that reads some messages twice is better than one that cannot start.
-    if let Err(error) = write_pending(broker) {
+    if offset.is_some()
+        && let Err(error) = write_pending(broker)
+    {
         debug!(group, topic, queue_id, %error, "returning an offset to a consumer, although the offset could not be written to the log");
     }
-    out.now.answer(context.to, Command::reply(&QueryConsumerOffsetReply { offset }));
+    Ok(offset)
 }
 
-/// A group without an offset starts at 0 where nothing was ever deleted and the first message is recent: that
-/// includes an empty queue, since what arrives in it before the consumer's first pull would else be passed over.
-/// Reads the disk.
-fn first(broker: &Broker, request: &QueryConsumerOffset) -> Outcome {
-    let QueryConsumerOffset { topic, queue_id, .. } = request;
-    let from_zero = request.set_zero_if_not_found != Some(false)
-        && match broker.store.find_queue(topic, *queue_id) {
-            Some(queue) => {
-                begins_lately(&broker.store, queue, broker.recent_bytes, Access::Blocking)
-                    .map_err(unreadable)?
-            }
-            None => true,
-        };
-    if from_zero {
-        return Ok(Command::reply(&QueryConsumerOffsetReply { offset: 0 }));
+/// The offset for a group that has none in the queue. An empty queue is recent, since what arrives in it before the
+/// consumer's first pull would else be passed over. It blocks.
+fn first(context: &Context<'_>) -> Outcome {
+    let request: QueryConsumerOffset = context.header()?;
+    let QueryConsumerOffset { consumer_group: group, topic, queue_id, .. } = &request;
+    let (broker, queue_id, fields) = (context.broker, *queue_id, &context.request.fields);
+    let wants_start = request.set_zero_if_not_found != Some(false);
+    let not_found = || {
+        let remark = "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first";
+        Refusal::new(ReplyCode::QueryNotFound, remark)
+    };
+    let Some(queue) = broker.store.find_queue(topic, queue_id) else {
+        return wants_start.then(|| offset_reply(0)).ok_or_else(not_found);
+    };
+    let Some(topic) = broker.state.topics.get(topic) else {
+        let recent =
+            wants_start && is_recent(broker, queue, 0, Access::Blocking).map_err(unreadable)?;
+        return recent.then(|| offset_reply(0)).ok_or_else(not_found);
+    };
+    let starter = Starter { broker, group, topic: &topic, queue_id, queue };
+    if let Some(from_start) = fields.get(POPS_FROM_START).filter(|_| !broker.follows) {
+        takes_super(context, peers::SUPER_ONLY)?;
+        name::check_group(group).map_err(invalid)?;
+        subscribed::note(broker, group, &topic.name);
+        starter.settle(from_start == "true")?;
+        return committed(context)?.map(offset_reply).ok_or_else(not_found);
     }
-    Err(Refusal::new(
-        ReplyCode::QueryNotFound,
-        "Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first",
-    ))
+    let start = if wants_start && is_forwarded(context.request) {
+        starter.is_recent_here(Access::Blocking).map_err(unreadable)?.then_some(Start::Recent)
+    } else if wants_start {
+        starter.decide(Access::Blocking)?
+    } else if fields.get(OR_START) == Some("true") {
+        Some(starter.by_subscription()?)
+    } else {
+        None
+    };
+    match start {
+        Some(Start::Recent) => Ok(offset_reply(0)),
+        Some(Start::First(offset)) => Ok(offset_reply(offset)),
+        // Other consumers may want the older messages too, and choose their own start.
+        Some(Start::Within(offset))
+            if offset < broker.store.max_offset(queue) && starts_at_end(broker, group) =>
+        {
+            Ok(offset_reply(offset))
+        }
+        _ => Err(not_found()),
+    }
 }
 
-/// Whether a queue has all it ever had, and its first message lies within the newest bytes of the log. What is in
-/// memory at the moment does not count: to ask would change the answer.
-pub(crate) fn begins_lately(
-    store: &Store,
-    queue: QueueRef,
-    recent_bytes: u64,
-    access: Access,
-) -> Result<bool, ReadError> {
-    // What went to an object store was the first once, and is not recent.
-    if !store.is_first_offset(store.local_min_offset(queue)) {
-        return Ok(false);
-    }
-    let recent_from = store.appended_position().saturating_sub(recent_bytes);
-    if store.min_position() >= recent_from {
-        return Ok(true);
-    }
-    // Nothing passes, so that of the first message only the place is looked up.
-    let first = Limits { messages: 1, bytes: 1, scan: 1 };
-    if store.read(queue, 0, first, access, |_| false)?.status == Status::Cold {
-        return Err(ReadError::Cold);
-    }
-    Ok(store.position_from(queue, 0)?.is_none_or(|position| position >= recent_from))
+/// Only push consumers state their start truthfully in a heartbeat.
+fn starts_at_end(broker: &Broker, group: &str) -> bool {
+    broker.clients.consumer_group(group).is_some_and(|it| {
+        it.consume_type == ConsumeType::Passively
+            && it.consume_from_where == ConsumeFromWhere::LastOffset
+    })
 }
 
 /// Commits that came with pulls enter the log. A slave hands them to its master instead.
@@ -118,7 +161,26 @@ pub fn write_pending(broker: &Broker) -> Result<(), Refusal> {
 }
 
 /// Code 15.
-pub fn update(context: &Context<'_>) -> Outcome {
+pub fn update(context: &Context<'_>, out: &mut Outbox) {
+    if rewinds_earlier_segments(context) {
+        return blocking_durably(context, out, |context| commit(context, true));
+    }
+    durably(context, out, |context| commit(context, false));
+}
+
+/// Whether a commit moves a group back to messages that other brokers store.
+fn rewinds_earlier_segments(context: &Context<'_>) -> bool {
+    let state = &context.broker.state;
+    let topic = context.request.fields.get("topic").and_then(|topic| state.topics.made(topic));
+    let Some(topic) = topic.filter(|it| it.mapping.is_some()) else { return false };
+    context.header().is_ok_and(|request: UpdateConsumerOffset| {
+        let UpdateConsumerOffset { consumer_group, queue_id, commit_offset, .. } = request;
+        Some(commit_offset) < state.offsets.committed(&consumer_group, &topic.name, queue_id)
+            && sync::earlier_brokers(&topic, queue_id).values().any(|end| commit_offset < *end)
+    })
+}
+
+fn commit(context: &Context<'_>, rewinds_earlier_segments: bool) -> Outcome {
     let request: UpdateConsumerOffset = context.header()?;
     let UpdateConsumerOffset { consumer_group: group, topic, queue_id, commit_offset } = request;
     let broker = context.broker;
@@ -127,10 +189,10 @@ pub fn update(context: &Context<'_>) -> Outcome {
         let remark = format!("Group {group} not exist!");
         return Err(Refusal::new(ReplyCode::SubscriptionGroupNotExist, remark));
     }
-    if broker.state.topics.get(&topic).is_none() {
+    let Some(known) = broker.state.topics.get(&topic) else {
         let remark = format!("Topic {topic} not exist!");
         return Err(Refusal::new(ReplyCode::TopicNotExist, remark));
-    }
+    };
     if queue_id < 0 {
         let remark = format!("QueueId is null, topic is {topic}");
         return Err(Refusal::new(ReplyCode::SystemError, remark));
@@ -146,14 +208,18 @@ pub fn update(context: &Context<'_>) -> Outcome {
         return Err(Refusal::new(ReplyCode::SystemError, remark));
     }
     led_static_topic(context, &topic, queue_id)?;
+    subscribed::note(broker, &group, &topic);
     if broker.follows {
         broker.state.offsets.commit_with_pull(&group, &topic, queue_id, commit_offset);
         return Ok(Command::reply(&Empty {}));
     }
-    let known = broker.state.offsets.committed(&group, &topic, queue_id);
+    let progress = Progress { broker, topic: &known, queue_id, group: &group };
     let pending = broker.state.offsets.reset_pending(&group, &topic, queue_id);
-    if !pending && known != Some(commit_offset) {
-        broker.record(&[Event::Offset { group, topic, queue_id, offset: commit_offset }])?;
+    let is_there = [progress.committed(), progress.whole()] == [Some(commit_offset); 2];
+    if !pending && rewinds_earlier_segments {
+        sync::reset(progress, commit_offset)?;
+    } else if !pending && !is_there {
+        broker.record(&progress.events(commit_offset))?;
     } else if broker.state.offsets.has_unwritten() {
         write_pending(broker)?;
     }
@@ -246,31 +312,4 @@ pub fn earliest(context: &Context<'_>) -> Outcome {
         None => None,
     };
     Ok(Command::reply(&GetEarliestMsgStoretimeReply { timestamp: time.unwrap_or(-1) }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whether_a_queue_begins_lately_follows_from_how_much_came_since() {
-        let dir = tempfile::tempdir().unwrap();
-        let clock = store::Clock::new(|| 0, || 0);
-        let config = store::Config { maintenance: false, ..store::Config::new(dir.path(), clock) };
-        let store = Store::open(config).unwrap();
-        let [old, new, empty] = ["old", "new", "empty"].map(|topic| store.queue(topic, 0).unwrap());
-        let mut batch = store::Batch::new();
-        for queue in [old, old, new] {
-            let message = store::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[7; 1000]);
-            store.push(&mut batch, queue, &message).unwrap();
-        }
-        store.append(&mut batch, 0).unwrap();
-        for access in [Access::Cached, Access::Blocking] {
-            let lately = |queue, bytes| begins_lately(&store, queue, bytes, access).unwrap();
-            let all = |bytes| [old, new, empty].map(|queue| lately(queue, bytes));
-            assert_eq!(all(1 << 20), [true, true, true]);
-            assert_eq!(all(2000), [false, true, true]);
-            assert_eq!(all(100), [false, false, true]);
-        }
-    }
 }

@@ -17,6 +17,7 @@ use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, Limits, QueueRef, Read, Status};
 use tokio::sync::Semaphore;
+use tracing::debug;
 
 use crate::access::quotas;
 use crate::answer::Context;
@@ -25,9 +26,11 @@ use crate::consume::cold::{self, meters::Turn};
 use crate::consume::filter::MessageFilter;
 use crate::consume::long_polling::WAITING_MAX;
 use crate::consume::readable::Readable;
+use crate::consume::subscribed;
 use crate::monitoring::deleted_unread::met_by_pull;
 use crate::monitoring::metrics::tiered;
 use crate::monitoring::traces;
+use crate::moved::progress::Progress;
 use crate::moved::reads;
 use crate::state::groups::FORBIDDEN_READ;
 use crate::state::pops::pulled::PullFrom;
@@ -249,9 +252,27 @@ impl Pull {
         let offsets = &self.broker.state.offsets;
         offsets.set_pulled(consumer_group, topic, *queue_id, self.request.queue_offset);
         if self.request.sys_flag & flag::COMMIT != 0 && *commit_offset >= 0 {
+            subscribed::note(&self.broker, consumer_group, topic);
             offsets.commit_with_pull(consumer_group, topic, *queue_id, *commit_offset);
             let pops = &self.broker.state.pops;
             pops.pulled(consumer_group, topic, *queue_id, *commit_offset, clock::now_ms());
+            if self.topic.has_moved(*queue_id) {
+                self.commit_earlier_segments();
+            }
+        }
+    }
+
+    /// A pull reads all segments of a moved queue, so its commit also counts for the members that pop other segments.
+    fn commit_earlier_segments(&self) {
+        let PullMessage { consumer_group: group, topic, queue_id, commit_offset, .. } =
+            &self.request;
+        let broker = &*self.broker;
+        let progress = Progress { broker, topic: &self.topic, queue_id: *queue_id, group };
+        if !broker.follows
+            && !broker.state.offsets.reset_pending(group, topic, *queue_id)
+            && let Err(error) = progress.set_floor(*commit_offset)
+        {
+            debug!(group, topic, queue_id, %error, "cannot record a commit for the earlier segments of a queue");
         }
     }
 
@@ -259,10 +280,15 @@ impl Pull {
     fn follow_pops(&mut self, chunk: &mut Chunk) -> bool {
         let PullMessage { consumer_group: group, topic, queue_id, queue_offset, .. } =
             &self.request;
-        let pops = &self.broker.state.pops;
+        // The ledger on this broker says nothing about the segments of other brokers.
+        let segment = segments::find(self.topic.segments(*queue_id), *queue_offset);
+        if segment.is_some_and(|it| !self.topic.is_own(&it)) {
+            return false;
+        }
+        let (pops, end) = (&self.broker.state.pops, segment.map_or(i64::MAX, |it| it.end));
         match pops.pull_from(group, topic, *queue_id, *queue_offset, clock::now_ms()) {
             PullFrom::Here => {}
-            PullFrom::At(offset) => self.request.queue_offset = offset,
+            PullFrom::At(offset) => self.request.queue_offset = offset.min(end),
             PullFrom::Back(offset) => {
                 let reply = PullMessageReply { next_begin_offset: offset, ..self.positions() };
                 chunk.reply_with_code(self.to, ReplyCode::PullOffsetMoved, &reply, &[]);

@@ -24,6 +24,7 @@ use super::bound::{group, readable_parent};
 use super::subscriptions::{self, Evicted};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::subscribed;
 use crate::error::{invalid, unreadable};
 use crate::pop::ack::{self, Ack};
 use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE, client_ahead_ms};
@@ -141,6 +142,7 @@ fn add(
         table.heard(id, context.peer, now_ms);
         Ok::<_, Refusal>(())
     })?;
+    subscribed::note(broker, group_name, topic);
     if rules.wants_all() {
         if broker.lite.change(|table| table.add_all(id)) {
             offer_all(broker, group_name, topic);

@@ -9,10 +9,12 @@ use remoting::clock;
 use serde::{Deserialize, Serialize};
 
 use super::peers;
+use super::progress::Progress;
 use crate::access::requests::takes_super;
 use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::subscribed;
 use crate::error::failed;
 use crate::state::events::Event;
 use crate::state::topics::Topic;
@@ -40,7 +42,7 @@ pub(crate) struct Claim {
 pub(crate) struct Handover {
     /// The offset after the last message.
     pub(crate) end: i64,
-    /// The committed offset of each consumer group.
+    /// The offset of each consumer group in the whole queue.
     offsets: BTreeMap<String, i64>,
     /// The groups whose consumers have not seen a reset of their offset yet.
     resets: Vec<String>,
@@ -101,7 +103,8 @@ pub fn give(context: &Context<'_>) -> Outcome {
     let mut handover = Handover { end, locks, ..Handover::default() };
     let offsets = &broker.state.offsets;
     for group in offsets.groups_of(&topic) {
-        let Some(offset) = offsets.committed(&group, &topic, queue_id) else { continue };
+        let progress = Progress { broker, topic: &known, queue_id, group: &group };
+        let Some(offset) = progress.whole() else { continue };
         if offsets.reset_pending(&group, &topic, queue_id) {
             handover.resets.push(group.clone());
         }
@@ -128,16 +131,20 @@ impl Handover {
                 events.push(Event::Group(config.clone()));
             }
         }
-        let own_end =
-            broker.store.find_queue(topic, queue_id).map(|it| broker.store.max_offset(it));
         for (group, offset) in &self.offsets {
-            // If the queue was here before, a group may still be popping that segment.
-            let is_popping = broker.state.pops.next(group, topic, queue_id).is_some();
-            if is_popping && broker.state.offsets.committed(group, topic, queue_id) < own_end {
-                continue;
+            subscribed::note(broker, group, topic);
+            let state = &broker.state;
+            // If the queue was here before, the ledger knows what the group has popped from those segments.
+            let is_popping = state.pops.next(group, topic, queue_id).is_some();
+            let has_floor = is_popping || state.floors.get(group, topic, queue_id).is_some();
+            let (group, topic, offset) = (group.clone(), topic.to_owned(), *offset);
+            if has_floor {
+                let (group, topic) = (group.clone(), topic.clone());
+                events.push(Event::Floor { group, topic, queue_id, offset });
             }
-            let (group, topic) = (group.clone(), topic.to_owned());
-            events.push(Event::Offset { group, topic, queue_id, offset: *offset });
+            if !is_popping {
+                events.push(Event::Offset { group, topic, queue_id, offset });
+            }
         }
         events.extend(self.locks.iter().cloned().map(Event::Locked));
         events

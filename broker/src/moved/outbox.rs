@@ -14,11 +14,11 @@ use store::{Access, Batch, Hold, Limits, NewMessage, Store};
 use tracing::warn;
 
 use super::peers;
+use super::progress::leader_of;
 use crate::access::requests::takes_super;
 use crate::admin::done;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::consume::assignment::route;
 use crate::error::{defect, failed, illegal, not_pushed, unreadable};
 use crate::state::events::Event;
 use crate::state::topics::Topic;
@@ -195,14 +195,9 @@ async fn forward(broker: &Broker, run: Run) -> Result<(), Refusal> {
         // The topic was deleted, and its messages with it.
         return Ok(());
     }
-    let route = route(broker, &broker.config.load_full().nameservers, &topic).await;
-    let mappings = route.and_then(|it| it.topic_queue_mapping_by_broker).unwrap_or_default();
-    let claims = mappings.values().filter(|it| it.curr_id_map.contains_key(&queue_id));
-    let leader = claims.max_by_key(|it| it.epoch);
-    let leader =
-        leader.ok_or_else(|| failed(format!("queue {queue_id} of topic {topic} has no leader")))?;
+    let leader = leader_of(broker, &topic, queue_id).await?;
     let request = Command::request(RequestCode::AppendToMovedQueue.to_wire(), &Empty {});
-    peers::ask(broker, &leader.bname, request.with_body(records)).await.map(drop)
+    peers::ask(broker, &leader, request.with_body(records)).await.map(drop)
 }
 
 #[cfg(test)]

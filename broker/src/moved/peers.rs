@@ -113,4 +113,4 @@ pub(crate) async fn exchange<T: DeserializeOwned>(
 }
 
 /// The requests between brokers bypass the permissions of single topics and groups.
-pub(super) const SUPER_ONLY: &str = "only a super user can move the queues of a static topic";
+pub(crate) const SUPER_ONLY: &str = "only a super user can move the queues of a static topic";

@@ -1,9 +1,13 @@
 //! Reads of a moved queue that need its earlier segments: pulls, the first offset, and offsets by time.
 
+use std::collections::BTreeSet;
+
 use protocol::body::LogicQueueMappingItem;
 use protocol::fields::Fields;
 use protocol::frame::Command;
-use protocol::header::offset::{GetEarliestMsgStoretime, GetMinOffset, SearchOffset};
+use protocol::header::offset::{
+    GetEarliestMsgStoretime, GetMinOffset, QueryConsumerOffset, SearchOffset,
+};
 use protocol::header::pull::{BRINGS_SUBSCRIPTION, PullMessage, PullMessageReply};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
@@ -19,6 +23,7 @@ use crate::state::topics::Topic;
 const OWN_SEGMENTS: &str = "ownSegments";
 /// The consumer group of forwarded pulls. Every broker has it.
 const GROUP: &str = "TOOLS_CONSUMER";
+const GROUP_WITHOUT_OFFSETS: &str = "CID_RMQ_SYS_NEW_GROUP";
 
 /// Whether a request asks only for the segments of the broker that receives it.
 pub(crate) fn is_forwarded(request: &Command<'_>) -> bool {
@@ -107,6 +112,27 @@ impl<'a> WholeQueue<'a> {
 
     pub(crate) fn min_offset(self) -> Result<i64, Refusal> {
         Ok(self.oldest()?.1)
+    }
+
+    /// Whether the segments on the other brokers count as recent there.
+    pub(crate) fn is_recent_elsewhere(self) -> Result<bool, Refusal> {
+        let others = segments::decided(self.items).filter(|it| !self.topic.is_own(it));
+        // A broker answers 0 for a group without an offset only if the queue is recent.
+        let request = QueryConsumerOffset {
+            consumer_group: GROUP_WITHOUT_OFFSETS.to_owned(),
+            topic: self.topic.name.to_string(),
+            queue_id: self.queue_id,
+            set_zero_if_not_found: None,
+        };
+        for other in others.map(|it| it.broker).collect::<BTreeSet<_>>() {
+            let calling = peers::call(self.broker, other, forwarded(&request));
+            let reply = tokio::runtime::Handle::current().block_on(calling)?;
+            if reply.code == ReplyCode::QueryNotFound.to_wire() {
+                return Ok(false);
+            }
+            remoting::pool::successful(reply).map_err(|error| unavailable(other, error))?;
+        }
+        Ok(true)
     }
 
     /// The store time of the oldest message, or -1 if there is none.

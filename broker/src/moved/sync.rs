@@ -1,25 +1,29 @@
 //! Keeps the earlier brokers of a queue informed, and removes segments whose messages have expired.
 //!
-//! The leader reports the offsets of groups that pull, so that each broker shows the lag in its own segments. Groups
-//! that pop read each segment from its own broker, so their offsets travel in the other direction.
+//! Groups that pop read each segment from its own broker, so the earlier brokers tell the leader how far these groups
+//! are. The leader reports each group's offset in the whole queue. From it, each broker shows the lag in its own
+//! segments, and lets ordered groups continue.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use protocol::body::LogicQueueMappingItem;
+use protocol::name;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
+use super::progress::Progress;
 use super::{handover, peers};
 use crate::access::requests::takes_super;
 use crate::admin::body;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
-use crate::error::failed;
+use crate::consume::subscribed;
+use crate::error::{failed, invalid};
 use crate::state::events::Event;
 use crate::state::segments;
 use crate::state::topics::Topic;
@@ -33,8 +37,11 @@ struct Report {
     topic: String,
     queue_id: i32,
     segments: Vec<LogicQueueMappingItem>,
-    /// The committed offset of each consumer group.
+    /// The offset of each consumer group in the whole queue.
     offsets: BTreeMap<String, i64>,
+    /// The offsets were set by a user, so they also move groups back that pop.
+    #[serde(default)]
+    is_reset: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,26 +62,53 @@ pub fn receive(context: &Context<'_>) -> Outcome {
     let Some(queue) = broker.store.find_queue(topic, *queue_id) else {
         return body(&Reply::default());
     };
-    let (offsets, end) = (&broker.state.offsets, broker.store.max_offset(queue));
-    let is_popping = |group: &str| broker.state.pops.next(group, topic, *queue_id).is_some();
+    let (known, end) = (broker.topic(topic)?, broker.store.max_offset(queue));
     let mut events = Vec::new();
     for (group, offset) in &report.offsets {
-        let (offset, known) = (end.min(*offset).max(0), offsets.committed(group, topic, *queue_id));
-        if Some(offset) > known || Some(offset) < known && !is_popping(group) {
-            let (group, topic) = (group.clone(), topic.clone());
-            events.push(Event::Offset { group, topic, queue_id: *queue_id, offset });
+        name::check_group(group).map_err(invalid)?;
+        subscribed::note(broker, group, topic);
+        let progress = Progress { broker, topic: &known, queue_id: *queue_id, group };
+        let offset = end.min(*offset).max(0);
+        if progress.is_popping() && !report.is_reset {
+            progress.advance_ledger(offset)?;
+        } else if progress.committed() != Some(offset) || progress.is_popping() {
+            events.extend(progress.events(offset));
         }
     }
     if !events.is_empty() {
         broker.record(&events)?;
     }
-    let popping = broker.state.pops.groups_of(topic).into_iter().filter(|group| is_popping(group));
     let with_offset = |group: String| {
-        let offset = offsets.committed(&group, topic, *queue_id)?;
+        let progress = Progress { broker, topic: &known, queue_id: *queue_id, group: &group };
+        let offset = progress.committed().filter(|_| progress.is_popping())?;
         Some((group, offset))
     };
-    let popped = popping.filter_map(with_offset).collect();
+    let popped = broker.state.pops.groups_of(topic).into_iter().filter_map(with_offset).collect();
     body(&Reply { min_offset: broker.store.min_offset(queue), popped })
+}
+
+/// On the leader, puts a group at an offset on all brokers of a moved queue. It blocks.
+pub(crate) fn reset(progress: Progress<'_>, offset: i64) -> Result<(), Refusal> {
+    let Progress { broker, topic, queue_id, group } = progress;
+    let report = Report {
+        topic: topic.name.to_string(),
+        queue_id,
+        segments: topic.segments(queue_id).to_vec(),
+        offsets: [(group.to_owned(), offset)].into(),
+        is_reset: true,
+    };
+    tokio::runtime::Handle::current().block_on(async {
+        let _turn = broker.report_turn.acquire().await.expect("it is never closed");
+        for (earlier, end) in earlier_brokers(topic, queue_id) {
+            let code = RequestCode::SyncMovedQueues;
+            let outcome = peers::exchange::<Reply>(broker, earlier, code, &report).await;
+            // A broker whose messages are all skipped learns of that from a later report.
+            if offset < end {
+                outcome?;
+            }
+        }
+        broker.record(&progress.events(offset)).map(drop)
+    })
 }
 
 /// Seals a queue that this broker still leads, because a failover or a restore has lost the record of its move.
@@ -126,7 +160,13 @@ impl Reporter {
         let failed_before = std::mem::take(&mut self.failing);
         for topic in topics {
             let mut expired = BTreeMap::new();
-            for (queue_id, group, end) in earlier_brokers(&topic) {
+            let led = topic.mapping.iter().flat_map(|it| it.led_queues()).map(|it| it.0);
+            let of_queue = |id| {
+                let earlier = earlier_brokers(&topic, id).into_iter();
+                earlier.map(move |(group, end)| (id, group.to_owned(), end))
+            };
+            let earlier: Vec<_> = led.flat_map(of_queue).collect();
+            for (queue_id, group, end) in earlier {
                 if self.failing.contains(&group) {
                     continue;
                 }
@@ -155,49 +195,57 @@ impl Reporter {
         group: &str,
         end: i64,
     ) -> Result<Option<i64>, Refusal> {
-        let (name, items, state) = (&*topic.name, topic.segments(queue_id), &broker.state);
-        let own_start = items.last().map_or(0, |last| last.logic_offset);
-        let (mut offsets, mut pop_waits) = (BTreeMap::new(), false);
-        for consumer in state.offsets.groups_of(name) {
-            let Some(offset) = state.offsets.committed(&consumer, name, queue_id) else { continue };
-            let is_popping = state.pops.next(&consumer, name, queue_id).is_some();
-            pop_waits |= is_popping && offset < end;
-            // An unordered pop starts at the leader's segment, which says nothing about the earlier ones.
-            if !is_popping || offset < own_start {
-                offsets.insert(consumer, offset.min(end));
-            }
+        let _turn = broker.report_turn.acquire().await.expect("it is never closed");
+        let (name, items) = (&*topic.name, topic.segments(queue_id));
+        let mut offsets = BTreeMap::new();
+        for consumer in broker.state.offsets.groups_of(name) {
+            let progress = Progress { broker, topic, queue_id, group: &consumer };
+            progress.pass_other_segments()?;
+            let Some(offset) = progress.whole() else { continue };
+            offsets.insert(consumer, offset.min(end));
         }
-        let report = Report { topic: name.to_owned(), queue_id, segments: items.to_vec(), offsets };
+        let (segments, is_reset) = (items.to_vec(), false);
+        let report = Report { topic: name.to_owned(), queue_id, segments, offsets, is_reset };
         let key = (topic.name.clone(), queue_id, group.to_owned());
-        if !pop_waits && self.sent.get(&key).is_some_and(|(sent, _)| *sent == report) {
+        // A group that has not finished the segments may be popping them.
+        let is_finished = report.offsets.values().all(|offset| *offset == end);
+        if is_finished && self.sent.get(&key).is_some_and(|(sent, _)| *sent == report) {
             return Ok(None);
         }
         let reply: Reply =
             peers::exchange(broker, group, RequestCode::SyncMovedQueues, &report).await?;
-        self.sent.insert(key, (report, clock::instant()));
-        let advanced = reply.popped.into_iter().filter_map(|(consumer, popped)| {
-            let known = state.offsets.committed(&consumer, name, queue_id)?;
-            let segment = segments::find(items, known).filter(|it| it.broker == group)?;
-            let (offset, topic) = (popped.min(segment.end), name.to_owned());
-            (offset > known).then_some(Event::Offset { group: consumer, topic, queue_id, offset })
-        });
-        let events: Vec<_> = advanced.collect();
-        if !events.is_empty() {
-            broker.record(&events)?;
+        let _deciding = broker.deciding.lock();
+        // If the queue has moved on meanwhile, this broker no longer knows where its segments end.
+        if broker.topic(name)?.segments(queue_id) != items {
+            return Ok(None);
         }
+        for (consumer, popped) in &reply.popped {
+            let progress = Progress { broker, topic, queue_id, group: consumer };
+            let Some(reported) = report.offsets.get(consumer).copied().filter(|it| *it < end)
+            else {
+                continue;
+            };
+            let offset = segments::pass(items, group, reported, *popped);
+            // A commit during the exchange is newer than the reply.
+            if offset == reported || progress.whole() != Some(reported) {
+                continue;
+            }
+            if progress.is_popping() {
+                progress.set_floor(offset)?;
+                progress.pass_other_segments()?;
+            } else {
+                broker.record(&progress.events(offset))?;
+            }
+        }
+        self.sent.insert(key, (report, clock::instant()));
         Ok(Some(reply.min_offset))
     }
 }
 
-/// For each queue that this broker leads, the other broker groups that have segments, with the end of their last one.
-fn earlier_brokers(topic: &Topic) -> Vec<(i32, String, i64)> {
-    let mut ends = BTreeMap::new();
-    for (queue_id, _) in topic.mapping.iter().flat_map(|mapping| mapping.led_queues()) {
-        for segment in segments::decided(topic.segments(queue_id)).filter(|it| !topic.is_own(it)) {
-            ends.insert((queue_id, segment.broker), segment.end);
-        }
-    }
-    ends.into_iter().map(|((queue_id, group), end)| (queue_id, group.to_owned(), end)).collect()
+/// The other broker groups that have segments of a queue, each with the end of its last one.
+pub(crate) fn earlier_brokers(topic: &Topic, queue_id: i32) -> BTreeMap<&str, i64> {
+    let others = segments::decided(topic.segments(queue_id)).filter(|it| !topic.is_own(it));
+    others.map(|segment| (segment.broker, segment.end)).collect()
 }
 
 /// Removes the oldest segments that have no messages left. `mins` has first offsets by queue and broker group.

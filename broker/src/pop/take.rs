@@ -11,7 +11,7 @@ use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
 use remoting::clock;
-use store::{Access, Filter, Limits, QueueRef, Read, ReadError, Status};
+use store::{Access, Filter, Limits, QueueRef, Read, Status};
 
 use super::batch::{Cold, Dead, Message, OffsetInfo, Part, PopBatch, Taken, delivered_again};
 use super::handle::ORDER_REVIVE_QUEUE;
@@ -19,13 +19,15 @@ use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::filter::MessageFilter;
-use crate::consume::offsets::begins_lately;
 use crate::consume::readable::Readable;
+use crate::consume::start::Starter;
+use crate::consume::subscribed;
 use crate::error::invalid;
 use crate::error::unreadable;
 use crate::monitoring::deleted_unread::met_by_pop;
 use crate::monitoring::metrics::tiered;
 use crate::monitoring::traces;
+use crate::moved::progress::Progress;
 use crate::state::pops::event::{Event, Popped};
 use crate::state::pops::ledger::{Ledger, Offer, Run, Runs, runs};
 use crate::state::pops::pulled::HELD_MS;
@@ -300,13 +302,10 @@ impl Pop {
             None if !topic.holds(queue_id) => return Ok(()),
             None => {
                 let queue = topic.queue(&broker.store, queue_id)?;
-                let from = match self.start(&topic.name, kind, queue_id, queue, batch.access) {
-                    Ok(from) => from,
-                    Err(ReadError::Cold) => {
-                        batch.cold.push((queue, 0, 1));
-                        return Ok(());
-                    }
-                    Err(error) => return Err(unreadable(error)),
+                let Some(from) = self.begin(topic, kind, queue_id, queue, batch.access)? else {
+                    // There is nothing to read ahead, but the request goes on to a thread that may block.
+                    batch.cold.push((queue, broker.store.max_offset(queue), 1));
+                    return Ok(());
                 };
                 let known = || broker.state.topics.get(&topic.name);
                 let is_gone = || known().is_none_or(|known| !Arc::ptr_eq(&known.life, &topic.life));
@@ -340,34 +339,60 @@ impl Pop {
         (now_ms - at_ms < HELD_MS).then_some(next)
     }
 
-    /// Where a group that never popped this queue begins.
-    pub(super) fn start(
+    /// Like [`Pop::start`], and records that the group consumes the queue.
+    fn begin(
         &self,
-        topic: &str,
+        topic: &Topic,
         kind: Kind,
         queue_id: i32,
         queue: QueueRef,
         access: Access,
-    ) -> Result<i64, ReadError> {
-        let store = &self.broker.store;
-        let (min, max) = (self.readable(kind, queue).min_offset(), store.max_offset(queue));
-        let committed =
-            self.broker.state.offsets.committed(&self.subscription.group, topic, queue_id);
-        if let Some(committed) = committed {
-            let waits = self.room_in_order(kind, queue_id, committed) == 0;
-            return Ok(if waits { committed } else { committed.clamp(min, max) });
+    ) -> Result<Option<i64>, Refusal> {
+        let (broker, group) = (&*self.broker, &*self.subscription.group);
+        subscribed::note(broker, group, &topic.name);
+        if topic.mapping.is_some() {
+            // The queue may have moved while this request waited.
+            let topic = &*broker.topic(&topic.name)?;
+            let progress = Progress { broker, topic, queue_id, group };
+            if topic.has_moved(queue_id) && progress.committed().is_none() {
+                if access != Access::Blocking {
+                    return Ok(None);
+                }
+                Starter { broker, group, topic, queue_id, queue }.settle(self.from_start)?;
+            }
+            progress.begin_popping()?;
         }
-        let from_start = self.from_start
-            || kind == Kind::Retry
-            // Consumers over gRPC cannot ask for the start, and a part of the keys is of no use.
-            || self.topic.is_compacted
-            || begins_lately(store, queue, self.broker.recent_bytes, access)?;
-        if from_start && self.room_in_order(kind, queue_id, 0) == 0 {
-            // The queue begins on another broker, and an ordered group must read that part first.
-            return Ok(0);
+        self.start(topic, kind, queue_id, queue, access)
+    }
+
+    /// Where a group that never popped this queue begins; `None` if that takes a thread that may block.
+    pub(super) fn start(
+        &self,
+        topic: &Topic,
+        kind: Kind,
+        queue_id: i32,
+        queue: QueueRef,
+        access: Access,
+    ) -> Result<Option<i64>, Refusal> {
+        let (broker, group) = (&*self.broker, &*self.subscription.group);
+        // Consumers over gRPC cannot ask for the start, and a part of the keys is of no use.
+        let from_start = self.from_start || kind == Kind::Retry || self.topic.is_compacted;
+        let offset = match broker.state.offsets.committed(group, &topic.name, queue_id) {
+            Some(committed) => committed,
+            None if from_start => 0,
+            None => {
+                let starter = Starter { broker, group, topic, queue_id, queue };
+                let Some(start) = starter.decide(access)? else { return Ok(None) };
+                starter.of_pop(start)
+            }
+        };
+        if self.room_in_order(kind, queue_id, offset) == 0 {
+            // The message is on another broker, and an ordered group must read that part first.
+            return Ok(Some(offset));
         }
-        // The stock broker hands out the last one, too.
-        Ok(if from_start { min } else { (max - 1).max(min) })
+        let (min, max) = (self.readable(kind, queue).min_offset(), broker.store.max_offset(queue));
+        // Retention must not take an ordered group past the segments of other brokers.
+        Ok(Some(offset.max(min.min(self.end_in_order(kind, queue_id, offset))).min(max)))
     }
 
     fn take(
@@ -594,7 +619,11 @@ impl Pop {
                     return Ok(ledger.next());
                 }
             };
-            let scan = self.room_in(pop_queue, ledger).clamp(1, SCAN_MAX);
+            let scan = self.room_in(pop_queue, ledger).min(SCAN_MAX);
+            if scan == 0 {
+                break;
+            }
+            let end = self.end_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next());
             let limits = Limits { messages: count, bytes: bytes.max(1), scan };
             let read = match pop_queue.kind {
                 Kind::Topic => {
@@ -614,14 +643,14 @@ impl Pop {
                     if allowance != Allowance::Unlimited {
                         cold::popped(broker, group, pop_queue.queue, &read);
                     }
-                    let next = read.next_offset;
+                    let next = read.next_offset.min(end);
                     taken.fresh = runs(read.entries.iter().map(|entry| entry.queue_offset));
                     taken.whole(read);
                     return Ok(next);
                 }
                 Status::NoMatch => {
                     batch.more |= read.next_offset < read.max_offset;
-                    return Ok(read.next_offset);
+                    return Ok(read.next_offset.min(end));
                 }
                 Status::Cold => {
                     batch.cold.push((pop_queue.queue, ledger.next(), count));
@@ -632,7 +661,7 @@ impl Pop {
                 Status::BeyondEnd | Status::Empty => return Ok(ledger.next()),
                 Status::BelowMin => {
                     self.report_gap(pop_queue, ledger);
-                    let event = Event::Advanced { to: read.next_offset };
+                    let event = Event::Advanced { to: read.next_offset.min(end) };
                     self.broker.state.pops.record(pop_queue, ledger, &event, batch.now_ms)?;
                 }
             }
@@ -752,8 +781,9 @@ impl Pop {
             let next = match pop_queue {
                 Some(pop_queue) => pop_queue.ledger.lock().next(),
                 None => {
-                    let (topic, access) = (&self.topic.name, Access::Blocking);
-                    self.start(topic, Kind::Topic, queue_id, queue, access).map_err(unreadable)?
+                    let start =
+                        self.start(&self.topic, Kind::Topic, queue_id, queue, Access::Blocking)?;
+                    start.ok_or_else(crate::error::defect)?
                 }
             };
             let store = &self.broker.store;

@@ -1,6 +1,7 @@
 //! Long polling of pops: until messages arrive, invisible ones are due, or the time is up.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,18 +31,22 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 impl Pop {
-    /// How many offsets from `next` on may be delivered. An ordered pop of a moved queue stops at a segment of another
-    /// broker, until `moved::sync` reports that the group has finished that segment.
-    pub(super) fn room_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> usize {
+    /// The offsets from `next` on that may be delivered; `None` for all. An ordered pop of a moved queue stops at a
+    /// segment of another broker, until `moved::sync` reports that the group has finished that segment.
+    fn range_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> Option<Range<i64>> {
         let is_static = self.order && kind == Kind::Topic && self.topic.mapping.is_some();
-        let topic = is_static.then(|| self.broker.state.topics.made(&self.topic.name)).flatten();
-        let Some(topic) = topic else { return usize::MAX };
-        match segments::find(topic.segments(queue_id), next) {
-            Some(segment) if topic.is_own(&segment) => {
-                usize::try_from(segment.end.saturating_sub(next)).unwrap_or(usize::MAX)
-            }
-            _ => 0,
-        }
+        let topic = is_static.then(|| self.broker.state.topics.made(&self.topic.name))??;
+        let own = segments::find(topic.segments(queue_id), next).filter(|it| topic.is_own(it));
+        Some(own.map_or(next..next, |segment| next.max(segment.start)..segment.end))
+    }
+
+    pub(super) fn room_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> usize {
+        let range = self.range_in_order(kind, queue_id, next);
+        range.and_then(|it| usize::try_from(it.end - it.start).ok()).unwrap_or(usize::MAX)
+    }
+
+    pub(super) fn end_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> i64 {
+        self.range_in_order(kind, queue_id, next).map_or(i64::MAX, |it| it.end)
     }
 
     pub(super) fn room_in(&self, pop_queue: &PopQueue, ledger: &Ledger) -> usize {
@@ -70,8 +75,8 @@ impl Pop {
                 }
                 let queue = topic.queue(&self.broker.store, queue_id)?;
                 // Where only the disk knows where the group begins, there are messages.
-                let start = self.start(&topic.name, kind, queue_id, queue, Access::Cached);
-                if start.map_or(true, |start| start < self.broker.store.max_offset(queue)) {
+                let start = self.start(&topic, kind, queue_id, queue, Access::Cached)?;
+                if start.is_none_or(|start| start < self.broker.store.max_offset(queue)) {
                     return Ok((true, None));
                 }
             }

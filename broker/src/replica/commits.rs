@@ -20,6 +20,7 @@ use tracing::{info, warn};
 use crate::admin::{body, done};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::subscribed;
 use crate::error::invalid;
 use crate::state::events::Event;
 use crate::state::offsets::Commit;
@@ -64,6 +65,9 @@ fn take_over(broker: &Broker, commits: Vec<Commit>) -> Result<(), Refusal> {
             && !offsets.reset_pending(&group, &topic, queue_id)
             && broker.state.topics.get(&topic).is_some()
             && broker.group(&group).is_ok();
+        if is_wanted {
+            subscribed::note(broker, &group, &topic);
+        }
         if is_wanted && broker.follows {
             offsets.commit_with_pull(&group, &topic, queue_id, offset);
         } else if is_wanted {

@@ -42,6 +42,20 @@ pub enum Event {
         queue_id: i32,
         offset: i64,
     },
+    /// The group began to consume the topic at this time and log position, or earlier.
+    Subscribed {
+        group: String,
+        topic: String,
+        time_ms: i64,
+        position: u64,
+    },
+    /// A group that pops a moved queue has consumed all segments up to this offset.
+    Floor {
+        group: String,
+        topic: String,
+        queue_id: i32,
+        offset: i64,
+    },
     /// All offsets of a group, or those of one topic.
     OffsetsRemoved {
         group: String,
@@ -107,6 +121,12 @@ impl Event {
             Self::Offset { group, topic, queue_id, offset } => {
                 format!("offset {group} {topic} {queue_id} {offset}\n")
             }
+            Self::Subscribed { group, topic, time_ms, position } => {
+                format!("subscribed {group} {topic} {time_ms} {position}\n")
+            }
+            Self::Floor { group, topic, queue_id, offset } => {
+                format!("floor {group} {topic} {queue_id} {offset}\n")
+            }
             Self::OffsetsRemoved { group, topic: None } => format!("offsets-removed {group}\n"),
             Self::OffsetsRemoved { group, topic: Some(topic) } => {
                 format!("offsets-removed {group} {topic}\n")
@@ -154,6 +174,18 @@ impl Event {
                 Self::Forbidden { group: word()?, topic: word()?, bits: word()?.parse().ok()? }
             }
             "offset" => Self::Offset {
+                group: word()?,
+                topic: word()?,
+                queue_id: word()?.parse().ok()?,
+                offset: word()?.parse().ok()?,
+            },
+            "subscribed" => Self::Subscribed {
+                group: word()?,
+                topic: word()?,
+                time_ms: word()?.parse().ok()?,
+                position: word()?.parse().ok()?,
+            },
+            "floor" => Self::Floor {
                 group: word()?,
                 topic: word()?,
                 queue_id: word()?.parse().ok()?,
@@ -220,6 +252,8 @@ mod tests {
             Event::GroupDeleted(group.clone()),
             Event::Forbidden { group: group.clone(), topic: topic.clone(), bits: 4 },
             Event::Offset { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
+            Event::Subscribed { group: "g".into(), topic: "t".into(), time_ms: 5, position: 8 },
+            Event::Floor { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
             Event::OffsetsRemoved { group: group.clone(), topic: Some(topic) },
             Event::OffsetsRemoved { group, topic: None },
             Event::RequestMode(SetMessageRequestModeRequestBody::default()),

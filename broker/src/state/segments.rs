@@ -51,6 +51,28 @@ pub fn first_on(items: &[Item], broker: &str, offset: i64) -> i64 {
     own.map_or(offset, |segment| segment.start.max(offset))
 }
 
+/// The last offset before `offset` that `broker` stores.
+pub fn last_on(items: &[Item], broker: &str, offset: i64) -> Option<i64> {
+    let own = decided(items).filter(|it| it.broker == broker && it.start < offset).last()?;
+    Some(offset.min(own.end) - 1)
+}
+
+/// How far a group has consumed the whole queue, if it has consumed all segments before `floor` and the segments of
+/// `broker` before `reached`.
+pub fn pass(items: &[Item], broker: &str, floor: i64, reached: i64) -> i64 {
+    let mut offset = floor;
+    for segment in decided(items).filter(|segment| floor < segment.end) {
+        offset = offset.max(segment.start);
+        if segment.broker == broker {
+            offset = offset.max(reached.min(segment.end));
+        }
+        if offset < segment.end {
+            break;
+        }
+    }
+    offset
+}
+
 /// How many offsets of the range `broker` stores.
 pub fn count_on(items: &[Item], broker: &str, range: &Range<i64>) -> i64 {
     let own = decided(items).filter(|segment| segment.broker == broker);

@@ -107,7 +107,12 @@ impl Topic {
     /// Whether this broker leads a queue that has earlier segments.
     pub fn has_moved_queues(&self) -> bool {
         let mut led = self.mapping.iter().flat_map(|it| it.led_queues());
-        led.any(|(queue_id, _)| self.segments(queue_id).len() > 1)
+        led.any(|(queue_id, _)| self.has_moved(queue_id))
+    }
+
+    /// Whether a queue has more than one segment.
+    pub fn has_moved(&self, queue_id: i32) -> bool {
+        self.segments(queue_id).len() > 1
     }
 
     /// The first offset of a queue, at or after `offset`, that does not belong to another broker.
@@ -153,7 +158,10 @@ impl Topic {
         let place = match self.segments(queue_id).last() {
             None => "is on another broker".to_owned(),
             Some(last) if self.mapping.as_ref().is_some_and(|it| it.bname == last.bname) => {
-                "is still moving to this broker".to_owned()
+                format!(
+                    "is still moving to this broker (`ferromq topic move {}` completes an interrupted move)",
+                    self.name
+                )
             }
             Some(last) => format!("has moved to {}", last.bname),
         };

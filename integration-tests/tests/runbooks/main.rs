@@ -10,6 +10,7 @@ mod doctor;
 mod limits;
 pub mod load;
 mod move_queue;
+mod new_queues;
 mod scaling;
 mod shell;
 mod warnings;

@@ -1,16 +1,21 @@
 //! The runbook "Moving a queue" of docs/static-topics.md.
 
+mod random;
+
 use std::net::SocketAddr;
 
 use integration_tests::ask::{self, Consumed};
 use integration_tests::cluster::{Process, broker, ferromq, nameserver, wait_until};
 use integration_tests::stock;
 use integration_tests::wire::{Wire, bodies};
-use protocol::body::{LockBatchRequestBody, LockBatchResponseBody, MessageQueue};
-use protocol::fields::Sink;
+use protocol::body::{
+    ConsumeStats, LockBatchRequestBody, LockBatchResponseBody, MessageQueue, OffsetWrapper,
+};
+use protocol::fields::{Fields, Sink};
 use protocol::header::offset::{GetMaxOffset, GetMinOffset, ResetOffset, SearchOffset};
 use protocol::header::pop::PopMessage;
 use protocol::header::pull::PullMessageReply;
+use protocol::header::stats::GetConsumeStats;
 use protocol::header::topic::CreateTopic;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
@@ -20,9 +25,9 @@ use tempfile::TempDir;
 
 use crate::load;
 
-const NAMES: [&str; 2] = ["a", "b"];
+const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// The broker groups `a` and `b`, and the static topic `t`, whose even queues start on `a`.
+/// Broker groups, and the static topic `t`, whose queues start on them in turn.
 struct Stage {
     brokers: Vec<(Process, SocketAddr)>,
     nameserver: (Process, SocketAddr),
@@ -33,12 +38,16 @@ struct Stage {
 
 impl Stage {
     fn start(queues: i32, with_access_control: bool) -> Self {
+        Self::with_brokers(2, queues, with_access_control)
+    }
+
+    fn with_brokers(count: usize, queues: i32, with_access_control: bool) -> Self {
         let data = tempfile::tempdir().unwrap();
         let nameserver = nameserver(&data.path().join("nameserver")).unwrap();
         let user = with_access_control.then(|| auth::Credentials::new("root", "a-long-secret"));
         let settings = user.as_ref().map(stock::access_settings).unwrap_or_default();
         let mut stage = Self { brokers: Vec::new(), nameserver, settings, user, data };
-        stage.brokers = NAMES.map(|name| stage.broker(name)).into();
+        stage.brokers = NAMES[..count].iter().map(|name| stage.broker(name)).collect();
         stage.wait_for_brokers();
         stage.run(&format!("topic create t --static --queues {queues}"));
         stage
@@ -51,7 +60,7 @@ impl Stage {
     }
 
     fn wait_for_brokers(&self) {
-        wait_until("the registration of both brokers", || {
+        wait_until("the registration of all brokers", || {
             let mut wire = Wire::connect(self.nameserver.1).unwrap();
             let listed = wire.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new()).unwrap();
             let listed = String::from_utf8(listed).unwrap();
@@ -66,14 +75,28 @@ impl Stage {
     }
 
     fn run(&self, line: &str) -> String {
+        let output = self.try_run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn try_run(&self, line: &str) -> std::process::Output {
         let mut command = ferromq();
         command.args(line.split(' ')).args(["-n", &self.nameserver.1.to_string()]);
         if self.user.is_some() {
             command.env("FERROMQ_ACCESS_KEY", "root").env("FERROMQ_SECRET_KEY", "a-long-secret");
         }
-        let output = command.env("TMPDIR", self.data.path()).output().unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
-        String::from_utf8(output.stdout).unwrap()
+        command.env("TMPDIR", self.data.path()).output().unwrap()
+    }
+
+    /// The progress of a group on one broker, by logical queues or as RocketMQ's tools get it.
+    fn progress(&self, at: usize, group: &str, is_logical: bool) -> Vec<OffsetWrapper> {
+        let (consumer_group, topic) = (group.to_owned(), Some("t".to_owned()));
+        let header = GetConsumeStats { consumer_group, topic, topic_list: None };
+        let mut request = ask::request(&header);
+        request.fields = Fields::of(&header).with("lo", is_logical.to_string());
+        let reply = self.wire(at).call(request).unwrap();
+        json::read::<ConsumeStats>(&reply.body).unwrap().offset_table.into_values().collect()
     }
 
     fn wire(&self, at: usize) -> Wire {
@@ -213,6 +236,9 @@ fn an_interrupted_move_is_completed_and_ordered_pops_wait_for_the_earlier_segmen
     }
     (0..2).for_each(|at| stage.restart(at));
     assert_eq!([stage.send(0, "x"), stage.send(1, "x")], [not_leader(), not_leader()]);
+    // RocketMQ would store the message, answer with the offset -1, and deliver it only after the third step.
+    let refused = stage.wire(1).call(ask::plain_send("t", 0, b"x")).unwrap();
+    assert!(refused.remark.unwrap().contains("`ferromq topic move t` completes"));
     assert!(stage.run("topic move t").contains("from a to b at offset 1 (resumed)"));
     assert_eq!(stage.send(1, "1"), Ok(1));
     assert!(pop(&stage, 1).is_empty(), "message 0 is not consumed yet");
@@ -234,6 +260,27 @@ fn an_interrupted_move_is_completed_and_ordered_pops_wait_for_the_earlier_segmen
     stage.run("admin remappingStaticTopic -t t -b a");
     assert_eq!(stage.send(0, "2"), Ok(10_000));
     assert_eq!(stage.read(0), ["0", "1", "2"]);
+}
+
+#[test]
+fn statistics_keep_the_time_of_the_last_consumed_message_after_moves() {
+    for command in ["admin remappingStaticTopic -t t -b", "topic move t --queue 0 --to"] {
+        let (stage, before_ms) = (Stage::with_brokers(3, 1, false), clock::now_ms());
+        assert_eq!(["0", "1"].map(|body| stage.send(0, body)), [Ok(0), Ok(1)]);
+        ask::make_group(&mut stage.wire(0), "g").unwrap();
+        stage.wire(0).ask(&ask::update_offset(&consumed(), 2)).unwrap();
+        let stored_ms = stage.progress(0, "g", false)[0].last_timestamp;
+        assert!(stored_ms >= before_ms);
+        for at in [1, 2, 0] {
+            stage.run(&format!("{command} {}", NAMES[at]));
+            stage.send(at, "later").unwrap();
+        }
+        // The tools show the newest segment that has an offset.
+        let rows = (0..3).flat_map(|at| stage.progress(at, "g", false));
+        let rows: Vec<_> = rows.map(|it| (it.consumer_offset, it.last_timestamp)).collect();
+        assert_eq!(rows, [(2, stored_ms), (-1, 0), (-1, 0), (-1, 0)], "{command}");
+        assert_eq!(stage.progress(0, "g", true)[0].last_timestamp, stored_ms, "{command}");
+    }
 }
 
 #[test]

@@ -1,13 +1,18 @@
 //! Offset calls: a group's offset in a queue, and the start and end of a queue.
 
+use broker::consume::offsets::OR_START;
+use protocol::fields::Fields;
+use protocol::frame::Command;
 use protocol::grpc::{
     Code, GetOffsetRequest, GetOffsetResponse, MessageQueue, QueryOffsetPolicy, QueryOffsetRequest,
     QueryOffsetResponse, UpdateOffsetRequest, UpdateOffsetResponse,
 };
 use protocol::header::offset::{
-    GetMaxOffset, GetMinOffset, QueryConsumerOffset, SearchOffset, UpdateConsumerOffset,
+    GetMaxOffset, GetMinOffset, QueryConsumerOffset, QueryConsumerOffsetReply, SearchOffset,
+    UpdateConsumerOffset,
 };
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::pool::Failed;
 
 use super::status::{Failure, ok};
@@ -75,8 +80,15 @@ pub(super) async fn get(
         queue_id,
         set_zero_if_not_found: Some(false),
     };
-    match proxy.backend.ask(&broker, &header, Vec::new()).await {
-        Ok((reply, _)) => Ok(GetOffsetResponse { status: Some(ok()), offset: reply.offset }),
+    // Without an offset, a consumer would start at the end of a queue that was added while its group was stopped.
+    let mut command = Command::request(RequestCode::QueryConsumerOffset.to_wire(), &header);
+    command.fields = Fields::of(&header).with(OR_START, "true");
+    match proxy.backend.command(&broker, command).await {
+        Ok(reply) => {
+            let reply = reply.fields.read::<QueryConsumerOffsetReply>();
+            let offset = reply.map_err(|error| Failed::Unreadable(error.to_string()))?.offset;
+            Ok(GetOffsetResponse { status: Some(ok()), offset })
+        }
         Err(Failed::Refused { code, .. }) if code == ReplyCode::QueryNotFound.to_wire() => {
             let message = format!("the group `{group}` has no offset in this queue");
             Err(Failure::new(Code::OffsetNotFound, message))

@@ -84,3 +84,22 @@ fn a_reader_finds_every_message_once_and_in_order_after_random_moves() {
         }
     }
 }
+
+#[test]
+fn progress_on_one_broker_never_passes_the_segments_of_another() {
+    let before_gap = Item { end_offset: 10, ..item(1, "b", 10) };
+    let items = [item(0, "a", 0), before_gap, item(2, "a", 100)];
+    for (broker, floor, reached, whole) in [
+        ("a", 0, 4, 4),
+        ("a", 0, 105, 10),
+        ("b", 4, 15, 4),
+        ("b", 10, 15, 15),
+        ("b", 15, 12, 15),
+        ("b", 10, 20, 100),
+        ("a", 20, 105, 105),
+    ] {
+        assert_eq!(pass(&items, broker, floor, reached), whole, "{broker} {floor} {reached}");
+    }
+    let last = [0, 5, 50, 100, 101].map(|offset| last_on(&items, "a", offset));
+    assert_eq!(last, [None, Some(4), Some(9), Some(9), Some(100)]);
+}

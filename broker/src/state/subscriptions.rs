@@ -1,0 +1,92 @@
+//! Since when each consumer group consumes each topic. `consume::start` derives the start in a new queue from it.
+
+use std::collections::HashMap;
+
+use parking_lot::RwLock;
+
+use super::events::Event;
+
+/// The moment at which a group began to consume a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Since {
+    /// By the clock of this broker group.
+    pub time_ms: i64,
+    /// The end of the log at that moment or later. Unlike the time, it does not depend on a clock.
+    pub position: u64,
+}
+
+impl Since {
+    /// For a group whose offsets come from an earlier release or from RocketMQ, which record no such moment.
+    pub const ALWAYS: Self = Self { time_ms: 0, position: 0 };
+}
+
+#[derive(Debug)]
+struct Entry {
+    since: Since,
+    /// Whether the other broker groups were asked for an earlier moment. It is not in the log.
+    is_compared: bool,
+}
+
+/// By topic and group.
+#[derive(Debug, Default)]
+pub struct Subscriptions(RwLock<HashMap<String, HashMap<String, Entry>>>);
+
+impl Subscriptions {
+    pub fn since(&self, group: &str, topic: &str) -> Option<Since> {
+        Some(self.0.read().get(topic)?.get(group)?.since)
+    }
+
+    pub fn groups_of(&self, topic: &str) -> Vec<String> {
+        self.0.read().get(topic).into_iter().flat_map(HashMap::keys).cloned().collect()
+    }
+
+    pub fn is_compared(&self, group: &str, topic: &str) -> bool {
+        self.0.read().get(topic).and_then(|it| it.get(group)).is_some_and(|it| it.is_compared)
+    }
+
+    pub fn set_compared(&self, group: &str, topic: &str) {
+        if let Some(entry) = self.0.write().get_mut(topic).and_then(|it| it.get_mut(group)) {
+            entry.is_compared = true;
+        }
+    }
+
+    /// Keeps the earlier of two moments.
+    pub(super) fn insert(&self, group: &str, topic: &str, since: Since) {
+        let mut table = self.0.write();
+        let entry = table.entry(topic.to_owned()).or_default().entry(group.to_owned());
+        let known = &mut entry.or_insert(Entry { since, is_compared: false }).since;
+        known.time_ms = known.time_ms.min(since.time_ms);
+        known.position = known.position.min(since.position);
+    }
+
+    /// Removes a group from one topic, or from all.
+    pub(super) fn forget_group(&self, group: &str, topic: Option<&str>) {
+        self.0.write().retain(|name, groups| {
+            if topic.is_none_or(|topic| topic == name) {
+                groups.remove(group);
+            }
+            !groups.is_empty()
+        });
+    }
+
+    pub(super) fn forget_topic(&self, topic: &str) {
+        self.0.write().remove(topic);
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.write().clear();
+    }
+
+    pub(super) fn events(&self) -> Vec<Event> {
+        let mut events = Vec::new();
+        for (topic, groups) in self.0.read().iter() {
+            events.extend(groups.iter().map(|(group, entry)| Event::Subscribed {
+                group: group.clone(),
+                topic: topic.clone(),
+                time_ms: entry.since.time_ms,
+                position: entry.since.position,
+            }));
+        }
+        events
+    }
+}
