@@ -1,5 +1,6 @@
 //! The send path: turns a SEND request into a record of the log.
 
+mod batch;
 mod checks;
 mod copy;
 pub mod destination;

@@ -1,5 +1,7 @@
 //! Light queues (LMQ), of which lite topics are made: how many there are, and may be.
 
+use std::collections::HashSet;
+
 use parking_lot::Mutex;
 use protocol::light;
 use protocol::reply::{Refusal, ReplyCode};
@@ -21,9 +23,18 @@ pub fn count(store: &Store) -> usize {
     count
 }
 
-/// Light queues that have messages, and when they were counted; those that came since are added.
+/// Enforces the limit of light queues.
 #[derive(Debug, Default)]
-pub struct Quota(Mutex<(usize, i64)>);
+pub struct Quota(Mutex<Count>);
+
+#[derive(Debug, Default)]
+struct Count {
+    /// The light queues that had messages at the time `at_ms`.
+    queues: usize,
+    at_ms: i64,
+    /// The queues that were admitted since then. Several messages may name one before the first of them is stored.
+    admitted: HashSet<String>,
+}
 
 impl Quota {
     /// Refuses a message that would make a light queue where there are as many as are allowed.
@@ -42,25 +53,26 @@ impl Quota {
             queue.is_none_or(|queue| store.max_offset(queue) == 0)
         };
         // What is no light queue is refused where the message is stored.
-        let new =
-            light::named(topic, names).unwrap_or_default().iter().filter(|it| is_new(it)).count();
-        if new == 0 {
+        let mut new = light::named(topic, names).unwrap_or_default();
+        new.retain(is_new);
+        if new.is_empty() {
             return Ok(());
         }
         let now_ms = clock::now_ms();
         let mut known = self.0.lock();
-        if !(0..COUNT_HOLDS_MS).contains(&(now_ms - known.1)) {
-            *known = (count(store), now_ms);
+        if !(0..COUNT_HOLDS_MS).contains(&(now_ms - known.at_ms)) {
+            *known = Count { queues: count(store), at_ms: now_ms, admitted: HashSet::new() };
         }
-        if known.0 + new > max {
+        new.retain(|name| !known.admitted.contains(*name));
+        let present = known.queues + known.admitted.len();
+        if present + new.len() > max {
             let remark = format!(
-                "[LMQ_CONSUME_QUEUE_NUM_EXCEEDED]lmq consume queue num exceeded: there are {} of {max} \
-             (maxLmqConsumeQueueNum)",
-                known.0
+                "[LMQ_CONSUME_QUEUE_NUM_EXCEEDED]lmq consume queue num exceeded: there are {present} of {max} \
+             (maxLmqConsumeQueueNum)"
             );
             return Err(Refusal::new(ReplyCode::LmqQuotaExceeded, remark));
         }
-        known.0 += new;
+        known.admitted.extend(new.into_iter().map(str::to_owned));
         Ok(())
     }
 }

@@ -75,6 +75,15 @@ pub(super) fn queue_id(topic: &Topic, queue_id: i32, opaque: i32) -> Result<i32,
     Ok(queue_id)
 }
 
+/// Refuses an empty body, except on a compacted topic, where it is a tombstone.
+#[inline]
+pub(super) fn has_body(topic: &Topic, body: &[u8]) -> Result<(), Refusal> {
+    if body.is_empty() && !topic.is_compacted {
+        return Err(illegal("the body of the message is empty".to_owned()));
+    }
+    Ok(())
+}
+
 #[inline]
 pub(super) fn size(config: &Config, topic: &str, bytes: usize) -> Result<(), Refusal> {
     let max = config.message_bytes_max;

@@ -380,9 +380,8 @@ fn check(
         "the system flag has bits that are reserved for brokers"
     } else if props.expected.is_some() && topic.is_compacted {
         "a message of a group cannot have EXPECTED_KEY_OFFSET; use the condition of the request"
-    } else if message.body.is_empty() && !topic.is_compacted {
-        "the body of the message is empty"
     } else {
+        checks::has_body(topic, message.body)?;
         return checks::size(config, &topic.name, message.body.len());
     };
     Err(illegal(remark.to_owned()))

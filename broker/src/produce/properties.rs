@@ -21,6 +21,8 @@ pub(super) struct SendProperties<'a> {
     /// Light queues that also receive the message.
     pub light_queues: Option<&'a [u8]>,
     pub lite_topic: Option<&'a [u8]>,
+    /// The message's own born time, which the header of a batch cannot carry.
+    pub born_ms: Option<&'a [u8]>,
     /// The message has properties that only the broker may set.
     pub broker_only: bool,
     pub labels: Labels<'a>,
@@ -47,12 +49,18 @@ impl<'a> SendProperties<'a> {
                 b"__SHARDINGKEY" => props.in_order = true,
                 b"INNER_MULTI_DISPATCH" => props.light_queues = Some(value),
                 b"__LITE_TOPIC" => props.lite_topic = Some(value),
+                b"BORN_TIMESTAMP" => props.born_ms = Some(value),
                 b"WAIT" => props.no_wait = !value.eq_ignore_ascii_case(b"true"),
                 b"POP_CK" | b"MSG_REGION" | b"TRACE_ON" | b"CLUSTER" => props.broker_only = true,
                 _ => {}
             }
         }
         props
+    }
+
+    /// Whether the message names a queue by its priority, or light queues.
+    pub(super) fn is_routed(&self) -> bool {
+        self.priority.is_some() || self.lite_topic.is_some() || self.light_queues.is_some()
     }
 }
 

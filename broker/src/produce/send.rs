@@ -11,7 +11,6 @@ use protocol::fields::Sink;
 use protocol::frame::{Command, Head};
 use protocol::header::send::Send;
 use protocol::id;
-use protocol::message::{self, BatchEntry};
 use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::recall::RecallHandle;
@@ -22,10 +21,10 @@ use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use remoting::peer::Peer;
 use store::{AppendError, Batch, NewMessage, QueueRef, Stored};
 
-use super::checks;
 use super::destination::{self, Destination, create_topic, template_topic};
 use super::properties::{SendProperties, separator, without_broker_only};
 use super::rounds::{Member, Rounds};
+use super::{batch, checks};
 use crate::broker::Broker;
 use crate::commit;
 use crate::commit::flush_waiters::FlushWaiters;
@@ -45,10 +44,12 @@ use crate::state::topics::Topic;
 const GROUP_BYTES_MAX: usize = 1 << 20;
 /// How long whoever writes waits for a disk that is behind.
 pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(1);
-/// Messages of one batch request.
-const BATCH_MESSAGES_MAX: usize = 65_535;
-/// Messages of one that is kept whole: the stock broker reads their number as a `short`.
-const INNER_MESSAGES_MAX: usize = i16::MAX as usize;
+/// The limit for the records of a batch, unless three times `maxMessageSize` is more. They are larger than the request,
+/// because each has a header and the properties that the broker adds.
+const STORED_BYTES_MAX: usize = 12 << 20;
+/// A FerroMQ field in the response to a batch whose messages went to different queues: the queue offset of each message,
+/// separated by commas. The other fields describe the first message.
+pub const QUEUE_OFFSETS: &str = "queueOffsets";
 
 /// The sends of one connection that enter the log together.
 #[derive(Debug)]
@@ -138,8 +139,11 @@ impl Suffix {
 
 impl SendBatch {
     pub fn new(broker: &Broker, peer: &Peer) -> Self {
+        let config = broker.config.load();
         Self {
-            batch: Batch::new(),
+            batch: Batch::with_limit(
+                STORED_BYTES_MAX.max(config.message_bytes_max.saturating_mul(3)),
+            ),
             member: None,
             rounds: broker.rounds.here(),
             pending: Vec::new(),
@@ -154,7 +158,7 @@ impl SendBatch {
             condition: None,
             types: tally::Pending::new(peer.remote.ip()),
             tally: broker.discovery.tallies.here(),
-            suffix: Arc::new(Suffix::new(&broker.config.load())),
+            suffix: Arc::new(Suffix::new(&config)),
         }
     }
 
@@ -202,10 +206,7 @@ impl SendBatch {
                 "the inner batch flag is reserved for brokers; a client cannot set it".to_owned(),
             ));
         }
-        // On a compacted topic, an empty body is a tombstone.
-        if request.body.is_empty() && !topic.is_compacted {
-            return Err(illegal("the body of the message is empty".to_owned()));
-        }
+        checks::has_body(topic, &request.body)?;
         // A group has to fit into one log file.
         let group_bytes_max = GROUP_BYTES_MAX.min(broker.store.file_bytes() as usize / 2);
         if self.batch.bytes() + request.body.len() > group_bytes_max {
@@ -214,7 +215,7 @@ impl SendBatch {
         }
         checks::size(config, &topic.name, request.body.len())?;
         if send.batch || request.code == 320 {
-            self.add_batch(broker, peer, request, send, producer, last, queue_id)?;
+            self.add_batch(broker, config, peer, request, send, producer, last, queue_id)?;
         } else {
             self.add_one(broker, config, peer, request, send, producer, last, queue_id, out)?;
         }
@@ -282,6 +283,9 @@ impl SendBatch {
         let queue_id = destination::queue_of(&last.topic, &props)?.unwrap_or(queue_id);
         // What waits in another topic first has to find its queue here later.
         last.topic.check_leads(queue_id)?;
+        if !props.transaction {
+            check_enters_queue(send)?;
+        }
         let expected = props.expected.filter(|_| last.topic.is_compacted);
         if expected.is_some() {
             // It enters the log alone.
@@ -314,7 +318,7 @@ impl SendBatch {
             properties: &parts,
             ..blank_message(broker, peer, send, &request.body)
         };
-        if to.is_half {
+        if props.transaction && (to.is_half || !sys_flag::enters_queue(send.sys_flag)) {
             message.sys_flag &= !sys_flag::TRANSACTION_MASK;
         }
         let topic = to.other.as_ref().unwrap_or(&last.topic);
@@ -349,6 +353,7 @@ impl SendBatch {
     fn add_batch(
         &mut self,
         broker: &Broker,
+        config: &Config,
         peer: &Peer,
         request: &Command<'_>,
         send: &Send<'_>,
@@ -357,65 +362,38 @@ impl SendBatch {
         queue_id: i32,
     ) -> Result<(), Refusal> {
         let topic = last.topic.as_ref();
-        topic.check_leads(queue_id)?;
-        if name::retry_group(send.topic).is_some() {
-            return Err(illegal("a batch cannot be sent to a retry topic".to_owned()));
-        }
-        let shared = send.properties.unwrap_or_default().as_bytes();
-        let outer = SendProperties::of(shared);
-        if topic.is_compacted {
-            return Err(illegal("a batch cannot be sent to a compacted topic".to_owned()));
-        }
-        if outer.delay_level > 0 || outer.transaction || outer.timer.is_given() {
-            return Err(illegal("a batch cannot be delayed or transactional".to_owned()));
-        }
-        // Everything is looked at before anything is taken: all of a batch enters, or nothing.
-        let mut messages = Vec::new();
-        for item in message::batch_entries(&request.body) {
-            let item = item.map_err(|error| illegal(format!("the batch is malformed: {error}")))?;
-            let props = SendProperties::of(item.properties);
-            if props.delay_level > 0 || props.transaction || props.timer.is_given() {
-                return Err(illegal("a batch cannot be delayed or transactional".to_owned()));
-            }
-            if let Some(names) = props.light_queues {
-                broker.light_queues.check(
-                    &broker.store,
-                    &broker.config.load(),
-                    send.topic,
-                    names,
-                )?;
-            }
-            if messages.len() == BATCH_MESSAGES_MAX {
-                return Err(illegal(format!(
-                    "a batch can contain at most {BATCH_MESSAGES_MAX} messages"
-                )));
-            }
-            messages.push((item, props.unique_key.is_some(), props.labels));
-        }
-        if messages.is_empty() {
-            return Err(illegal("the batch is empty".to_owned()));
-        }
-        // Clients that know of whole batches give them a key.
-        let whole = topic.keeps_batches_whole() && outer.unique_key.is_some();
-        let queue = topic.queue(&broker.store, queue_id)?;
-        let bytes_before = self.batch.bytes();
+        let outer = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
+        let messages = batch::decode(topic, queue_id, &outer, &request.body)?;
+        check_enters_queue(send)?;
+        let whole = batch::stays_whole(config, topic, send, &outer, &messages)?;
+        let (mark, bytes_before) = (self.batch.len(), self.batch.bytes());
         if whole {
+            let queue = topic.queue(&broker.store, queue_id)?;
             self.push_whole(broker, peer, request, send, queue, messages.len())?;
         } else {
-            self.push_each(broker, peer, send, queue, &messages)?;
+            for (index, message) in messages.iter().enumerate() {
+                let pushed = self.push_entry(broker, config, peer, request, send, topic, message);
+                if let Err(refusal) = pushed {
+                    self.batch.truncate(mark);
+                    return Err(batch::numbered(index, &refusal));
+                }
+            }
+            self.batch.make_group(mark);
         }
         if let Some(producer) = producer {
-            for (item, _, labels) in &messages {
-                self.types.add(send.topic, *labels, producer, queue_id, item.body.len());
+            for batch::Message { entry, props, queue_id, .. } in &messages {
+                self.types.add(send.topic, props.labels, producer, *queue_id, entry.body.len());
             }
         }
-        let of = if outer.in_order { MessageType::Fifo } else { MessageType::Normal };
+        self.flushes |= *topic.name == *name::EVENT_RULES_TOPIC;
+        let in_order = outer.in_order || messages[0].props.in_order;
+        let of = if in_order { MessageType::Fifo } else { MessageType::Normal };
         last.add(messages.len(), of, self.batch.bytes() - bytes_before);
         let key_at = self.keys.len();
         self.keys.extend_from_slice(outer.unique_key.unwrap_or_default());
         self.pending.push(Pending {
             to: ReplyTo::new(request),
-            queue_id,
+            queue_id: messages[0].queue_id,
             messages: if whole { 1 } else { messages.len() },
             key: (key_at, self.keys.len()),
             handle: (0, 0),
@@ -425,36 +403,40 @@ impl SendBatch {
         Ok(())
     }
 
-    /// A record for each message of a batch. What the request itself carries belongs to none of them.
-    fn push_each(
+    /// Encodes one message of a batch as if it had been sent alone. It gets none of the request's properties.
+    #[expect(clippy::too_many_arguments, reason = "all that is known of one request")]
+    fn push_entry(
         &mut self,
         broker: &Broker,
+        config: &Config,
         peer: &Peer,
+        request: &Command<'_>,
         send: &Send<'_>,
-        queue: QueueRef,
-        messages: &[(BatchEntry<'_>, bool, tally::Labels<'_>)],
+        topic: &Topic,
+        message: &batch::Message<'_>,
     ) -> Result<(), Refusal> {
-        let mark = self.batch.len();
-        for (item, has_key, _) in messages {
-            let mut added = Vec::new();
-            if !has_key {
-                let key = broker.unique_id();
-                properties::append(&mut added, property::UNIQ_KEY, key.as_bytes());
-            }
-            let inner = item.properties;
-            let parts = [inner, separator(inner), &added];
-            let message = NewMessage {
-                flag: item.flag,
-                properties: &parts,
-                ..blank_message(broker, peer, send, item.body)
-            };
-            if let Err(error) = broker.store.push(&mut self.batch, queue, &message) {
-                self.batch.truncate(mark);
-                return Err(not_pushed(error));
-            }
+        let batch::Message { entry, text, props, queue_id } = message;
+        let own_ms = props.born_ms.and_then(|it| std::str::from_utf8(it).ok()?.parse().ok());
+        let send = Send {
+            flag: entry.flag,
+            born_timestamp: own_ms.filter(|ms| *ms > 0).unwrap_or(send.born_timestamp),
+            properties: Some(text),
+            ..*send
+        };
+        let mut added = Vec::new();
+        if props.unique_key.is_none() {
+            properties::append(&mut added, property::UNIQ_KEY, broker.unique_id().as_bytes());
         }
-        self.batch.make_group(mark);
-        Ok(())
+        // Only a transactional message needs its unique key here.
+        let to = destination::choose(broker, config, request, &send, props, topic, *queue_id, b"")?;
+        let parts = [&*to.properties, separator(&to.properties), &added, &self.suffix.text];
+        let new = NewMessage {
+            reconsume_times: send.reconsume_times.unwrap_or(0),
+            properties: &parts,
+            ..blank_message(broker, peer, &send, entry.body)
+        };
+        let queue = topic.queue(&broker.store, to.queue_id)?;
+        broker.store.push(&mut self.batch, queue, &new).map_err(not_pushed)
     }
 
     /// The batch as it came, as one record that takes an offset for each of its messages.
@@ -467,11 +449,6 @@ impl SendBatch {
         queue: QueueRef,
         messages: usize,
     ) -> Result<(), Refusal> {
-        if messages > INNER_MESSAGES_MAX {
-            return Err(illegal(format!(
-                "a batch for a topic with queue.type=BatchCQ can contain at most {INNER_MESSAGES_MAX} messages"
-            )));
-        }
         let mut properties = without_broker_only(send.properties.unwrap_or_default().as_bytes());
         properties::set(&mut properties, property::INNER_NUM, messages.to_string().as_bytes());
         let blank = store::INNER_BASE_BLANK.as_bytes();
@@ -585,7 +562,7 @@ impl SendBatch {
         for pending in &self.pending {
             let mut stored_entries = entries.by_ref().take(pending.messages);
             let Some(first) = stored_entries.next() else { break };
-            let more: Vec<u64> = stored_entries.map(|entry| entry.position).collect();
+            let more: Vec<Stored> = stored_entries.collect();
             if pending.to.oneway {
                 out.now.unanswered(pending.to, ReplyCode::Success);
                 continue;
@@ -658,8 +635,8 @@ impl SendBatch {
 struct Answer {
     pending: Pending,
     first: Stored,
-    /// Positions of the other messages of a batch.
-    more: Vec<u64>,
+    /// The other messages of a batch.
+    more: Vec<Stored>,
 }
 
 impl Answer {
@@ -682,10 +659,15 @@ impl Answer {
         }
         let trace = if suffix.trace_on { "true" } else { "false" };
         let mut ids = id::encode_offset_id(host, self.first.position.cast_signed());
-        for position in &self.more {
+        for Stored { position, .. } in &self.more {
             ids.push(',');
             ids.push_str(&id::encode_offset_id(host, position.cast_signed()));
         }
+        let is_spread = self.more.iter().any(|it| it.queue != self.first.queue);
+        let offsets = is_spread.then(|| {
+            let all = std::iter::once(&self.first).chain(&self.more);
+            all.map(|it| it.queue_offset.to_string()).collect::<Vec<_>>().join(",")
+        });
         let mut digits = itoa::Buffer::new();
         let fields = |sink: &mut protocol::frame::FieldWriter<'_>| {
             sink.put("queueId", digits.format(queue_id).as_bytes());
@@ -693,6 +675,9 @@ impl Answer {
             sink.put("MSG_REGION", suffix.region.as_bytes());
             sink.put("msgId", ids.as_bytes());
             sink.put("queueOffset", digits.format(self.first.queue_offset).as_bytes());
+            if let Some(offsets) = &offsets {
+                sink.put(QUEUE_OFFSETS, offsets.as_bytes());
+            }
             if key.0 < key.1 {
                 sink.put("transactionId", &keys[key.0..key.1]);
                 if whole {
@@ -705,6 +690,16 @@ impl Answer {
         };
         chunk.frame(to, &head, fields, &[]);
     }
+}
+
+/// Refuses the flags with which a message would be stored, but never delivered.
+fn check_enters_queue(send: &Send<'_>) -> Result<(), Refusal> {
+    if sys_flag::enters_queue(send.sys_flag) {
+        return Ok(());
+    }
+    let remark =
+        "the system flag marks a transaction, which must be a single message with TRAN_MSG=true";
+    Err(illegal(remark.to_owned()))
 }
 
 /// What a message of a compacted topic says that its key has to be.

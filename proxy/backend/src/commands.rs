@@ -1,5 +1,6 @@
 //! Encodes sends, pops and pulls as commands, and interprets their responses.
 
+use broker::produce::send::QUEUE_OFFSETS;
 use bytes::Bytes;
 use protocol::body::catalog::CLIENT_FIELD;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
@@ -114,9 +115,11 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendR
         let text = format!("the response has {} message ids for {count} messages", ids.len());
         return Err(unreadable(text));
     }
+    let listed = reply.fields.get(QUEUE_OFFSETS).into_iter().flat_map(|it| it.split(','));
+    let offsets: Vec<i64> = listed.map_while(|it| it.parse().ok()).collect();
     let stored_at = |(at, id): (usize, &&str)| SendResult {
         code,
-        queue_offset: header.queue_offset + at as i64,
+        queue_offset: offsets.get(at).copied().unwrap_or(header.queue_offset + at as i64),
         position: id::decode_offset_id(id).map_or(-1, |(_, position)| position),
         recall_handle: header.recall_handle.clone().filter(|_| count == 1),
     };

@@ -19,7 +19,7 @@ pub(crate) async fn send_all(
     retry: &mut Retry,
 ) -> Vec<(usize, String)> {
     let (mut pending, mut invalid): (Vec<usize>, _) = ((0..messages.len()).collect(), Vec::new());
-    // A broker refuses a whole batch for one message, and compacted topics refuse all batches.
+    // A broker refuses a whole batch for one message, and earlier releases refuse all batches for a compacted topic.
     let mut batch_max = messages.len();
     while !pending.is_empty() {
         let sizes = pending.iter().take(batch_max).map(|index| {
