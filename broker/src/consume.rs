@@ -3,6 +3,7 @@
 pub mod assignment;
 pub mod clients;
 pub mod cold;
+pub(crate) mod conversion;
 pub mod filter;
 pub mod find;
 pub mod long_polling;
@@ -12,3 +13,4 @@ pub mod readable;
 pub mod send_back;
 pub mod start;
 pub mod subscribed;
+pub mod whole_batch;

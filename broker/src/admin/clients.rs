@@ -35,6 +35,7 @@ use crate::access::permit::Permit;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::subscribed;
+use crate::consume::conversion::Reader;
 use crate::error::unreadable;
 use crate::error::{failed, invalid};
 use crate::state::clients::Member;
@@ -216,7 +217,9 @@ pub fn consume_directly(context: &Context<'_>) -> impl Future<Output = Outcome> 
             fields = fields.with("groupSysFlag", config.group_sys_flag.to_string());
         }
         let code = RequestCode::ConsumeMessageDirectly;
-        ask(&member, question(code, fields, record.to_vec())).await
+        let reader = Reader::new(member.language, member.version);
+        let records = Reader::converted(Some(reader), vec![record], 0).await?;
+        ask(&member, question(code, fields, records.concat())).await
     }
 }
 

@@ -10,6 +10,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use store::{Access, KeyKind, KeyQuery};
 
+use super::conversion;
 use crate::access::permit::Permit;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
@@ -39,7 +40,7 @@ pub fn by_position(context: &Context<'_>) -> Outcome {
         return Err(missing());
     }
     Permit::of(context).check(context.broker, &message)?;
-    Ok(Command::reply(&Empty {}).with_body(record))
+    Ok(Command::reply(&Empty {}).with_body(conversion::for_request(context.request, record)?))
 }
 
 /// Whether the queue of a record points to it. A body can contain bytes that look like the start of a record.
@@ -119,6 +120,6 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
     if before.is_some() {
         reply.fields.put(BEFORE_POSITION, next.unwrap_or(0).to_string().as_bytes());
     }
-    reply.body = body.into();
+    reply.body = Vec::from(conversion::for_request(context.request, body.into())?).into();
     Ok(reply)
 }

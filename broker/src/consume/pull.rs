@@ -23,6 +23,7 @@ use crate::access::quotas;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::cold::{self, meters::Turn};
+use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
 use crate::consume::long_polling::WAITING_MAX;
 use crate::consume::readable::Readable;
@@ -67,6 +68,7 @@ struct Pull {
     queue: QueueRef,
     topic: Arc<Topic>,
     filter: MessageFilter,
+    reader: Option<Reader>,
     suggest_broker_id: i64,
     threads: Arc<Semaphore>,
     /// Of a pull whose cold messages count against a threshold.
@@ -219,6 +221,7 @@ fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         queue,
         topic,
         filter,
+        reader: Reader::of(context.request),
         suggest_broker_id: 0,
         threads,
         cold_turn: None,
@@ -336,9 +339,14 @@ impl Pull {
         while let Ok((_, size)) = Record::decode(rest) {
             (messages, rest) = (messages + 1, &rest[size..]);
         }
+        let (bytes, next) = (pulled.records.len(), pulled.next_offset);
+        let (records, from) = (vec![pulled.records.into()], self.request.queue_offset);
+        let records = match Reader::converted(self.reader, records, from).await {
+            Ok(records) => records,
+            Err(refusal) => return Chunk::refusal(self.to, &refusal),
+        };
         self.broker.stats.flow.pulled(messages);
         if messages > 0 {
-            let (bytes, next) = (pulled.records.len(), pulled.next_offset);
             self.broker.state.offsets.set_given(group, topic, *queue_id, next, clock::now_ms());
             self.broker.stats.given(group, topic, messages, bytes);
             quotas::given(&self.broker, group, messages, bytes);
@@ -350,7 +358,7 @@ impl Pull {
         };
         let code = if messages > 0 { ReplyCode::Success } else { ReplyCode::PullRetryImmediately };
         let mut chunk = Chunk::default();
-        chunk.reply_with_code(self.to, code, &reply, &[pulled.records.into()]);
+        chunk.reply_with_code(self.to, code, &reply, &records);
         chunk
     }
 
@@ -377,10 +385,20 @@ impl Pull {
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
             self.broker.stats.tiered.add(topic, consumer_group, entries.len(), took);
         }
-        read.map_err(|error| {
+        let mut read = read.map_err(|error| {
             let remark = format!("cannot read queue {}: {error}", self.request.queue_id);
             Refusal::new(ReplyCode::SystemError, remark)
-        })
+        })?;
+        if let Some(reader) = self.reader.filter(|it| it.needs_conversion(&read.slices)) {
+            match access {
+                // The conversion may take as long as a disk read, so it runs on the same threads.
+                Access::Cached => read.status = Status::Cold,
+                Access::Blocking => {
+                    read.slices = vec![reader.convert(&read.slices, offset)?].into()
+                }
+            }
+        }
+        Ok(read)
     }
 
     /// Only who has read to the end of a queue waits.

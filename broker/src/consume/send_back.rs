@@ -17,6 +17,7 @@ use remoting::outbox::Outbox;
 use store::{Access, Batch, NewMessage};
 
 use super::find::is_in_its_queue;
+use super::whole_batch;
 use crate::access::permit::Permit;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
@@ -54,6 +55,9 @@ fn give_back(context: &Context<'_>) -> Outcome {
     if !is_in_its_queue(broker, &record, position)? {
         return Err(missing());
     }
+    // The messages of a batch that is stored as one record share their position.
+    let one = request.origin_msg_id.as_deref().and_then(|id| whole_batch::find(&record, id));
+    let record = one.unwrap_or(record);
     let (message, _) = Record::decode(&record).map_err(|_| missing())?;
     if is_from_another_broker(broker, &request, &message) {
         return Err(missing());

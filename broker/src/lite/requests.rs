@@ -25,6 +25,7 @@ use super::subscriptions::{self, Evicted};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::subscribed;
+use crate::consume::conversion::Reader;
 use crate::error::{invalid, unreadable};
 use crate::pop::ack::{self, Ack};
 use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE, client_ahead_ms};
@@ -43,11 +44,17 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     };
     let ahead_ms = client_ahead_ms(&context.request.fields, clock::now_ms());
     let to = if pop.waits() { to.polling() } else { to };
+    let reader = Reader::of(context.request);
     out.later(async move {
         let mut chunk = Chunk::default();
-        match pop.serve().await {
-            Ok(mut reply) => {
-                reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
+        let served = async {
+            let mut reply = pop.serve().await?;
+            reply.slices = Reader::converted(reader, reply.slices, 0).await?;
+            reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
+            Ok::<_, Refusal>(reply)
+        };
+        match served.await {
+            Ok(reply) => {
                 let mut head = Head::reply(reply.code, to.opaque, to.encoding);
                 let found = reply.code == ReplyCode::Success;
                 head.remark = Some(if found { "FOUND" } else { "NO_MESSAGE_IN_QUEUE" });

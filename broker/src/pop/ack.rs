@@ -13,7 +13,7 @@ use super::batch::Dead;
 use super::handle::{Handle, ORDER_REVIVE_QUEUE, queue_kind};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
-use crate::consume::send_back;
+use crate::consume::{send_back, whole_batch};
 use crate::error::unreadable;
 use crate::monitoring::traces;
 use crate::state::pops::event::Event;
@@ -257,7 +257,7 @@ fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> 
     let Dead { pop_queue, offset, times, .. } = dead;
     let read =
         Readable::new(broker, pop_queue.queue).read(*offset, one, Access::Blocking, store::All);
-    let read = read.map_err(unreadable)?;
+    let read = whole_batch::split_read(read.map_err(unreadable)?, 1);
     // Retention may have been here.
     let Some((_, bytes)) = read.records().find(|(at, _)| at == offset) else { return Ok(()) };
     let (record, _) = Record::decode(bytes).map_err(unreadable)?;

@@ -21,6 +21,7 @@ use super::lite::LitePop;
 use super::take::{Attempt, Pop, PopReply};
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
+use crate::consume::conversion::Reader;
 use crate::consume::readable::Readable;
 use crate::lite;
 use crate::state::pops::ledger::{Change, Runs};
@@ -36,14 +37,23 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
     let ahead_ms = handle::client_ahead_ms(&context.request.fields, clock::now_ms());
+    let for_client = move |mut reply: PopReply| {
+        reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
+        reply
+    };
+    let reader = Reader::of(context.request);
     if !pop.comes_too_soon() {
         match pop.try_take(Access::Cached) {
             Ok(Attempt::Found(reply)) => {
                 pop.wake_next(&reply);
-                return give(&mut out.now, to, reply, ahead_ms);
+                let reply = for_client(reply);
+                if reader.is_some_and(|it| it.needs_conversion(&reply.slices)) {
+                    return out.later(give_converted(to, reader, reply));
+                }
+                return give(&mut out.now, to, &reply);
             }
             Ok(Attempt::Nothing { reply, .. }) if !pop.waits() => {
-                return give(&mut out.now, to, reply, ahead_ms);
+                return give(&mut out.now, to, &for_client(reply));
             }
             Ok(_) => {}
             Err(refusal) => return out.now.refuse(to, &refusal),
@@ -51,17 +61,23 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     }
     let to = if pop.waits() { to.polling() } else { to };
     out.later(async move {
-        let mut chunk = Chunk::default();
         match pop.serve().await {
-            Ok(reply) => give(&mut chunk, to, reply, ahead_ms),
-            Err(refusal) => chunk.refuse(to, &refusal),
+            Ok(reply) => give_converted(to, reader, for_client(reply)).await,
+            Err(refusal) => Chunk::refusal(to, &refusal),
         }
-        chunk
     });
 }
 
-fn give(chunk: &mut Chunk, to: ReplyTo, mut reply: PopReply, client_ahead_ms: i64) {
-    reply.header.invisible_time = reply.header.invisible_time.saturating_add(client_ahead_ms);
+async fn give_converted(to: ReplyTo, reader: Option<Reader>, reply: PopReply) -> Chunk {
+    let mut chunk = Chunk::default();
+    match Reader::converted(reader, reply.slices, 0).await {
+        Ok(slices) => put(&mut chunk, to, reply.code, &reply.header, &slices),
+        Err(refusal) => chunk.refuse(to, &refusal),
+    }
+    chunk
+}
+
+fn give(chunk: &mut Chunk, to: ReplyTo, reply: &PopReply) {
     put(chunk, to, reply.code, &reply.header, &reply.slices);
 }
 
@@ -277,11 +293,10 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
-    let threads = context.threads.clone();
+    let (threads, reader) = (context.threads.clone(), Reader::of(context.request));
     out.later(async move {
         let _permit = threads.acquire().await.expect("it is never closed");
         let peeked = tokio::task::spawn_blocking(move || pop.peek()).await;
-        let mut chunk = Chunk::default();
         match peeked.unwrap_or_else(|_| Err(crate::error::defect())) {
             Ok(reply) => {
                 let none = reply.slices.is_empty();
@@ -292,11 +307,10 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
                     revive_qid: 0,
                     ..reply.header
                 };
-                put(&mut chunk, to, code, &header, &reply.slices);
+                give_converted(to, reader, PopReply { code, header, ..reply }).await
             }
-            Err(refusal) => chunk.refuse(to, &refusal),
+            Err(refusal) => Chunk::refusal(to, &refusal),
         }
-        chunk
     });
 }
 

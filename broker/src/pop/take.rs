@@ -22,6 +22,7 @@ use crate::consume::filter::MessageFilter;
 use crate::consume::readable::Readable;
 use crate::consume::start::Starter;
 use crate::consume::subscribed;
+use crate::consume::whole_batch;
 use crate::error::invalid;
 use crate::error::unreadable;
 use crate::monitoring::deleted_unread::met_by_pop;
@@ -692,6 +693,7 @@ impl Pop {
             batch.access,
             filter,
         );
+        let read = read.map(|read| whole_batch::split_read(read, limits.messages));
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PopSubscription { group, topic, .. } = &*self.subscription;
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
@@ -800,6 +802,7 @@ impl Pop {
                 let again = readable.read(read.next_offset, limits, Access::Blocking, store::All);
                 read = again.map_err(unreadable)?;
             }
+            let read = whole_batch::split_read(read, messages);
             let message = |entry: &store::Entry| Message {
                 retry: false,
                 queue_id,
