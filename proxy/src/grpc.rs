@@ -8,6 +8,7 @@ pub mod time;
 
 pub(crate) mod ack_message;
 pub(crate) mod change_invisible_duration;
+mod encoding;
 pub(crate) mod end_transaction;
 pub(crate) mod export_metrics;
 pub(crate) mod export_opencensus;
@@ -28,6 +29,7 @@ mod telemetry;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use protocol::grpc::*;
 use remoting::clock;
 use tokio_stream::Stream;
@@ -160,10 +162,20 @@ impl MessagingService for Messaging {
     ) -> Answer<Self::ReceiveMessageStream> {
         let (metadata, extensions, message) = request.into_parts();
         let context = self.admitted(&metadata, &extensions, &message).await;
+        let formats = context.as_ref().map_or(encoding::Formats::None, encoding::Formats::of);
         let answers = match context {
             Ok(context) => receive_message::receive_message(&self.0, &context, message).await,
             Err(failure) => receive_message::failed(failure),
         };
+        // One message at a time, so that only one decompressed body is in memory.
+        let answers = answers.then(move |mut answer| async move {
+            use receive_message_response::Content;
+            if let Ok(ReceiveMessageResponse { content: Some(Content::Message(it)) }) = &mut answer
+            {
+                formats.adapt(it).await;
+            }
+            answer
+        });
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -192,12 +204,19 @@ impl MessagingService for Messaging {
     ) -> Answer<Self::PullMessageStream> {
         let (metadata, extensions, message) = request.into_parts();
         let context = self.admitted(&metadata, &extensions, &message).await;
+        let formats = context.as_ref().map_or(encoding::Formats::None, encoding::Formats::of);
         let answers = match context {
             Ok(context) => pull_message::pull_message(&self.0, &context, message).await,
             Err(failure) => Err(failure),
         };
         let answers = answers.unwrap_or_else(pull_message::failed);
-        Ok(Response::new(Box::pin(tokio_stream::iter(answers.into_iter().map(Ok)))))
+        let answers = tokio_stream::iter(answers).then(move |mut answer| async move {
+            if let Some(pull_message_response::Content::Message(it)) = &mut answer.content {
+                formats.adapt(it).await;
+            }
+            Ok(answer)
+        });
+        Ok(Response::new(Box::pin(answers)))
     }
 
     async fn update_offset(

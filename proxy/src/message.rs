@@ -123,7 +123,7 @@ pub struct Delivery {
 /// The message a consumer gets for a record of `records`.
 pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> Message {
     let mut system = SystemProperties {
-        body_digest: Some(Digest { r#type: DigestType::Md5.into(), checksum: md5(record.body) }),
+        body_digest: Some(digest(record.body)),
         body_encoding: encoding(record.sys_flag).into(),
         born_timestamp: Some(time::timestamp(record.born_timestamp)),
         store_timestamp: Some(time::timestamp(record.store_timestamp)),
@@ -217,8 +217,8 @@ fn encoding(flags: i32) -> Encoding {
 }
 
 /// The checksum every client agrees on: MD5 in upper-case hex digits.
-fn md5(body: &[u8]) -> String {
-    hex::upper(&Md5::digest(body))
+pub(crate) fn digest(body: &[u8]) -> Digest {
+    Digest { r#type: DigestType::Md5.into(), checksum: hex::upper(&Md5::digest(body)) }
 }
 
 #[cfg(test)]

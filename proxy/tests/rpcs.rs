@@ -2,12 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod common;
+mod sending;
 
 use std::time::Duration;
 
 use common::*;
 use protocol::grpc::*;
 use protocol::header::send::ConsumerSendMsgBack;
+use sending::*;
 
 async fn stage(way: Way) -> Stage {
     Stage::new(way).await
@@ -18,6 +20,11 @@ both_ways! {
     a_message_is_received_once_and_gone_when_acknowledged
     every_message_of_a_request_has_an_entry_of_its_own
     messages_of_a_group_stay_in_order_however_they_are_sent
+    a_message_is_stored_alike_alone_and_with_others
+    a_request_keeps_its_order_and_reports_each_offset
+    a_failed_message_is_not_overtaken_by_its_group
+    a_mistake_of_a_client_gets_a_client_code
+    a_client_gets_only_the_compression_that_it_reads
     whoever_does_not_push_takes_in_order_from_all_queues
     a_receive_ends_within_the_time_of_its_client
     a_receive_that_waits_is_answered_when_a_message_arrives

@@ -103,7 +103,9 @@ impl From<Refused> for Error {
 
 impl From<admin::Error> for Error {
     fn from(error: admin::Error) -> Self {
-        use protocol::reply::ReplyCode::{InvalidParameter, RequestCodeNotSupported};
+        use protocol::reply::ReplyCode::{
+            InvalidParameter, MessageIllegal, RequestCodeNotSupported,
+        };
         let error = error.without_route_remark();
         let message = error.to_string();
         if let admin::Error::AlreadyExists { kind, name } = error {
@@ -123,7 +125,7 @@ impl From<admin::Error> for Error {
             ErrorKind::PermissionDenied => Self::unavailable(format!(
                 "{message}; check the proxy's innerClientAuthenticationCredentials"
             )),
-            _ if error.is(InvalidParameter) => Self::invalid(message),
+            _ if error.is(InvalidParameter) || error.is(MessageIllegal) => Self::invalid(message),
             _ if error.is(RequestCodeNotSupported) => Self::unsupported(message),
             _ => Self::unavailable(message),
         }

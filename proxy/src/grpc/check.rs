@@ -58,6 +58,10 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         let message = format!("the delay exceeds the limit of {} ms", config.delay_max_ms);
         return Err(Failure::new(Code::IllegalDeliveryTime, message));
     }
+    if delivery_ms.is_some() && system.message_type() == MessageType::Transaction {
+        let message = "a transactional message cannot have a delivery time";
+        return Err(Failure::new(Code::IllegalDeliveryTime, message));
+    }
     let recovery = system.orphaned_transaction_recovery_duration.as_ref();
     if let Some(duration) = recovery
         && config.transaction_recovery_seconds_max > 0
@@ -69,6 +73,16 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
     }
     if system.message_id.trim().is_empty() {
         return Err(Failure::new(Code::IllegalMessageId, "the message id is blank"));
+    }
+    for (field, text, code) in [
+        ("message id", system.message_id.as_str(), Code::IllegalMessageId),
+        ("born host", system.born_host.as_str(), Code::BadRequest),
+        ("trace context", system.trace_context(), Code::BadRequest),
+    ] {
+        // These two bytes separate stored properties.
+        if text.bytes().any(|it| it == properties::NAME_END || it == properties::VALUE_END) {
+            return Err(Failure::new(code, format!("the {field} contains a control character")));
+        }
     }
     if let Some(group) = system.message_group.as_deref().filter(|group| !group.is_empty()) {
         message_group(config, group)?;

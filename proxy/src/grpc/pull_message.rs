@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use backend::PullResult;
+use broker::consume::whole_batch;
 use protocol::grpc::pull_message_response::Content;
 use protocol::grpc::{Code, PullMessageRequest, PullMessageResponse};
 use protocol::header::pull::PullMessage;
@@ -87,8 +88,12 @@ pub(super) async fn pull_message(
     let mut rest = records;
     while let Ok((record, bytes)) = Record::decode(&rest) {
         let attempt = record.reconsume_times.saturating_add(1);
-        let delivery = Delivery { topic: topic.clone(), attempt, ..Delivery::default() };
-        answers.push(content(Content::Message(from_record(&record, &rest, delivery))));
+        let batch = whole_batch::split(&rest[..bytes], request.offset..next);
+        for (_, one) in batch.unwrap_or_else(|| vec![(record.queue_offset, rest.slice(..bytes))]) {
+            let Ok((record, _)) = Record::decode(&one) else { continue };
+            let delivery = Delivery { topic: topic.clone(), attempt, ..Delivery::default() };
+            answers.push(content(Content::Message(from_record(&record, &one, delivery))));
+        }
         rest = rest.slice(bytes..);
     }
     answers.push(content(Content::NextOffset(next)));

@@ -1,5 +1,6 @@
 //! Stores one or many messages of one topic; as many entries in the answer as messages were sent.
 
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,9 @@ use backend::{Entry, Failed, SendRequest, SendResult};
 use protocol::grpc::{
     Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
 };
+use protocol::message::BATCH_ENTRY_OVERHEAD;
+use protocol::name;
+use protocol::properties::name::EXPECTED_KEY_OFFSET;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 
@@ -21,6 +25,8 @@ use crate::proxy::Proxy;
 
 /// Messages of one request.
 const MESSAGES_MAX: usize = 1024;
+/// Bytes of messages that are joined into one batch. A broker applies `maxMessageSize` to the whole batch.
+const PART_BYTES_MAX: usize = 1 << 20;
 
 /// Messages that go to the broker together.
 struct Part {
@@ -31,6 +37,9 @@ struct Part {
     key: Option<String>,
     priority: Option<i32>,
     flags: i32,
+    /// The born time of the first message.
+    born_ms: i64,
+    bytes: usize,
     alone: bool,
 }
 
@@ -64,7 +73,6 @@ pub(crate) async fn send_message(
     }
     let count = request.messages.len();
     proxy.stats.messages_in.fetch_add(count as u64, Ordering::Relaxed);
-    let born_ms = born_ms(first, now_ms);
     let remote = context.connection.remote.ip().to_string();
     let client = match &context.user {
         Some(user) => ["u", user].concat(),
@@ -74,8 +82,21 @@ pub(crate) async fn send_message(
     let mut entries = vec![SendResultEntry::default(); count];
     let levels_ms = proxy.config.delay_levels_ms.as_deref();
     let delays = Delays { levels_ms, now_ms };
+    // All messages without a key go to the same queue, so that they stay in order too.
+    let turn = proxy.turn.fetch_add(1, Ordering::Relaxed);
+    // Later messages of a key must not overtake those that the client sends again.
+    let mut stopped: HashMap<String, Code> = HashMap::new();
     for part in parts(request.messages, &topic, &remote, &delays) {
-        let outcome = send_part(proxy, &topic, &route, born_ms, &part, &client, until).await;
+        let outcome = match part.key.as_ref().and_then(|key| stopped.get(key)) {
+            Some(code) => {
+                let message = "an earlier message of the same message group or lite topic failed";
+                Err(Failure::new(*code, message))
+            }
+            None => send_part(proxy, &topic, &route, turn, &part, &client, until).await,
+        };
+        if let (Some(key), Err(failure)) = (&part.key, &outcome) {
+            stopped.insert(key.clone(), failure.code);
+        }
         for (at, index) in part.indexes.iter().enumerate() {
             let (id, kind) = &ids[*index];
             entries[*index] = match &outcome {
@@ -122,8 +143,8 @@ async fn check_kinds(proxy: &Proxy, topic: &str, messages: &[Message]) -> Result
     Ok(())
 }
 
-/// Splits a request by queue: messages of one group stay together and in order; what a broker stores only
-/// one at a time goes alone.
+/// Splits a request into sends. The messages of one key keep their order. A message goes alone if a batch cannot carry
+/// it, also on a RocketMQ broker or an earlier release.
 fn parts(messages: Vec<Message>, topic: &str, remote: &str, delays: &Delays<'_>) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
     for (index, message) in messages.into_iter().enumerate() {
@@ -134,19 +155,26 @@ fn parts(messages: Vec<Message>, topic: &str, remote: &str, delays: &Delays<'_>)
         let key = system.and_then(|it| said(&it.message_group).or_else(|| said(&it.lite_topic)));
         let priority = system.and_then(|system| system.priority);
         let priority = priority.filter(|_| kind == MessageType::Priority);
-        let alone = !matches!(kind, MessageType::Normal | MessageType::Fifo);
+        let alone = !matches!(kind, MessageType::Normal | MessageType::Fifo)
+            || message.user_properties.contains_key(EXPECTED_KEY_OFFSET)
+            || name::retry_group(topic).is_some();
+        let born_ms = born_ms(&message, delays.now_ms);
         let entry = message::to_entry(message, topic, remote, delays);
-        let fitting = parts
-            .iter_mut()
-            .find(|part| !alone && !part.alone && part.flags == flags && part.key == key);
-        match fitting {
+        let bytes = entry.body.len() + entry.properties.len() + BATCH_ENTRY_OVERHEAD;
+        // Only the last part of a key may grow.
+        let last = parts.iter_mut().rfind(|part| part.key == key);
+        let fits = |part: &&mut Part| {
+            !alone && !part.alone && part.flags == flags && part.bytes + bytes <= PART_BYTES_MAX
+        };
+        match last.filter(fits) {
             Some(part) => {
+                part.bytes += bytes;
                 part.indexes.push(index);
                 part.entries.push(entry);
             }
             None => {
                 let (indexes, entries) = (vec![index], vec![entry]);
-                parts.push(Part { indexes, entries, key, priority, flags, alone });
+                parts.push(Part { indexes, entries, key, priority, flags, born_ms, bytes, alone });
             }
         }
     }
@@ -166,7 +194,7 @@ async fn send_part(
     proxy: &Proxy,
     topic: &str,
     route: &Route,
-    born_ms: i64,
+    mut turn: usize,
     part: &Part,
     client: &str,
     until: Option<Instant>,
@@ -174,10 +202,15 @@ async fn send_part(
     let mut failure = None;
     let mut unwilling = Vec::new();
     for attempt in 0..ATTEMPTS_MAX {
-        let Some((holder, queue_id)) = queue(proxy, route, part, &unwilling) else { break };
+        let Some((holder, queue_id)) = queue(proxy, route, part, turn, &unwilling) else { break };
         let broker = &route.brokers[holder].broker;
-        let messages =
-            SendRequest { topic, queue_id, sys_flag: part.flags, born_ms, messages: &part.entries };
+        let messages = SendRequest {
+            topic,
+            queue_id,
+            sys_flag: part.flags,
+            born_ms: part.born_ms,
+            messages: &part.entries,
+        };
         let watch = Watch::new(&proxy.faults, broker);
         let sending = proxy.backend.send_for(broker, messages, client);
         let Some(outcome) = in_time(until, sending).await else {
@@ -203,6 +236,13 @@ async fn send_part(
             }
             Err(error) if not_sent(&error) && part.key.is_none() => {
                 failure = Some(error.into());
+                turn = turn.wrapping_add(1);
+            }
+            // The proxy chose the queue, from a route that is out of date. Another attempt may succeed.
+            Err(Failed::Refused { code, remark })
+                if code == ReplyCode::InvalidParameter.to_wire() =>
+            {
+                return Err(Failure::new(Code::InternalServerError, remark));
             }
             Err(error) => return Err(error.into()),
         }
@@ -275,7 +315,13 @@ fn not_sent(failed: &Failed) -> bool {
 
 /// The queue for a part: by its key, by its priority at the next broker, or the next whose broker is not to be avoided;
 /// none of a broker that is unwilling.
-fn queue(proxy: &Proxy, route: &Route, part: &Part, unwilling: &[usize]) -> Option<(usize, i32)> {
+fn queue(
+    proxy: &Proxy,
+    route: &Route,
+    part: &Part,
+    turn: usize,
+    unwilling: &[usize],
+) -> Option<(usize, i32)> {
     let count = route.writable.len();
     if count == 0 {
         return None;
@@ -283,7 +329,6 @@ fn queue(proxy: &Proxy, route: &Route, part: &Part, unwilling: &[usize]) -> Opti
     if let Some(key) = &part.key {
         return route.queue_of(key);
     }
-    let turn = proxy.turn.fetch_add(1, Ordering::Relaxed);
     // Of a broker's queues the higher ones are read first.
     let ranked = |(at, id): (usize, i32)| {
         let last = route.brokers[at].write_queues - 1;

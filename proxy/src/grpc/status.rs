@@ -37,7 +37,7 @@ impl Failure {
 const BODY_EMPTY_SINCE: [u32; 3] = [5, 0, 8];
 
 /// Whether a client says that it is older; one that says nothing is not.
-fn is_before(version: &str, since: [u32; 3]) -> bool {
+pub(super) fn is_before(version: &str, since: [u32; 3]) -> bool {
     let digits = |part: &str| part.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
     let parts: Option<Vec<u32>> = version.split('.').take(since.len()).map(digits).collect();
     parts.is_some_and(|parts| parts.as_slice() < since.as_slice())
@@ -75,7 +75,7 @@ impl From<Failed> for Failure {
     fn from(failed: Failed) -> Self {
         let message = failed.to_string();
         match failed {
-            Failed::Refused { code, remark } => Self::new(refused(code), remark),
+            Failed::Refused { code, remark } => Self::new(refused(code, &remark), remark),
             Failed::Call(remoting::peer::CallError::Timeout { .. }) => {
                 Self::new(Code::ProxyTimeout, message)
             }
@@ -86,7 +86,20 @@ impl From<Failed> for Failure {
     }
 }
 
-fn refused(code: i32) -> Code {
+/// Brokers report these mistakes of a client as system errors. RocketMQ and FerroMQ begin the remarks with the same words.
+const MISTAKES: [(&str, Code); 8] = [
+    ("The broker does not support consumer to filter", Code::IllegalFilterExpression),
+    ("timer message is not enabled", Code::IllegalDeliveryTime),
+    ("look message by offset failed", Code::InvalidReceiptHandle),
+    ("Find prepared transaction message failed", Code::InvalidTransactionId),
+    ("The producer group wrong", Code::InvalidTransactionId),
+    ("The transaction state table offset wrong", Code::InvalidTransactionId),
+    ("The commit log offset wrong", Code::InvalidTransactionId),
+    // FerroMQ's refusal to end a transaction that has ended in another way.
+    ("the transaction ", Code::InvalidTransactionId),
+];
+
+fn refused(code: i32, remark: &str) -> Code {
     match ReplyCode::from_wire(code) {
         Some(ReplyCode::Success) => Code::Ok,
         Some(ReplyCode::SystemBusy | ReplyCode::FlowControl) => Code::TooManyRequests,
@@ -96,9 +109,15 @@ fn refused(code: i32) -> Code {
         Some(ReplyCode::SubscriptionParseFailed) => Code::IllegalFilterExpression,
         Some(ReplyCode::NoPermission) => Code::Forbidden,
         Some(ReplyCode::PreconditionFailed) => Code::PreconditionFailed,
-        Some(ReplyCode::IllegalOperation) => Code::BadRequest,
+        Some(
+            ReplyCode::IllegalOperation | ReplyCode::MessageIllegal | ReplyCode::InvalidParameter,
+        ) => Code::BadRequest,
         Some(ReplyCode::LmqQuotaExceeded) => Code::LiteTopicQuotaExceeded,
         Some(ReplyCode::LiteSubscriptionQuotaExceeded) => Code::LiteSubscriptionQuotaExceeded,
+        Some(ReplyCode::SystemError) => {
+            let mistake = MISTAKES.iter().find(|(start, _)| remark.starts_with(start));
+            mistake.map_or(Code::InternalServerError, |(_, code)| *code)
+        }
         _ => Code::InternalServerError,
     }
 }

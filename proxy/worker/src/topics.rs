@@ -243,9 +243,12 @@ pub async fn store(
     }
     // After a broker has failed to respond, its other queues fail without another timeout.
     let mut down: BTreeMap<usize, Failed> = BTreeMap::new();
+    // After a queue has failed, it gets no later messages, which would overtake those that the caller sends again.
+    let mut stopped: BTreeMap<usize, Failed> = BTreeMap::new();
     for SendBatch { queue, indexes, entries, .. } in batches {
         let holder = queue.map(|queue| route.writable[queue].0);
-        let earlier = holder.and_then(|holder| down.get(&holder)).cloned();
+        let earlier = holder.and_then(|holder| down.get(&holder));
+        let earlier = earlier.or_else(|| stopped.get(&queue?)).cloned();
         let mut outcome = match earlier {
             Some(failed) => Err(failed),
             None => send_batch(backend, topic, route, queue, turn, &entries).await,
@@ -258,6 +261,10 @@ pub async fn store(
             *failed = unavailable(&format!(
                 "messages with this key must go to the broker `{broker}`, which does not respond; try again: {failed}"
             ));
+        }
+        if let (Some(queue), Err(failed)) = (queue, &outcome) {
+            let remark = format!("an earlier message for the same queue was not stored: {failed}");
+            stopped.entry(queue).or_insert_with(|| unavailable(&remark));
         }
         for (nth, index) in indexes.into_iter().enumerate() {
             outcomes[index] = match &outcome {

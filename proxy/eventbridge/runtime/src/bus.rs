@@ -14,6 +14,7 @@ use eventbridge::event::Event;
 use parking_lot::Mutex;
 use protocol::id::UniqueIds;
 use protocol::properties::{self, name};
+use protocol::reply::ReplyCode;
 use remoting::clock;
 use tokio::sync::Semaphore;
 use worker::topics::{self, Placement};
@@ -60,6 +61,18 @@ pub(crate) enum PublishError {
     Schema(SchemaViolation),
     #[error("{0}")]
     Broker(Failed),
+}
+
+impl From<Failed> for PublishError {
+    fn from(failed: Failed) -> Self {
+        match failed {
+            // For example, the event exceeds the broker's `maxMessageSize`.
+            Failed::Refused { code, remark } if code == ReplyCode::MessageIllegal.to_wire() => {
+                Self::Invalid(remark)
+            }
+            failed => Self::Broker(failed),
+        }
+    }
 }
 
 impl PublishError {
@@ -131,7 +144,7 @@ impl Buses {
         }
         let stored = topics::store(backend, bus.topic(), &route, messages).await;
         for (index, stored) in indexes.into_iter().zip(stored) {
-            outcomes[index] = stored.and_then(Placement::confirmed).map_err(PublishError::Broker);
+            outcomes[index] = stored.and_then(Placement::confirmed).map_err(PublishError::from);
         }
         let received = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         self.count(name, |counts| counts.received += received as u64);
