@@ -11,6 +11,7 @@ pub mod link;
 pub mod lists;
 pub mod pods;
 pub mod queues;
+pub mod records;
 pub mod s3;
 pub mod scrape;
 pub mod shell;

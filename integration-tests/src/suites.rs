@@ -19,9 +19,9 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-use crate::ask;
 use crate::cluster::{self, PATIENCE, workspace};
 use crate::wire::Wire;
+use crate::{ask, records};
 
 /// A client's name in reports, and what `clients/run` is told to run it.
 pub const CLIENTS: [(&str, &[&str]); 6] = [
@@ -156,7 +156,9 @@ pub fn run(
     only: &[&str],
 ) -> Result<BTreeMap<&'static str, Outcome>> {
     let offered = offered(client)?;
-    let wanted = |case: &&Case| only.is_empty() || only.contains(&case.name);
+    // RocketMQ's servers refuse some of the special records, and convert none.
+    let applies = |case: &Case| deployment.side == Side::Ours || !is_stored(case);
+    let wanted = |case: &&Case| applies(case) && (only.is_empty() || only.contains(&case.name));
     let wanted: Vec<Case> = offered.iter().filter(wanted).copied().collect();
     let mut outcomes = attempt(client, deployment, &wanted)?;
     let failed = |case: &&Case| matches!(outcomes.get(case.name), Some(Outcome::Failed(_)));
@@ -276,10 +278,16 @@ pub enum Waits {
 /// Makes the topics and groups that the cases need, on every broker there is.
 pub fn prepare(nameserver: SocketAddr, run: &str, cases: &[Case], waits: Waits) -> Result<()> {
     let mut name_server = Wire::connect(nameserver)?;
-    for address in brokers(&mut name_server)? {
+    for (index, address) in brokers(&mut name_server)?.into_iter().enumerate() {
         let mut broker = Wire::connect(address)?;
         for case in cases {
-            if case.topic != "-" {
+            if is_stored(case) {
+                let is_batch = case.name == records::BATCH;
+                let store = if is_batch { records::store_batch } else { records::store_bodies };
+                if index == 0 {
+                    store(&mut broker, &format!("T-{run}-{}", case.name))?;
+                }
+            } else if case.topic != "-" {
                 let mut topic = ask::topic(&format!("T-{run}-{}", case.name), QUEUES);
                 topic.attributes = Some(format!("+message.type={}", case.topic));
                 broker.ask(&topic)?;
@@ -297,6 +305,11 @@ pub fn prepare(nameserver: SocketAddr, run: &str, cases: &[Case], waits: Waits) 
         routed(&mut name_server, &format!("T-{run}-{}", case.name))?;
     }
     Ok(())
+}
+
+/// Whether a case reads records that are stored for it beforehand.
+fn is_stored(case: &Case) -> bool {
+    [records::BODIES, records::BATCH].contains(&case.name)
 }
 
 /// The masters that the nameserver knows; waits until there is one.

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use integration_tests::ask;
 use integration_tests::cluster::{self, Process, Standalone};
-use integration_tests::stock;
 use integration_tests::wire::Wire;
+use integration_tests::{ask, records, stock};
 use protocol::body::GetConsumerStatusBody;
 use protocol::frame::Command;
 use protocol::header::client::GetConsumerStatus;
@@ -89,6 +88,22 @@ fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
     ]);
     println!("{}", said.expect("mqadmin resets"));
     received(20);
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/testing.md"]
+fn every_client_reads_every_special_record() {
+    let data = tempfile::tempdir().expect("a folder for the server");
+    let server = Standalone::start(data.path(), &[]).expect("the server starts");
+    let mut wire = Wire::connect(server.broker).expect("a connection");
+    records::store_bodies(&mut wire, records::BODIES).expect("the bodies are stored");
+    records::store_batch(&mut wire, records::BATCH).expect("the batch is stored");
+    let (address, only) =
+        (server.nameserver.to_string(), [records::BODIES, records::BATCH].join(","));
+    for client in [&["java", "4.9.8"][..], &["java", "5.5.0"], &["java", "5.5.1"], &["go"]] {
+        let said = stock::suite(&[client, &[&address, "--only", &only]].concat(), &[]);
+        println!("{}", said.expect("all cases pass").lines().last().unwrap_or_default());
+    }
 }
 
 fn passes(client: &[&str], environment: &[(&str, &str)]) {

@@ -41,7 +41,7 @@ func main() {
 	}
 	if *only != "" {
 		names := strings.Split(*only, ",")
-		cases = slices.DeleteFunc(cases, func(each testCase) bool { return !slices.Contains(names, each.name) })
+		cases = slices.DeleteFunc(append(cases, storedCases...), func(each testCase) bool { return !slices.Contains(names, each.name) })
 		if len(cases) != len(names) {
 			fmt.Fprintln(os.Stderr, "--only names a case that does not exist")
 			os.Exit(2)

@@ -18,6 +18,16 @@ var sendCases = []testCase{
 	{"send-fifo", sendFifo},
 	{"send-wrong-type", sendWrongType},
 	{"unknown-topic", unknownTopic},
+	{"stored-bodies", func(s *stage) {
+		long := strings.Repeat("order ", 1000)
+		stored(s, []string{"", "a", "b", "damaged", long, long, long, long})
+	}},
+	{"stored-batch", func(s *stage) { stored(s, []string{"a", "b", "c"}) }},
+}
+
+// Receives the special records that were stored before the suite began.
+func stored(s *stage, expected []string) {
+	equal(expected, sorted(texts(take(s.simple(), len(expected)))), "bodies")
 }
 
 func sendOne(s *stage) {

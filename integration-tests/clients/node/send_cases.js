@@ -75,7 +75,13 @@ async function unknownTopic(stage) {
   await refused('a consumer of a topic that does not exist', () => stage.simple());
 }
 
+// Receives the special records that were stored before the suite began.
+function stored(expected) {
+  return async stage => equal(expected, texts(await take(await stage.simple(), expected.length)).sort(), 'bodies');
+}
+
 module.exports = {
   send, 'send-sizes': sizes, 'send-concurrent': concurrent, 'send-fifo': fifo, 'send-wrong-type': wrongType,
-  'unknown-topic': unknownTopic,
+  'unknown-topic': unknownTopic, 'stored-batch': stored(['a', 'b', 'c']),
+  'stored-bodies': stored(['', 'a', 'b', 'damaged', ...Array(4).fill('order '.repeat(1000))]),
 };

@@ -81,6 +81,11 @@ def unknown_topic(stage):
     refused("a receive from a topic that does not exist", lambda: consumer.receive(1, 10))
 
 
+def stored(expected):
+    """Receives the special records that were stored before the suite began."""
+    return lambda stage: equal(expected, sorted(texts(take(stage.simple(), len(expected)))), "bodies")
+
+
 CASES = {
     "send": send,
     "send-sizes": sizes,
@@ -88,4 +93,6 @@ CASES = {
     "send-fifo": fifo,
     "send-wrong-type": wrong_type,
     "unknown-topic": unknown_topic,
+    "stored-bodies": stored(["", "a", "b", "damaged"] + ["order " * 1000] * 4),
+    "stored-batch": stored(["a", "b", "c"]),
 }

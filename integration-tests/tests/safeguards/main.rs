@@ -7,6 +7,7 @@ mod output;
 mod plans;
 mod queues;
 mod recall;
+mod records;
 mod retention;
 mod rules;
 mod server;

@@ -25,6 +25,15 @@ final class SendCases {
         cases.put("send-fifo", SendCases::fifo);
         cases.put("send-wrong-type", SendCases::wrongType);
         cases.put("unknown-topic", SendCases::unknownTopic);
+        String text = "order ".repeat(1000);
+        cases.put("stored-bodies", stage -> stored(stage, List.of("", "a", "b", "damaged", text, text, text, text)));
+        cases.put("stored-batch", stage -> stored(stage, List.of("a", "b", "c")));
+    }
+
+    /** Receives the special records that were stored before the suite began. */
+    private static void stored(Stage stage, List<String> expected) throws Exception {
+        List<MessageView> got = Stage.take(stage.simple(), expected.size());
+        Check.equal(expected, got.stream().map(Stage::text).sorted().toList(), "bodies");
     }
 
     private static void send(Stage stage) throws Exception {

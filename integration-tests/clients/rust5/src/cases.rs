@@ -12,7 +12,7 @@ use rocketmq::{Producer, SimpleConsumer};
 use crate::stage::{INVISIBLE, PATIENCE, Stage, beginning, numbered, sorted, text, texts};
 
 /// The longest waits come first, so that the short cases run beside them.
-pub const NAMES: [&str; 24] = [
+pub const NAMES: [&str; 26] = [
     "transaction-check",
     "delay",
     "transaction-commit",
@@ -37,6 +37,8 @@ pub const NAMES: [&str; 24] = [
     "send-fifo",
     "send-wrong-type",
     "unknown-topic",
+    "stored-bodies",
+    "stored-batch",
 ];
 
 pub async fn run(name: &str, stage: Stage) {
@@ -65,8 +67,18 @@ pub async fn run(name: &str, stage: Stage) {
         "send-fifo" => fifo(stage).await,
         "send-wrong-type" => wrong_type(stage).await,
         "unknown-topic" => unknown_topic(stage).await,
+        "stored-bodies" => {
+            let long = &*"order ".repeat(1000);
+            stored(stage, &["", "a", "b", "damaged", long, long, long, long]).await
+        }
+        "stored-batch" => stored(stage, &["a", "b", "c"]).await,
         other => unreachable!("{other} is not in the list"),
     }
+}
+
+/// Receives the special records that were stored before the suite began.
+async fn stored(stage: Stage, expected: &[&str]) {
+    assert_eq!(sorted(texts(&stage.simple().await.take(expected.len()).await)), expected);
 }
 
 fn now() -> i64 {

@@ -15,12 +15,24 @@ final class PopCases {
     private PopCases() {}
 
     static void addTo(Suite suite) {
-        if (method(DefaultMQPushConsumer.class, "setClientRebalance", 1) == null) {
+        if (!isSupported()) {
             return;
         }
         suite.add("pop-retry", PopCases::retry);
         suite.add("pop-then-push", PopCases::thenPush);
         suite.add("pop-shares", PopCases::shares);
+    }
+
+    static boolean isSupported() {
+        return method(DefaultMQPushConsumer.class, "setClientRebalance", 1) != null;
+    }
+
+    /** Pops the messages that a topic already has. The group is made on another topic, so that it has no offsets here. */
+    static Queue<MessageExt> fromStart(Stage stage, String topic) throws Exception {
+        String group = stage.group();
+        makeGroup(stage, stage.topic(1), group);
+        mode(stage, topic, group, "POP");
+        return stage.collect(popper(stage, group), topic, "*");
     }
 
     private static Method method(Class<?> type, String name, int arguments) {

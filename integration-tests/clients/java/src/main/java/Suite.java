@@ -44,6 +44,7 @@ public final class Suite {
         BodyCases.addTo(suite);
         QueryCases.addTo(suite);
         ListCases.addTo(suite);
+        StoredCases.addTo(suite);
         return suite;
     }
 
