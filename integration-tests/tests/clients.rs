@@ -101,7 +101,7 @@ fn every_client_reads_every_special_record() {
     let (address, only) =
         (server.nameserver.to_string(), [records::BODIES, records::BATCH].join(","));
     for client in [&["java", "4.9.8"][..], &["java", "5.5.0"], &["java", "5.5.1"], &["go"]] {
-        let said = stock::suite(&[client, &[&address, "--only", &only]].concat(), &[]);
+        let said = stock::suite(&[client, &[address.as_str(), "--only", &only]].concat(), &[]);
         println!("{}", said.expect("all cases pass").lines().last().unwrap_or_default());
     }
 }

@@ -214,7 +214,7 @@ impl MessagingService for Messaging {
             if let Some(pull_message_response::Content::Message(it)) = &mut answer.content {
                 formats.adapt(it).await;
             }
-            Ok(answer)
+            Ok::<_, tonic::Status>(answer)
         });
         Ok(Response::new(Box::pin(answers)))
     }

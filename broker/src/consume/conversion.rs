@@ -147,8 +147,8 @@ impl Reader {
             let room = PLAIN_RESPONSE_BYTES_MAX.saturating_sub(out.len() + unread);
             let flags;
             (body, flags) = self.body(&record, room)?;
-            record.sys_flag = record.sys_flag & !COMPRESSION_FLAGS | flags;
-            (record.body, record.body_crc) = (&body, body_crc(&body));
+            record.sys_flag = (record.sys_flag & !COMPRESSION_FLAGS) | flags;
+            (record.body, record.body_crc) = (&*body, body_crc(&body));
         }
         if !self.long_topics && record.topic.len() > V1_TOPIC_BYTES_MAX {
             // Only retries and dead letters have such names. A consumer shows a retry under its original topic anyway.

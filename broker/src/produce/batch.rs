@@ -66,7 +66,7 @@ pub(super) fn stays_whole(
     outer: &SendProperties<'_>,
     messages: &[Message<'_>],
 ) -> Result<bool, Refusal> {
-    let is_common = |(name, _): (&[u8], _)| matches!(name, b"UNIQ_KEY" | b"WAIT" | b"TAGS");
+    let is_common = |(name, _): (&[u8], &[u8])| matches!(name, b"UNIQ_KEY" | b"WAIT" | b"TAGS");
     let is_plain = |Message { entry, props, .. }: &Message<'_>| {
         props.labels.tag == outer.labels.tag
             && props.keys.is_empty()

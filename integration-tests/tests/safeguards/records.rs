@@ -70,7 +70,7 @@ fn every_way_of_reading_returns_bodies_that_the_client_decodes() {
     assert_eq!(unchanged, RECORDS.map(|(_, flags, body)| (flags, hex::read(body).unwrap())));
 
     let long = b"order ".repeat(1000);
-    let expected = [b"a", &b""[..], &long, &long, &long, &long, b"damaged", b"b"];
+    let expected: [&[u8]; 8] = [b"a", b"", &long, &long, &long, &long, b"damaged", b"b"];
     for client in [JAVA_4_9_8, JAVA_5_5_0, GO] {
         assert_eq!(decoded(client, &call(wire, client, pull("t", 0))), expected, "{client:?}");
         for ((record, (key, ..)), body) in all(&stored).iter().zip(RECORDS).zip(expected) {

@@ -247,9 +247,9 @@ pub(crate) async fn a_mistake_of_a_client_gets_a_client_code(stage: Stage) {
     let id = stage.send(vec![half()]).await.entries.remove(0).transaction_id;
     for (topic, id, resolution, code) in [
         ("t", "01a@7@0@b-a", TransactionResolution::Commit, Code::InvalidTransactionId),
-        ("u", &id, TransactionResolution::Commit, Code::InvalidTransactionId),
-        ("t", &id, TransactionResolution::Rollback, Code::Ok),
-        ("t", &id, TransactionResolution::Commit, Code::InvalidTransactionId),
+        ("u", &*id, TransactionResolution::Commit, Code::InvalidTransactionId),
+        ("t", &*id, TransactionResolution::Rollback, Code::Ok),
+        ("t", &*id, TransactionResolution::Commit, Code::InvalidTransactionId),
     ] {
         let request = EndTransactionRequest {
             topic: named(topic),
