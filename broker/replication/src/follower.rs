@@ -6,7 +6,6 @@ use auth::Credentials;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
-use remoting::blocking::in_place;
 use remoting::process::Shutdown;
 use remoting::server::host_of;
 use remoting::socket;

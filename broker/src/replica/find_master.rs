@@ -71,7 +71,7 @@ impl MasterFinder {
                 }
                 Ended::Refused(reason) => {
                     warn!(master = address, reason, "the master rejected this slave");
-                    *broker.rejection.lock() = Some(reason);
+                    *self.broker.rejection.lock() = Some(reason);
                 }
                 Ended::Lost(error) => {
                     warn!(master = address, error, "cannot replicate from the master")
