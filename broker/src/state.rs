@@ -425,8 +425,9 @@ impl State {
                 self.offsets.apply(event);
                 self.move_pops(group, topic, *queue_id, *offset, now_ms);
             }
-            Event::Subscribed { group, topic, time_ms, position } => {
-                let since = Since { time_ms: *time_ms, position: *position };
+            Event::Subscribed { group, topic, time_ms, earliest_ms, position } => {
+                let since =
+                    Since { time_ms: *time_ms, earliest_ms: *earliest_ms, position: *position };
                 self.subscriptions.insert(group, topic, since);
             }
             Event::Floor { group, topic, queue_id, offset } => {

@@ -60,11 +60,6 @@ impl Starter<'_> {
 
     /// Whether the part of the queue on this broker is recent.
     pub(crate) fn is_recent_here(self, access: Access) -> Result<bool, ReadError> {
-        let has_lost_segments =
-            self.topic.segments(self.queue_id).first().is_some_and(|it| it.logic_offset > 0);
-        if has_lost_segments {
-            return Ok(false);
-        }
         let first = self.topic.first_own(self.queue_id, 0);
         is_recent(self.broker, self.queue, first, access)
     }
@@ -87,14 +82,23 @@ impl Starter<'_> {
         anywhere.filter(|it| Some(*it) != here).map_or(Ok(start), |since| self.start_since(since))
     }
 
+    /// If the moment is uncertain, the group gets a queue that may be newer, but no single message that may be older.
     fn start_since(self, since: Since) -> Result<Start, Refusal> {
+        let start = self.start_after(since.earliest_ms, since.position)?;
+        if matches!(start, Start::First(_)) || since.earliest_ms == since.time_ms {
+            return Ok(start);
+        }
+        self.start_after(since.time_ms, since.position)
+    }
+
+    fn start_after(self, time_ms: i64, position: u64) -> Result<Start, Refusal> {
         let store = &self.broker.store;
         let readable = Readable::of(self.broker, self.topic, self.queue);
-        let (min, after_ms) = (readable.min_offset(), since.time_ms.saturating_add(1));
-        let is_all_later = since.time_ms == 0
+        let (min, after_ms) = (readable.min_offset(), time_ms.saturating_add(1));
+        let is_all_later = time_ms == 0
             || min == store.local_min_offset(self.queue) && {
                 let first = store.position_from(self.queue, min).map_err(unreadable)?;
-                first.is_none_or(|position| position >= since.position)
+                first.is_none_or(|first| first >= position)
             };
         let here = match is_all_later {
             true => min,

@@ -73,18 +73,22 @@ fn has_offsets(broker: &Broker, group: &str, topic: &str) -> bool {
 pub(crate) fn note(broker: &Broker, group: &str, topic: &str) {
     let Some(topic) = subject(group, topic) else { return };
     if broker.state.subscriptions.since(group, topic).is_none() {
-        let since = since(broker, group, topic).unwrap_or_else(|| aged(broker, 0));
+        let since = since(broker, group, topic).unwrap_or_else(|| aged(broker, 0, 0));
         record(broker, &[event(group, topic, since)]);
     }
 }
 
-pub(crate) fn event(group: &str, topic: &str, Since { time_ms, position }: Since) -> Event {
-    Event::Subscribed { group: group.to_owned(), topic: topic.to_owned(), time_ms, position }
+pub(crate) fn event(group: &str, topic: &str, since: Since) -> Event {
+    let (group, topic) = (group.to_owned(), topic.to_owned());
+    let Since { time_ms, earliest_ms, position } = since;
+    Event::Subscribed { group, topic, time_ms, earliest_ms, position }
 }
 
-fn aged(broker: &Broker, age_ms: i64) -> Since {
+/// The moment `age_ms` before a measurement that was made within the last `took_ms`.
+fn aged(broker: &Broker, age_ms: i64, took_ms: i64) -> Since {
     let time_ms = clock::now_ms().saturating_sub(age_ms.max(0)).max(0);
-    Since { time_ms, position: broker.store.appended_position() }
+    let earliest_ms = (time_ms - took_ms).max(0);
+    Since { time_ms, earliest_ms, position: broker.store.appended_position() }
 }
 
 /// Consumers must not fail because the log takes no records. If the record is lost, the group counts as older than
@@ -159,17 +163,19 @@ async fn compare(broker: &Broker, topic: &str, wanted: &str) -> Result<(), Refus
     let others = route.into_iter().flat_map(|it| it.broker_datas).map(|it| it.broker_name);
     let mut outcome = Ok(());
     for other in others.filter(|it| *it != config.name).collect::<Vec<_>>() {
+        let asked = broker.running();
         match ask(broker, &other, topic, wanted).await {
-            Ok(ages) => learn(broker, topic, &ages),
+            Ok(ages) => learn(broker, topic, &ages, asked),
             Err(error) => outcome = Err(error),
         }
     }
     outcome
 }
 
-fn learn(broker: &Broker, topic: &str, ages: &BTreeMap<String, i64>) {
+fn learn(broker: &Broker, topic: &str, ages: &BTreeMap<String, i64>, asked: Duration) {
     let earlier = ages.iter().filter_map(|(group, age_ms)| {
-        let told = aged(broker, *age_ms);
+        let took_ms = broker.running().saturating_sub(asked).as_millis() as i64 + 1;
+        let told = aged(broker, *age_ms, took_ms);
         let is_earlier = since(broker, group, topic).is_none_or(|it| told.time_ms < it.time_ms);
         (is_earlier && name::check_group(group).is_ok()).then(|| event(group, topic, told))
     });

@@ -131,6 +131,8 @@ impl Handover {
                 events.push(Event::Group(config.clone()));
             }
         }
+        // Resets do not reach a broker without a segment, so a ledger that it still has is outdated.
+        let has_segments = broker.state.topics.made(topic).is_some_and(|it| it.holds(queue_id));
         for (group, offset) in &self.offsets {
             subscribed::note(broker, group, topic);
             let state = &broker.state;
@@ -142,7 +144,7 @@ impl Handover {
                 let (group, topic) = (group.clone(), topic.clone());
                 events.push(Event::Floor { group, topic, queue_id, offset });
             }
-            if !is_popping {
+            if !(is_popping && has_segments) {
                 events.push(Event::Offset { group, topic, queue_id, offset });
             }
         }

@@ -47,6 +47,7 @@ pub enum Event {
         group: String,
         topic: String,
         time_ms: i64,
+        earliest_ms: i64,
         position: u64,
     },
     /// A group that pops a moved queue has consumed all segments up to this offset.
@@ -121,8 +122,8 @@ impl Event {
             Self::Offset { group, topic, queue_id, offset } => {
                 format!("offset {group} {topic} {queue_id} {offset}\n")
             }
-            Self::Subscribed { group, topic, time_ms, position } => {
-                format!("subscribed {group} {topic} {time_ms} {position}\n")
+            Self::Subscribed { group, topic, time_ms, earliest_ms, position } => {
+                format!("subscribed {group} {topic} {time_ms} {earliest_ms} {position}\n")
             }
             Self::Floor { group, topic, queue_id, offset } => {
                 format!("floor {group} {topic} {queue_id} {offset}\n")
@@ -183,6 +184,7 @@ impl Event {
                 group: word()?,
                 topic: word()?,
                 time_ms: word()?.parse().ok()?,
+                earliest_ms: word()?.parse().ok()?,
                 position: word()?.parse().ok()?,
             },
             "floor" => Self::Floor {
@@ -252,7 +254,13 @@ mod tests {
             Event::GroupDeleted(group.clone()),
             Event::Forbidden { group: group.clone(), topic: topic.clone(), bits: 4 },
             Event::Offset { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
-            Event::Subscribed { group: "g".into(), topic: "t".into(), time_ms: 5, position: 8 },
+            Event::Subscribed {
+                group: "g".into(),
+                topic: "t".into(),
+                time_ms: 5,
+                earliest_ms: 4,
+                position: 8,
+            },
             Event::Floor { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
             Event::OffsetsRemoved { group: group.clone(), topic: Some(topic) },
             Event::OffsetsRemoved { group, topic: None },

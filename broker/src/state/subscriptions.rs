@@ -11,13 +11,15 @@ use super::events::Event;
 pub struct Since {
     /// By the clock of this broker group.
     pub time_ms: i64,
+    /// A time that another broker has told is exact only to the duration of the request, and may be this early.
+    pub earliest_ms: i64,
     /// The end of the log at that moment or later. Unlike the time, it does not depend on a clock.
     pub position: u64,
 }
 
 impl Since {
     /// For a group whose offsets come from an earlier release or from RocketMQ, which record no such moment.
-    pub const ALWAYS: Self = Self { time_ms: 0, position: 0 };
+    pub const ALWAYS: Self = Self { time_ms: 0, earliest_ms: 0, position: 0 };
 }
 
 #[derive(Debug)]
@@ -56,6 +58,7 @@ impl Subscriptions {
         let entry = table.entry(topic.to_owned()).or_default().entry(group.to_owned());
         let known = &mut entry.or_insert(Entry { since, is_compared: false }).since;
         known.time_ms = known.time_ms.min(since.time_ms);
+        known.earliest_ms = known.earliest_ms.min(since.earliest_ms);
         known.position = known.position.min(since.position);
     }
 
@@ -84,6 +87,7 @@ impl Subscriptions {
                 group: group.clone(),
                 topic: topic.clone(),
                 time_ms: entry.since.time_ms,
+                earliest_ms: entry.since.earliest_ms,
                 position: entry.since.position,
             }));
         }

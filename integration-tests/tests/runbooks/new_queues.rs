@@ -210,6 +210,9 @@ fn a_new_group_skips_older_messages_in_every_queue_and_no_later_ones() {
         stage.set_queues(name, 2, 2);
         stage.send(name, queue_id, &["old", "old", "last"]);
     }
+    // A queue counts as newer than a group if it began less than the duration of a request before the group.
+    let sent = clock::instant();
+    wait_until("the timeout of requests between brokers", || sent.elapsed().as_secs() >= 4);
     for (name, queue_id) in queues {
         assert_eq!(stage.pop(name, "popping", queue_id), ["last"]);
         assert_eq!(stage.offset(name, "pulling", queue_id), None);
