@@ -58,7 +58,7 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         let message = format!("the delay exceeds the limit of {} ms", config.delay_max_ms);
         return Err(Failure::new(Code::IllegalDeliveryTime, message));
     }
-    if delivery_ms.is_some() && system.message_type() == MessageType::Transaction {
+    if system.delivery_timestamp.is_some() && system.message_type() == MessageType::Transaction {
         let message = "a transactional message cannot have a delivery time";
         return Err(Failure::new(Code::IllegalDeliveryTime, message));
     }
