@@ -186,6 +186,7 @@ fn commit(context: &Context<'_>, rewinds_earlier_segments: bool) -> Outcome {
     let broker = context.broker;
     // A slave cannot record the group that a consumer's first pull would have made.
     if broker.known_group(&group).is_none() && !(broker.follows && broker.group(&group).is_ok()) {
+        subscribed::note_before_creation(broker, &group, &topic);
         let remark = format!("Group {group} not exist!");
         return Err(Refusal::new(ReplyCode::SubscriptionGroupNotExist, remark));
     }

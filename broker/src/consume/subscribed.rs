@@ -20,6 +20,7 @@ use super::assignment::try_route;
 use crate::broker::Broker;
 use crate::moved::peers;
 use crate::state::events::Event;
+use crate::state::groups::GROUPS_MAX;
 use crate::state::subscriptions::Since;
 use crate::state::topics;
 
@@ -75,6 +76,18 @@ pub(crate) fn note(broker: &Broker, group: &str, topic: &str) {
     if broker.state.subscriptions.since(group, topic).is_none() {
         let since = since(broker, group, topic).unwrap_or_else(|| aged(broker, 0, 0));
         record(broker, &[event(group, topic, since)]);
+    }
+}
+
+/// Like [`note`], for a commit that is refused because no pull or heartbeat has created the group here yet. Clients only
+/// log that refusal, and go on consuming.
+pub(crate) fn note_before_creation(broker: &Broker, group: &str, topic: &str) {
+    if broker.config.load().auto_create_group
+        && name::check_group(group).is_ok()
+        && broker.state.topics.made(topic).is_some()
+        && broker.state.subscriptions.count_of(topic) < GROUPS_MAX
+    {
+        note(broker, group, topic);
     }
 }
 

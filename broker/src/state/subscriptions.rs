@@ -42,6 +42,10 @@ impl Subscriptions {
         self.0.read().get(topic).into_iter().flat_map(HashMap::keys).cloned().collect()
     }
 
+    pub fn count_of(&self, topic: &str) -> usize {
+        self.0.read().get(topic).map_or(0, HashMap::len)
+    }
+
     pub fn is_compared(&self, group: &str, topic: &str) -> bool {
         self.0.read().get(topic).and_then(|it| it.get(group)).is_some_and(|it| it.is_compared)
     }

@@ -161,6 +161,9 @@ impl Drop for Stage {
 fn a_group_reads_all_of_a_queue_that_was_added_before_a_restart() {
     let mut stage = Stage::new(&["a"]);
     stage.begin();
+    let early = ask::update_offset(&("uncreated".to_owned(), "t".to_owned(), 0), 0);
+    let refused = stage.wire("a").call(ask::request(&early)).unwrap();
+    assert_eq!(refused.code, ReplyCode::SubscriptionGroupNotExist.to_wire());
     stage.set_queues("a", 2, 2);
     stage.send("a", 1, &["1", "2", "3"]);
     stage.stop("a");
@@ -173,6 +176,7 @@ fn a_group_reads_all_of_a_queue_that_was_added_before_a_restart() {
     assert_eq!(stage.answer("a", query.clone()), None, "tools see that nothing is committed");
     query.fields = Fields::of(&header).with("orStart", "true");
     assert_eq!(stage.answer("a", query), Some(0), "the proxy asks like this for `GetOffset`");
+    assert_eq!(stage.offset("a", "uncreated", 1), Some(0));
     stage.check("a", 1);
 }
 
