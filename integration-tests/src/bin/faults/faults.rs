@@ -18,7 +18,7 @@ use crate::hosts::{self, run};
 
 pub(crate) type Fault = fn(&mut Group, usize) -> Result<()>;
 
-pub(crate) const ALL: [(&str, Fault); 21] = [
+pub(crate) const ALL: [(&str, Fault); 22] = [
     ("killed", killed),
     ("hangs", hangs),
     ("switched", |group, _| switch_master(&group.controller_addresses())),
