@@ -5,6 +5,7 @@
 
 mod acting_master;
 mod controlled;
+mod earlier_release;
 mod fixed_roles;
 mod histories;
 
