@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use tracing::debug;
 
 use crate::grpc::status::Failure;
-use crate::proxy::{AT_ONCE_MAX, Proxy, Return};
-use crate::receipts::{Left, Renewal};
+use crate::proxy::{AT_ONCE_MAX, Proxy, RETURN_MS, Return};
+use crate::receipts::Renewal;
 
 /// How long a process that ends takes to give back what nobody else can.
 const RETURN_MAX: Duration = Duration::from_secs(3);
@@ -78,10 +78,14 @@ async fn renew(proxy: &Proxy, renewal: Renewal) {
         Ok(newest) => {
             let visible_ms = asked_ms.saturating_add(invisible_ms);
             let held = proxy.receipts.lock().renewed(&renewal, newest.clone(), visible_ms);
-            if !held {
-                // Whoever gave it back in the meantime named a handle that the broker had just replaced.
-                let (group, topic) = (group.clone(), topic.clone());
-                proxy.give_back(vec![Left { group, topic, handle: newest }], Return::Lost).await;
+            if !held && let Ok(handle) = Handle::parse(&newest) {
+                // The message was given back in the meantime, and this renewal may have undone that. The handle is
+                // kept, so that the other request still decides whether the delivery counts.
+                let undone =
+                    proxy.change_invisible_time(group, topic, &handle, RETURN_MS, Reason::Renewal);
+                if let Err(failure) = undone.await {
+                    debug!(group, topic, %failure, "cannot undo the renewal of a released message");
+                }
             }
         }
         Err(failure) => {

@@ -214,12 +214,14 @@ async fn what_a_replica_leaves_to_its_master_is_asked_again_while_there_is_none(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_letter_that_was_stored_is_a_success_whatever_becomes_of_the_message() {
+async fn a_forward_whose_acknowledgement_failed_is_repeated_without_a_second_copy() {
     let log = Log::default();
     let noted = log.clone();
     let broker = Fake::broker(move |peer, request, out| {
         noted.note(request.code, peer);
-        if request.code == RequestCode::ConsumerSendMsgBack.to_wire() {
+        if request.code == RequestCode::ConsumerSendMsgBack.to_wire()
+            || noted.count(RequestCode::AckMessage) > 1
+        {
             return succeed(&request, out);
         }
         let refusal = Refusal::new(ReplyCode::SystemError, "not now");
@@ -237,10 +239,12 @@ async fn a_dead_letter_that_was_stored_is_a_success_whatever_becomes_of_the_mess
         max_delivery_attempts: 2,
         lite_topic: None,
     };
-    let answer: ForwardMessageToDeadLetterQueueResponse =
-        caller.ask("ForwardMessageToDeadLetterQueue", request).await;
-    assert_eq!(codes([answer.status]), [OK]);
-    assert_eq!(log.count(RequestCode::AckMessage), 1);
+    for expected in [Code::InternalServerError as i32, OK] {
+        let answer: ForwardMessageToDeadLetterQueueResponse =
+            caller.ask("ForwardMessageToDeadLetterQueue", request.clone()).await;
+        assert_eq!(codes([answer.status]), [expected]);
+    }
+    assert_eq!(log.count(RequestCode::ConsumerSendMsgBack), 1);
     end(proxy, shutdown).await;
 }
 
