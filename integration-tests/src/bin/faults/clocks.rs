@@ -106,11 +106,12 @@ fn are_findings(group: &Group) -> Result<()> {
     })
 }
 
-/// A proxy with a shifted clock, and clients that use it for a topic of their own.
+/// A proxy with a shifted clock, and clients that use it for topics of their own.
 struct Client {
     proxy: Process,
     options: Options,
     topic: String,
+    delayed: String,
     producer: Producer,
     consumer: SimpleConsumer,
 }
@@ -118,9 +119,12 @@ struct Client {
 impl Client {
     fn start(group: &Group, runtime: &Runtime, seconds: i64) -> Result<Self> {
         let topic = format!("clock-{}", rand::random::<u32>());
-        let attributes = Some("+message.type=MIXED".to_owned());
-        let create = CreateTopic { attributes, ..ask::topic(&topic, 1) };
-        until_ok("a topic", || group.connect()?.ask(&create))?;
+        let delayed = format!("{topic}-delayed");
+        for (name, kind) in [(&topic, "NORMAL"), (&delayed, "DELAY")] {
+            let attributes = Some(format!("+message.type={kind}"));
+            let create = CreateTopic { attributes, ..ask::topic(name, 1) };
+            until_ok("a topic", || group.connect()?.ask(&create))?;
+        }
         let mut command = ferromq();
         command.args(["proxy", "--namesrv", &group.nameserver.to_string()]);
         command.args([
@@ -133,17 +137,19 @@ impl Client {
         let port = proxy.line(|line| logged_address(line, "proxy ready"))?.port();
         let options =
             Options::new(&SocketAddr::from(([127, 0, 0, 1], port)).to_string())?.plaintext();
-        let producer = || Producer::builder(options.clone()).topic(&topic).start();
+        let producer = || Producer::builder(options.clone()).topic(&topic).topic(&delayed).start();
         let producer = until_ok("a producer", || Ok(runtime.block_on(producer())?))?;
         let consumer =
             SimpleConsumer::builder(options.clone(), &topic).subscribe(&topic, Filter::All);
+        let consumer = consumer.subscribe(&delayed, Filter::All);
         let consumer = runtime.block_on(consumer.await_duration(Duration::ZERO).start())?;
-        Ok(Self { proxy, options, topic, producer, consumer })
+        Ok(Self { proxy, options, topic, delayed, producer, consumer })
     }
 
     /// Sends a message, and receives it with calls that do not wait.
     async fn exchange(&self, delay: Option<Duration>) -> Result<Delivery> {
-        let (message, started) = (Message::builder(&self.topic, "x"), clock::instant());
+        let topic = if delay.is_some() { &self.delayed } else { &self.topic };
+        let (message, started) = (Message::builder(topic, "x"), clock::instant());
         let message =
             delay.into_iter().fold(message, |it, delay| it.deliver_after(delay)).build()?;
         let id = self.producer.send(&message).await?.message_id;
