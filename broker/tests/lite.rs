@@ -334,7 +334,8 @@ async fn a_notification_tells_a_client_of_its_own_lite_topics_and_takes_nothing(
     stage.say("other", "no").await;
     assert!(!has_message("c1", "0").await);
     let (woken, ()) = tokio::join!(has_message("c1", "30000"), async {
-        while stage.broker.state.pops.waiting.load(Ordering::SeqCst) == 0 {
+        let inbox = stage.broker.lite.inbox("c1", GROUP, PARENT, 0).unwrap();
+        while inbox.waiting.load(Ordering::SeqCst) == 0 {
             tokio::task::yield_now().await;
         }
         stage.say("mine", "first").await;
