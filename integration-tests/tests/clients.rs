@@ -100,10 +100,16 @@ fn every_client_reads_every_special_record() {
     records::store_batch(&mut wire, records::BATCH).expect("the batch is stored");
     let (address, only) =
         (server.nameserver.to_string(), [records::BODIES, records::BATCH].join(","));
-    for client in [&["java", "4.9.8"][..], &["java", "5.5.0"], &["java", "5.5.1"], &["go"]] {
+    let read = |client: &[&str]| {
         let said = stock::suite(&[client, &[address.as_str(), "--only", &only]].concat(), &[]);
         println!("{}", said.expect("all cases pass").lines().last().unwrap_or_default());
-    }
+    };
+    // The clients mostly wait for their own timers.
+    std::thread::scope(|scope| {
+        for client in [&["java", "4.9.8"][..], &["java", "5.5.0"], &["java", "5.5.1"], &["go"]] {
+            scope.spawn(move || read(client));
+        }
+    });
 }
 
 fn passes(client: &[&str], environment: &[(&str, &str)]) {

@@ -93,7 +93,7 @@ fn every_way_of_reading_returns_bodies_that_the_client_decodes() {
         |group| ask::request(&PopMessage { max_msg_nums: 32, ..PopMessage::plain(group, "t") });
     let named = Command { fields: pop("java").fields.with("bname", "broker-a"), ..pop("java") };
     assert_eq!(decoded(JAVA_5_5_0, &call(wire, JAVA_5_5_0, named)), expected);
-    assert_eq!(wire.call(pop("own")).unwrap().body, stored);
+    assert_eq!(wire.call(pop("own-pop")).unwrap().body, stored);
 }
 
 #[test]
