@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 
 use integration_tests::cluster::{self, Process, wait_until};
+use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
 use protocol::body::{BrokerReplicasInfo, ReplicasInfo};
 use protocol::json;
@@ -149,6 +150,18 @@ fn a_member_with_an_intact_log_does_not_wait_for_a_dead_replica() {
         send(&mut wire, &mut sent, 1);
         group.controller_logs("a member has an intact log");
     }
+}
+
+#[test]
+fn brokers_that_die_one_after_another_without_an_answer_stay_in_the_in_sync_set() {
+    let group = Group::new();
+    let brokers = group.start_three(&[]);
+    brokers.iter().for_each(|broker| logs(broker, "broker ready"));
+    freeze(&brokers.iter().collect::<Vec<_>>()).unwrap();
+    drop(brokers);
+    let state =
+        wait_until("no master", || group.state().filter(|it| it.master_broker_id.is_none()));
+    assert_eq!(state.in_sync_replicas.len(), 3);
 }
 
 #[test]

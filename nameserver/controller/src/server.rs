@@ -43,8 +43,10 @@ use crate::waits::{self, Waits};
 const ELECTIONS_MAX: usize = 16_000;
 /// How often an election is decided anew because something changed meanwhile.
 const ATTEMPTS: usize = 5;
-/// How long a planned switch waits for the old master.
+/// How long a planned switch waits for the old master, and an election for an answer of its candidate.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+/// How long the session of a closed connection takes to report it.
+const A_MOMENT: Duration = Duration::from_millis(5);
 /// How long replicas that start together have to register, however short the configured wait is.
 const REPORT_WITHIN_MS: i64 = 2_000;
 /// How often the acknowledged positions are saved while they change.
@@ -280,8 +282,9 @@ impl Controller {
 
     /// Elects a master if there is none, or one that is wanted instead.
     pub(crate) async fn elect(&self, name: &str, wish: Goal) -> Result<Elected, NotAgreed> {
-        if matches!(wish, Goal::Designated(_)) {
-            self.announce_switch(name, wish).await;
+        match wish {
+            Goal::Designated(_) => self.announce_switch(name, wish).await,
+            Goal::Anybody | Goal::Asked(_) => self.probe_candidates(name, wish).await,
         }
         let elected = self.try_to_elect(name, wish).await;
         let ended = elected.iter().filter(|elected| elected.waits.is_none());
@@ -295,14 +298,32 @@ impl Controller {
         else {
             return;
         };
-        let peer = self.living.lock().peers.get(&(name.to_owned(), master)).cloned();
-        let Some(peer) = peer else { return };
-        let mut command =
-            Command::request(RequestCode::NotifyBrokerRoleChanged.to_wire(), &Empty {});
-        command.fields = command.fields.with(HANDS_OVER, "true");
-        if let Err(error) = peer.call(command, HAND_OVER_MAX).await {
+        let Some(peer) = self.peer(name, master) else { return };
+        if let Err(error) = peer.call(hand_over(), HAND_OVER_MAX).await {
             info!(group = name, %error, "the old master did not confirm the handover; electing a new master anyway");
         }
+    }
+
+    /// When a whole group is killed, its connections close one after another. The election of a broker that is already
+    /// dead would shrink the in-sync set to it, and the group could then not resume without that broker.
+    async fn probe_candidates(&self, name: &str, wish: Goal) {
+        for _ in 0..ATTEMPTS {
+            let Ok((Group { master: Some(_), .. }, Choice::New(candidate), _)) =
+                self.decide(name, wish)
+            else {
+                return;
+            };
+            let Some(peer) = self.peer(name, candidate.id) else { return };
+            // A follower has nothing to hand over, and answers at once.
+            if peer.call(hand_over(), HAND_OVER_MAX).await.is_ok() || !peer.is_closed() {
+                return;
+            }
+            tokio::time::sleep(A_MOMENT).await;
+        }
+    }
+
+    fn peer(&self, name: &str, id: BrokerId) -> Option<Arc<Peer>> {
+        self.living.lock().peers.get(&(name.to_owned(), id)).cloned()
     }
 
     /// A broker is about to end: another one becomes master, if it is that, and the others stop waiting for it.
@@ -467,6 +488,13 @@ impl Controller {
         info!(keys = ?changes.keys().collect::<Vec<_>>(), "the configuration was changed");
         Ok(write_atomically(&config.changes_path(), config.changes_text().as_bytes()))
     }
+}
+
+/// The only request of a controller that a broker answers.
+fn hand_over() -> Command<'static> {
+    let mut command = Command::request(RequestCode::NotifyBrokerRoleChanged.to_wire(), &Empty {});
+    command.fields = command.fields.with(HANDS_OVER, "true");
+    command
 }
 
 /// A group's in-sync set as everybody is told of it.

@@ -167,6 +167,9 @@ impl World {
             74..82 => self.ask_for_set(id),
             82..88 => self.elect(),
             88..90 => self.crash(id),
+            90 if self.random.random_bool(0.3) => {
+                (1..=self.replicas.len() as i64).try_for_each(|id| self.leave(id))?;
+            }
             90 => self.leave(id)?,
             91..95 => {
                 let replica = self.replicas.get_mut(&id).unwrap();
