@@ -231,7 +231,7 @@ fn newer(
     let is_there = !(offset_table.is_empty() && lmq_offset_table.is_empty());
     // A stock broker changes the version of its file only after many commits, so the time alone does not tell.
     let plain_age = (plain.replaced, plain.value.data_version.timestamp);
-    if !is_there || (light.replaced, data_version.timestamp) <= plain_age {
+    if !is_there || (light.replaced, data_version.timestamp) < plain_age {
         return plain;
     }
     let of_light = |(key, offset)| (key, BTreeMap::from([(light::QUEUE_ID, offset)]));
