@@ -99,7 +99,7 @@ fn are_findings(group: &Group) -> Result<()> {
     until_ok("the findings of doctor", || {
         let output = ferromq().args(["doctor", "-ojson", "-n", &nameservers]).output()?;
         let shown = String::from_utf8_lossy(&output.stdout);
-        let counts = ["clockSkew", "clock of proxy", "clock of nameserver"]
+        let counts = ["clocks with NTP", "clock of proxy", "clock of nameserver"]
             .map(|it| shown.matches(it).count());
         ensure!(counts == [5, 2, 1], "{shown}");
         Ok(())
