@@ -18,6 +18,8 @@ use serde_json::json;
 
 use crate::restored::{RestoredBroker, name_advice};
 
+const LOG_FILE_BYTES: &str = "mappedFileSizeCommitLog";
+
 /// Inspect, import, export or restore the store of a stopped broker.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Args {
@@ -192,16 +194,23 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
 fn checked_config(args: &StoreArgs) -> Result<Config> {
     let mut given = crate::flags::flag_pairs(&args.settings)?;
     given.push(("storePathRootDir".to_owned(), args.root.display().to_string()));
-    let config = Config::new(given)?;
+    let config = Config::new(given.clone())?;
     let layout = Layout::new(&args.root, |key| config.values.get(key).cloned());
     layout.require_store()?;
     broker::migration::check(&config)?;
-    ensure!(
-        !layout.log_files()?.is_empty(),
-        "{} has no log files; if they are in another folder, add --set storePathCommitLog=FOLDER",
-        layout.logs[0].display()
-    );
-    Ok(config)
+    let Some(first) = layout.log_files()?.into_iter().next() else {
+        bail!(
+            "{} has no log files; if they are in another folder, add --set storePathCommitLog=FOLDER",
+            layout.logs[0].display()
+        );
+    };
+    // An export can start a log file, and a stock broker does not open a log whose files differ in size.
+    if given.iter().any(|(key, _)| key == LOG_FILE_BYTES) {
+        return Ok(config);
+    }
+    given.push((LOG_FILE_BYTES.to_owned(), first.bytes.to_string()));
+    // A stock broker can have smaller log files than this one accepts.
+    Ok(Config::new(given).unwrap_or(config))
 }
 
 fn open(config: &Config) -> Result<Arc<Store>> {
