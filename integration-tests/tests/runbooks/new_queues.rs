@@ -252,16 +252,17 @@ fn a_group_reads_all_segments_of_a_static_queue_that_was_added_and_moved() {
     stage.run("admin updateStaticTopic -t t -qn 1 -b a");
     assert!(stage.pop("a", "popping", -1).is_empty());
     stage.commit("a", "pulling", 0, 0);
-    stage.run("admin updateStaticTopic -t t -qn 2 -b a");
-    stage.send("a", 1, &["1", "2"]);
-    stage.run("topic move t --queue 1 --to b");
-    stage.send("b", 1, &["3", "4"]);
-    assert_eq!(stage.offset("b", "pulling", 1), Some(0));
-    assert_eq!(stage.pop("a", "popping", -1), ["1", "2"]);
-    assert_eq!(stage.pop("b", "popping", -1), ["3", "4"]);
-    assert_eq!(stage.offset("b", "new", 1), None);
-    assert!(stage.pop("a", "new", -1).is_empty());
-    assert_eq!(stage.pop("b", "new", -1), ["4"]);
+    // The new queue goes to the broker group with the fewest.
+    stage.run("admin updateStaticTopic -t t -qn 2 -b a,b");
+    stage.send("b", 1, &["1", "2"]);
+    stage.run("topic move t --queue 1 --to a");
+    stage.send("a", 1, &["3", "4"]);
+    assert_eq!(stage.offset("a", "pulling", 1), Some(0));
+    assert_eq!(stage.pop("b", "popping", -1), ["1", "2"]);
+    assert_eq!(stage.pop("a", "popping", -1), ["3", "4"]);
+    assert_eq!(stage.offset("a", "new", 1), None);
+    assert!(stage.pop("b", "new", -1).is_empty());
+    assert_eq!(stage.pop("a", "new", -1), ["4"]);
 }
 
 #[test]
