@@ -9,7 +9,7 @@ final class Normal {
     static {
         rule("^RocketMQLog:.*|^WARNING:.*|^SLF4J:.*|^\\s+at .*|^\\s*\\.\\.\\. \\d+ more", "");
         // Stock tells secrets to whoever may list users, ours to nobody.
-        rule("^(\\w+)\\s+(null|.*secret\\S*)\\s+(Super|Normal)\\b", "$1 <secret> $3");
+        rule("^(\\w+)\\s+(null|.*secret.*?)\\s+(Super|Normal)\\b", "$1 <secret> $3");
         rule("\\d{4}-\\d{2}-\\d{2}[ T]\\d{2}:\\d{2}:\\d{2}([.,:]\\d{1,3})?", "<time>");
         rule("\\d{4}-\\d{2}-\\d{2}#\\d{2}:\\d{2}:\\d{2}(:\\d+)?", "<time>");
         rule("\\b1[6-9]\\d{11}\\b", "<ms>");
