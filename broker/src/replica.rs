@@ -195,8 +195,7 @@ impl Host {
                     store = cut(&self.config, &self.ports, store, position).await?
                 }
                 Next::End => {
-                    let is_complete =
-                        self.config.replicas.by_controller && self.replica.status().is_verified;
+                    let is_complete = self.replica.is_complete();
                     tokio::task::spawn_blocking(move || intact::close(&store, is_complete))
                         .await??;
                     info!("the store is closed");

@@ -22,10 +22,12 @@ use protocol::header::route::BrokerHeartbeat;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode as Code;
+use remoting::blocking::in_place;
 use remoting::clock;
 use remoting::pool::{Failed, successful};
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
+use store::Epochs;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
@@ -77,6 +79,7 @@ pub async fn run(
             silent_until: None,
             no_master: None,
             must_register: false,
+            is_ahead: false,
         };
         told.run_until_cancelled(task.register()).await.is_some() && task.run(&told).await
     };
@@ -156,6 +159,8 @@ struct Task {
     no_master: Option<NoMaster>,
     /// The leading controller has refused a heartbeat, or does not know this broker's id.
     must_register: bool,
+    /// The log has an epoch that the controllers have not issued, and may issue later for other messages.
+    is_ahead: bool,
 }
 
 /// The group has no master, as far as this broker knows.
@@ -245,8 +250,12 @@ impl Task {
         let Some((leader, known)) = answered.recv().await else { return };
         // Asking one controller after the other would wait for those that hang.
         self.links.leader = Some(leader);
+        self.note_failover(known.as_ref().err());
         let known = match known {
             Ok(known) => known,
+            Err(error) if refused_with(&error, ReplyCode::ControllerBrokerMetadataNotExist) => {
+                return;
+            }
             Err(error) => {
                 warn!(%error, "the controllers rejected the heartbeat; registering again");
                 if refused_with(&error, ReplyCode::ControllerBrokerIdInvalid) {
@@ -270,6 +279,20 @@ impl Task {
         if is_new || known.master_broker_id.is_none() || self.ordered.is_none() || is_due {
             self.learned = Some(now);
             self.learn().await;
+        }
+    }
+
+    /// Tells operators when the controllers have lost the record of this master's group.
+    fn note_failover(&self, refusal: Option<&Failed>) {
+        let Some(leader) = self.replica.leader() else { return };
+        let unknown = ReplyCode::ControllerBrokerMetadataNotExist.to_wire();
+        let reason = match refusal {
+            Some(Failed::Refused { code, remark }) if *code == unknown => Some(remark),
+            _ => None,
+        };
+        let before = std::mem::replace(&mut *leader.lacks_failover.lock(), reason.cloned());
+        if let Some(reason) = reason.filter(|_| before.is_none()) {
+            warn!("{reason}");
         }
     }
 
@@ -314,6 +337,7 @@ impl Task {
             return;
         }
         self.epoch = group.master_epoch;
+        self.is_ahead |= self.ordered.is_none() && self.replica.status().epoch > self.epoch;
         self.in_sync_epoch = group.sync_state_set_epoch;
         let in_sync = in_sync(&group);
         self.replicas = in_sync.replicas;
@@ -338,6 +362,12 @@ impl Task {
         let (replica, epoch) = (self.replica.clone(), group.master_epoch);
         let leads = master == self.id;
         info!(epoch, master, address, leads, "the group has a new master");
+        if std::mem::take(&mut self.is_ahead)
+            && let Err(error) = in_place(|| Epochs::discard(&self.links.settings.root))
+        {
+            self.is_ahead = true;
+            return warn!(%error, "cannot discard the outdated epochs of the log; retrying");
+        }
         let becoming = tokio::spawn(async move {
             if leads {
                 replica.lead(epoch, in_sync).await
@@ -441,8 +471,11 @@ impl Task {
 
 /// The leading controller's answer to a heartbeat; nothing for the answers of the others.
 fn of_the_leader(reply: Command<'static>) -> Option<Result<HeartbeatToControllerReply, Failed>> {
-    let about_the_id =
-        [ReplyCode::ControllerBrokerIdInvalid, ReplyCode::ControllerBrokerNeedToBeRegistered];
+    let about_the_id = [
+        ReplyCode::ControllerBrokerIdInvalid,
+        ReplyCode::ControllerBrokerNeedToBeRegistered,
+        ReplyCode::ControllerBrokerMetadataNotExist,
+    ];
     match successful(reply) {
         Ok(reply) => {
             let known: HeartbeatToControllerReply = reply.fields.read().ok()?;

@@ -9,7 +9,7 @@ use store::{Epoch, Epochs};
 use crate::frame::{Evidence, Hello, Mark, Offer, Start};
 
 /// Epochs with fixed roles have at least this number, which a controller does not reach.
-const FIXED_EPOCH_MIN: i32 = 1_000_000;
+pub const FIXED_EPOCH_MIN: i32 = 1_000_000;
 /// The Unix time of 2026-01-01, from which epochs with fixed roles count seconds.
 const FIXED_EPOCHS_SINCE: i64 = 1_767_225_600;
 
@@ -23,24 +23,26 @@ pub struct Log<'a> {
 
 /// The epochs of a log that ends at `end`, after a new master has begun its own. A controller gives the number; with
 /// fixed roles it is the time, so that two masters that were started by mistake have different ones.
-pub fn with_next_epoch(
-    epochs: &Epochs,
-    given: Option<i32>,
-    end: u64,
-    now_ms: i64,
-) -> Result<Epochs, store::EpochRefused> {
+pub fn with_next_epoch(epochs: &Epochs, given: Option<i32>, end: u64, now_ms: i64) -> Epochs {
     let last = epochs.last().map(|last| last.number);
     let number = given.unwrap_or_else(|| {
         let by_time = i32::try_from(now_ms / 1000 - FIXED_EPOCHS_SINCE).unwrap_or(0);
         by_time.max(FIXED_EPOCH_MIN).max(last.map_or(0, |last| last + 1))
     });
     // A log without epochs, or with epochs that this controller has not issued, becomes a part of the new epoch.
-    if last.is_none_or(|last| last > number) {
-        return Ok(Epochs::new([Epoch { number, start: 0 }]));
+    let mut next = epochs.clone();
+    if last.is_none() || next.begin(Epoch { number, start: end }).is_err() {
+        return Epochs::new([Epoch { number, start: 0 }]);
     }
-    let mut epochs = epochs.clone();
-    epochs.begin(Epoch { number, start: end })?;
-    Ok(epochs)
+    next
+}
+
+/// The position that a member of the in-sync set reports for an election, if it has run with fixed roles since its last
+/// epoch under the controller. It is the end of that epoch plus one, so that the log beats the logs that it continues.
+pub fn before_fixed_roles(epochs: &Epochs) -> Option<(i32, u64)> {
+    let is_change =
+        |pair: &&[Epoch]| pair[0].number < FIXED_EPOCH_MIN && pair[1].number >= FIXED_EPOCH_MIN;
+    epochs.all().windows(2).find(is_change).map(|pair| (pair[0].number, pair[1].start + 1))
 }
 
 /// Where a follower begins, or nothing if it must be refused because it would lose its log.
@@ -145,8 +147,9 @@ mod tests {
 
     #[test]
     fn an_epoch_with_fixed_roles_differs_from_a_controllers_also_with_a_wrong_clock() {
-        let next = with_next_epoch(&epochs(&[(4, 0)]), None, 70, 0).unwrap();
+        let next = with_next_epoch(&epochs(&[(4, 0)]), None, 70, 0);
         assert_eq!(next, epochs(&[(4, 0), (FIXED_EPOCH_MIN, 70)]));
-        assert_eq!(with_next_epoch(&next, Some(6), 90, 0).unwrap(), epochs(&[(6, 0)]));
+        assert_eq!(before_fixed_roles(&next), Some((4, 71)));
+        assert_eq!(with_next_epoch(&next, Some(6), 90, 0), epochs(&[(6, 0)]));
     }
 }

@@ -103,6 +103,8 @@ pub struct Leader {
     hands_over_until_ms: AtomicU64,
     /// Connections that were closed for what they said.
     refused: AtomicU64,
+    /// Why no controller would replace this master, if none would.
+    pub lacks_failover: Mutex<Option<String>>,
 }
 
 impl fmt::Debug for Leader {
@@ -151,6 +153,7 @@ impl Leader {
             entry: Mutex::new(settings.entry.clone()),
             hands_over_until_ms: AtomicU64::new(0),
             refused: AtomicU64::new(0),
+            lacks_failover: Mutex::default(),
             settings,
         });
         leader.refresh();
@@ -655,8 +658,7 @@ fn begin_epoch(
     end: u64,
     root: &std::path::Path,
 ) -> std::io::Result<()> {
-    let next = history::with_next_epoch(epochs, given, end, clock::now_ms());
-    *epochs = next.map_err(std::io::Error::other)?;
+    *epochs = history::with_next_epoch(epochs, given, end, clock::now_ms());
     epochs.write(root)
 }
 

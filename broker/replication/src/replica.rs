@@ -20,9 +20,9 @@ use store::{Epochs, Store};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tracing::warn;
 
-use crate::intact;
 use crate::leader::Leader;
 use crate::replica_set::InSync;
+use crate::{history, intact};
 
 /// What a broker is to its group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -192,12 +192,15 @@ impl Replica {
         let store = now.store.upgrade();
         let mut is_current = false;
         if let Some(store) = store {
-            let end = store.appended_position();
+            let (end, mut has_run_alone) = (store.appended_position(), false);
             // After a failed read, the last position that was read remains, and no election takes it as final.
             match Epochs::read(store.root()) {
                 Ok(epochs) => {
                     is_current = true;
-                    (now.last.epoch, now.last.end) = (epochs.last().map_or(0, |it| it.number), end);
+                    let earlier = history::before_fixed_roles(&epochs).filter(|_| now.in_sync);
+                    has_run_alone = earlier.is_some();
+                    (now.last.epoch, now.last.end) =
+                        earlier.unwrap_or_else(|| (epochs.last().map_or(0, |it| it.number), end));
                 }
                 Err(error) if !now.lacks_epochs => {
                     warn!(%error, "cannot read the epochs of the log; elections after restarts wait for this broker");
@@ -205,7 +208,8 @@ impl Replica {
                 Err(_) => {}
             }
             now.lacks_epochs = !is_current;
-            now.last.is_intact = !now.last.is_verified && intact::holds(store.root(), end);
+            now.last.is_intact =
+                !now.last.is_verified && !has_run_alone && intact::holds(store.root(), end);
             now.last.confirmed = match &now.leader {
                 Some(leader) => leader.safe_position(),
                 None => store.confirmed_position(),
@@ -259,6 +263,12 @@ impl Replica {
         }
     }
 
+    /// Whether the log is verified, and the controllers counted this replica as in sync when it last asked.
+    pub fn is_complete(&self) -> bool {
+        let now = self.now.lock();
+        now.in_sync && now.last.is_verified
+    }
+
     /// What the controllers say of this replica.
     pub(crate) fn set_in_sync(&self, in_sync: bool) {
         self.now.lock().in_sync = in_sync;
@@ -270,10 +280,7 @@ impl Replica {
         if let Some(explanation) = self.waits_for() {
             return Err(explanation);
         }
-        let is_complete = {
-            let now = self.now.lock();
-            now.in_sync && now.last.is_verified
-        };
+        let is_complete = self.is_complete();
         let why = match role {
             Role::Waiting => "the controller has not yet named a master for this broker group",
             Role::Follower { connected: false, .. } => {

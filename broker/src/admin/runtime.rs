@@ -196,6 +196,7 @@ fn replication_trouble(broker: &Broker, now_ms: i64) -> Option<String> {
     };
     let too_few = "this master has fewer connected slaves than `inSyncReplicas` requires, so sends return FLUSH_SLAVE_TIMEOUT";
     let refuses = leader.lacks().map(|lack| format!("refuses writes: {lack}"));
+    let refuses = refuses.or_else(|| leader.lacks_failover.lock().clone());
     refuses.or_else(|| (!leader.ask(|set| set.is_complete())).then(|| too_few.to_owned()))
 }
 

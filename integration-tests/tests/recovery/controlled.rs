@@ -15,7 +15,7 @@ use crate::{Settings, Site, address_after, assert_holds, logs, send, stop};
 pub(crate) struct Group {
     pub(crate) site: Site,
     controller: String,
-    process: Option<Process>,
+    pub(crate) process: Option<Process>,
 }
 
 impl Group {
@@ -72,7 +72,7 @@ impl Group {
     }
 
     /// Starts the brokers `1`, `2` and `3`, which get these ids. The first is the master.
-    fn start_three(&self, settings: Settings<'_>) -> Vec<Process> {
+    pub(crate) fn start_three(&self, settings: Settings<'_>) -> Vec<Process> {
         let start = |(at, store)| {
             let broker = self.start_with(store, settings);
             self.until_in_sync(at + 1);
@@ -109,7 +109,7 @@ pub(crate) fn master(process: &Process) -> Wire {
     Wire::connect(address_after(process, "broker ready as the master")).unwrap()
 }
 
-fn master_among(brokers: &[Process]) -> Wire {
+pub(crate) fn master_among(brokers: &[Process]) -> Wire {
     master(wait_until("a master", || {
         brokers.iter().find(|it| it.said().contains("ready as the master"))
     }))
@@ -179,7 +179,7 @@ fn a_snapshot_of_a_volume_does_not_pass_for_an_intact_log() {
     wait_until("the saved position", || {
         let file = group.site.store("controller/ferromq-n0/acknowledged.json");
         let saved: serde_json::Value = serde_json::from_slice(&std::fs::read(file).ok()?).unwrap();
-        (saved["broker-a"].as_u64()? > 15 * 6000).then_some(())
+        (saved["positions"]["broker-a"].as_u64()? > 15 * 6000).then_some(())
     });
     group.process = None;
     drop(brokers);

@@ -4,7 +4,7 @@ use std::fs;
 
 use integration_tests::cluster::Process;
 
-use crate::controlled::{Group, master};
+use crate::controlled::{Group, master, master_among};
 use crate::{Settings, assert_holds, connect, logs, send, stop};
 
 const MASTER: Settings<'static> = &[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2")];
@@ -81,6 +81,7 @@ fn a_new_controller_neither_displaces_the_master_nor_takes_an_old_id_for_its_own
     send(&mut wire, &mut sent, 3);
     group.start_controller("second controller");
     group.controller_logs("received the first heartbeat");
+    group.site.doctor_reports("so it has no failover");
     let empty = group.start("b");
     logs(&empty, "the controllers have no record of group broker-a");
     send(&mut wire, &mut sent, 3);
@@ -97,6 +98,45 @@ fn a_new_controller_neither_displaces_the_master_nor_takes_an_old_id_for_its_own
     assert_is_rejected(&group, &old);
     drop((old, new));
     assert_holds(&mut connect(&group.site.start("a", &[])), &sent);
+}
+
+#[test]
+fn a_member_that_ran_alone_without_the_controller_keeps_its_messages() {
+    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let brokers = group.start_three(&[]);
+    send(&mut master(&brokers[0]), &mut sent, 3);
+    group.process = None;
+    brokers.into_iter().rev().for_each(stop);
+    let alone = group.site.start("1", &[]);
+    send(&mut connect(&alone), &mut sent, 3);
+    stop(alone);
+    group.start_controller("controller");
+    let first = group.start("1");
+    logs(&first, "The awaited replicas may have more messages");
+    let _others = ["2", "3"].map(|store| group.start(store));
+    assert_holds(&mut master(&first), &sent);
+    group.until_in_sync(3);
+}
+
+#[test]
+fn a_restored_controller_elects_no_member_that_has_missed_later_epochs() {
+    let (mut group, mut sent) = (Group::new(), Vec::new());
+    let settings = [("flushDiskType", "SYNC_FLUSH")];
+    let mut brokers = group.start_three(&settings);
+    send(&mut master(&brokers[0]), &mut sent, 3);
+    group.process = None;
+    group.site.copy("controller", "restored");
+    group.start_controller("controller");
+    drop(brokers.remove(0));
+    send(&mut master_among(&brokers), &mut sent, 3);
+    group.process = None;
+    drop(brokers);
+    group.start_controller("restored");
+    let stale = group.start("1");
+    logs(&stale, "The awaited replicas may have more messages");
+    let others = ["2", "3"].map(|store| group.start(store));
+    assert_holds(&mut master_among(&others), &sent);
+    group.until_in_sync(3);
 }
 
 #[test]

@@ -95,7 +95,7 @@ pub(crate) fn best<'a, 'b>(
     replicas: &'a [(BrokerId, &'b Heartbeat)],
 ) -> Option<&'a (BrokerId, &'b Heartbeat)> {
     replicas.iter().max_by_key(|(id, beat)| {
-        (beat.is_placed(group), beat.position(), -i64::from(beat.priority), -id)
+        (beat.is_placed(*id, group), beat.position(), -i64::from(beat.priority), -id)
     })
 }
 

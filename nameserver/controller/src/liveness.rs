@@ -6,6 +6,8 @@ use crate::groups::{BrokerId, Group};
 
 /// How long a broker may be silent that does not say it.
 pub const TIMEOUT_MS: i64 = 10_000;
+/// Masters with fixed roles give their epochs at least this number.
+pub const FIXED_EPOCH_MIN: i32 = 1_000_000;
 /// Brokers of which heartbeats are kept.
 const BEATS_MAX: usize = 100_000;
 
@@ -46,9 +48,11 @@ impl Heartbeat {
     }
 
     /// Whether the position can be compared with others: the log is empty, or the controller has issued its last epoch.
-    /// A broker discards its epochs when it obtains an id, and epochs with fixed roles have far higher numbers.
-    pub fn is_placed(&self, group: &Group) -> bool {
-        self.end <= 0 || (1..=group.epoch).contains(&self.epoch)
+    /// A broker discards its epochs when it obtains an id, so a member can be ahead of the controller only if the
+    /// controller's store was restored.
+    pub fn is_placed(&self, id: BrokerId, group: &Group) -> bool {
+        let newest = if group.in_sync.contains(&id) { FIXED_EPOCH_MIN - 1 } else { group.epoch };
+        self.end <= 0 || (1..=newest).contains(&self.epoch)
     }
 
     /// For the elected master: whether it has begun the group's current epoch.

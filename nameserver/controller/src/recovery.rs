@@ -30,9 +30,10 @@ pub fn choose<'b>(
     let reported: Vec<(BrokerId, &Heartbeat)> = (group.replicas.keys())
         .filter_map(|id| Some((*id, alive(*id).filter(|beat| is_final(group, beat))?)))
         .collect();
-    let has_placed_member = reported.iter().any(|(id, it)| is_member(id) && it.is_placed(group));
+    let has_placed_member =
+        reported.iter().any(|(id, it)| is_member(id) && it.is_placed(*id, group));
     let mut candidates = reported.clone();
-    candidates.retain(|(id, it)| is_member(id) || (has_placed_member && it.is_placed(group)));
+    candidates.retain(|(id, it)| is_member(id) || (has_placed_member && it.is_placed(*id, group)));
     let longest = best(group, &candidates);
     let may_have_more = |id: &BrokerId| {
         let address = &group.replicas[id].address;
@@ -54,8 +55,10 @@ pub fn choose<'b>(
     };
     let Some((id, beat)) = chosen else { return Choice::Awaits(awaited) };
     // A member with another history may hold other messages, so it must prove its log to the master first.
-    let stays = |its: &Heartbeat| !its.leaves && its.is_placed(group) && beat.is_placed(group);
-    let others = reported.iter().filter(|(other, its)| is_member(other) && stays(its));
+    let stays = |other: BrokerId, its: &Heartbeat| {
+        !its.leaves && its.is_placed(other, group) && beat.is_placed(*id, group)
+    };
+    let others = reported.iter().filter(|(other, its)| is_member(other) && stays(*other, its));
     Choice::New(Elected {
         id: *id,
         in_sync: others.map(|(other, _)| *other).chain([*id]).collect(),
@@ -71,10 +74,22 @@ pub fn complete_member<'b>(
     alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
     acknowledged: i64,
 ) -> Option<BrokerId> {
-    let is_complete = |beat: &Heartbeat| {
-        beat.intact && is_final(group, beat) && beat.is_placed(group) && beat.end >= acknowledged
+    // A member with a newer epoch than the controller's shows that the in-sync set is outdated.
+    let is_ahead = |beat: &Heartbeat| beat.epoch > group.epoch;
+    if group
+        .replicas
+        .keys()
+        .any(|id| alive(*id).is_some_and(|it| is_ahead(it) && it.is_placed(*id, group)))
+    {
+        return None;
+    }
+    let is_complete = |id: BrokerId, beat: &Heartbeat| {
+        beat.intact
+            && is_final(group, beat)
+            && beat.is_placed(id, group)
+            && beat.end >= acknowledged
     };
-    group.in_sync.iter().copied().find(|id| alive(*id).is_some_and(is_complete))
+    group.in_sync.iter().copied().find(|id| alive(*id).is_some_and(|beat| is_complete(*id, beat)))
 }
 
 /// A position counts only when the replica knows that there is no master to copy from. Stock brokers and earlier releases
@@ -152,7 +167,9 @@ mod tests {
     fn a_log_from_another_history_never_beats_a_member() {
         const FIXED: i32 = 31_000_000;
         type Case = (&'static [BrokerId], [(i32, i64); 3], Choice);
-        let cases: [Case; 6] = [
+        let cases: [Case; 7] = [
+            // The controller was restored, and has forgotten later elections.
+            (&[1, 2], [(5, 70), (EPOCH + 3, 99), (5, 60)], new(2, &[1, 2], false)),
             (&[1], [(5, 70), (FIXED, 10), (0, 99)], new(1, &[1], false)),
             (&[1], [(5, 70), (EPOCH + 1, 99), (5, 60)], new(1, &[1], false)),
             (&[1, 2], [(5, 70), (FIXED, 99), (5, 60)], new(1, &[1], false)),

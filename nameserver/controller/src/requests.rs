@@ -213,8 +213,15 @@ fn heartbeat(controller: &Controller, peer: &Arc<Peer>, request: &Command<'_>) -
     let effect =
         issued.is_ok().then(|| note_heartbeat(controller, peer, &name, id, beat, group.as_ref()));
     let said = Command::reply(&Empty {}).with_remark("Heart beat success");
-    let Some(group) = group.filter(|_| keeps_in_sync && controller.agreement.leads()) else {
+    if !(keeps_in_sync && controller.agreement.leads()) {
         return Ok(said);
+    }
+    let Some(group) = group else {
+        let remark = format!(
+            "the controllers have no record of group {name}, so it has no failover. Stop all brokers of the group \
+             and re-register it"
+        );
+        return Err(Refusal::new(ReplyCode::ControllerBrokerMetadataNotExist, remark));
     };
     issued?;
     if effect == Some(Beat::Duplicate) {

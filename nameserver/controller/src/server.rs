@@ -226,11 +226,11 @@ impl Controller {
         }
     }
 
-    /// Saves the acknowledged positions periodically, and at the shutdown.
+    /// Saves the acknowledged positions at the start, periodically, and at the shutdown.
     async fn save_acknowledged(self: Arc<Self>, shutdown: Shutdown) {
-        let mut saved = self.living.lock().acknowledged.clone();
-        while !shutdown.is_cancelled() {
-            shutdown.run_until_cancelled(tokio::time::sleep(SAVE_PERIOD)).await;
+        let mut saved = Acknowledged::default();
+        loop {
+            let is_last = shutdown.is_cancelled();
             let current = {
                 let mut living = self.living.lock();
                 // Another controller may not have applied the whole Raft log yet.
@@ -239,14 +239,17 @@ impl Controller {
                 }
                 living.acknowledged.clone()
             };
-            if current == saved {
-                continue;
+            if current != saved {
+                saved = current.clone();
+                let folder = self.config.load().folder.clone();
+                if let Ok(Err(error)) = spawn_blocking(move || current.write(&folder)).await {
+                    warn!(%error, "cannot save the acknowledged log positions");
+                }
             }
-            saved = current.clone();
-            let folder = self.config.load().folder.clone();
-            if let Ok(Err(error)) = spawn_blocking(move || current.write(&folder)).await {
-                warn!(%error, "cannot save the acknowledged log positions");
+            if is_last {
+                return;
             }
+            shutdown.run_until_cancelled(tokio::time::sleep(SAVE_PERIOD)).await;
         }
     }
 
@@ -431,9 +434,11 @@ impl Controller {
             Choice::New(elected) => Some(elected.id),
             _ => None,
         };
-        let explanation = waits::explanation(name, &group, awaited, best, left_ms);
-        // The replicas that start together have a moment to report also if no message is at risk.
-        if waits.note(name, group.epoch, now) && (complete.is_none() || left_ms <= 0) {
+        let explanation = match complete {
+            Some(_) => waits::brief_explanation(name, &group, awaited),
+            None => waits::explanation(name, &group, awaited, best, left_ms),
+        };
+        if waits.note(name, group.epoch, now) {
             warn!("{explanation}");
         }
         Ok((group, choice, Some(explanation)))

@@ -70,6 +70,15 @@ pub(crate) fn explanation(
     )
 }
 
+/// The same if a member has an intact log, so that no message is at risk.
+pub(crate) fn brief_explanation(name: &str, group: &Group, awaited: &BTreeSet<BrokerId>) -> String {
+    format!(
+        "group {name} has no master yet. A running replica has all messages, and the election waits only briefly \
+         for {}, or until an awaited replica has finished starting",
+        list(group, awaited)
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -144,7 +144,7 @@ impl World {
         self.stop(at);
         let now_ms = 1_800_000_000_000 + 1000 * i64::from(self.next());
         let Machine { log, epochs, .. } = &mut self.machines[at];
-        *epochs = history::with_next_epoch(epochs, None, log.len() as u64, now_ms).unwrap();
+        *epochs = history::with_next_epoch(epochs, None, log.len() as u64, now_ms);
         self.append(at, false);
         for _ in 0..self.random.random_range(0..4) {
             let message = self.append(at, true);
@@ -213,14 +213,16 @@ impl World {
         let Some(id) = self.identify(at) else { return Ok(()) };
         let Machine { log, epochs, process, .. } = &self.machines[at];
         let (process, group) = (process.as_ref().unwrap(), self.group().unwrap());
-        let mut epoch = epochs.last().map_or(0, |epoch| epoch.number);
+        let (mut epoch, end) = (history::before_fixed_roles(epochs))
+            .filter(|_| group.in_sync.contains(&id))
+            .unwrap_or_else(|| (epochs.last().map_or(0, |it| it.number), log.len() as u64));
         if self.bug == Bug::ComparesForeignEpochs {
             epoch = epoch.min(group.epoch);
         }
         let beat = Heartbeat {
             connection: process.incarnation,
             epoch,
-            end: log.len() as i64,
+            end: end as i64,
             keeps_in_sync: true,
             incarnation: Some(process.incarnation),
             unverified: !process.verified,
@@ -266,8 +268,7 @@ impl World {
             return Ok(());
         }
         process.verified = true;
-        *epochs = history::with_next_epoch(epochs, Some(group.epoch), log.len() as u64, 0)
-            .map_err(|error| format!("machine {at} cannot lead: {error}"))?;
+        *epochs = history::with_next_epoch(epochs, Some(group.epoch), log.len() as u64, 0);
         if let Some(lost) = self.owed.iter().find(|it| !has(&self.machines[at].log, **it)) {
             return Err(format!("machine {at} was elected without message {lost}: {group:?}"));
         }
@@ -420,6 +421,11 @@ fn no_log_of_another_history_wins_an_election_or_loses_an_acknowledged_message()
             panic!("seed {seed}: {wrong}");
         }
     }
+}
+
+#[test]
+fn brokers_and_controllers_agree_on_the_epochs_of_fixed_roles() {
+    assert_eq!(history::FIXED_EPOCH_MIN, controller::liveness::FIXED_EPOCH_MIN);
 }
 
 #[test]
