@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use client::{Filter, Message, Options, Producer, SimpleConsumer};
 use integration_tests::ask;
-use integration_tests::cluster::{Process, Standalone, a_moment, ferromq, until, workspace};
+use integration_tests::cluster::{
+    Process, Standalone, a_moment, ferromq, until, wait_until, workspace,
+};
 use integration_tests::scrape::{self, value};
 use integration_tests::wire::Wire;
 use protocol::frame::Command;
@@ -80,8 +82,13 @@ async fn metrics_say_what_happened() {
     let (_data, watched) = start(|_| {});
     until_ready(&watched);
     work(&watched).await;
-    let metrics = get(watched.http, "/metrics");
     let group = [r#"topic="orders""#, r#"consumer_group="billing""#, r#"is_retry="false""#];
+    // A scrape omits an age that it cannot read at once.
+    let metrics = wait_until("the age of the lag", || {
+        let metrics = get(watched.http, "/metrics");
+        let age = [&["rocketmq_consumer_lag_latency_milliseconds{"], &group[..]].concat();
+        value(&metrics, &age).is_some().then_some(metrics)
+    });
     let of_group = |name: &str| value(&metrics, &[&[name], &group[..]].concat());
     for (name, expected) in [
         ("rocketmq_messages_out_total{", 3.0),

@@ -300,6 +300,13 @@ fn a_list_of_topics_is_deleted_without_a_broker_name_only_if_one_broker_has_them
 #[test]
 fn a_topic_is_created_without_a_broker_name() {
     let cluster = cluster();
+    // A broker registers after it has become ready.
+    wait_until("the registration of both brokers", || {
+        let request =
+            GetRouteInfo { topic: "DefaultCluster".to_owned(), accept_standard_json_only: None };
+        let (_, body) = Wire::connect(cluster.nameserver).ok()?.ask(&request).ok()?;
+        (json::read::<TopicRouteData>(&body).unwrap().broker_datas.len() == 2).then_some(())
+    });
     let mut wire = Wire::connect(cluster.proxy).unwrap();
     let brokers = |wire: &mut Wire, topic| -> Vec<String> {
         route(wire, topic).broker_datas.into_iter().map(|it| it.broker_name).collect()
@@ -307,7 +314,7 @@ fn a_topic_is_created_without_a_broker_name() {
     for (topic, key, expected) in [("all", "DefaultCluster", &["a", "b"][..]), ("one", "b", &["b"])]
     {
         wire.ask(&CreateTopic { default_topic: key.to_owned(), ..ask::topic(topic, 1) }).unwrap();
-        assert_eq!(brokers(&mut wire, topic), expected);
+        wait_until(topic, || brokers(&mut wire, topic) == expected);
     }
     assert_eq!(send(&mut wire, None), Some(0), "the first message creates its topic");
 }

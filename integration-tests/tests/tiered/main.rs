@@ -532,8 +532,8 @@ fn pulls_and_pops_get_each_message_once_and_in_order_while_files_move() {
 #[test]
 fn a_group_is_still_before_the_keys_of_a_compacted_topic_when_their_records_have_expired() {
     let data = tempfile::tempdir().unwrap();
-    let server =
-        start_with(data.path(), &[("httpPort", "0"), ("tieredStoreFileReservedTime", "0")]);
+    let expiry = [("tieredStoreFileReservedTime", "0"), ("tieredStoreDeleteFileInterval", "100")];
+    let server = start_with(data.path(), &[&expiry[..], &[("httpPort", "0")]].concat());
     let mut wire = Wire::connect(server.broker).unwrap();
     let mut prices = ask::topic("prices", 1);
     prices.attributes = Some("+cleanup.policy=COMPACTION".to_owned());
