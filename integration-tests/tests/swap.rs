@@ -227,15 +227,7 @@ fn a_killed_store_with_gaps_moves_to_a_stock_broker_with_light_queues_and_back()
     }
     stop(&mut process);
     let given = [SIZE, ("storePathRootDir", root.to_str().unwrap())];
-    let config =
-        broker::config::Config::new(given.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    let store = store::Store::open(config.unwrap().store_settings()).unwrap();
-    for (topic, ..) in &topics {
-        let end = store::QueueEnd { topic: topic.as_str().into(), queue_id: 0, end: 10 };
-        store.continue_queues(&[end]).unwrap();
-    }
-    store.close().unwrap();
-    drop(store);
+    continue_at_offset_10(given, topics.iter().map(|(topic, ..)| topic.as_str()));
     let (mut process, mut wire) = ours();
     for (topic, _, after) in &topics {
         send_some(&mut wire, topic, *after);
@@ -582,4 +574,16 @@ fn registered(namesrv: SocketAddr, name: &str) {
         assert!(started.elapsed() < PATIENCE, "{name} never registered");
         cluster::a_moment();
     }
+}
+
+/// Makes a gap in the first queue of each topic, in the closed store that these settings name.
+fn continue_at_offset_10<'a>(given: [(&str, &str); 2], topics: impl Iterator<Item = &'a str>) {
+    let config =
+        broker::config::Config::new(given.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let store = store::Store::open(config.unwrap().store_settings()).unwrap();
+    for topic in topics {
+        let end = store::QueueEnd { topic: topic.into(), queue_id: 0, end: 10 };
+        store.continue_queues(&[end]).unwrap();
+    }
+    store.close().unwrap();
 }

@@ -1,6 +1,5 @@
 //! Opens a store: creates its components, makes them consistent with the log, and starts its threads.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -74,9 +73,8 @@ impl Core {
         let mut list = recovery::segments(&config.commit_log, abort.flushed_before)?;
         if list.is_empty() {
             let made = Segment::create(&config.commit_log, 0, config.segment_bytes);
-            list = VecDeque::from([Arc::new(
-                made.map_err(OpenError::io("create a log file in", &config.commit_log))?,
-            )]);
+            let made = made.map_err(OpenError::io("create a log file in", &config.commit_log))?;
+            list.push_back(Arc::new(made));
         }
         let ours = config.root.join("ferromq");
         let files = Files::open(ours.join("queues")).map_err(OpenError::io("open", &ours))?;

@@ -221,7 +221,8 @@ fn the_longest_names_and_the_largest_events_of_amazon_are_delivered() {
     );
     let got = wait_until("both events", || Some(target.got()).filter(|it| it.len() >= 2));
     for list in lists {
-        assert!(got.iter().any(|it| it.body == json!(list).to_string()));
+        let expected = json!(list).to_string();
+        assert!(got.iter().any(|it| it.body == expected));
     }
 
     let deep = format!(r#"{{"a": {}{}}}"#, "[".repeat(500), "]".repeat(500));

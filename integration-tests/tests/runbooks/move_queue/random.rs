@@ -1,4 +1,5 @@
 //! Random moves, restarts and resets of one queue, with groups that pull, pop and pop in order, against a model.
+#![allow(clippy::print_stdout, reason = "the steps explain a failure")]
 
 use std::collections::BTreeSet;
 

@@ -219,7 +219,7 @@ impl HttpSink {
         // `contentType` is sorted before `header.Content-Type`, which therefore replaces it.
         for key in self.target.target.config.keys() {
             let name = key.strip_prefix("header.");
-            if let Some(name) = name.or((key == "contentType").then_some("content-type"))
+            if let Some(name) = name.or_else(|| (key == "contentType").then_some("content-type"))
                 && let Some(value) = self.target.encoded(key, Place::Header(name), event)?
             {
                 add_header(&mut headers, name, &value.text)?;
