@@ -40,7 +40,7 @@ pub enum Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     pub role: Role,
-    /// The epoch in which the log goes on, or 0 if the log has no epochs. Within one history, the replica with the highest
+    /// The last epoch of the log, or 0 if the log has no epochs. Within one history, the replica with the highest
     /// `(epoch, end)` has everything that was ever acknowledged.
     pub epoch: i32,
     /// Where the log ends.

@@ -168,7 +168,7 @@ pub(crate) fn is_recent(
 }
 
 /// Whether a queue has all it ever had from the offset `first` on, and its first message lies within the newest bytes of
-/// the log. What is in memory at the moment does not count: to ask would change the answer.
+/// the log. The page cache is ignored, because a read would change its contents.
 fn begins_lately(
     store: &Store,
     queue: QueueRef,
@@ -176,7 +176,7 @@ fn begins_lately(
     recent_bytes: u64,
     access: Access,
 ) -> Result<bool, ReadError> {
-    // What went to an object store was the first once, and is not recent.
+    // A queue whose first messages are in an object store is not recent.
     let min = store.local_min_offset(queue);
     if min > first && !store.is_first_offset(min) {
         return Ok(false);

@@ -80,7 +80,7 @@ pub(crate) fn note(broker: &Broker, group: &str, topic: &str) {
 }
 
 /// Like [`note`], for a commit that is refused because no pull or heartbeat has created the group here yet. Clients only
-/// log that refusal, and go on consuming.
+/// log that refusal, and continue to consume.
 pub(crate) fn note_before_creation(broker: &Broker, group: &str, topic: &str) {
     if broker.config.load().auto_create_group
         && name::check_group(group).is_ok()

@@ -304,7 +304,7 @@ impl Pop {
             None => {
                 let queue = topic.queue(&broker.store, queue_id)?;
                 let Some(from) = self.begin(topic, kind, queue_id, queue, batch.access)? else {
-                    // There is nothing to read ahead, but the request goes on to a thread that may block.
+                    // There is nothing to read ahead, but the request moves to a thread that may block.
                     batch.cold.push((queue, broker.store.max_offset(queue), 1));
                     return Ok(());
                 };

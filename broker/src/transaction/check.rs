@@ -329,7 +329,7 @@ fn discard(
     Ok(())
 }
 
-/// Ends a transaction that nobody ended; `batch` holds what is left of it. Returns false if it has ended meanwhile.
+/// Ends a transaction without an outcome; `batch` holds its last records. Returns false if it has ended meanwhile.
 fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<bool, Refusal> {
     push_end(broker, &mut batch, half.offset)?;
     let mut ledger = broker.transactions.ledger.lock();

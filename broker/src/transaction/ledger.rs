@@ -280,7 +280,7 @@ impl Ledger {
         }
     }
 
-    /// There is nobody to ask: the question comes later, and does not count. Returns false if the transaction is to be
+    /// No producer is connected, so the check is postponed and not counted. Returns false if the transaction is to be
     /// discarded instead. Age alone is not enough for that, because producers need time to return after a start.
     pub fn postpone(&mut self, first: i64, now_ms: i64, rules: &Rules) -> bool {
         let Some(half) = self.get(first) else { return true };

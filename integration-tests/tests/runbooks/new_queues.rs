@@ -118,7 +118,7 @@ impl Stage {
         self.wire(name).ask(&ask::update_offset(&consumed, offset)).unwrap();
     }
 
-    /// The offset at which a pull consumer is told to start; `None` leaves the choice to the client.
+    /// The start offset for a pull consumer; `None` leaves the choice to the client.
     fn offset(&self, name: &str, group: &str, queue_id: i32) -> Option<i64> {
         let query = ask::query_offset(&(group.to_owned(), "t".to_owned(), queue_id));
         self.answer(name, ask::request(&query))

@@ -46,7 +46,7 @@ struct Worker {
     connections: Arc<AtomicUsize>,
 }
 
-/// What a worker needs to claim its thread.
+/// The state with which a worker claims its thread.
 struct Here {
     number: usize,
     worker: Worker,
