@@ -1,10 +1,8 @@
 //! Cold data flow control: groups get old messages as fast as their thresholds say, and new ones at once.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
 
-#[path = "pop/consumer.rs"]
-mod consumer;
-mod stage;
+use crate::consumer;
+use crate::stage;
 
 use std::time::Duration;
 

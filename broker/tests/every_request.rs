@@ -1,8 +1,7 @@
 //! Every request there is, asked of a running broker: which are served, and that none harms it.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
 
-mod stage;
+use crate::stage;
 
 use broker::config::Config;
 use broker::process;

@@ -1,10 +1,8 @@
 //! A broker on a disk that is full: it starts, remembers what it can, and serves what is there.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
 
-#[path = "pop/consumer.rs"]
-mod consumer;
-mod stage;
+use crate::consumer;
+use crate::stage;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,8 +1,7 @@
 //! Light queues and lite topics, as remoting clients and proxies use them.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
 
-mod stage;
+use crate::stage;
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,5 @@
 //! Three brokers of a group whose master changes, as a controller would change it.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

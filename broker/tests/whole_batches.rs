@@ -1,8 +1,7 @@
 //! Batches of a topic whose queues keep each as one record: sent, pulled, told to be what they are.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
 
-mod stage;
+use crate::stage;
 
 use protocol::fields::Fields;
 use protocol::frame::Command;

@@ -1,11 +1,6 @@
 //! The SDK before proxies that misbehave: what it does on the wire.
 
-#![allow(
-    clippy::unwrap_used,
-    missing_debug_implementations,
-    unreachable_pub,
-    reason = "a test that cannot go on panics; nobody prints or publishes its proxies"
-)]
+#![allow(clippy::unwrap_used, missing_debug_implementations, unreachable_pub, reason = "a test that cannot go on panics; nobody prints or publishes its proxies")]
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -22,7 +17,6 @@ use protocol::grpc::{self, Code, settings::PubSub};
 use remoting::clock;
 use tokio::sync::{mpsc, oneshot};
 
-#[path = "proxies/fake.rs"]
 mod fake;
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,5 +1,4 @@
 //! The gRPC protocol we compile is the one that is spoken: every name, number, type and label of the table.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,7 +1,6 @@
 //! Who may ask what over gRPC, remoting and HTTP, with the users in the same process and behind sockets alike.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
+use crate::common;
 
 use auth::Credentials;
 use common::*;

@@ -1,7 +1,6 @@
 //! A proxy before brokers and nameservers that fail: what does not answer harms nothing else.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
+use crate::common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

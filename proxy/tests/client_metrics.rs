@@ -1,7 +1,6 @@
 //! gRPC clients learn where to export their metrics, and the proxy serves the metrics that it receives.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
+use crate::common;
 
 use std::time::Duration;
 

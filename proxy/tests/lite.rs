@@ -1,7 +1,6 @@
 //! Lite topics, before brokers of ours and before some that do what a test wants.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
+use crate::common;
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! What becomes of messages whose receipts the proxy renews: with whom they stay, and when they come back.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
+use crate::common;
 
 use std::time::Duration;
 

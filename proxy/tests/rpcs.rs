@@ -1,7 +1,6 @@
 //! What clients of the gRPC protocol rely on, with a broker in the same process and behind sockets alike.
-#![allow(clippy::unwrap_used, reason = "a test")]
 
-mod common;
+use crate::common;
 mod sending;
 
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! What is appended can be read, at once and after a restart.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 
 use std::pin::pin;
 use std::sync::Arc;

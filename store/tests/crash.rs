@@ -1,7 +1,6 @@
 //! A process that appends is killed again and again; nothing it acknowledged is lost.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
@@ -137,7 +136,7 @@ fn a_kill_during_the_write_leaves_nothing_of_an_atomic_group() {
         let child = Command::new("env")
             .arg("--default-signal=XFSZ")
             .arg(std::env::current_exe().unwrap())
-            .args(["--exact", "dies_in_the_second_message_of_a_group", "--ignored"])
+            .args(["--exact", "crash::dies_in_the_second_message_of_a_group", "--ignored"])
             .env("STORE_ROOT", &root)
             .output()
             .unwrap();
@@ -153,7 +152,7 @@ fn run_and_kill(
     acknowledged: &mut HashMap<(String, i32, i64), String>,
 ) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "appends_until_killed", "--ignored", "--nocapture", "--test-threads=1"])
+        .args(["--exact", "crash::appends_until_killed", "--ignored", "--nocapture", "--test-threads=1"])
         .env("STORE_ROOT", root)
         .env("STORE_SEED", random.random::<u32>().to_string())
         .stdout(Stdio::piped())

@@ -1,10 +1,8 @@
 //! Files of stock brokers, in `golden/`: read, rebuilt from their log, and written again byte for byte.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 #[path = "../../protocol/tests/golden/one_line.rs"]
 mod one_line;
-#[path = "golden/text.rs"]
 mod text;
 
 use std::collections::{BTreeMap, BTreeSet};

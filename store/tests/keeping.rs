@@ -1,7 +1,6 @@
 //! What is kept for how long, and finding it by time and key.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

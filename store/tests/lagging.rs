@@ -1,7 +1,6 @@
 //! Reads of old messages, which come from a mapping, from the page cache or from the disk.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

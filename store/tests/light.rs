@@ -1,7 +1,6 @@
 //! Light queues: one record, found in each queue that it names.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 
 use common::{NOW, assert_derived_from_log, bodies, config, message, open, queues, read, records};
 use protocol::properties;

@@ -1,5 +1,4 @@
 //! A log that is copied, cut and continued: what is derived always says what the log says.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,7 +1,6 @@
 //! A disk that cannot read what it took. In a process of its own: from then on nothing is mapped there.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
-mod common;
+use crate::common;
 
 use common::{PLENTY, bodies, open, send};
 

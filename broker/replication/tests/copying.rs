@@ -1,5 +1,4 @@
 //! A master and its followers on loopback, with real logs.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,8 +1,7 @@
 //! Brokers that fail, a network that is cut, and a controller whose answers are lost: nothing that was acknowledged
 //! may be missing afterwards. The same world with a defect planted into it has to show it.
 //!
-//! `FERROMQ_SEEDS=100000 cargo test -p replication --test simulation` tries more of them.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+//! `FERROMQ_SEEDS=100000 cargo test -p replication --test main -- simulation::` tries more of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

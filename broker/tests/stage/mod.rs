@@ -1,6 +1,5 @@
 //! A running broker on a folder of its own, and a way to ask it. Each test file adds what it asks.
 
-#![allow(dead_code, reason = "each test file uses a part")]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Three controllers, and brokers that are no more than their requests.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};

@@ -1,5 +1,4 @@
 //! HTTP as a client sees it, byte by byte.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;

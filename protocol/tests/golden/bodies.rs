@@ -14,8 +14,8 @@ use protocol::language::version::V5_0_0;
 use protocol::message::batch_entries;
 use protocol::record::Record;
 
-use crate::each;
-use crate::tree::Tree;
+use crate::golden::each;
+use crate::golden::tree::Tree;
 
 /// What is in a body.
 enum Body {

@@ -12,7 +12,7 @@ use protocol::json;
 use protocol::language::Language;
 
 use crate::common::{Golden, folder, frames, names};
-use crate::{decode, encode, text};
+use crate::golden::{decode, encode, text};
 
 fn cpp() -> BTreeMap<String, Golden> {
     let frames = frames(&folder().join("cpp"));

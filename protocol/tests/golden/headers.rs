@@ -10,7 +10,7 @@ use protocol::header::{
 };
 use protocol::request::{Request, RequestCode};
 
-use crate::each;
+use crate::golden::each;
 
 /// Fields that belong to no header of stock's; the code that needs one sets or reads it by name.
 const OF_NO_HEADER: [&str; 6] = [

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use protocol::frame::{Command, Encoding};
 
-use crate::one_line::{one_line, words};
+use crate::golden::one_line::{one_line, words};
 
 pub(crate) fn of(command: &Command<'_>) -> String {
     let kind = if command.is_reply() { "answer" } else { "request" };

@@ -1,12 +1,6 @@
 //! A broker and a proxy before it, in this process: either as one, or as a cluster with a nameserver.
 //! In `fake`, brokers that do what a test wants.
-#![allow(
-    dead_code,
-    unreachable_pub,
-    missing_debug_implementations,
-    reason = "each test file uses its part of it"
-)]
-#![allow(clippy::unwrap_used, reason = "a test")]
+#![allow(unreachable_pub, missing_debug_implementations, reason = "the tests are the only users")]
 
 pub mod fake;
 

@@ -1,5 +1,4 @@
 //! What the tests of the store share: a clock by hand, messages, and a way to wait without a runtime.
-#![allow(dead_code, reason = "each test file uses its part")]
 
 use std::future::Future;
 use std::net::SocketAddr;

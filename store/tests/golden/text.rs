@@ -1,5 +1,5 @@
 //! The `.txt` beside a stored file: what our readers find in its bytes, in the form that
-//! `integration-tests/src/bin/relay/stored.rs` writes.
+//! `integration-tests/src/bin/harness/relay/stored.rs` writes.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::path::Path;
 use protocol::record::{Record, RecordError, at};
 use store::{Checkpoint, StockIndex, Unit};
 
-use crate::one_line::{one_line, words};
+use crate::golden::one_line::{one_line, words};
 
 /// What is in a file of this kind.
 pub(crate) fn of(kind: &str, bytes: &[u8], index_slots: u32) -> String {

@@ -1,4 +1,4 @@
-//! Tests with a simulated store of a stock broker; `integration-tests/tests/swap.rs` has a real one.
+//! Tests with a simulated store of a stock broker; `integration-tests/tests/servers/swap.rs` has a real one.
 
 use protocol::body::SubscriptionGroupConfig;
 

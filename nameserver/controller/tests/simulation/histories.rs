@@ -416,7 +416,7 @@ fn run(seed: u64, bug: Bug) -> Result<(), String> {
 
 #[test]
 fn no_log_of_another_history_wins_an_election_or_loses_an_acknowledged_message() {
-    for seed in 0..crate::seeds(1000) {
+    for seed in 0..crate::simulation::seeds(1000) {
         if let Err(wrong) = run(seed, Bug::None) {
             panic!("seed {seed}: {wrong}");
         }

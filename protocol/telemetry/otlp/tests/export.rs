@@ -1,5 +1,5 @@
 //! The exporter against a scripted collector: retries, partial success, limits and the final flush.
-//! `integration-tests/tests/monitoring.rs` runs it against the real OpenTelemetry Collector.
+//! `integration-tests/tests/servers/monitoring.rs` runs it against the real OpenTelemetry Collector.
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::collections::VecDeque;

@@ -1,0 +1,66 @@
+//! Programs that put FerroMQ under load and faults, or measure it: `cargo run -p integration-tests -- COMMAND [ARGUMENT…]`.
+//!
+//! They are one program because each link costs build time. The head of each module describes its arguments.
+
+#![expect(clippy::print_stdout, reason = "this is the output of the commands")]
+
+mod event_figures;
+mod failover;
+mod faults;
+mod flow_figures;
+mod matrix;
+mod operations;
+mod power;
+mod read_figures;
+mod relay;
+mod scale;
+mod soak;
+mod tiering;
+
+use std::process::ExitCode;
+
+use anyhow::{Result, anyhow, bail};
+
+const USAGE: &str = "\
+usage: harness COMMAND [ARGUMENT…]; docs/testing.md lists the arguments
+
+  faults         runs three replicas under network and disk faults
+  power          cuts the power of brokers and controllers under load
+  soak           runs all features for hours under random faults
+  matrix         runs the official gRPC clients, and prints a table of results
+  relay          records the traffic between RocketMQ's programs as golden files
+  failover       measures how long producers wait for a new master
+  operations     measures lists, metrics, quotas and the HTTP API
+  scale          measures a cluster with very many topics, groups or connections
+  tiering        measures tiered storage
+  event-figures  measures the delivery of events
+  flow-figures   measures flows and mirrors
+  read-figures   measures the cost of reading a backlog";
+
+fn main() -> Result<ExitCode> {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let Some((command, arguments)) = words.split_first() else { bail!(USAGE) };
+    match command.as_str() {
+        "matrix" => return matrix::main(arguments),
+        "power" => return power::main(arguments),
+        "soak" => return soak::main(arguments),
+        "event-figures" => event_figures::main(arguments).map_err(|error| anyhow!("{error}"))?,
+        "failover" => failover::main(arguments)?,
+        "faults" => faults::main(arguments)?,
+        "flow-figures" => flow_figures::main(arguments)?,
+        "operations" => operations::main(arguments)?,
+        "read-figures" => read_figures::main(arguments)?,
+        "relay" => relay::main(arguments)?,
+        "scale" => scale::main(arguments)?,
+        "tiering" => tiering::main(arguments)?,
+        _ => bail!(USAGE),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Parses the arguments of a command, or prints its help and exits.
+fn parse<T: clap::Parser>(arguments: &[String]) -> T {
+    let command = T::command().no_binary_name(true);
+    let matches = command.get_matches_from(arguments);
+    T::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+}

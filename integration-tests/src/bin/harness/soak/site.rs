@@ -1,0 +1,266 @@
+//! The processes of the two clusters, their disks, and the topics, users, rule, flow and mirror in them.
+
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail, ensure};
+use auth::Credentials;
+use integration_tests::access;
+use integration_tests::cluster::{self, Process, until_ok};
+use integration_tests::demo::{
+    GROUP, leading_controller, master_address, master_address_of, replicas,
+};
+use integration_tests::image::{FileSystem, Image, Scratch};
+use integration_tests::shell::{Shell, printed};
+
+use crate::soak::disk::{self, CLEANING_PERCENT, IMAGE_BYTES};
+
+// Every port is free in the network namespace of the run.
+pub(crate) const NAMESERVERS: [u16; 2] = [9876, 9877];
+pub(crate) const CONTROLLERS: [u16; 3] = [9880, 9881, 9882];
+pub(crate) const PROXIES: [u16; 2] = [8281, 8291];
+const REPLICAS: [u16; 3] = [10_911, 10_921, 10_931];
+const LONE_BROKER: u16 = 10_941;
+pub(crate) const MIRROR_NAMESERVER: u16 = 9976;
+const MIRROR_BROKER: u16 = 11_911;
+const MIRROR_PROXY: u16 = 8181;
+
+const ADMIN: (&str, &str) = ("admin", "the secret of the administrator");
+pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the application");
+pub(crate) const GUEST: (&str, &str) = ("guest", "the secret of the guest");
+
+const LOG_FILE_BYTES: u64 = 1 << 20;
+
+const DEFINITIONS: &str = include_str!("definitions.yaml");
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Nameserver,
+    Controller,
+    /// A member of the group `broker-a`.
+    Replica,
+    /// The only member of `broker-b`, which is a master for the whole run.
+    Broker,
+    Proxy,
+    /// The second cluster, in one process.
+    Standalone,
+}
+
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    /// The first process of each role in the main cluster is never restarted, because a restart hides leaks.
+    pub(crate) is_permanent: bool,
+    pub(crate) address: SocketAddr,
+    pub(crate) process: Process,
+    /// False while a fault keeps the process down.
+    pub(crate) is_up: bool,
+    pub(crate) restarts: u32,
+    pub(crate) disk: Image,
+    pub(crate) log: PathBuf,
+    arguments: Vec<String>,
+}
+
+impl Node {
+    pub(crate) fn restart(&mut self) -> Result<()> {
+        self.process = spawn(&self.arguments, &self.log)?;
+        self.is_up = true;
+        self.restarts += 1;
+        Ok(())
+    }
+}
+
+fn spawn(arguments: &[String], log: &Path) -> Result<Process> {
+    let mut command = cluster::ferromq();
+    command.args(arguments);
+    Process::start_with_log(command, log)
+}
+
+#[derive(Debug)]
+pub(crate) struct Site<'a> {
+    pub(crate) nodes: Vec<Node>,
+    scratch: &'a Scratch,
+    logs: &'a Path,
+}
+
+impl<'a> Site<'a> {
+    pub(crate) fn new(scratch: &'a Scratch, logs: &'a Path) -> Self {
+        Self { nodes: Vec::new(), scratch, logs }
+    }
+
+    pub(crate) fn start(&mut self) -> Result<()> {
+        self.add(Role::Nameserver, &NAMESERVERS)?;
+        self.add(Role::Controller, &CONTROLLERS)?;
+        self.add(Role::Replica, &REPLICAS)?;
+        self.add(Role::Standalone, &[MIRROR_BROKER])?;
+        until_ok("the start of the brokers", || self.health())?;
+        self.add(Role::Proxy, &PROXIES)?;
+        let (main, mirror) =
+            (shell(NAMESERVERS[0], PROXIES[0]), shell(MIRROR_NAMESERVER, MIRROR_PROXY));
+        create_users(&mirror)?;
+        // These topics exist before `broker-b`, so each has one order, and the faults of `broker-a` affect it.
+        for topic in ["orders -q 2", "forwarded -q 1", "counted -q 1", "steps -q 2 -k fifo"] {
+            command(&main, &format!("topic create {topic}"), "")?;
+        }
+        let definitions = DEFINITIONS.replace("NAMESERVER", &address_list(&[MIRROR_NAMESERVER]));
+        command(&main, "apply -f -", &definitions.replace("SECRET", ADMIN.1))?;
+        self.add(Role::Broker, &[LONE_BROKER])?;
+        until_ok("the start of broker-b", || self.health())?;
+        for line in [
+            "topic create jobs -q 2 -k normal",
+            "topic create reminders -q 2 -k delay",
+            "topic create payments -q 2 -k transaction",
+            "group create jobs",
+            "group create reminders",
+            "group create payments",
+            "group create steps --ordered true",
+        ] {
+            command(&main, line, "")?;
+        }
+        create_users(&main)
+    }
+
+    fn add(&mut self, role: Role, ports: &[u16]) -> Result<()> {
+        for (index, port) in ports.iter().enumerate() {
+            let name = format!("{role:?}-{index}").to_lowercase();
+            let disk = Image::with_size(self.scratch, &name, FileSystem::Ext4, IMAGE_BYTES)?;
+            let arguments = arguments(role, *port, disk.path(), &self.archive());
+            let log = self.logs.join(format!("{name}.log"));
+            self.nodes.push(Node {
+                name,
+                role,
+                is_permanent: index == 0 && role != Role::Standalone,
+                address: address(*port),
+                process: spawn(&arguments, &log)?,
+                is_up: true,
+                restarts: 0,
+                disk,
+                log,
+                arguments,
+            });
+        }
+        Ok(())
+    }
+
+    /// The directory of tiered storage.
+    pub(crate) fn archive(&self) -> PathBuf {
+        self.scratch.path().join("archive")
+    }
+
+    /// Succeeds if all processes listen, all replicas are in sync, and all nameservers know the masters.
+    pub(crate) fn health(&self) -> Result<()> {
+        for node in &self.nodes {
+            TcpStream::connect(node.address)
+                .with_context(|| format!("{} does not listen", node.name))?;
+        }
+        let group = replicas(&mut leading_controller(&CONTROLLERS.map(address))?)?;
+        let in_sync = group.in_sync_replicas.iter().filter(|replica| replica.alive).count();
+        ensure!(in_sync == REPLICAS.len(), "not all replicas are in sync: {group:?}");
+        for nameserver in NAMESERVERS.map(address) {
+            let routed = master_address(nameserver)?.to_string();
+            ensure!(
+                group.master_address.as_ref() == Some(&routed),
+                "{nameserver} names {routed}: {group:?}"
+            );
+            if self.nodes.iter().any(|node| node.role == Role::Broker) {
+                master_address_of(nameserver, "broker-b")?;
+            }
+        }
+        master_address(address(MIRROR_NAMESERVER)).map(drop)
+    }
+
+    /// The first log position that a running replica has on its disk.
+    pub(crate) fn local_log_start(&self) -> Option<u64> {
+        let replicas = self.nodes.iter().filter(|node| node.role == Role::Replica && node.is_up);
+        replicas.filter_map(|node| disk::log_start(node.disk.path())).min()
+    }
+
+    /// Fails if a process has ended without a fault.
+    pub(crate) fn check_processes(&mut self) -> Result<()> {
+        for node in self.nodes.iter_mut().filter(|node| node.is_up) {
+            if let Some(status) = node.process.exit_status()? {
+                bail!("{} has ended with {status}", node.name);
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn address(port: u16) -> SocketAddr {
+    ([127, 0, 0, 1], port).into()
+}
+
+pub(crate) fn address_list(ports: &[u16]) -> String {
+    ports.iter().map(|port| address(*port).to_string()).collect::<Vec<_>>().join(";")
+}
+
+/// The command line of a process.
+fn arguments(role: Role, port: u16, disk: &Path, archive: &Path) -> Vec<String> {
+    let (data, archive) = (disk.join("data"), archive.display());
+    let (data, nameservers) = (data.display(), address_list(&NAMESERVERS));
+    let store = format!(
+        "mappedFileSizeCommitLog={LOG_FILE_BYTES} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
+    );
+    let broker = format!(
+        "{store} listenPort={port} namesrvAddr={nameservers} storePathRootDir={data}/store \
+         transactionCheckInterval=10000 tieredStoreFilePath={archive} tieredStoreFileReservedTime=1 \
+         tieredStoreDeleteFileInterval=60000"
+    );
+    let (command, settings) = match role {
+        Role::Nameserver => (format!("nameserver --data {data}"), format!("listenPort={port}")),
+        Role::Controller => {
+            let peers = CONTROLLERS.map(|port| format!("n{port}-{}", address(port))).join(";");
+            let settings = format!("controllerDLegerSelfId=n{port} controllerDLegerPeers={peers}");
+            (format!("controller --data {data}"), settings)
+        }
+        Role::Replica => {
+            let controllers = address_list(&CONTROLLERS);
+            let group = format!(
+                "brokerName={GROUP} enableControllerMode=true controllerAddr={controllers}"
+            );
+            ("broker".to_owned(), format!("{broker} {group}"))
+        }
+        Role::Broker => ("broker".to_owned(), format!("{broker} brokerName=broker-b")),
+        Role::Proxy => (
+            format!("proxy --namesrv {nameservers}"),
+            format!("grpcServerPort={port} remotingListenPort={}", port - 1),
+        ),
+        Role::Standalone => (
+            format!(
+                "standalone --data {data} --nameserver-port {MIRROR_NAMESERVER} --broker-port {port} \
+                 --proxy-port {MIRROR_PROXY}"
+            ),
+            // Without replicas, only this flush mode survives a power cut.
+            format!("{store} flushDiskType=SYNC_FLUSH"),
+        ),
+    };
+    let mut access = access::of_others().to_vec();
+    if matches!(role, Role::Replica | Role::Broker | Role::Standalone) {
+        access.extend(access::of_broker(&Credentials::new(ADMIN.0, ADMIN.1)));
+    }
+    let access = access.into_iter().map(|(key, value)| format!("{key}={value}"));
+    let settings = settings.split(' ').chain(["httpPort=0"]).map(str::to_owned).chain(access);
+    command.split(' ').map(str::to_owned).chain(settings.map(|it| format!("--set={it}"))).collect()
+}
+
+fn shell(nameserver: u16, proxy: u16) -> Shell {
+    Shell { nameserver: address(nameserver), proxy: address(proxy), user: Some(ADMIN) }
+}
+
+fn create_users(shell: &Shell) -> Result<()> {
+    for (name, secret) in [APPLICATION, GUEST] {
+        command(shell, &format!("user create {name}"), secret)?;
+    }
+    command(shell, &format!("user allow {} Topic:* Group:*", APPLICATION.0), "")?;
+    command(shell, &format!("user allow {} Topic:orders -a Sub", GUEST.0), "")
+}
+
+/// Repeats a command until it succeeds, because the servers may still be starting.
+fn command(shell: &Shell, line: &str, input: &str) -> Result<()> {
+    until_ok(line, || {
+        let output = shell.run(line, input);
+        ensure!(output.status.success(), "{}", printed(&output));
+        Ok(())
+    })
+}

@@ -1,0 +1,383 @@
+//! The commands of the README and of `docs/` are run, page by page and in order, against processes on loopback.
+//!
+//! A line of an `sh` block runs if it calls `ferromq` or `curl`, unless [`NOT_RUN`] names it. It has to succeed, or,
+//! if the next line is `# Error: …`, to fail with that text. Servers have to get ready, and `sub` has to print a message.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::process::Command;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use integration_tests::cluster::{self, Process, Standalone, ferromq, until, workspace};
+use integration_tests::scrape;
+use integration_tests::wire::Wire;
+use protocol::body::{ConsumerData, HeartbeatData};
+use protocol::json::{self, Dialect};
+use protocol::request::RequestCode;
+use tempfile::TempDir;
+
+/// Lines that contain one of these are not run. A test of `tools/src/main.rs` checks their flags.
+const NOT_RUN: [(&str, &str); 12] = [
+    ("broker add", "needs a second broker group; the test `runbooks` adds one"),
+    ("broker retire", "needs a second broker group; the test `runbooks` retires one"),
+    ("backup restore backups --config", "needs another machine; the test `runbooks` restores"),
+    ("backup create s3:", "needs an object store"),
+    ("bindAddress=0.0.0.0", "listens outside loopback"),
+    ("brokerIP1=10.0.0.7", "listens outside loopback"),
+    ("cleanBrokerMetadata", "needs a replaced machine"),
+    ("ferromq mirror", "needs a second cluster; the test `mirrors` follows the runbooks"),
+    ("allow mirror-user", "needs a second cluster; the test `mirrors` grants the permissions"),
+    ("-f mirrors.yaml", "needs a second cluster; the test `mirrors` applies the file"),
+    ("store restore", "needs a lost disk and an object store"),
+    ("ferromq demo", "runs until it is stopped; the tests `api` and `failover` start it"),
+];
+
+/// What a page takes for granted, made before its first command.
+const GIVEN: [(&str, &str); 7] = [
+    ("binary-formats.md", r"printf '\010\007\022\004Lyon' | ferromq pub orders -t paid"),
+    (
+        "catalog.md",
+        r#"ferromq pub orders -t paid '{"coupon": "spring"}'
+        ferromq bus create shop
+        echo '{"services": [{"name": "billing", "owner": "finance"}]}' | ferromq apply -f -"#,
+    ),
+    ("timers.md", "ferromq pub reminders --key order-7 --delay 30m pay"),
+    ("command-line.md", "echo 'GET /' > access.log"),
+    ("events.md", r#"echo '{"total": 7}' > order.json"#),
+    (
+        "event-schemas.md",
+        r#"echo '{"properties": {"total": {"type": "integer"}}}' > order.json
+        ferromq event put --type order.created '{"total": 42}'"#,
+    ),
+    (
+        "operations.md",
+        "ferromq topic create orders
+        ferromq group create billing",
+    ),
+];
+
+/// What stands for `…` in the place of a secret.
+const SECRET: &str = "the-secret-of-this-test";
+
+/// The exit status for what does not exist. A reader types slower than routes and events spread, so this is tried again.
+const NOT_FOUND: i32 = 3;
+
+#[test]
+fn the_commands_of_the_manual_work() {
+    let docs = fs::read_dir(workspace().join("docs")).unwrap().map(|entry| entry.unwrap().path());
+    let pages: BTreeSet<_> =
+        docs.filter(|path| path.is_file()).chain([workspace().join("README.md")]).collect();
+    let (mut run, mut left_out) = (0, BTreeSet::new());
+    for page in pages {
+        let (name, text) = (page.file_name().unwrap(), fs::read_to_string(&page).unwrap());
+        let mut steps = steps(&text);
+        steps.retain(|step| {
+            let rule = NOT_RUN.iter().find(|(part, _)| step.line.contains(part));
+            left_out.extend(rule);
+            rule.is_none()
+        });
+        if steps.is_empty() {
+            continue;
+        }
+        println!("{}", page.display());
+        let mut terminal = Terminal::open(&text, &steps);
+        let given = GIVEN.iter().filter(|(page, _)| name == *page);
+        for line in given.flat_map(|(_, script)| script.lines()) {
+            terminal.run(line, None);
+        }
+        let _member = steps
+            .iter()
+            .any(|step| step.line.contains("group members"))
+            .then(|| member(terminal.brokers[0], "billing"));
+        steps.iter().for_each(|step| terminal.enter(step));
+        terminal.close();
+        run += steps.len();
+    }
+    assert!(run > 50, "only {run} commands were found");
+    assert_eq!(left_out, BTreeSet::from(NOT_RUN), "an exception is no longer needed");
+}
+
+/// One line of a page, and the error that the page shows for it.
+struct Step {
+    line: String,
+    error: Option<String>,
+}
+
+fn steps(page: &str) -> Vec<Step> {
+    let page = page.replace("\\\n", " ");
+    let mut steps = Vec::<Step>::new();
+    for line in blocks(&page, "sh").flat_map(str::lines).map(str::trim) {
+        let starts = ["ferromq ", "curl ", "export ", "unset "];
+        if let Some(error) = line.strip_prefix("# Error: ") {
+            steps.last_mut().unwrap().error = Some(error.to_owned());
+        } else if starts.iter().any(|start| line.starts_with(start)) || line.contains("| ferromq ")
+        {
+            steps.push(Step { line: line.to_owned(), error: None });
+        }
+    }
+    steps
+}
+
+fn starts_server(arguments: &[&str]) -> bool {
+    match arguments {
+        // `ferromq broker list` is no server.
+        ["standalone" | "nameserver" | "broker" | "proxy", flag, ..] => flag.starts_with('-'),
+        others => others.is_empty(),
+    }
+}
+
+fn blocks<'p>(page: &'p str, language: &str) -> impl Iterator<Item = &'p str> {
+    let fenced = page.split("```").skip(1).step_by(2);
+    fenced.filter_map(move |block| block.strip_prefix(language)?.strip_prefix('\n'))
+}
+
+/// The shell of somebody who follows one page, with servers and a folder of its own.
+struct Terminal {
+    /// The ports of the manual, and what is there instead.
+    addresses: Vec<(u16, SocketAddr)>,
+    /// The lines so far that set variables.
+    exports: String,
+    servers: Vec<Process>,
+    /// Those of a broker group, the master first.
+    brokers: Vec<SocketAddr>,
+    /// Each `sub` that goes on reading, with the file that it prints into.
+    readers: Vec<(Process, String)>,
+    folder: TempDir,
+}
+
+impl Terminal {
+    fn open(page: &str, steps: &[Step]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let mentions = |text: &str| steps.iter().any(|step| step.line.contains(text));
+        write_files(folder.path(), page);
+        let addresses = vec![(9000, http_target())];
+        let mut this = Self {
+            addresses,
+            exports: String::new(),
+            servers: Vec::new(),
+            brokers: Vec::new(),
+            readers: Vec::new(),
+            folder,
+        };
+        if mentions(":9878") {
+            this.start_broker_group(mentions("FERROMQ_SECRET_KEY"));
+        } else {
+            this.start_standalone();
+        }
+        if mentions(" ROOT") {
+            this.make_store();
+        }
+        this
+    }
+
+    fn start_standalone(&mut self) {
+        // Pages start a `broker-a` beside it.
+        let settings = [("httpPort", "0"), ("brokerName", "standalone")];
+        let server = Standalone::start(&self.folder.path().join("server"), &settings).unwrap();
+        let http = scrape::port(&server.process).unwrap();
+        self.addresses.extend([(9876, server.nameserver), (8081, server.proxy), (5557, http)]);
+        self.servers.push(server.process);
+        self.use_context();
+    }
+
+    /// A nameserver with a controller, a master and its replica, and a proxy.
+    fn start_broker_group(&mut self, with_users: bool) {
+        let data = self.folder.path().join("server");
+        let credentials = format!(r#"{{"accessKey":"cluster","secretKey":"{SECRET}"}}"#);
+        let admin = format!(r#"{{"username":"admin","password":"{SECRET}"}}"#);
+        let mut all = vec![("httpPort", "off")];
+        if with_users {
+            all.extend([
+                ("auth.enabled", "true"),
+                ("auth.mode", "permissive"),
+                ("innerClientAuthenticationCredentials", &credentials),
+            ]);
+        }
+        // A controller has to be told its port. On an address of its own nobody else takes that.
+        let [a, b] = [(); 2].map(|()| rand::random_range(1..255));
+        let controller = format!("127.229.{a}.{b}:19878");
+        let peers = format!("n0-{controller}");
+        let own = [("enableControllerInNamesrv", "true"), ("controllerDLegerPeers", &peers)];
+        let (process, nameserver) =
+            cluster::nameserver_with(&data.join("nameserver"), &[&all[..], &own].concat()).unwrap();
+        self.servers.push(process);
+        let mut own = vec![
+            ("brokerName", "broker-a"),
+            ("enableControllerMode", "true"),
+            ("controllerAddr", &controller),
+        ];
+        own.extend(with_users.then_some(("initAuthenticationUser", &*admin)));
+        for name in ["first", "second"] {
+            let settings = [&all[..], &own].concat();
+            let (process, address) =
+                cluster::broker(&data.join(name), &nameserver.to_string(), &settings).unwrap();
+            self.servers.push(process);
+            self.brokers.push(address);
+        }
+        let (process, proxy) = cluster::proxy(nameserver, &all).unwrap();
+        self.servers.push(process);
+        self.addresses.extend([
+            (9876, nameserver),
+            (9878, controller.parse().unwrap()),
+            (8081, proxy),
+        ]);
+        self.use_context();
+        let in_sync = "ferromq admin getSyncStateSet -a 127.0.0.1:9878 -b broker-a";
+        until("two brokers in sync", || {
+            let said = self.shell(in_sync).output().unwrap().stdout;
+            (String::from_utf8_lossy(&said).matches("\nInSyncReplica").count() == 2).then_some(())
+        })
+        .unwrap();
+    }
+
+    /// Commands that name no address find these servers, and not whatever listens at the default ports.
+    fn use_context(&self) {
+        self.run("ferromq context set here -n 127.0.0.1:9876 --proxy 127.0.0.1:8081", None);
+        self.run("ferromq context use here", None);
+    }
+
+    /// `ROOT`: the store of a stopped broker, with a message and the queues of a stock broker.
+    fn make_store(&self) {
+        let root = self.folder.path().join("ROOT");
+        let settings = [("storePathRootDir", root.to_str().unwrap()), ("httpPort", "off")];
+        let mut server = Standalone::start(&self.folder.path().join("old"), &settings).unwrap();
+        self.run(&format!("ferromq pub orders hello -n {}", server.nameserver), None);
+        server.process.terminate().unwrap();
+        server.process.ended().unwrap();
+        self.run("ferromq store export ROOT", None);
+    }
+
+    fn enter(&mut self, Step { line, error }: &Step) {
+        let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "#").collect();
+        match words[..] {
+            ["export" | "unset", ..] => self.exports += &format!("{line}\n"),
+            ["ferromq", ref rest @ ..] if starts_server(rest) => {
+                let server = Process::start(self.shell(&format!("exec {line}"))).unwrap();
+                let ready = [" is ready", "broker ready", "proxy ready"];
+                server.line(|said| ready.iter().find(|it| said.contains(*it))).unwrap();
+                let said = server.said();
+                let has_fixed_port = |port| {
+                    said.contains(&format!(":{port} ")) || said.contains(&format!(":{port}\n"))
+                };
+                assert!(
+                    ![9876, 10911, 8080, 8081].into_iter().any(has_fixed_port),
+                    "{line}: {said}"
+                );
+                self.servers.push(server);
+            }
+            ["ferromq", "sub", ..] if !words.contains(&"--no-follow") => {
+                let file = format!("sub-{}", self.readers.len());
+                let reader = Process::start(self.shell(&format!("exec > {file} {line}"))).unwrap();
+                self.readers.push((reader, file));
+            }
+            _ => self.run(line, error.as_deref()),
+        }
+    }
+
+    fn run(&self, line: &str, error: Option<&str>) {
+        let ran = until(line, || {
+            let ran = self.shell(line).output().unwrap();
+            (ran.status.code() != Some(NOT_FOUND)).then_some(ran)
+        });
+        let ran = ran.unwrap();
+        let said = String::from_utf8_lossy(&ran.stdout) + String::from_utf8_lossy(&ran.stderr);
+        match error {
+            None => assert!(ran.status.success(), "{line}: {}\n{said}", ran.status),
+            Some(error) => assert!(!ran.status.success() && said.contains(error), "{line}\n{said}"),
+        }
+    }
+
+    fn close(mut self) {
+        for (reader, file) in &mut self.readers {
+            let path = self.folder.path().join(file);
+            let printed = until("a message", || fs::read(&path).ok().filter(|it| !it.is_empty()));
+            assert!(printed.is_ok(), "{}", reader.condition());
+        }
+    }
+
+    /// The line with the addresses and paths of this test.
+    fn shell(&self, line: &str) -> Command {
+        let mut script =
+            format!("curl() {{ command curl --fail \"$@\"; }}\n{}{line}", self.exports);
+        for (port, address) in &self.addresses {
+            for host in ["127.0.0.1", "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.5"] {
+                script = script.replace(&format!("{host}:{port}"), &address.to_string());
+            }
+        }
+        let others = [
+            ("…", SECRET),
+            ("/etc/ferromq/", ""),
+            ("listenPort=10921", "listenPort=0"),
+            ("tail -F", "cat"),
+        ];
+        let script = others.iter().fold(script, |script, (from, to)| script.replace(from, to));
+        assert!(!script.contains("10.0.0."), "this would leave the machine: {script}");
+        let binary = ferromq();
+        let binaries = Path::new(binary.get_program()).parent().unwrap();
+        let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
+        let mut command = Command::new("sh");
+        command.args(["-ec", &script]).current_dir(self.folder.path());
+        command.env_clear().env("PATH", path).env("HOME", self.folder.path());
+        // Servers that a page starts take free ports.
+        for key in [
+            "NAMESERVER__LISTEN",
+            "NAMESERVER__HTTP",
+            "BROKER__LISTEN",
+            "BROKER__HTTP",
+            "PROXY__GRPC_SERVER",
+            "PROXY__REMOTING_LISTEN",
+            "PROXY__HTTP",
+        ] {
+            command.env(format!("FERROMQ_{key}_PORT"), "0");
+        }
+        command
+    }
+}
+
+/// Keys and certificates that the pages name, and the first configuration file and flow file that this one shows.
+fn write_files(folder: &Path, page: &str) {
+    let shop = rcgen::generate_simple_self_signed(["shop".to_owned()]).unwrap();
+    let files = [
+        ("secret", SECRET.to_owned()),
+        ("events.key", BASE64_STANDARD.encode([7; 32])),
+        ("shop.crt", shop.cert.pem()),
+        ("shop.key", shop.signing_key.serialize_pem()),
+        ("ferromq.toml", blocks(page, "toml").next().unwrap_or_default().to_owned()),
+        ("order.proto", blocks(page, "proto").next().unwrap_or_default().to_owned()),
+        ("shipping.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
+        ("flows.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
+    ];
+    for (name, text) in files {
+        fs::write(folder.join(name), text).unwrap();
+    }
+}
+
+/// A consumer that is connected for as long as this connection lasts.
+fn member(broker: SocketAddr, group: &str) -> Wire {
+    let consumer = ConsumerData { group_name: group.to_owned(), ..Default::default() };
+    let heartbeat = HeartbeatData {
+        client_id: "reader".to_owned(),
+        consumer_data_set: vec![consumer],
+        ..Default::default()
+    };
+    let mut wire = Wire::connect(broker).unwrap();
+    wire.ask_plain(RequestCode::Heartbeat, json::write(&heartbeat, Dialect::Standard)).unwrap();
+    wire
+}
+
+/// The reader's own HTTP server, which takes every event.
+fn http_target() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            // A delivery that fails is tried again, and no command waits for one.
+            let _ = stream.read(&mut [0; 4096]);
+            let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
+        }
+    });
+    address
+}

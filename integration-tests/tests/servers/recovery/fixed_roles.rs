@@ -1,0 +1,161 @@
+//! A master with fixed roles that returns with less than its slaves have.
+
+use integration_tests::cluster::Process;
+
+use crate::recovery::{Settings, Site, assert_holds, connect, logs, send, stop};
+
+const MASTER: Settings<'static> = &[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2")];
+const SLAVE: Settings<'static> = &[("brokerRole", "SLAVE"), ("brokerId", "1")];
+
+/// A group whose master is dead. The store `old` is a snapshot of it after a clean shutdown, with 10 of the 100 messages.
+fn group_with_a_snapshot() -> (Site, Process, Vec<String>) {
+    let (site, mut sent) = (Site::new(&[]), Vec::new());
+    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    send(&mut connect(&master), &mut sent, 10);
+    stop(master);
+    site.copy("a", "old");
+    let master = site.start("a", MASTER);
+    send(&mut connect(&master), &mut sent, 90);
+    (site, slave, sent)
+}
+
+#[test]
+fn a_restored_master_waits_for_its_slave_and_fetches_the_rest_of_the_log() {
+    let (site, slave, mut sent) = group_with_a_snapshot();
+    stop(slave);
+    let master = site.start("old", MASTER);
+    logs(&master, "waits for slave 1");
+    site.doctor_reports("waits for slave 1");
+    stop(master);
+
+    let (master, slave) = (site.start("old", MASTER), site.start("b", SLAVE));
+    let mut wire = connect(&master);
+    assert_holds(&mut wire, &sent);
+    send(&mut wire, &mut sent, 5);
+    assert_holds(&mut wire, &sent);
+    assert!(!slave.said().contains("truncating"), "{}", slave.said());
+}
+
+#[test]
+fn a_waiting_master_ends_when_its_slave_is_made_the_master() {
+    let (site, slave, sent) = group_with_a_snapshot();
+    stop(slave);
+    let mut waiting = site.start("old", MASTER);
+    logs(&waiting, "waits for slave 1");
+    let promoted = site.start("b", &[]);
+    assert!(!waiting.ended().unwrap().success());
+    assert!(waiting.said().contains("already has a running master"), "{}", waiting.said());
+    assert_holds(&mut connect(&promoted), &sent);
+}
+
+#[test]
+fn the_wait_for_an_absent_slave_ends_with_its_timeout() {
+    let (site, slave, sent) = group_with_a_snapshot();
+    stop(slave);
+    let master = site.start("old", &[MASTER, &[("replicaRecoveryTimeoutMillis", "500")]].concat());
+    assert_holds(&mut connect(&master), &sent[..10]);
+    logs(&master, "messages that exist only on those slaves are lost");
+    stop(master);
+    // The slave was given up, so the next start does not wait for it again.
+    assert_holds(&mut connect(&site.start("old", MASTER)), &sent[..10]);
+}
+
+#[test]
+fn an_intact_master_does_not_wait_for_a_dead_slave_if_another_slave_agrees() {
+    for (flush, is_clean) in [("SYNC_FLUSH", false), ("ASYNC_FLUSH", true)] {
+        let (site, mut sent) = (Site::new(&[]), Vec::new());
+        let settings = [MASTER, &[("flushDiskType", flush)]].concat();
+        let master = site.start("a", &settings);
+        let second = [("brokerRole", "SLAVE"), ("brokerId", "2")];
+        let slaves = [site.start("b", SLAVE), site.start("c", &second)];
+        slaves.iter().for_each(|slave| logs(slave, "following"));
+        send(&mut connect(&master), &mut sent, 10);
+        [master].into_iter().chain(slaves).for_each(if is_clean { stop } else { drop });
+        let master = site.start("a", &settings);
+        logs(&master, "waits for slave 1");
+        let _slave = site.start("c", &second);
+        assert_holds(&mut connect(&master), &sent);
+    }
+}
+
+#[test]
+fn an_async_master_takes_the_log_of_a_running_slave_and_waits_for_no_other() {
+    let (site, slave, sent) = group_with_a_snapshot();
+    site.copy("old", "older");
+    let master = site.start("old", &[]);
+    assert_holds(&mut connect(&master), &sent);
+    drop((master, slave));
+    assert_holds(&mut connect(&site.start("older", &[])), &sent[..10]);
+}
+
+#[test]
+fn a_master_with_an_empty_disk_does_not_empty_its_slave() {
+    let site = Site::new(&[]);
+    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    let mut sent = Vec::new();
+    send(&mut connect(&master), &mut sent, 1);
+    drop((master, slave));
+    // Its new log is longer than the slave's by the time that the slave returns.
+    let empty = site.start("empty", &[]);
+    send(&mut connect(&empty), &mut Vec::new(), 5);
+    let slave = site.start("b", SLAVE);
+    logs(&slave, "the master rejected this slave");
+    drop((empty, slave));
+    assert_holds(&mut connect(&site.start("b", &[])), &sent);
+}
+
+#[test]
+fn a_master_returns_to_the_log_of_the_slave_that_replaced_it() {
+    let (site, mut sent) = (Site::new(&[]), Vec::new());
+    let (master, slave) = (site.start("a", MASTER), site.start("b", SLAVE));
+    send(&mut connect(&master), &mut sent, 10);
+    stop(slave);
+    drop(master);
+    let alone = site.start("a", &[]);
+    send(&mut connect(&alone), &mut sent.clone(), 3);
+    drop(alone);
+    // Epochs with fixed roles are numbered by the second.
+    let second = remoting::clock::now_ms() / 1000;
+    integration_tests::cluster::wait_until("a later second", || {
+        (remoting::clock::now_ms() / 1000 > second + 2).then_some(())
+    });
+    let promoted = site.start("b", &[]);
+    send(&mut connect(&promoted), &mut sent, 2);
+    stop(promoted);
+    let slave = site.start("b", SLAVE);
+    logs(&slave, "registered");
+    assert_holds(&mut connect(&site.start("a", MASTER)), &sent);
+}
+
+#[test]
+fn a_second_master_with_the_same_name_does_not_start() {
+    let site = Site::new(&[]);
+    let first = site.start("a", &[]);
+    logs(&first, "registered");
+    let mut second = site.start("copy", &[]);
+    assert!(!second.ended().unwrap().success());
+    assert!(second.said().contains("already has a running master"), "{}", second.said());
+}
+
+#[test]
+fn the_tools_report_that_a_sync_master_has_no_slave() {
+    let site = Site::new(&[]);
+    let master = site.start("a", &[MASTER, &[("slaveTimeout", "100")]].concat());
+    logs(&master, "registered");
+    site.doctor_reports("sends return FLUSH_SLAVE_TIMEOUT");
+    let nameserver = site.nameserver.to_string();
+    for (words, error) in [
+        (["pub", "orders", "alone"], "stored on the master but not confirmed"),
+        (["topic", "create", "other"], "too few replicas confirmed it"),
+    ] {
+        let output = Site::command(&[&words[..], &["-n", &nameserver]].concat());
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(1) && said.contains(error), "{output:?}");
+    }
+}
+
+#[test]
+fn a_sync_master_that_waits_for_no_slave_warns() {
+    let site = Site::new(&[]);
+    logs(&site.start("a", &[("brokerRole", "SYNC_MASTER")]), "does not wait for any slave");
+}

@@ -1,0 +1,15 @@
+//! The runbooks of the manual, carried out on real processes while the official clients send and consume.
+
+mod backup;
+mod changes;
+mod consume;
+mod dead_letters;
+mod deployments;
+mod doctor;
+mod limits;
+pub mod load;
+mod move_queue;
+mod new_queues;
+mod scaling;
+mod shell;
+mod warnings;

@@ -1,0 +1,13 @@
+//! Ordinary commands and requests do not lose, hide or garble data without saying so.
+
+mod compacted;
+mod order_keys;
+mod output;
+mod plans;
+mod queues;
+mod recall;
+mod records;
+mod retention;
+mod rules;
+mod server;
+mod transactions;

@@ -1,0 +1,11 @@
+//! Flows with real processes, used as their users do: through the command line and the HTTP API.
+
+mod access;
+mod chaos;
+mod control;
+mod examples;
+mod failures;
+mod files;
+mod proxies;
+mod shell;
+mod stock;

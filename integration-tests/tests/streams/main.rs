@@ -1,0 +1,15 @@
+//! What runs on top of topics: events, flows, mirrors, archives, SQL and the catalogue, with real processes.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "a test may panic and print, in its helpers too"
+)]
+
+mod archives;
+mod bindings;
+mod catalog;
+mod events;
+mod flows;
+mod mirrors;
+mod sql;

@@ -1,0 +1,75 @@
+//! The guards against commands that would make a mirror copy messages twice, or leave its topics behind.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use integration_tests::cluster::ferromq;
+use protocol::header::topic::DeleteTopic;
+use serde_json::{Value, json};
+
+use crate::mirrors::harness::{Site, printed};
+
+#[test]
+fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
+    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    a.create_topic("orders", 1);
+    a.send("orders", 0, "first");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
+    b.wait_for("orders", 1);
+    b.send("orders", 0, "local");
+    b.create_topic("MIRROR_STATE_a_b", 1);
+    let export = b.ok("export", "");
+    assert!(export.contains("MIRROR_STATE_a_b"), "{export}");
+
+    // This server stands for a proxy that closes every connection.
+    let broken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (proxy, nameserver) = (broken.local_addr().unwrap().to_string(), b.nameserver.to_string());
+    std::thread::spawn(move || broken.incoming().for_each(drop));
+    let mut doctor = ferromq();
+    doctor.args(["doctor", "-n", &nameserver, "--proxy", &proxy]);
+    let findings = printed(&doctor.env("FERROMQ_CONTEXTS", "/nonexistent").output().unwrap());
+    let is_reported = |line: &str| line.contains("mirrors") && line.contains("were not checked");
+    assert!(findings.lines().any(is_reported), "{findings}");
+
+    let id = b.json("mirror show m")["id"].take();
+    let topic = format!("MIRROR_STATE_{}_broker-a", id.as_str().unwrap());
+    b.fails(&format!("topic delete {topic} --yes"), "", &["ferromq mirror delete m"]);
+    // Released versions of the command send this request without the check.
+    b.masters()[0].ask(&DeleteTopic { topic }).unwrap();
+    a.send("orders", 0, "second");
+    let is_lost = |problem: &Value| {
+        problem["kind"] == "stopped" && problem.to_string().contains("has no checkpoint")
+    };
+    b.wait_for_status("m", |it| it["problems"].as_array().unwrap().iter().any(is_lost));
+
+    b.ok("mirror delete m --yes", "");
+    for _ in 0..2 {
+        let imported = b.run("import -", &export);
+        assert!(printed(&imported).contains("ferromq mirror resume m"), "{}", printed(&imported));
+        assert_eq!(b.json("mirror show m")["phase"], "paused");
+    }
+    assert_eq!(b.texts("orders"), [["first", "local"]]);
+}
+
+#[test]
+fn a_deletion_names_the_topics_that_remain_at_a_lost_target() {
+    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    a.create_topic("orders", 1);
+    a.send("orders", 0, "first");
+    let link = b.link(Duration::ZERO);
+    a.mirror(
+        "m",
+        a.local(),
+        b.remote_at("nameserver", link.address),
+        json!({"topics": ["orders"]}),
+    );
+    b.wait_for("orders", 1);
+    let id = a.json("mirror show m")["id"].take();
+    let topic = format!("MIRROR_STATE_{}_broker-a", id.as_str().unwrap());
+
+    link.cut();
+    let deleted = a.run("mirror delete m --yes", "");
+    let text = printed(&deleted);
+    assert!(deleted.status.success() && text.contains(&topic) && text.contains("`b`"), "{text}");
+    b.ok(&format!("topic delete {topic} --yes"), "");
+}

@@ -1,0 +1,22 @@
+//! Mirrors between real clusters, used as their users do: through the command line and with official clients.
+
+mod acceptance;
+mod blockers;
+mod clients;
+mod copying;
+mod delayed;
+mod faults;
+mod groups;
+mod guards;
+#[allow(dead_code, reason = "each test uses a part of the harness")]
+mod harness;
+#[allow(dead_code, reason = "the tests of runbooks use the other functions")]
+#[path = "../../servers/runbooks/load.rs"]
+pub mod load;
+mod management;
+mod queues;
+mod runbooks;
+mod sites;
+mod slaves;
+mod switches;
+mod topologies;

@@ -1,0 +1,7 @@
+//! The codecs, compared with bytes that were recorded from RocketMQ.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+
+mod common;
+mod golden;
+mod grpc;

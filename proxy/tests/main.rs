@@ -1,0 +1,11 @@
+//! A proxy in this process, used through its sockets.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+
+mod access;
+mod brokers;
+mod client_metrics;
+mod common;
+mod lite;
+mod receipts;
+mod rpcs;

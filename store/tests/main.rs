@@ -1,0 +1,15 @@
+//! The store on real files.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+
+mod append_and_read;
+mod common;
+mod crash;
+mod damage;
+mod golden;
+mod keeping;
+mod lagging;
+mod light;
+mod replica;
+mod tiering;
+mod unreadable;
