@@ -1,77 +1,86 @@
 # shellcheck shell=bash
-# Functions for .ci/run: steps, background jobs, test runs and the final report.
+# Functions for .ci/run: steps, background jobs, shares and the final report.
 
 logs=$(mktemp -d)
-touch "$logs/"{ignored,selected,repeated,skipped}
-
-step() { printf '\n== %s (%ds)\n' "$1" "$SECONDS"; }
+touch "$logs/"{durations,failed,repeated,skipped}
 
 # skip TEXT: records a check that does not run, with the reason.
 skip() { echo "$1" >>"$logs/skipped"; }
 
-# background FUNCTION starts a function. finish FUNCTION waits for it, prints its output, and fails if it has failed.
+# record NAME COMMAND…: runs a command, and records its duration, its failure and the tests that it has repeated.
+# Status 77 means that this machine cannot run the command.
+record() {
+  local name=$1 started=$SECONDS output status
+  output=$(mktemp -p "$logs")
+  # A function that is called in a condition would ignore `set -e`.
+  set +e
+  (set -e; "${@:2}") 2>&1 | tee "$output"
+  status=${PIPESTATUS[0]}
+  set -e
+  sed -n 's/^ *REPEATED //p; s/^ *FLAKY [^]]*\] *\(([^)]*) \)\{0,1\}//p' "$output" >>"$logs/repeated"
+  printf '%5d s  %s\n' $((SECONDS - started)) "$name" >>"$logs/durations"
+  case $status in
+    0) ;;
+    77) skip "$name: this machine cannot run all of it; its output gives the reason" ;;
+    *) echo "$name" >>"$logs/failed" ;;
+  esac
+}
+
+# step NAME COMMAND…: runs a check. A failure is reported at the end, so that the other checks still run.
+step() {
+  printf '\n== %s (at %d s)\n' "$1" "$SECONDS"
+  record "$@"
+}
+
+# require NAME COMMAND…: runs a step that the later ones need, and stops if any step has failed so far.
+require() {
+  step "$@"
+  [ ! -s "$logs/failed" ]
+}
+
+# background NAME COMMAND… starts a check. finish NAME waits for it, and prints its output.
 declare -A jobs_by_name
 background() {
-  ("$1"; echo "== $1 ended after ${SECONDS}s"; touch "$logs/$1.passed") >"$logs/$1.out" 2>&1 &
+  record "$1 (in the background)" "${@:2}" >"$logs/$1.out" &
   jobs_by_name[$1]=$!
 }
 finish() {
-  # The shell can forget the status of a job that ended long ago, so a file records the success.
+  printf '\n== %s (at %d s)\n' "$1" "$SECONDS"
+  # The shell can forget a job that ended long ago.
   wait "${jobs_by_name[$1]}" 2>/dev/null || true
   cat "$logs/$1.out"
-  [ -e "$logs/$1.passed" ]
 }
 
-# The tests run brokers with their default limits: they delete messages when the disk is 85 % full, and refuse sends at 90 %.
-check_disk() {
-  local folder=${TMPDIR:-/tmp} used
-  used=$(df --output=pcent "$folder" | tr -dc 0-9)
-  echo "The disk of $folder is $used % full."
-  [ "$used" -ge 85 ] || return 0
-  echo "The tests need a disk that is less than 85 % full. Free some space, or set TMPDIR to a folder on another disk." >&2
-  [ "$used" -lt 90 ]
+shares_run=()
+share() {
+  shares_run+=("$1")
+  step "share $1" .ci/shares.py run "$1"
 }
 
-# Runs every test that is not ignored, and records the tests that need more than Rust.
-default_tests() {
-  timeout 40m cargo test --workspace --no-fail-fast 2>&1 | tee "$logs/default.out"
-  sed -n 's/^test \([^ ]*\) \.\.\. ignored, \(needs .*\)/\1 \2/p' "$logs/default.out" >"$logs/ignored"
+# select_shares MINUTES: runs the most urgent shares that end within this time since the start.
+select_shares() {
+  local name minutes reason order unchecked=()
+  order=$(.ci/shares.py order)
+  while read -r name minutes reason; do
+    if [ $((SECONDS + 60 * minutes)) -le $((60 * $1)) ]; then
+      share "$name" </dev/null
+    elif [ "$reason" = changed ]; then
+      unchecked+=("$name")
+    fi
+  done <<<"$order"
+  [ ${#unchecked[@]} = 0 ] || skip "no time remained for these shares of the change: .ci/run share ${unchecked[*]}"
 }
 
-# run_tests OUTPUT LIMIT TARGET [ARGUMENT...]: runs tests of one test binary, one at a time.
-run_tests() {
-  local started=$SECONDS status=0
-  # With --workspace, dependencies keep the features that they were built with.
-  timeout "$2" cargo test --workspace --test "$3" -- --nocapture --test-threads=1 "${@:4}" 2>&1 | tee "$1" || status=$?
-  sed -n 's/^test \([^ ]*\) \.\.\. .*/\1/p' "$1" >>"$logs/selected"
-  sed -n 's/.*REPEATED //p' "$1" >>"$logs/repeated"
-  printf '== %s took %ds\n' "${*:3}" "$((SECONDS - started))"
-  return $status
-}
-
-# own LIMIT TARGET [ARGUMENT...]: tests of our own software. A failure is final.
-own() { run_tests "$(mktemp -p "$logs")" "$@"; }
-
-# foreign LIMIT TARGET [ARGUMENT...]: tests that drive third-party software, whose timers can expire on a busy machine.
-# If exactly one test fails, it runs once more by itself and appears in the report.
-foreign() {
-  local output failed
-  output=$(mktemp -p "$logs")
-  run_tests "$output" "$@" && return
-  failed=$(sed -n '/^failures:$/,/^test result:/s/^    \([A-Za-z0-9_:]*\)$/\1/p' "$output")
-  [ "$(wc -w <<<"$failed")" = 1 ] || return 1
-  echo "$2 $failed" >>"$logs/repeated"
-  own "$1" "$2" --include-ignored --exact "$failed"
-}
-
-# Lists what was skipped and what was repeated. It runs at the end, also after a failure.
+# Prints the durations, and what was skipped, repeated or failed. It runs at the end, also after a failure.
 report() {
-  local status=$?
-  step "skipped"
-  awk 'FILENAME == ARGV[1] { ran[$1]; next } !($1 in ran) { print "test " $0 }' "$logs/selected" "$logs/ignored" |
-    cat - "$logs/skipped" | grep . || echo none
-  step "repeated after a failure"
-  grep . "$logs/repeated" || echo none
-  if [ $status = 0 ]; then step passed; else step "FAILED with status $status"; fi
+  local status=$? list
+  for list in durations skipped repeated failed; do
+    printf '\n== %s\n' $list
+    grep . "$logs/$list" || echo none
+  done
+  [ ! -s "$logs/failed" ] || status=1
+  rm -rf "$logs"
+  printf '\nTo repeat this selection: .ci/run %s\n' "$1${shares_run[*]:+ ${shares_run[*]}}"
+  if [ $status = 0 ]; then echo "Passed in $SECONDS s."; else echo "FAILED after $SECONDS s."; fi
   exit $status
 }

@@ -9,3 +9,4 @@ mod deploy;
 mod documents;
 mod inventory;
 mod modules;
+mod shares;
