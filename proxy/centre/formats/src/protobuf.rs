@@ -2,6 +2,7 @@
 
 pub(crate) mod compile;
 mod decode;
+mod imports;
 mod model;
 mod simplify;
 mod wire;

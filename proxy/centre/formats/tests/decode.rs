@@ -161,6 +161,46 @@ fn a_protobuf_body_cannot_claim_memory_time_or_stack() {
 }
 
 #[test]
+fn a_protobuf_schema_cannot_crash_or_stall_the_compiler() {
+    let refusal = |fields: Value| format(fields).compile().unwrap_err().to_string();
+    let options = "package google.protobuf; option java_package = 5; \
+                   message FileOptions { optional int32 java_package = 1; }";
+    assert!(refusal(json!({"protobuf": options})).contains("is built in"));
+    // Each file imports all earlier ones, which doubles the number of paths.
+    let earlier =
+        |count: u32| String::from_iter((0..count).map(|at| format!("import public 'f{at}';")));
+    let imports =
+        serde_json::Map::from_iter((0..50).map(|at| (format!("f{at}"), json!(earlier(at)))));
+    let reason = refusal(json!({"protobuf": earlier(50), "imports": imports}));
+    assert!(reason.contains("repeat too often"), "{reason}");
+    let public = json!({
+        "protobuf": "syntax = 'proto3'; import 'a'; message A { reserved 2 to 9; B b = 1; }",
+        "imports": {"a": "import public 'b';", "b": "message B {}"},
+    });
+    assert_eq!(format(public).compile().unwrap().decode(&field(1, &[])).unwrap(), r#"{"b":{}}"#);
+}
+
+#[test]
+fn a_descriptor_set_cannot_crash_the_compiler() {
+    let read = |parts: &[Vec<u8>]| formats::read_descriptor_set(&field(1, &parts.concat()));
+    let message = field(4, &field(1, b"A"));
+    let reason = read(&[field(1, b"a"), message, field(12, b"editions")]).unwrap_err();
+    assert!(reason.contains("use proto2 or proto3"), "{reason}");
+    // The file imports itself, and the field 10 makes that import public.
+    let reason = read(&[field(1, b"a"), field(3, b"a"), vec![0x50, 0]]).unwrap_err();
+    assert!(reason.contains("form a cycle"), "{reason}");
+    for default in [r"\777", r"\x1é"] {
+        // An optional field with the number 1 and the type `bytes`.
+        let bytes =
+            [field(1, b"b"), vec![0x18, 1, 0x20, 1, 0x28, 12], field(7, default.as_bytes())];
+        let message = [field(1, b"A"), field(2, &bytes.concat())].concat();
+        assert!(read(&[field(1, b"a"), field(4, &message)]).is_ok(), "{default}");
+    }
+    let pool = read(&[field(1, b"google/protobuf/descriptor.proto")]).unwrap();
+    assert!(pool.get_message_by_name("google.protobuf.FileOptions").is_some());
+}
+
+#[test]
 fn a_protobuf_body_of_another_version_is_read_and_one_of_another_schema_is_not() {
     let decoder = protobuf(
         "import 'google/protobuf/any.proto'; message A { int64 id = 1; string name = 2; google.protobuf.Any any = 3; }",

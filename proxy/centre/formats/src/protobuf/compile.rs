@@ -7,7 +7,11 @@ use prost_reflect::DescriptorPool;
 use prost_reflect::prost_types::{FileDescriptorProto, FileDescriptorSet};
 use protox::file::{File, FileResolver, GoogleFileResolver};
 
+use super::imports::check_public_imports;
 use super::simplify::simplify;
+
+/// The file that defines the options.
+const DESCRIPTOR_FILE: &str = "google/protobuf/descriptor.proto";
 
 /// Gives the compiler the well-known types and the supplied files.
 struct Files(BTreeMap<String, FileDescriptorProto>);
@@ -32,6 +36,7 @@ pub fn compile_proto(
         files.insert(name.clone(), parse(name, text)?);
     }
     files.insert(name.to_owned(), parse(name, text)?);
+    check_public_imports(&Vec::from_iter(files.values()))?;
     let mut compiler = protox::Compiler::with_file_resolver(Files(files));
     compiler.open_file(name).map_err(describe)?;
     Ok(compiler.descriptor_pool())
@@ -47,7 +52,15 @@ pub fn proto_imports(name: &str, text: &str) -> Result<Vec<String>, String> {
 /// Reads the output of `protoc --descriptor_set_out`.
 pub fn read_descriptor_set(bytes: &[u8]) -> Result<DescriptorPool, String> {
     let mut set = FileDescriptorSet::decode(bytes).map_err(|why| why.to_string())?;
-    set.file.iter_mut().try_for_each(simplify)?;
+    for file in &mut set.file {
+        if file.name() == DESCRIPTOR_FILE {
+            let built_in = GoogleFileResolver::new().open_file(DESCRIPTOR_FILE);
+            *file = FileDescriptorProto::from(built_in.map_err(describe)?);
+        } else {
+            simplify(file)?;
+        }
+    }
+    check_public_imports(&Vec::from_iter(&set.file))?;
     DescriptorPool::from_file_descriptor_set(set).map_err(|why| why.to_string())
 }
 

@@ -1,5 +1,6 @@
-//! Removes the parts of a Protobuf file that the compiler processes by recursion without a limit.
+//! Removes or refuses the parts of a Protobuf file on which the compiler panics or works without a limit.
 
+use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     UninterpretedOption,
@@ -18,39 +19,55 @@ macro_rules! simplify_options {
 
 /// Removes the custom options, which do not affect the encoding, and checks the lengths of names.
 pub(super) fn simplify(file: &mut FileDescriptorProto) -> Result<(), String> {
+    check_name("", file.name())?;
+    if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")) {
+        let (name, syntax) = (file.name(), file.syntax());
+        return Err(format!(
+            "the file `{name}` has the syntax `{syntax:.40}`; use proto2 or proto3"
+        ));
+    }
+    let scope = check_name("", file.package())?;
     simplify_options!(file);
     for service in &mut file.service {
+        check_name(&scope, service.name())?;
         simplify_options!(service);
         for method in &mut service.method {
             simplify_options!(method);
         }
     }
     simplify_fields(&mut file.extension);
-    let scope_bytes = check_name(0, file.package())?;
-    simplify_types(&mut file.message_type, &mut file.enum_type, scope_bytes)
+    simplify_types(&mut file.message_type, &mut file.enum_type, &scope)
 }
 
 /// The parser and the decoder of descriptors limit the depth of nested messages.
 fn simplify_types(
     messages: &mut [DescriptorProto],
     enums: &mut [EnumDescriptorProto],
-    scope_bytes: usize,
+    scope: &str,
 ) -> Result<(), String> {
     for enumeration in enums {
-        check_name(scope_bytes, enumeration.name())?;
+        check_name(scope, enumeration.name())?;
+        enumeration.reserved_range.clear();
         simplify_options!(enumeration);
         for value in &mut enumeration.value {
             simplify_options!(value);
         }
     }
     for message in messages {
-        let name_bytes = check_name(scope_bytes, message.name())?;
+        let name = check_name(scope, message.name())?;
+        if name.starts_with("google.protobuf.") && name.ends_with("Options") {
+            return Err(format!(
+                "the message `{name}` is built in; import google/protobuf/descriptor.proto instead"
+            ));
+        }
+        // The compiler would collect an error for each pair of a field and a range.
+        message.reserved_range.clear();
         simplify_options!(message);
         simplify_fields(&mut message.field);
         simplify_fields(&mut message.extension);
         message.oneof_decl.iter_mut().for_each(|oneof| oneof.options = None);
         message.extension_range.iter_mut().for_each(|range| range.options = None);
-        simplify_types(&mut message.nested_type, &mut message.enum_type, name_bytes)?;
+        simplify_types(&mut message.nested_type, &mut message.enum_type, &name)?;
     }
     Ok(())
 }
@@ -58,6 +75,10 @@ fn simplify_types(
 fn simplify_fields(fields: &mut [FieldDescriptorProto]) {
     for field in fields {
         simplify_options!(field);
+        // The compiler panics on some escape sequences, and the default of an absent field is never written.
+        if field.r#type() == Type::Bytes {
+            field.default_value = None;
+        }
     }
 }
 
@@ -68,12 +89,13 @@ fn keep_built_in(options: &mut Vec<UninterpretedOption>) {
     });
 }
 
-/// Returns the length of the full name with a final dot.
-fn check_name(scope_bytes: usize, name: &str) -> Result<usize, String> {
-    if scope_bytes + name.len() > NAME_BYTES_MAX {
+/// Returns the full name.
+fn check_name(scope: &str, name: &str) -> Result<String, String> {
+    let full = if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") };
+    if full.len() > NAME_BYTES_MAX {
         return Err(format!(
             "the full name of `{name:.40}` is longer than the limit of {NAME_BYTES_MAX} bytes"
         ));
     }
-    Ok(scope_bytes + name.len() + 1)
+    Ok(full)
 }
