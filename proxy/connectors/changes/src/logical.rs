@@ -1,5 +1,7 @@
 //! Converts Debezium's encoded decimals, bits, dates and times to text, if a message includes its schema.
 
+use std::collections::HashMap;
+
 use eventbridge::json::{self, Json};
 use remoting::clock;
 
@@ -10,18 +12,23 @@ const DECIMAL_BYTES_MAX: usize = 1024;
 /// The bits of a wider column are not filled with zeros.
 const BITS_MAX: usize = 65_536;
 const SCALE_MAX: u32 = 16_383;
+/// The size limit of the decoded values of a row. A scale or a length can make a short value very long.
+const DECODED_BYTES_MAX: usize = 16 << 20;
 /// The seconds from 1970 to the years 1 and 10000.
 const SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_207_200;
 
 /// Replaces the encoded values in `row`. `schema` describes the whole envelope.
 pub(crate) fn decode(schema: &Json<'_>, row: &mut [Field<'_>]) -> Result<(), String> {
     let after = children(schema).iter().find(|it| text(it, "field") == Some("after"));
+    let mut columns = HashMap::new();
     for column in after.map(children).unwrap_or_default() {
-        let (Some(name), Some(kind)) = (text(column, "field"), text(column, "name")) else {
-            continue;
-        };
-        let found = row.iter_mut().find(|it| it.name == name && it.value != Value::Null);
-        let Some(field) = found else { continue };
+        if let (Some(name), Some(kind)) = (text(column, "field"), text(column, "name")) {
+            columns.insert(name, (kind, column));
+        }
+    }
+    let mut bytes = 0;
+    for field in row.iter_mut().filter(|it| it.value != Value::Null) {
+        let Some((name, (kind, column))) = columns.remove_entry(&*field.name) else { continue };
         let kind = kind
             .strip_prefix("io.debezium.")
             .or_else(|| kind.strip_prefix("org.apache.kafka.connect."));
@@ -46,7 +53,14 @@ pub(crate) fn decode(schema: &Json<'_>, row: &mut [Field<'_>]) -> Result<(), Str
             _ => continue,
         };
         let invalid = || format!("the field `{name}` is out of range or does not match its schema");
-        field.value = Value::Text(decoded.ok_or_else(invalid)?.into());
+        let decoded = decoded.ok_or_else(invalid)?;
+        bytes += decoded.len();
+        if bytes > DECODED_BYTES_MAX {
+            return Err(format!(
+                "with the field `{name}`, the decoded values of the row exceed {DECODED_BYTES_MAX} bytes"
+            ));
+        }
+        field.value = Value::Text(decoded.into());
     }
     Ok(())
 }

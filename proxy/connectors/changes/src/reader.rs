@@ -12,6 +12,10 @@ const UNAVAILABLE: [&str; 2] =
     ["__debezium_unavailable_value", "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ=="];
 const NO_CHANGE: &str = "the data is not a change event: it needs `op` with `before` or `after` (Debezium), \
                          or `type` with `data` (Canal)";
+/// No table of MySQL or PostgreSQL has more columns.
+const COLUMNS_MAX: usize = 4096;
+/// The size limit of the names of the table and the key, of which each row of a Canal message gets a copy.
+const COPIED_BYTES_MAX: usize = 64 << 20;
 
 /// The change of one row, or the truncation of a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +58,8 @@ impl<'a> Change<'a> {
         let mut changes = if members.has("op") {
             debezium(members, document)?
         } else if members.has("type") && (members.has("data") || members.has("isDdl")) {
+            // Only Debezium encodes values according to a schema.
+            schema = None;
             canal(members, document)?
         } else if members.has("ddl") && members.has("source") {
             // Debezium's message about a schema change.
@@ -149,8 +155,10 @@ fn canal<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Change<'
     if op == Op::Truncate || rows.is_empty() {
         return Ok(vec![template]);
     }
+    let old = members.array("old");
+    check_size(&template, &rows, &old)?;
     let read = |row| fields(row, document, Some(Envelope::Canal));
-    let mut old = members.array("old").into_iter().map(read);
+    let mut old = old.into_iter().map(read);
     let changes = rows.into_iter().map(read).map(|row| {
         let (before, after) = match op {
             Op::Delete => (row, None),
@@ -166,6 +174,27 @@ fn canal<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Change<'
         Change { before, after, ..template.clone() }
     });
     Ok(changes.collect())
+}
+
+fn check_size(template: &Change<'_>, rows: &[Json<'_>], old: &[Json<'_>]) -> Result<(), String> {
+    let Change { database, schema, table, key, .. } = template;
+    let names = [database, schema, table].into_iter().flatten().chain(key);
+    let bytes: usize = names.map(|name| size_of::<String>() + name.len()).sum();
+    if bytes.saturating_mul(rows.len()) > COPIED_BYTES_MAX {
+        return Err(format!(
+            "the table's name and `pkNames` need more than {COPIED_BYTES_MAX} bytes for {} rows; send fewer rows \
+             in each message",
+            rows.len()
+        ));
+    }
+    if rows.iter().any(is_too_wide) || old.iter().any(is_too_wide) {
+        return Err(format!("a row in `data` or `old` has more than {COLUMNS_MAX} fields"));
+    }
+    Ok(())
+}
+
+fn is_too_wide(row: &Json<'_>) -> bool {
+    matches!(&row.value, json::Value::Object(members) if members.len() > COLUMNS_MAX)
 }
 
 fn text(parsed: Json<'_>) -> Option<Cow<'_, str>> {

@@ -168,3 +168,29 @@ fn changes_are_merged_only_if_the_order_of_rows_does_not_matter() {
         "Upsert{id:10,a:1,b:1}{id:9,a:1,b:1} Upsert{id:10,a:2} Delete{id:3} Upsert{id:4,a:3,b:3}"
     );
 }
+
+#[test]
+fn a_small_message_cannot_claim_much_memory_or_time() {
+    let bits = |name: &str, length: &str| json!({"field": name, "name": "io.debezium.data.Bits", "parameters": {"length": length}});
+    let debezium = |columns: Vec<serde_json::Value>, after: serde_json::Value| {
+        let schema = json!({"fields": [{"field": "after", "fields": columns}]});
+        json!({"schema": schema, "payload": {"op": "c", "after": after}})
+    };
+    // Digits are valid Base64, so each further conversion would make the value six times as long.
+    let repeated = debezium(vec![bits("b", "2147483647"); 5], json!({"b": "BQ=="})).to_string();
+    let changes = Change::parse(repeated.as_bytes()).unwrap();
+    assert_eq!(changes[0].row()[0].value.text(), Some("00000101"));
+
+    let names: Vec<String> = (0..5000).map(|number| format!("c{number}")).collect();
+    let row: serde_json::Map<_, _> = names.iter().map(|name| (name.clone(), json!(""))).collect();
+    let (wide, rows) = (serde_json::Value::Object(row), vec![json!({}); 5000]);
+    let long = debezium(names.iter().map(|name| bits(name, "65536")).collect(), wide.clone());
+    for (message, reason) in [
+        (long, "decoded values of the row exceed"),
+        (json!({"type": "INSERT", "pkNames": names, "data": rows}), "send fewer rows"),
+        (json!({"type": "UPDATE", "data": [{}], "old": [wide]}), "more than 4096 fields"),
+    ] {
+        let error = Change::parse(message.to_string().as_bytes()).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+}
