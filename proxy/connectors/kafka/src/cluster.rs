@@ -215,11 +215,11 @@ impl Cluster {
         let Metadata { brokers, topics } = self.metadata(Some(name), creates).await?;
         let found = topics.into_iter().find(|topic| topic.name == name).ok_or_else(malformed)?;
         Error::check(found.code, || format!("describe the topic `{name}`"))?;
+        let brokers: HashMap<i32, Node> = brokers.into_iter().collect();
         let mut leaders = vec![None; found.partitions.len()];
         for (index, leader, epoch) in found.partitions {
             let slot = usize::try_from(index).ok().and_then(|index| leaders.get_mut(index));
-            let node = brokers.iter().find(|(id, _)| *id == leader);
-            *slot.ok_or_else(malformed)? = node.map(|(_, node)| (node.clone(), epoch));
+            *slot.ok_or_else(malformed)? = brokers.get(&leader).map(|node| (node.clone(), epoch));
         }
         let (id, operations, loaded) = (found.id, found.operations, clock::instant());
         let topic = Arc::new(Topic { name: found.name, id, leaders, operations, loaded });

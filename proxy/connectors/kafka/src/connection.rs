@@ -14,9 +14,8 @@ use remoting::clock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::error::{Error, Result};
-use crate::responses::{Api, Node};
+use crate::responses::{self, Api, Node};
 use crate::sasl::{self, Mechanism, Scram};
-use crate::wire::{Reader, malformed};
 
 /// The size limit of a response. It is Kafka's default limit for a request.
 const FRAME_BYTES_MAX: usize = 100 << 20;
@@ -101,13 +100,7 @@ impl Connection {
         let answer = answer.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         let answer = answer.map_err(|error| self.failure(R::KEY, &error))?;
         self.used = clock::instant();
-        let is_flexible = R::header_version(version) >= 2;
-        let mut reader = Reader::new(answer, is_flexible);
-        if reader.i32()? != self.correlation {
-            return Err(malformed());
-        }
-        reader.tags()?;
-        R::read(&mut reader, version)
+        responses::read::<R>(answer, version, self.correlation)
     }
 
     fn failure(&self, request: ApiKey, error: &std::io::Error) -> Error {

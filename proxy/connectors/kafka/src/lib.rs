@@ -7,6 +7,7 @@ mod connection;
 mod error;
 mod events;
 mod fetcher;
+pub mod fuzz;
 mod offsets;
 mod partition;
 mod partitioner;

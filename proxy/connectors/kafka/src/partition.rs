@@ -17,6 +17,7 @@ use crate::fetcher::{Fetcher, Lane};
 use crate::offsets::{self, EARLIEST, LATEST};
 use crate::position::Position;
 use crate::responses::Fetched;
+use crate::wire::malformed;
 
 /// A partition without records for this long moves to the idle lane.
 const ACTIVE_TIME: Duration = Duration::from_secs(3);
@@ -278,14 +279,35 @@ pub(crate) fn committed_batches(fetched: Fetched, position: &mut Position) -> Re
         }
         if batch.is_control() {
             // Only the marker of an abort ends an aborted transaction. Its key is a version and the type 0.
-            let producer = batch.producer;
-            let marker = batch.records()?.next().transpose()?.and_then(|record| record.key);
+            // A marker has a few bytes, so a large batch is refused before it blocks the thread.
+            let mut markers = batch.small_records().ok_or_else(malformed)?;
+            let marker = markers.next().transpose()?.and_then(|record| record.key);
             if marker.is_some_and(|key| key.get(2..4) == Some(&[0, 0])) {
-                aborting.remove(&producer);
+                aborting.remove(&batch.producer);
             }
         } else if !(batch.is_transactional() && aborting.contains(&batch.producer)) {
             batches.push(batch);
         }
     }
     Ok(batches)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::Codec;
+
+    #[test]
+    fn a_control_batch_that_decompresses_to_a_large_size_is_refused() {
+        for (bytes, is_accepted) in [(6, true), (1 << 20, false)] {
+            let marker = Record { value: Some(vec![0; bytes].into()), ..Record::default() };
+            let mut batch = crate::batch::encode(&[marker], Codec::Zstd).unwrap().to_vec();
+            batch[22] |= 0x20;
+            let checksum = crc32c::crc32c(&batch[21..]);
+            batch[17..21].copy_from_slice(&checksum.to_be_bytes());
+            let fetched = Fetched { records: batch.into(), ..Fetched::default() };
+            let mut position = Position { offset: 0, epoch: -1, topic: 0 };
+            assert_eq!(committed_batches(fetched, &mut position).is_ok(), is_accepted);
+        }
+    }
 }

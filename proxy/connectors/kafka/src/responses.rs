@@ -13,8 +13,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::wire::{Reader, malformed};
+
+/// The limit of a name in DNS. Each partition holds a copy of its leader's address.
+const HOST_BYTES_MAX: usize = 255;
 
 pub(crate) trait Api: Encodable + HeaderVersion + Send + Sync {
     const KEY: ApiKey;
@@ -269,8 +272,27 @@ impl Api for OffsetCommitRequest {
     }
 }
 
+/// Reads a response, which begins with the correlation id of its request.
+pub(crate) fn read<R: Api>(frame: Bytes, version: i16, correlation: i32) -> Result<R::Answer> {
+    let is_flexible = R::header_version(version) >= 2;
+    let mut reader = Reader::new(frame, is_flexible);
+    if reader.i32()? != correlation {
+        return Err(malformed());
+    }
+    reader.tags()?;
+    R::read(&mut reader, version)
+}
+
 fn node(reader: &mut Reader) -> Result<Node> {
-    Ok(Node { host: reader.text()?, port: u16::try_from(reader.i32()?).unwrap_or(0) })
+    let host = reader.text()?;
+    if host.len() > HOST_BYTES_MAX {
+        return Err(Error::new(format!(
+            "a broker announces a host name of {} bytes, and the limit is {HOST_BYTES_MAX}; check its \
+             `advertised.listeners`",
+            host.len()
+        )));
+    }
+    Ok(Node { host, port: u16::try_from(reader.i32()?).unwrap_or(0) })
 }
 
 /// Reads the topics and partitions of the response to a request for one partition.
@@ -283,4 +305,20 @@ fn only_partition<T>(
         topic.array(|partition| partition.skip(4).and_then(|()| read(partition)))
     })?;
     Ok(topics.into_iter().flatten().next())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_name_beyond_the_limit_of_dns_is_refused() {
+        let announce = |bytes: u16| {
+            let host = vec![b'a'; usize::from(bytes)];
+            let parts: [&[u8]; 3] = [&bytes.to_be_bytes(), &host, &9092_i32.to_be_bytes()];
+            node(&mut Reader::new(parts.concat().into(), false))
+        };
+        assert_eq!(announce(255).unwrap().port, 9092);
+        assert!(announce(256).unwrap_err().message.contains("the limit is 255"));
+    }
 }
