@@ -9,6 +9,8 @@ use eventbridge::event::message::PARTITION_KEY;
 
 /// The size limit of a message body that a source reads.
 pub(crate) const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Further headers become other properties, because setting an attribute searches all earlier ones.
+const ATTRIBUTES_MAX: usize = 1000;
 
 /// A received message.
 #[derive(Debug, Default)]
@@ -42,7 +44,8 @@ impl Message {
     pub(crate) fn header(&mut self, name: &[u8], value: &[u8]) {
         const CORE: [&str; 4] = ["subject", "time", "datacontenttype", "dataschema"];
         let name = &*String::from_utf8_lossy(name);
-        let is_taken = name != PARTITION_KEY && self.event.attribute(name).is_some();
+        let is_full = self.event.extensions.len() + self.event.others.len() >= ATTRIBUTES_MAX;
+        let is_taken = name != PARTITION_KEY && (is_full || self.event.attribute(name).is_some());
         if is_taken || CORE.contains(&name) || name.starts_with("eb") || value.is_empty() {
             self.other(name, value);
         } else {
@@ -117,5 +120,18 @@ mod tests {
         );
         let others: Vec<_> = event.others.iter().map(|(name, it)| format!("{name}={it}")).collect();
         assert_eq!(others, ["id=2", "ebhops=9", "Key=v", "raw.base64=/w=="]);
+    }
+
+    #[test]
+    fn headers_beyond_the_limit_of_attributes_are_other_properties() {
+        let mut message = Message::default();
+        for number in 0..3 * ATTRIBUTES_MAX {
+            message.header(format!("h{number}").as_bytes(), b"v");
+        }
+        message.header(PARTITION_KEY.as_bytes(), b"k");
+        let event = message.event;
+        assert_eq!((event.attribute("h999"), event.attribute("h1000")), (Some("v"), None));
+        assert_eq!(event.attribute(PARTITION_KEY), Some("k"));
+        assert_eq!(event.others.len(), 2 * ATTRIBUTES_MAX);
     }
 }

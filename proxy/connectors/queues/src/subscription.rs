@@ -38,6 +38,19 @@ pub(crate) enum Item {
     Delivered(Option<Box<Message>>, Option<u64>),
 }
 
+/// Takes all items that have arrived. Returns whether the input was complete and had a message without a fault.
+pub(crate) fn drain(subscription: &mut dyn Subscription) -> bool {
+    let mut has_message = false;
+    loop {
+        match subscription.next_item() {
+            Ok(Some(Item::Delivered(Some(message), _))) => has_message |= message.fault.is_none(),
+            Ok(Some(_)) => {}
+            Ok(None) => return has_message && subscription.wire().input.is_empty(),
+            Err(_) => return false,
+        }
+    }
+}
+
 /// The chunk that is being filled.
 #[derive(Default)]
 struct Draft {

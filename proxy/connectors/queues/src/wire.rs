@@ -31,6 +31,11 @@ impl Wire {
         Self { stream, input: BytesMut::new(), output: BytesMut::new(), unwanted: 0 }
     }
 
+    /// A wire without a server that has received `input`.
+    pub(crate) fn recorded(input: &[u8]) -> Self {
+        Self { input: BytesMut::from(input), ..Self::new(Box::new(tokio::io::empty())) }
+    }
+
     pub(crate) fn put(&mut self, bytes: &[u8]) {
         self.output.extend_from_slice(bytes);
     }

@@ -44,8 +44,12 @@ pub(super) struct Command {
 }
 
 impl Client {
+    pub(super) fn new(wire: Wire) -> Self {
+        Self { wire, payload_max: 0, partial: None }
+    }
+
     pub(super) async fn connect(server: &Server, dialer: &Dialer) -> Result<Self, SinkError> {
-        let mut client = Self { wire: server.dial(dialer).await?, payload_max: 0, partial: None };
+        let mut client = Self::new(server.dial(dialer).await?);
         client.wire.put(b"AMQP\0\0\x09\x01");
         client.expect(frame::START).await?;
         let (mechanism, response) = match dialer.user() {
@@ -129,20 +133,26 @@ impl Client {
                     if ![frame::DELIVER, frame::RETURN].contains(&command.method) {
                         return Ok(Some(command));
                     }
-                    self.partial = Some(command);
+                    // The next acknowledgement would cover the unfinished message, which would be lost.
+                    if self.partial.replace(command).is_some() {
+                        return Err(malformed());
+                    }
                 }
-                (frame::HEADER, Some(command)) => {
+                (frame::HEADER, Some(command)) if command.properties.is_none() => {
                     fields.take(4)?;
                     command.size = fields.number(8)? as usize;
                     command.properties = Some(fields);
                 }
-                (_, Some(command)) => {
+                (frame::BODY, Some(command)) => {
                     command.received += fields.0.len();
-                    if command.size <= BODY_BYTES_MAX && command.received <= command.size {
+                    if command.received > command.size {
+                        return Err(malformed());
+                    }
+                    if command.size <= BODY_BYTES_MAX {
                         command.body.extend_from_slice(&fields.0);
                     }
                 }
-                (_, None) => return Err(malformed()),
+                _ => return Err(malformed()),
             }
             let complete =
                 self.partial.take_if(|it| it.properties.is_some() && it.received >= it.size);
@@ -178,5 +188,33 @@ fn command(mut arguments: Fields) -> Result<Command, SinkError> {
             size: 0,
             received: 0,
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `d` is a delivery, `h` is the header of a body of three bytes, and a digit is a body frame of that size.
+    fn body(script: &str) -> Result<Option<usize>, SinkError> {
+        let mut sent = Wire::recorded(&[]);
+        for letter in script.bytes() {
+            let (kind, payload) = match letter {
+                b'd' => (frame::METHOD, vec![0, 60, 0, 60]),
+                b'h' => (frame::HEADER, vec![0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0]),
+                digit => (frame::BODY, vec![0; usize::from(digit - b'0')]),
+            };
+            frame::put(&mut sent, kind, 1, &[payload.as_slice()]);
+        }
+        let command = Client::new(Wire::recorded(&sent.output)).take()?;
+        Ok(command.map(|command| command.body.len()))
+    }
+
+    #[test]
+    fn content_that_is_too_long_or_out_of_order_is_an_error() {
+        assert_eq!(body("dh12").unwrap(), Some(3));
+        for script in ["dh22", "d3h", "dh1h2", "dh1dh3"] {
+            assert!(body(script).is_err(), "{script}");
+        }
     }
 }

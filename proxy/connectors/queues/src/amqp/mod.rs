@@ -10,6 +10,7 @@ use connectors::{Connector, Parameter, SourceConnector, ValueKind};
 use eventbridge::rule::AuthKind;
 
 use self::frame::check_short;
+pub use self::source::fuzz;
 use crate::publisher::{BATCH, BODY};
 
 const PAGE: &str = "connectors/amqp.md";

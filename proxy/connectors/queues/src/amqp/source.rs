@@ -43,6 +43,16 @@ pub(super) fn open(setup: SourceSetup, context: Arc<Context>) -> Result<Box<dyn 
     }))
 }
 
+/// The entry point of the fuzz target: reads the frames of a consumer, and returns whether they were decoded.
+pub fn fuzz(input: &[u8]) -> bool {
+    subscription::drain(&mut Consumer {
+        client: Client::new(Wire::recorded(input)),
+        uri: String::new(),
+        prefix: String::new(),
+        incomplete: HashSet::new(),
+    })
+}
+
 impl QueueSource {
     async fn connect(&self) -> Result<Client, SinkError> {
         Client::connect(&self.server, &self.server.dialer()?).await

@@ -53,9 +53,7 @@ impl Client {
         let mut reader = BufReader::with_capacity(1, (&mut stream).take(LINE_BYTES_MAX as u64));
         let read = tokio::time::timeout(SILENCE_MAX, reader.read_until(b'\n', &mut line)).await;
         read.map_err(|_| silent())?.map_err(SinkError::retryable)?;
-        let info =
-            line.strip_prefix(b"INFO ").and_then(|it| serde_json::from_slice::<Value>(it).ok());
-        let info = info.ok_or_else(malformed)?;
+        let (info, payload_max) = greeting(&line).ok_or_else(malformed)?;
         let wire = match (server.is_tls, info["tls_required"] == true) {
             (true, _) => Wire::new(Box::new(Box::pin(dialer.secure(stream, host)).await?)),
             (false, true) => {
@@ -68,7 +66,6 @@ impl Client {
             "version": env!("CARGO_PKG_VERSION"), "protocol": 0, "headers": true, "no_responders": true,
         });
         login::add(dialer.auth(), info["nonce"].as_str(), &mut options)?;
-        let payload_max = info["max_payload"].as_u64().ok_or_else(malformed)? as usize;
         let mut client = Self { wire, payload_max, inbox: format!("_INBOX.{}", random_id()) };
         client.wire.put(format!("CONNECT {options}\r\n").as_bytes());
         client.round_trip().await?;
@@ -151,6 +148,13 @@ impl Client {
             self.wire.receive().await?;
         }
     }
+}
+
+/// The fields of the line `INFO`, and the server's limit for a message, which has 32 bits.
+pub(super) fn greeting(line: &[u8]) -> Option<(Value, usize)> {
+    let info: Value = serde_json::from_slice(line.strip_prefix(b"INFO ")?).ok()?;
+    let payload_max = info["max_payload"].as_u64()?.min(u64::from(u32::MAX));
+    Some((info, payload_max as usize))
 }
 
 /// Takes the next message or `PONG` that has arrived, and answers pings.
@@ -300,5 +304,13 @@ mod tests {
         }
         assert!(check_subject("orders.名").is_ok() && check_filter("a.*.>").is_ok());
         assert!(check_header_value("a\r\nNats-Rollup: all").is_err());
+    }
+
+    #[test]
+    fn the_announced_limit_of_a_message_cannot_overflow_a_request() {
+        let limit =
+            |text: &str| greeting(format!("INFO {{\"max_payload\":{text}}}\r\n").as_bytes());
+        assert_eq!(limit("1048576").unwrap().1, 1 << 20);
+        assert_eq!(limit("18446744073709551615").unwrap().1, u32::MAX as usize);
     }
 }

@@ -8,12 +8,12 @@ use eventbridge::event::Event;
 use remoting::clock;
 use serde_json::{Value, json};
 
-use super::client::{Client, Received};
+use super::client::{self, Client, Incoming, Received};
 use super::position::{Position, StreamInfo};
 use crate::message::Message;
 use crate::server::gap;
 use crate::subscription::PING_INTERVAL;
-use crate::wire::malformed;
+use crate::wire::{Wire, malformed};
 
 /// The server deletes a consumer that gets no request for this long.
 const CONSUMER_IDLE_MAX: Duration = Duration::from_secs(45);
@@ -89,7 +89,7 @@ impl Reader<'_> {
                 && self.is_drained(&consumer).await?
             {
                 position
-                    .gap(before.last + 1, &info)
+                    .gap(before.last.saturating_add(1), &info)
                     .map_or(Ok(()), |what| self.skip(&reading, &what))?;
                 position.advance(before.last, before.last_ms);
             }
@@ -204,7 +204,7 @@ impl Reader<'_> {
         while messages.len() < count {
             let received = self.client.message().await?;
             if !received.reply.is_empty() {
-                messages.push(self.stored(received, consumer)?);
+                messages.push(stored(received, consumer, &self.uri)?);
                 continue;
             }
             let line = received.status_line();
@@ -217,27 +217,50 @@ impl Reader<'_> {
         }
         Ok(messages)
     }
+}
 
-    /// The reply subject has the stream's and the consumer's sequence number, the time and the backlog.
-    fn stored(&self, received: Received, consumer: &mut Consumer) -> Result<Stored, SinkError> {
-        let tokens: Vec<&str> = received.reply.split('.').collect();
-        let numbers = if tokens.len() == 9 { tokens.get(5..9) } else { tokens.get(7..11) };
-        let numbers: Vec<u64> =
-            numbers.into_iter().flatten().filter_map(|it| it.parse().ok()).collect();
-        let [sequence, delivered, stored_ns, pending] = numbers[..] else {
-            return Err(malformed());
-        };
-        consumer.delivered += 1;
-        if delivered != consumer.delivered {
-            return Err(undelivered());
-        }
-        let stored_ms = (stored_ns / 1_000_000) as i64;
-        let mut message = received.into_message(format!("{sequence}-{stored_ns}"), &self.uri);
-        message.event.time = Some(clock::rfc3339(stored_ms));
-        Ok(Stored { sequence, stored_ms, pending, message })
+/// The reply subject has the stream's and the consumer's sequence number, the time and the backlog.
+fn stored(received: Received, consumer: &mut Consumer, uri: &str) -> Result<Stored, SinkError> {
+    let tokens: Vec<&str> = received.reply.split('.').collect();
+    let numbers = if tokens.len() == 9 { tokens.get(5..9) } else { tokens.get(7..11) };
+    let numbers: Vec<u64> =
+        numbers.into_iter().flatten().filter_map(|it| it.parse().ok()).collect();
+    let [sequence, delivered, stored_ns, pending] = numbers[..] else {
+        return Err(malformed());
+    };
+    consumer.delivered += 1;
+    if delivered != consumer.delivered {
+        return Err(undelivered());
     }
+    let stored_ms = (stored_ns / 1_000_000) as i64;
+    let mut message = received.into_message(format!("{sequence}-{stored_ns}"), uri);
+    message.event.time = Some(clock::rfc3339(stored_ms));
+    Ok(Stored { sequence, stored_ms, pending, message })
 }
 
 fn undelivered() -> SinkError {
     SinkError::retryable("a message of the consumer did not arrive; the flow reads it again")
+}
+
+/// The entry point of the fuzz target: reads a greeting, followed by descriptions of streams, statuses and stored
+/// messages. Returns whether they were decoded.
+pub fn fuzz(input: &[u8]) -> bool {
+    let line = input.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let mut wire = Wire::recorded(input);
+    let mut consumer = Consumer { name: String::new(), delivered: 0 };
+    let mut is_decoded = client::greeting(line).is_some();
+    while let Ok(Some(Incoming::Message(received))) = client::take(&mut wire) {
+        is_decoded &= if !received.reply.is_empty() {
+            stored(received, &mut consumer, "").is_ok()
+        } else if received.status().is_some() {
+            !received.status_line().is_empty()
+        } else {
+            let answer = serde_json::from_slice::<Value>(&received.body).unwrap_or_default();
+            StreamInfo::parse(&answer).is_some_and(|info| {
+                let position = Position::before_first(&info);
+                position.replacement(&info).or_else(|| position.gap(u64::MAX, &info)).is_none()
+            })
+        };
+    }
+    is_decoded && wire.input.is_empty()
 }

@@ -11,6 +11,8 @@ use connectors::{Connector, Parameter, SourceConnector, ValueKind};
 use eventbridge::rule::{AuthKind, Invalid};
 
 use self::client::{check_filter, check_header_value, check_stream, check_subject};
+pub use self::jetstream::fuzz as fuzz_jetstream;
+pub use self::source::fuzz;
 use crate::publisher::{BATCH, BODY};
 use crate::server::check_bare_url;
 

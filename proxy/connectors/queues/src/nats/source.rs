@@ -42,6 +42,17 @@ pub(super) fn open(setup: SourceSetup, context: Arc<Context>) -> Result<Box<dyn 
     }))
 }
 
+/// The entry point of the fuzz target: reads the messages of a subject, and returns whether they were decoded.
+pub fn fuzz(input: &[u8]) -> bool {
+    let wire = Wire::recorded(input);
+    subscription::drain(&mut Subscriber {
+        wire,
+        uri: String::new(),
+        prefix: String::new(),
+        count: 0,
+    })
+}
+
 impl NatsSource {
     async fn reader<'s>(&'s self, stream: &'s str) -> Result<Reader<'s>, SinkError> {
         let mut client = Client::connect(&self.server, &self.server.dialer()?).await?;
