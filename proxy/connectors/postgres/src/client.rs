@@ -144,23 +144,11 @@ impl Client {
 
     /// The next message if it has arrived. An error response becomes an error.
     pub(crate) fn buffered(&mut self) -> Result<Option<Message>> {
-        let skipped = self.skipped.min(self.input.len());
-        self.input.advance(skipped);
-        self.skipped -= skipped;
-        let Some(&[tag, a, b, c, d]) = self.input.first_chunk() else { return Ok(None) };
-        let length = (u32::from_be_bytes([a, b, c, d]) as usize).checked_sub(4);
-        let length = length.ok_or_else(Error::malformed)?;
-        let is_cut = length > MESSAGE_BYTES_MAX;
-        let kept = if is_cut { CUT_BYTES } else { length };
-        if self.input.len() < 5 + kept {
-            return Ok(None);
-        }
-        self.input.advance(5);
-        let body = self.input.split_to(kept).freeze();
-        self.skipped = length - kept;
-        match tag {
-            b'E' => Err(self.server_error(&body)),
-            _ => Ok(Some(Message { tag, body, is_cut })),
+        match Message::split(&mut self.input, &mut self.skipped)? {
+            Some(Message { tag: b'E', body, .. }) => {
+                Err(Error::of_server(&body, &|text| self.dialer.redact(text)))
+            }
+            message => Ok(message),
         }
     }
 
@@ -179,21 +167,6 @@ impl Client {
     pub(crate) fn is_quiet(&mut self) -> bool {
         self.fill().now_or_never().is_none()
     }
-
-    fn server_error(&self, body: &[u8]) -> Error {
-        let field = |tag: u8| {
-            let found = body.split(|byte| *byte == 0).find(|field| field.first() == Some(&tag));
-            found.map(|field| String::from_utf8_lossy(&field[1..]))
-        };
-        let parts: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
-        let text = self.dialer.redact(&parts.join("; ")).replace(char::is_control, " ");
-        let text: String = text.chars().take(ERROR_CHARACTERS_MAX).collect();
-        let code = field(b'C')
-            .filter(|code| code.len() == 5 && code.bytes().all(|it| it.is_ascii_alphanumeric()));
-        let code = code.as_deref().unwrap_or("XX000").to_owned();
-        let message = format!("PostgreSQL reports: {text} (SQLSTATE {code})");
-        Error { message, code, has_position: field(b'P').is_some() }
-    }
 }
 
 impl Drop for Client {
@@ -210,8 +183,28 @@ pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result
     tokio::time::timeout(limit, work).await.map_err(late)?
 }
 
+impl Message {
+    /// Removes the next message from `input`, if it has arrived. `skipped` counts the remaining bytes of a cut message.
+    pub(crate) fn split(input: &mut BytesMut, skipped: &mut usize) -> Result<Option<Self>> {
+        let present = input.len().min(*skipped);
+        input.advance(present);
+        *skipped -= present;
+        let Some(&[tag, a, b, c, d]) = input.first_chunk() else { return Ok(None) };
+        let length = (u32::from_be_bytes([a, b, c, d]) as usize).checked_sub(4);
+        let length = length.ok_or_else(Error::malformed)?;
+        let is_cut = length > MESSAGE_BYTES_MAX;
+        let kept = if is_cut { CUT_BYTES } else { length };
+        if input.len() < 5 + kept {
+            return Ok(None);
+        }
+        input.advance(5);
+        *skipped = length - kept;
+        Ok(Some(Self { tag, body: input.split_to(kept).freeze(), is_cut }))
+    }
+}
+
 impl Record {
-    fn parse(message: &Message) -> Result<Self> {
+    pub(crate) fn parse(message: &Message) -> Result<Self> {
         if message.is_cut {
             return Ok(Self::default());
         }
@@ -282,6 +275,22 @@ impl Error {
 
     pub(crate) fn malformed() -> Self {
         Self::new("the server sent a message that does not follow PostgreSQL's protocol")
+    }
+
+    /// Reads an error response. `redact` removes secrets from its text.
+    pub(crate) fn of_server(body: &[u8], redact: &dyn Fn(&str) -> String) -> Self {
+        let field = |tag: u8| {
+            let found = body.split(|byte| *byte == 0).find(|field| field.first() == Some(&tag));
+            found.map(|field| String::from_utf8_lossy(&field[1..]))
+        };
+        let parts: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
+        let text = redact(&parts.join("; ")).replace(char::is_control, " ");
+        let text: String = text.chars().take(ERROR_CHARACTERS_MAX).collect();
+        let code = field(b'C')
+            .filter(|code| code.len() == 5 && code.bytes().all(|it| it.is_ascii_alphanumeric()));
+        let code = code.as_deref().unwrap_or("XX000").to_owned();
+        let message = format!("PostgreSQL reports: {text} (SQLSTATE {code})");
+        Self { message, code, has_position: field(b'P').is_some() }
     }
 
     /// Says what was being done.

@@ -8,5 +8,5 @@ mod sql;
 mod target;
 mod types;
 
-pub use source::SOURCE;
+pub use source::{SOURCE, fuzz};
 pub use target::TARGET;

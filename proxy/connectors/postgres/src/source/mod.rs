@@ -4,6 +4,7 @@ mod catalog;
 mod check;
 mod config;
 mod decoder;
+pub mod fuzz;
 mod output;
 mod pgoutput;
 mod position;

@@ -7,7 +7,7 @@ use changes::{Column, Writer};
 use super::catalog::key_index;
 use super::config::{Config, Session};
 use super::pgoutput::{Attribute, Relation};
-use crate::client::Result;
+use crate::client::{Error, Result};
 use crate::sql::{identifier, list, literal};
 use crate::types::{Type, base_of};
 
@@ -75,6 +75,9 @@ impl Table {
             base_of("type"),
         );
         let records = session.client.query(&query).await?;
+        if records.len() != relation.columns.len() {
+            return Err(Error::malformed());
+        }
         let (mut types, mut columns, mut schemas) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (at, (attribute, record)) in relation.columns.iter().zip(&records).enumerate() {
             let (kind, is_key) = (Type::read(record, 0)?, key.contains(&at));

@@ -5,6 +5,9 @@ use changes::{Envelope, Row};
 use super::pgoutput::Cell;
 use crate::types::{Scalar, Type};
 
+/// PostgreSQL's limit for the dimensions of an array.
+const DIMENSIONS_MAX: usize = 6;
+
 #[derive(Debug)]
 pub(super) struct Converter {
     /// The number of decimal places that the type `money` has in this database.
@@ -52,10 +55,18 @@ impl Converter {
         }
     }
 
-    /// Converts an array literal to JSON in `self.array`.
+    /// Converts an array literal to JSON in `self.array`. Returns `None` if the literal is malformed.
     fn array(&mut self, kind: Scalar, mut rest: &str) -> Option<()> {
         self.array.clear();
+        let (mut depth, mut follows_value) = (0, false);
         while let Some(first) = rest.bytes().next() {
+            (depth, follows_value) = match (first, follows_value) {
+                (b'{', false) if depth < DIMENSIONS_MAX => (depth + 1, false),
+                (b'}', _) if depth > 0 && !self.array.ends_with(',') => (depth - 1, true),
+                (b',', true) if depth > 0 => (depth, false),
+                (b'{' | b'}' | b',', _) | (_, true) => return None,
+                (_, false) => (depth, true),
+            };
             if let Some(at) = b"{},".iter().position(|it| *it == first) {
                 self.array.push(['[', ']', ','][at]);
                 rest = &rest[1..];
@@ -78,7 +89,7 @@ impl Converter {
             }
             self.array.push_str(self.element.get(0)?);
         }
-        Some(())
+        (depth == 0).then_some(())
     }
 }
 
@@ -98,10 +109,9 @@ fn unquote<'a>(text: &'a str, out: &mut String) -> Option<&'a str> {
 fn scalar(kind: Scalar, text: &str, money_scale: usize, buffer: &mut Vec<u8>, row: &mut Row) {
     // This excludes `NaN`, the infinities and dates before Christ, which keep PostgreSQL's text.
     let is_ordinary = text.as_bytes().last().is_some_and(u8::is_ascii_digit);
-    let is_numeral = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'-' | b'+' | b'.' | b'e');
     match kind {
         Scalar::Boolean => row.boolean(text == "t"),
-        Scalar::Number if is_ordinary && text.bytes().all(is_numeral) => row.number(text),
+        Scalar::Number if is_json_number(text.as_bytes()) => row.number(text),
         Scalar::Bytes if decode_hex(text, buffer).is_some() => row.bytes(buffer),
         Scalar::Money => row.raw(|out| money(text, money_scale, out)),
         Scalar::Timestamp if is_ordinary => row.timestamp(text, ""),
@@ -110,6 +120,26 @@ fn scalar(kind: Scalar, text: &str, money_scale: usize, buffer: &mut Vec<u8>, ro
         }
         _ => row.text(text),
     }
+}
+
+fn is_json_number(text: &[u8]) -> bool {
+    fn after_digits(text: &[u8]) -> Option<&[u8]> {
+        let count = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        (count > 0).then(|| &text[count..])
+    }
+    let rest = match text {
+        [b'-', b'0', rest @ ..] | [b'0', rest @ ..] => Some(rest),
+        [b'-', digits @ ..] | digits => after_digits(digits),
+    };
+    let rest = match rest {
+        Some([b'.', digits @ ..]) => after_digits(digits),
+        other => other,
+    };
+    let rest = match rest {
+        Some([b'e', b'+' | b'-', digits @ ..] | [b'e', digits @ ..]) => after_digits(digits),
+        other => other,
+    };
+    matches!(rest, Some([]))
 }
 
 fn decode_hex(text: &str, out: &mut Vec<u8>) -> Option<()> {
@@ -145,6 +175,15 @@ fn values_keep_their_meaning() {
         (1184, 0, 2, "2026-01-31 08:15:00.5+00", r#""2026-01-31T08:15:00.5Z""#),
         (1184, 0, 2, "0044-03-15 12:00:00+00 BC", r#""0044-03-15 12:00:00+00 BC""#),
         (23, 1, 2, "{{1,NULL},{3,4}}", "[[1,null],[3,4]]"),
+        (23, 1, 2, "{}", "[]"),
+        (701, 1, 2, "{-0,0.5,1.5e-05,NaN}", r#"[-0,0.5,1.5e-05,"NaN"]"#),
+        // Text that would not be valid JSON stays a string.
+        (23, 0, 2, "1-2", r#""1-2""#),
+        (23, 0, 2, "007", r#""007""#),
+        (23, 1, 2, "{1}},2", r#""{1}},2""#),
+        (23, 1, 2, "{1,}", r#""{1,}""#),
+        (23, 1, 2, "{{1}", r#""{{1}""#),
+        (23, 1, 2, "{{{{{{{1}}}}}}}", r#""{{{{{{{1}}}}}}}""#),
         (23, 1, 2, "[0:1]={1,2}", r#""[0:1]={1,2}""#),
         (25, 1, 2, r#"{"NULL","a\"\\}",名,""}"#, r#"["NULL","a\"\\}","名",""]"#),
     ] {
