@@ -3,6 +3,7 @@
 mod binlog;
 mod charset;
 mod column;
+pub mod fuzz;
 mod hex;
 mod schema;
 mod session;

@@ -5,6 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+const UUID_BYTES_MAX: usize = 36;
+const TAG_BYTES_MAX: usize = 32;
+
 /// For each origin, which is `UUID` or `UUID:TAG`, the sorted and separate ranges of its numbers, inclusive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -15,16 +18,24 @@ impl GtidSet {
         let invalid = || format!("`{text}` is not a set of GTIDs");
         let mut set = Self::default();
         for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
-            let (uuid, parts) = entry.split_once(':').ok_or_else(invalid)?;
+            let split = entry.split_once(':').filter(|(uuid, _)| uuid.len() <= UUID_BYTES_MAX);
+            let (uuid, parts) = split.ok_or_else(invalid)?;
             let mut origin = uuid.to_owned();
             for part in parts.split(':') {
                 if !part.starts_with(|it: char| it.is_ascii_digit()) {
+                    if part.len() > TAG_BYTES_MAX {
+                        return Err(invalid());
+                    }
                     origin = format!("{uuid}:{part}");
                     continue;
                 }
                 let (first, last) = part.split_once('-').unwrap_or((part, part));
                 let number = |text: &str| text.parse::<i64>().map_err(|_| invalid());
-                set.add(&origin, number(first)? as u64, number(last)? as u64);
+                let (first, last) = (number(first)?, number(last)?);
+                if first > last {
+                    return Err(invalid());
+                }
+                set.add(&origin, first as u64, last as u64);
             }
         }
         Ok(set)
@@ -32,14 +43,12 @@ impl GtidSet {
 
     pub(crate) fn add(&mut self, origin: &str, mut first: u64, mut last: u64) {
         let ranges = self.0.entry(origin.to_owned()).or_default();
-        ranges.retain(|&(from, to)| {
-            let is_apart = to.saturating_add(1) < first || last.saturating_add(1) < from;
-            if !is_apart {
-                (first, last) = (first.min(from), last.max(to));
-            }
-            is_apart
-        });
-        ranges.insert(ranges.partition_point(|(from, _)| *from < first), (first, last));
+        let start = ranges.partition_point(|(_, to)| to.saturating_add(1) < first);
+        let count = ranges[start..].partition_point(|(from, _)| *from <= last.saturating_add(1));
+        for (from, to) in ranges.drain(start..start + count) {
+            (first, last) = (first.min(from), last.max(to));
+        }
+        ranges.insert(start, (first, last));
     }
 
     pub(crate) fn extend(&mut self, other: &Self) {
@@ -93,5 +102,25 @@ mod tests {
         assert_eq!(set.to_string(), "a:1-2:7,b:1-5:9,b:blue:1-3");
         assert_eq!(GtidSet::parse("").unwrap().to_string(), "");
         assert!(GtidSet::parse("a:1-x").is_err());
+    }
+
+    #[test]
+    fn reversed_ranges_and_long_names_are_refused() {
+        let long = "a".repeat(37);
+        for text in
+            ["a:5-1", "a:1--5", format!("{long}:1").as_str(), format!("a:{long}:1").as_str()]
+        {
+            assert!(GtidSet::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_set_with_many_gaps_is_read_and_merged() {
+        let numbers: Vec<String> = (0..50_000).map(|it| (2 * it + 1).to_string()).collect();
+        let text = format!("a:{}", numbers.join(":"));
+        let mut set = GtidSet::parse(&text).unwrap();
+        assert_eq!(set.to_string(), text);
+        set.add("a", 4, 99_996);
+        assert_eq!(set.to_string(), "a:1:3-99997:99999");
     }
 }

@@ -14,7 +14,7 @@ const DEPTH_MAX: usize = 128;
 const GROWTH_MAX: usize = 16;
 const BASE64_LINE: usize = 76;
 
-pub(super) fn text(document: &[u8]) -> Decoded<String> {
+pub(crate) fn text(document: &[u8]) -> Decoded<String> {
     // The server reads an empty value, which a statement outside strict mode can store, as null.
     let Some((kind, value)) = document.split_first() else { return Ok("null".to_owned()) };
     let mut writer = Writer { out: String::new(), bytes_max: 64 + document.len() * GROWTH_MAX };

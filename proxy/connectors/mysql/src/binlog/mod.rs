@@ -2,7 +2,7 @@
 
 pub(crate) mod cursor;
 pub(crate) mod gtid;
-mod json;
+pub(crate) mod json;
 pub(crate) mod layout;
 mod packed;
 pub(crate) mod rows;

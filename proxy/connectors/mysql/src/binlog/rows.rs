@@ -125,4 +125,13 @@ mod tests {
         }
         assert!((0..rows.len()).all(|end| decode(&map, &rows[..end]).is_err()));
     }
+
+    #[test]
+    fn a_key_cannot_have_more_parts_than_the_table_has_columns() {
+        let with_key = |parts: u8| {
+            let map = [bytes(MAP), vec![8, parts], vec![0; usize::from(parts)]].concat();
+            decode(&map, &bytes(ROWS))
+        };
+        assert!(with_key(12).is_ok() && with_key(13).is_err());
+    }
 }

@@ -93,6 +93,9 @@ impl TableMap {
         }
         for (mut key, has_prefixes) in [(field(KEY), false), (field(KEY_WITH_PREFIXES), true)] {
             while !key.is_empty() {
+                if map.key.len() == map.columns.len() {
+                    return Err(malformed());
+                }
                 let index = key.count()?;
                 map.layouts
                     .get(index)
