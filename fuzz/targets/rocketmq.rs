@@ -1,5 +1,4 @@
-//! Fuzz targets: no input may cause a panic, and decoded data must be encoded and decoded again without change. Each target
-//! is a plain function, so that any driver can feed it.
+//! The targets for RocketMQ's protocol. Decoded data must be encoded and decoded again without change.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -19,10 +18,9 @@ use protocol::properties;
 use protocol::record::{Record, peek};
 use serde::{Serialize, de::DeserializeOwned};
 
-pub(crate) type Target = fn(&[u8]);
+use super::Target;
 
-/// Every target under its name, which is also that of its libFuzzer binary.
-pub(crate) const TARGETS: [(&str, Target); 15] = [
+pub(super) const TARGETS: &[(&str, Target)] = &[
     ("frame", frame),
     ("json_header", |input| header(0, input)),
     ("binary_header", |input| header(1, input)),
@@ -40,17 +38,10 @@ pub(crate) const TARGETS: [(&str, Target); 15] = [
     ("proxy_header", proxy_header),
 ];
 
-/// Runs one target.
-#[allow(dead_code, reason = "libFuzzer needs it, the stable test walks the table")]
-pub(crate) fn run(name: &str, input: &[u8]) {
-    let (_, target) = TARGETS.iter().find(|(known, _)| *known == name).expect("a target's name");
-    target(input);
-}
-
-fn frame(input: &[u8]) {
+fn frame(input: &[u8]) -> bool {
     let _ = frame_len(input);
     let mut frame = input.to_vec();
-    let Ok(command) = Command::decode(&mut frame) else { return };
+    let Ok(command) = Command::decode(&mut frame) else { return false };
     fn read_header<T: for<'f> Header<'f>>(command: &Command<'_>) {
         let _ = command.fields.read::<T>();
     }
@@ -70,33 +61,35 @@ fn frame(input: &[u8]) {
     let mut twice = Vec::new();
     again.encode(&mut twice);
     assert_eq!(once, twice);
+    true
 }
 
 /// The input as the header of a frame without body.
-fn header(form: u8, input: &[u8]) {
+fn header(form: u8, input: &[u8]) -> bool {
     let input = &input[..input.len().min(1 << 20)];
     let len = u32::try_from(input.len()).expect("cut above");
     let mut whole = (4 + len).to_be_bytes().to_vec();
     whole.extend_from_slice(&(len | u32::from(form) << 24).to_be_bytes());
     whole.extend_from_slice(input);
-    frame(&whole);
+    frame(&whole)
 }
 
-fn record(input: &[u8]) {
+fn record(input: &[u8]) -> bool {
     let _ = peek(input);
-    let Ok((record, size)) = Record::decode(input) else { return };
+    let Ok((record, size)) = Record::decode(input) else { return false };
     assert!(size <= input.len());
     let _ = record.check_body();
     message_properties(record.properties);
     let mut once = Vec::new();
     // Lengths that Java takes for negative are read, but not written.
-    let Ok(written) = record.encode_into(&mut once) else { return };
+    let Ok(written) = record.encode_into(&mut once) else { return true };
     assert_eq!(written, once.len());
     let (again, _) = Record::decode(&once).expect("what was written is read");
     assert_eq!(again, record);
+    true
 }
 
-fn batch(input: &[u8]) {
+fn batch(input: &[u8]) -> bool {
     let entries: Vec<BatchEntry<'_>> = batch_entries(input).map_while(Result::ok).collect();
     let mut once = Vec::new();
     let mut kept = Vec::new();
@@ -107,9 +100,10 @@ fn batch(input: &[u8]) {
     }
     let again: Result<Vec<_>, _> = batch_entries(&once).collect();
     assert_eq!(again.expect("what was written is read"), kept);
+    !kept.is_empty()
 }
 
-fn message_properties(input: &[u8]) {
+fn message_properties(input: &[u8]) -> bool {
     for (name, value) in properties::pairs(input) {
         let Ok(name) = std::str::from_utf8(name) else { continue };
         assert!(properties::contains(input, name));
@@ -127,16 +121,18 @@ fn message_properties(input: &[u8]) {
         assert!(properties::remove(&mut changed, name));
         assert!(!properties::contains(&changed, name));
     }
+    true
 }
 
-fn settings(input: &[u8]) {
+fn settings(input: &[u8]) -> bool {
     let read: BTreeMap<String, String> = java_properties::read(&String::from_utf8_lossy(input));
     let text = java_properties::write(read.iter().map(|(key, value)| (&**key, &**value)));
     assert_eq!(java_properties::read(&text), read, "{text:?}");
+    true
 }
 
-fn json<T: DeserializeOwned + Serialize>(input: &[u8]) {
-    let Ok(value) = read::<T>(input) else { return };
+fn json<T: DeserializeOwned + Serialize>(input: &[u8]) -> bool {
+    let Ok(value) = read::<T>(input) else { return false };
     for dialect in [Dialect::Standard, Dialect::Fastjson, Dialect::File] {
         let mut once = write(&value, dialect);
         let again: T = read(&once).unwrap_or_else(|error| {
@@ -151,28 +147,32 @@ fn json<T: DeserializeOwned + Serialize>(input: &[u8]) {
         let shown = [&once, &twice].map(|text| String::from_utf8_lossy(text));
         assert_eq!(shown[0], shown[1]);
     }
+    true
 }
 
 /// The input as it is, and as what is folded.
-fn compressed_registration(input: &[u8]) {
-    registration(input);
+fn compressed_registration(input: &[u8]) -> bool {
+    let is_decoded = registration(input);
     let mut zlib = ZlibEncoder::new(Vec::new(), Compression::fast());
     let folded = zlib.write_all(input).and_then(|()| zlib.finish());
-    registration(&folded.expect("writing to memory does not fail"));
+    registration(&folded.expect("writing to memory does not fail")) || is_decoded
 }
 
-fn registration(input: &[u8]) {
-    let Ok(body) = RegisterBrokerBody::decode(input, true) else { return };
+fn registration(input: &[u8]) -> bool {
+    let Ok(body) = RegisterBrokerBody::decode(input, true) else { return false };
     let again = RegisterBrokerBody::decode(&body.encode(true), true);
     assert_eq!(again.expect("what was written is read"), body);
+    true
 }
 
 /// A header is never longer than what was read, and never waited for without end.
-fn proxy_header(input: &[u8]) {
+fn proxy_header(input: &[u8]) -> bool {
     use protocol::proxy_header::{BYTES_MAX, Start, read};
-    match read(input) {
-        Ok(Start::Header(len, _)) => assert!(len <= input.len().min(BYTES_MAX)),
+    let start = read(input);
+    match &start {
+        Ok(Start::Header(len, _)) => assert!(*len <= input.len().min(BYTES_MAX)),
         Ok(Start::Unfinished) => assert!(input.len() < BYTES_MAX),
         Ok(Start::None) | Err(_) => {}
     }
+    matches!(start, Ok(Start::Header(..)))
 }
