@@ -24,21 +24,38 @@ jobs:
 
   packages:
     needs: version
-    runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { platform: linux-x86_64, runner: ubuntu-24.04 }
+          - { platform: linux-arm64, runner: ubuntu-24.04-arm }
+          - { platform: macos-arm64, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
       - name: Free disk space
+        if: runner.os == 'Linux'
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
-      - name: Build and check the static program
+      - name: Build the static program
+        if: runner.os == 'Linux'
         run: |
           rustup component add llvm-tools
           PROFILE_GUIDED=1 deploy/static-binary "$RUNNER_TEMP/ferromq"
           echo "BINARY=$RUNNER_TEMP/ferromq" >>"$GITHUB_ENV"
-          sudo --preserve-env env "PATH=$PATH" "BINARY=$RUNNER_TEMP/ferromq" deploy/check
-      - name: Build the packages and the images
+      - name: Build the archive and the wheel
+        run: deploy/download/build dist
+      - name: Install the archive and the wheel
+        run: deploy/download/check dist
+      - name: Check and build the packages and the images
+        if: matrix.platform == 'linux-x86_64'
         run: |
+          sudo --preserve-env env "PATH=$PATH" "BINARY=$BINARY" deploy/check
           deploy/package/build dist
           deploy/image/context "$RUNNER_TEMP/image"
           docker build -t "ferromq:${GITHUB_REF_NAME#v}" "$RUNNER_TEMP/image"
@@ -48,11 +65,11 @@ jobs:
             docker build --target "$variant" -t "ferromq:${GITHUB_REF_NAME#v}-$variant" "$RUNNER_TEMP/rocketmq"
             docker save "ferromq:${GITHUB_REF_NAME#v}-$variant" | gzip >"dist/ferromq-${GITHUB_REF_NAME#v}-$variant-image.tar.gz"
           done
-          cd dist && sha256sum ferromq* >SHA256SUMS
       - uses: actions/upload-artifact@v4
         with:
-          name: packages
-          path: dist
+          name: packages-${{ matrix.platform }}
+          path: dist/ferromq*
+          if-no-files-found: error
 
   draft:
     needs: [test, packages]
@@ -65,8 +82,10 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
-          name: packages
+          pattern: packages-*
+          merge-multiple: true
           path: dist
+      - run: deploy/download/index dist "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
       - run: .ci/release-notes "$GITHUB_REF_NAME" | gh release create "$GITHUB_REF_NAME" --draft --notes-file - dist/*
         shell: bash
         env:
