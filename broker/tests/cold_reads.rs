@@ -1,9 +1,5 @@
 //! Cold data flow control: groups get old messages as fast as their thresholds say, and new ones at once.
 
-
-use crate::consumer;
-use crate::stage;
-
 use std::time::Duration;
 
 use protocol::body::ColdDataFlowCtrInfo;
@@ -16,8 +12,8 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-use consumer::{GROUP, TOPIC, pop_request, watch};
-use stage::{Stage, request};
+use crate::consumer::{GROUP, TOPIC, pop_request, watch};
+use crate::stage::{Stage, request};
 
 const MESSAGES: i64 = 12;
 const BODY_BYTES: usize = 10_000;
@@ -36,7 +32,7 @@ async fn stage() -> Stage {
 }
 
 impl Stage {
-    async fn pull(&self, group: &str, offset: i64) -> Command<'static> {
+    async fn pull_as(&self, group: &str, offset: i64) -> Command<'static> {
         let pull = PullMessage::everything(group, TOPIC, 0, offset, 1);
         self.call(Command::request(11, &pull)).await
     }
@@ -53,7 +49,7 @@ impl Stage {
     async fn hold_back(&self, group: &str) {
         let set = self.tell(RequestCode::UpdateColdDataFlowCtrConfig, &format!("{group}=1")).await;
         assert_eq!(set.code, 0);
-        assert_eq!(self.pull(group, 0).await.code, 0);
+        assert_eq!(self.pull_as(group, 0).await.code, 0);
     }
 }
 
@@ -63,7 +59,7 @@ async fn pulls_and_pops_get_every_cold_message_but_no_faster_than_the_threshold(
     let started = clock::instant();
     let pulls = async {
         for offset in 0..MESSAGES {
-            let pulled = stage.pull("pullers", offset).await;
+            let pulled = stage.pull_as("pullers", offset).await;
             assert_eq!(pulled.fields.get("nextBeginOffset"), Some(&*(offset + 1).to_string()));
         }
         started.elapsed()
@@ -105,23 +101,23 @@ async fn limited_pops_take_the_queues_in_turn() {
 async fn only_the_cold_messages_of_a_group_over_its_threshold_are_held_back() {
     let stage = stage().await;
     stage.hold_back(GROUP).await;
-    let refused = stage.pull(GROUP, 1).await;
+    let refused = stage.pull_as(GROUP, 1).await;
     assert_eq!(refused.code, ReplyCode::FlowControl.to_wire());
     assert!(refused.remark.unwrap().contains("cgColdReadThreshold"));
     assert!(stage.pop(&pop_request()).await.is_empty());
     let told = stage.call(Command::request(200_054, &watch(0))).await;
     assert_eq!(told.fields.get("hasMsg"), Some("false"));
-    assert_eq!(stage.pull(GROUP, MESSAGES).await.code, ReplyCode::PullNotFound.to_wire());
-    assert_eq!(stage.pull("others", 1).await.code, 0);
+    assert_eq!(stage.pull_as(GROUP, MESSAGES).await.code, ReplyCode::PullNotFound.to_wire());
+    assert_eq!(stage.pull_as("others", 1).await.code, 0);
     for own in ["TOOLS_CONSUMER", "EVENTBRIDGE"] {
         stage.hold_back(own).await;
-        assert_eq!(stage.pull(own, 1).await.code, 0, "{own}");
+        assert_eq!(stage.pull_as(own, 1).await.code, 0, "{own}");
     }
 
     let off = "accessMessageInMemoryHotRatio=0\ncoldDataFlowControlEnable=false";
     for text in ["accessMessageInMemoryHotRatio=26", off] {
         assert_eq!(stage.tell(RequestCode::UpdateBrokerConfig, text).await.code, 0);
-        assert_eq!(stage.pull(GROUP, 1).await.code, 0, "{text}");
+        assert_eq!(stage.pull_as(GROUP, 1).await.code, 0, "{text}");
     }
     stage.tell(RequestCode::UpdateBrokerConfig, "coldDataFlowControlEnable=true").await;
     assert!(stage.pop(&pop_request()).await.is_empty());

@@ -1,6 +1,5 @@
 //! What a remoting client does to send, pop and acknowledge.
 
-
 use std::collections::BTreeMap;
 
 use protocol::fields::Fields;

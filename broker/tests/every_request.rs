@@ -1,8 +1,5 @@
 //! Every request there is, asked of a running broker: which are served, and that none harms it.
 
-
-use crate::stage;
-
 use broker::config::Config;
 use broker::process;
 use protocol::body::{ConsumerOffsetFile, LightConsumerOffsetFile};
@@ -16,7 +13,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::{RequestCode, Server};
 use remoting::process::Shutdown;
 
-use stage::{Stage, request};
+use crate::stage::{Stage, request};
 
 /// What belongs to other kinds of brokers, to what is not there yet, or to nobody any more.
 const UNSERVED: &[i32] = &[
@@ -26,7 +23,7 @@ const UNSERVED: &[i32] = &[
 
 impl Stage {
     /// Sends a message, and says where it is in its queue.
-    async fn send(&self) -> i64 {
+    async fn send_one(&self) -> i64 {
         let send = Command::request(10, &Send::plain("p", "still_serves", 0));
         let sent = self.call(send.with_body("hello")).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
@@ -47,7 +44,7 @@ impl Stage {
 
     /// A message goes in and comes out.
     async fn still_serves(&self) {
-        let offset = self.send().await;
+        let offset = self.send_one().await;
         let pull = PullMessage::everything("g", "still_serves", 0, offset, 1);
         let pulled = self.call(Command::request(11, &pull)).await;
         assert_eq!(pulled.code, 0, "{:?}", pulled.remark);
@@ -278,7 +275,7 @@ async fn who_waits_for_messages_is_sent_back_by_a_reset_meanwhile() {
             .with("isForce", "true");
         let reset = stage.call(request(222, reset, b"")).await;
         assert_eq!(reset.code, 0, "{:?}", reset.remark);
-        stage.send().await;
+        stage.send_one().await;
     });
     assert_eq!(pulled.code, ReplyCode::PullOffsetMoved.to_wire());
     assert_eq!(pulled.fields.get("nextBeginOffset"), Some("0"));

@@ -1,9 +1,5 @@
 //! A broker on a disk that is full: it starts, remembers what it can, and serves what is there.
 
-
-use crate::consumer;
-use crate::stage;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,8 +11,8 @@ use remoting::clock;
 use store::{Disk, DiskSpace};
 use tempfile::TempDir;
 
-use consumer::{GROUP, TOPIC, pop_request};
-use stage::{Stage, request};
+use crate::consumer::{GROUP, TOPIC, pop_request};
+use crate::stage::{Stage, request};
 
 const TOTAL_BYTES: u64 = 1000 << 20;
 /// Half of the disk; too little by its share; too little for another log file.

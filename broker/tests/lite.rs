@@ -1,8 +1,5 @@
 //! Light queues and lite topics, as remoting clients and proxies use them.
 
-
-use crate::stage;
-
 use std::sync::atomic::Ordering;
 
 use protocol::body::{
@@ -20,7 +17,7 @@ use protocol::properties;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 
-use stage::{Stage, request};
+use crate::stage::{Stage, request};
 
 const PARENT: &str = "chats";
 const GROUP: &str = "agents";
@@ -70,7 +67,13 @@ impl Stage {
         Self::on(self.end().await).await
     }
 
-    async fn send(&self, topic: &str, body: &str, property: &str, value: &str) -> Command<'static> {
+    async fn send_with(
+        &self,
+        topic: &str,
+        body: &str,
+        property: &str,
+        value: &str,
+    ) -> Command<'static> {
         let fields = Fields::default()
             .with("producerGroup", "p")
             .with("topic", topic)
@@ -85,7 +88,7 @@ impl Stage {
     }
 
     async fn say(&self, lite_topic: &str, body: &str) {
-        let sent = self.send(PARENT, body, "__LITE_TOPIC", lite_topic).await;
+        let sent = self.send_with(PARENT, body, "__LITE_TOPIC", lite_topic).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
     }
 
@@ -95,7 +98,7 @@ impl Stage {
         self.call(request(200_071, Fields::default(), &body)).await
     }
 
-    async fn pop(&self, poll_time: i64, invisible_time: i64) -> Vec<Got> {
+    async fn pop_lite(&self, poll_time: i64, invisible_time: i64) -> Vec<Got> {
         let pop = PopLiteMessage {
             client_id: "c1".to_owned(),
             consumer_group: GROUP.to_owned(),
@@ -135,7 +138,7 @@ impl Stage {
         got
     }
 
-    async fn ack(&self, got: &Got) -> i32 {
+    async fn ack_lite(&self, got: &Got) -> i32 {
         let ack = AckMessage {
             consumer_group: GROUP.to_owned(),
             topic: PARENT.to_owned(),
@@ -159,12 +162,12 @@ async fn a_light_queue_is_read_without_a_topic_by_a_group_that_nobody_made() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::with(folder, &[&quota[..], &none].concat()).await;
     for (body, names) in [("one", "%LMQ%a"), ("two", "%LMQ%b,%LMQ%a")] {
-        let sent = stage.send("devices", body, "INNER_MULTI_DISPATCH", names).await;
+        let sent = stage.send_with("devices", body, "INNER_MULTI_DISPATCH", names).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
     }
-    let refused = stage.send("devices", "x", "INNER_MULTI_DISPATCH", "%LMQ%c").await;
+    let refused = stage.send_with("devices", "x", "INNER_MULTI_DISPATCH", "%LMQ%c").await;
     assert_eq!(refused.code, ReplyCode::LmqQuotaExceeded.to_wire(), "{:?}", refused.remark);
-    let refused = stage.send("devices", "x", "INNER_MULTI_DISPATCH", "%LMQ%a,b").await;
+    let refused = stage.send_with("devices", "x", "INNER_MULTI_DISPATCH", "%LMQ%a,b").await;
     assert_eq!(refused.code, ReplyCode::MessageIllegal.to_wire());
     let queue = || Fields::default().with("topic", "%LMQ%a").with("queueId", "0");
     let max = stage.call(request(30, queue(), b"")).await;
@@ -183,7 +186,7 @@ async fn a_light_queue_is_read_without_a_topic_by_a_group_that_nobody_made() {
         while stage.broker.waiting_pulls.count() == 0 {
             tokio::task::yield_now().await;
         }
-        stage.send("devices", "three", "INNER_MULTI_DISPATCH", "%LMQ%a").await;
+        stage.send_with("devices", "three", "INNER_MULTI_DISPATCH", "%LMQ%a").await;
     });
     assert_eq!(pulled.code, 0, "{:?}", pulled.remark);
     let group = || queue().with("consumerGroup", "%LMQ%device");
@@ -206,17 +209,17 @@ async fn a_client_gets_what_comes_to_its_lite_topics_in_order_and_once() {
     let change = LiteSubscription { offset_option: Some(beginning), ..add(&["s1", "s2"]) };
     let subscribed = stage.subscribe(change).await;
     assert_eq!(subscribed.code, 0, "{:?}", subscribed.remark);
-    let early = stage.pop(0, 60_000).await;
+    let early = stage.pop_lite(0, 60_000).await;
     assert_eq!(bodies(&early), "early:0");
-    assert_eq!(stage.pop(0, 60_000).await, []);
+    assert_eq!(stage.pop_lite(0, 60_000).await, []);
     // Another lite topic goes on; this one waits until its message is acknowledged.
-    let (woken, ()) = tokio::join!(stage.pop(50_000, 60_000), async {
+    let (woken, ()) = tokio::join!(stage.pop_lite(50_000, 60_000), async {
         stage.say("s1", "late").await;
         stage.say("other", "nobody subscribes").await;
         stage.say("s2", "second").await;
     });
     assert_eq!(bodies(&woken), "second:0");
-    let (late, acked) = tokio::join!(stage.pop(50_000, 60_000), stage.ack(&early[0]));
+    let (late, acked) = tokio::join!(stage.pop_lite(50_000, 60_000), stage.ack_lite(&early[0]));
     assert_eq!((bodies(&late).as_str(), acked), ("late:0", 0));
 
     // What is not acknowledged comes again after a restart, when its time is over, and what is does not.
@@ -235,16 +238,16 @@ async fn a_client_gets_what_comes_to_its_lite_topics_in_order_and_once() {
     let stage = stage.again().await;
     let all = subscription(LiteSubscriptionAction::CompleteAdd, &["s1", "s2"]);
     assert_eq!(stage.subscribe(all).await.code, 0);
-    let again = stage.pop(50_000, 60_000).await;
+    let again = stage.pop_lite(50_000, 60_000).await;
     assert_eq!(bodies(&again), "late:1");
     // One that was not tried does not count.
     let suspend =
         ChangeInvisibleTime { extra_info: again[0].handle.clone(), suspend: true, ..hide.clone() };
     assert_eq!(stage.call(Command::request(200_053, &suspend)).await.code, 0);
-    let again = stage.pop(50_000, 60_000).await;
+    let again = stage.pop_lite(50_000, 60_000).await;
     assert_eq!(bodies(&again), "late:1");
-    assert_eq!(stage.ack(&again[0]).await, 0);
-    assert_eq!(stage.ack(&late[0]).await, 0, "an answer may have been lost");
+    assert_eq!(stage.ack_lite(&again[0]).await, 0);
+    assert_eq!(stage.ack_lite(&late[0]).await, 0, "an answer may have been lost");
 
     let group = Fields::default().with("group", GROUP).with("topK", "5");
     let info = stage.call(request(200_078, group, b"")).await;
@@ -283,7 +286,7 @@ async fn a_group_gets_only_lite_topics_of_the_parent_that_it_is_bound_to() {
         let refused = stage.subscribe(change).await;
         assert_eq!(refused.code, code.to_wire(), "{:?}", refused.remark);
     }
-    let stranger = stage.send("devices", "x", "INNER_MULTI_DISPATCH", "%LMQ%$chats$s").await;
+    let stranger = stage.send_with("devices", "x", "INNER_MULTI_DISPATCH", "%LMQ%$chats$s").await;
     assert_eq!(stranger.code, ReplyCode::MessageIllegal.to_wire(), "{:?}", stranger.remark);
     stage.end().await;
 }
@@ -301,7 +304,7 @@ async fn under_a_limit_for_cold_reads_every_lite_topic_has_its_turn() {
     }
     let (started, mut got) = (remoting::clock::instant(), Vec::new());
     while got.len() < topics.len() {
-        got.extend(stage.pop(20_000, 60_000).await.into_iter().map(|it| it.lite_topic));
+        got.extend(stage.pop_lite(20_000, 60_000).await.into_iter().map(|it| it.lite_topic));
         assert!(started.elapsed().as_secs() < 15, "{got:?}");
     }
     assert!(started.elapsed().as_millis() > 350, "each takes 150 ms");
@@ -340,15 +343,15 @@ async fn a_notification_tells_a_client_of_its_own_lite_topics_and_takes_nothing(
         stage.say("mine", "first").await;
     });
     assert!(woken && has_message("c1", "0").await && !has_message("c2", "0").await);
-    let got = stage.pop(0, 600_000).await;
+    let got = stage.pop_lite(0, 600_000).await;
     assert_eq!(bodies(&got), "first:0");
     // The next message waits for the acknowledgement of the first.
     stage.say("mine", "second").await;
     assert!(!has_message("c1", "0").await);
-    assert_eq!(stage.ack(&got[0]).await, 0);
+    assert_eq!(stage.ack_lite(&got[0]).await, 0);
     assert!(has_message("c1", "0").await);
-    assert_eq!(bodies(&stage.pop(0, 1000).await), "second:0");
+    assert_eq!(bodies(&stage.pop_lite(0, 1000).await), "second:0");
     assert!(has_message("c1", "30000").await, "the redelivery is due");
-    assert_eq!(bodies(&stage.pop(0, 600_000).await), "second:1");
+    assert_eq!(bodies(&stage.pop_lite(0, 600_000).await), "second:1");
     stage.end().await;
 }

@@ -1,6 +1,5 @@
 //! Three brokers of a group whose master changes, as a controller would change it.
 
-
 use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};

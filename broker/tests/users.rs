@@ -1,6 +1,5 @@
 //! Users from `plain_acl.yml` and from the configuration are created once; later changes to them last.
 
-
 use std::path::Path;
 use std::time::Duration;
 

@@ -1,8 +1,5 @@
 //! Batches of a topic whose queues keep each as one record: sent, pulled, told to be what they are.
 
-
-use crate::stage;
-
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
@@ -10,7 +7,7 @@ use protocol::message::{BatchEntry, batch_entries};
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
 
-use stage::{Stage, request};
+use crate::stage::{Stage, request};
 
 const KEY: &str = "UNIQ_KEY\u{1}0A0B0C\u{2}";
 
@@ -33,7 +30,7 @@ impl Stage {
         stage
     }
 
-    async fn send(&self, topic: &str, properties: &str, sys_flag: i32) -> Command<'static> {
+    async fn send_batch(&self, topic: &str, properties: &str, sys_flag: i32) -> Command<'static> {
         let fields = Fields::default()
             .with("producerGroup", "p")
             .with("topic", topic)
@@ -74,7 +71,7 @@ async fn a_batch_is_one_record_that_takes_an_offset_for_each_message() {
     let stage = Stage::with_topics().await;
     for number in 0..4 {
         // What the client says of the number is not believed.
-        let sent = stage.send("whole", &format!("{KEY}INNER_NUM\u{1}9\u{2}"), 0).await;
+        let sent = stage.send_batch("whole", &format!("{KEY}INNER_NUM\u{1}9\u{2}"), 0).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
         assert_eq!(field(&sent, "queueOffset"), (number * 3).to_string());
         assert_eq!(field(&sent, "batchUniqId"), "0A0B0C");
@@ -99,7 +96,7 @@ async fn a_batch_is_one_record_that_takes_an_offset_for_each_message() {
 async fn a_batch_is_taken_apart_where_topic_or_client_do_not_know_better() {
     let stage = Stage::with_topics().await;
     for (topic, properties) in [("plain", KEY), ("whole", "")] {
-        let sent = stage.send(topic, properties, 0).await;
+        let sent = stage.send_batch(topic, properties, 0).await;
         assert_eq!(sent.code, 0, "{:?}", sent.remark);
         assert_eq!(field(&sent, "msgId").split(',').count(), 3);
         assert_eq!(field(&sent, "batchUniqId"), "");
@@ -119,7 +116,7 @@ async fn a_batch_is_taken_apart_where_topic_or_client_do_not_know_better() {
 async fn who_calls_a_message_an_inner_batch_is_refused() {
     let stage = Stage::with_topics().await;
     for topic in ["plain", "whole"] {
-        let sent = stage.send(topic, KEY, sys_flag::INNER_BATCH).await;
+        let sent = stage.send_batch(topic, KEY, sys_flag::INNER_BATCH).await;
         assert_eq!(sent.code, ReplyCode::MessageIllegal.to_wire());
     }
     stage.end().await;

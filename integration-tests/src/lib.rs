@@ -9,6 +9,7 @@ pub mod image;
 pub mod kafka;
 pub mod link;
 pub mod lists;
+pub mod load;
 pub mod pods;
 pub mod queues;
 pub mod records;

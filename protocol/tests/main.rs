@@ -5,3 +5,6 @@
 mod common;
 mod golden;
 mod grpc;
+
+// A module that the unit tests share finds the reader here.
+use protocol::json;

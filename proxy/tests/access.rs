@@ -1,9 +1,6 @@
 //! Who may ask what over gRPC, remoting and HTTP, with the users in the same process and behind sockets alike.
 
-use crate::common;
-
 use auth::Credentials;
-use common::*;
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::grpc::*;
@@ -14,6 +11,8 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
+
+use crate::common::*;
 
 const SECRET: &str = "sesame";
 

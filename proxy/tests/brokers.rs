@@ -1,15 +1,11 @@
 //! A proxy before brokers and nameservers that fail: what does not answer harms nothing else.
 
-use crate::common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use backend::handle::Handle;
 use backend::waiting::WAITING_MAX;
-use common::fake::{self, Fake, Log};
-use common::*;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::frame::Command;
 use protocol::grpc::*;
@@ -25,6 +21,9 @@ use remoting::clock;
 use remoting::outbox::{Outbox, ReplyTo};
 use remoting::process::Shutdown;
 use tokio::task::JoinSet;
+
+use crate::common::fake::{self, Fake, Log};
+use crate::common::*;
 
 /// A handle of the message at `offset`.
 fn handle_at(broker: &str, offset: i64) -> String {

@@ -1,11 +1,8 @@
 //! gRPC clients learn where to export their metrics, and the proxy serves the metrics that it receives.
 
-use crate::common;
-
 use std::time::Duration;
 
 use auth::Credentials;
-use common::*;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
@@ -14,6 +11,8 @@ use protocol::grpc::{ClientType, Language, Settings, Ua};
 use proxy::config::{Collector, Config, MetricsConfig};
 use proxy::grpc::query_route::endpoints_of;
 use tonic::transport::Channel;
+
+use crate::common::*;
 
 fn config(clients: Collector) -> Config {
     Config { metrics: MetricsConfig { clients, ..MetricsConfig::default() }, ..Config::default() }

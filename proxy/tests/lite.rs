@@ -1,12 +1,8 @@
 //! Lite topics, before brokers of ours and before some that do what a test wants.
 
-use crate::common;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::fake::{self, Fake};
-use common::*;
 use parking_lot::Mutex;
 use protocol::body::{
     LiteSubscriptionAction as Action, LiteSubscriptionCtlRequestBody, OffsetOptionType,
@@ -28,6 +24,9 @@ use proxy::process::Running;
 use remoting::clock;
 use remoting::outbox::{Outbox, ReplyTo};
 use remoting::process::Shutdown;
+
+use crate::common::fake::{self, Fake};
+use crate::common::*;
 
 /// What brokers were asked, in order.
 #[derive(Clone, Default)]

@@ -2,10 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
+#[macro_use]
+mod common;
+
 mod access;
 mod brokers;
 mod client_metrics;
-mod common;
 mod lite;
 mod receipts;
 mod rpcs;

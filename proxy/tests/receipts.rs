@@ -1,13 +1,12 @@
 //! What becomes of messages whose receipts the proxy renews: with whom they stay, and when they come back.
 
-use crate::common;
-
 use std::time::Duration;
 
-use common::*;
 use protocol::grpc::*;
 use protocol::header::pop::PopMessage;
 use proxy::config::Config;
+
+use crate::common::*;
 
 // Each runs in two ways; each has servers of its own.
 both_ways! {

@@ -1,14 +1,14 @@
 //! What clients of the gRPC protocol rely on, with a broker in the same process and behind sockets alike.
 
-use crate::common;
 mod sending;
 
 use std::time::Duration;
 
-use common::*;
 use protocol::grpc::*;
 use protocol::header::send::ConsumerSendMsgBack;
 use sending::*;
+
+use crate::common::*;
 
 async fn stage(way: Way) -> Stage {
     Stage::new(way).await

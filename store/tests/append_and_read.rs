@@ -1,16 +1,18 @@
 //! What is appended can be read, at once and after a restart.
 
-use crate::common;
-
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
-use common::{NOW, PLENTY, block_on, bodies, config, message, open, read, records, send, send_at};
 use protocol::record::{self, sys_flag};
 use store::{
     Access, All, AppendError, Appended, Batch, Flush, Limits, OpenError, PushError, Status, Store,
+};
+
+use crate::common;
+use crate::common::{
+    NOW, PLENTY, block_on, bodies, config, message, open, read, records, send, send_at,
 };
 
 #[test]

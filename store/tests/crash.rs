@@ -1,7 +1,5 @@
 //! A process that appends is killed again and again; nothing it acknowledged is lost.
 
-use crate::common;
-
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::ExitStatusExt;
@@ -9,10 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use common::{Hands, NOW, block_on, message, queues, records};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 use store::{Access, All, Batch, Config, Flush, Limits, Store};
+
+use crate::common;
+use crate::common::{Hands, NOW, block_on, message, queues, records};
 
 const ROUNDS: usize = 24;
 const QUEUES: i32 = 40;
@@ -152,7 +152,13 @@ fn run_and_kill(
     acknowledged: &mut HashMap<(String, i32, i64), String>,
 ) {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "crash::appends_until_killed", "--ignored", "--nocapture", "--test-threads=1"])
+        .args([
+            "--exact",
+            "crash::appends_until_killed",
+            "--ignored",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env("STORE_ROOT", root)
         .env("STORE_SEED", random.random::<u32>().to_string())
         .stdout(Stdio::piped())

@@ -1,6 +1,5 @@
 //! Files of stock brokers, in `golden/`: read, rebuilt from their log, and written again byte for byte.
 
-use crate::common;
 #[path = "../../protocol/tests/golden/one_line.rs"]
 mod one_line;
 mod text;
@@ -9,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common::config;
 use protocol::properties::{self, name};
 use protocol::record::{Record, RecordError, key_prefix, sys_flag};
 use store::tier::{Directory, Remote, Settings, SingleBroker, unpack_file};
 use store::{Checkpoint, Config, KeyKind, KeyQuery, StockFiles, StockIndex, Store};
+
+use crate::common;
+use crate::common::config;
 
 /// What the recording brokers were configured with.
 const UNITS_PER_FILE: u32 = 20;

@@ -1,16 +1,16 @@
 //! What is kept for how long, and finding it by time and key.
 
-use crate::common;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::{NOW, bodies, checkpoint, config, message, open, read, records, send, send_at};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use store::{
     Access, All, Batch, Boundary, Cleaning, Config, Disk, DiskSpace, Flush, KeyKind, KeyQuery,
     Limits, Retention, Status, Store,
 };
+
+use crate::common;
+use crate::common::{NOW, bodies, checkpoint, config, message, open, read, records, send, send_at};
 
 const HOUR: i64 = 3_600_000;
 

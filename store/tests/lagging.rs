@@ -1,17 +1,16 @@
 //! Reads of old messages, which come from a mapping, from the page cache or from the disk.
 
-use crate::common;
-
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use common::{config, records, send};
 use protocol::record::at;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use store::{Access, All, Config, Limits, Read, Status, Store};
+
+use crate::common::{config, records, send};
 
 const SEGMENT_BYTES: u64 = 1 << 20;
 

@@ -1,10 +1,11 @@
 //! Light queues: one record, found in each queue that it names.
 
-use crate::common;
-
-use common::{NOW, assert_derived_from_log, bodies, config, message, open, queues, read, records};
 use protocol::properties;
 use store::{Batch, KeyKind, KeyQuery, PushError, Status, Store, TooManyQueues};
+
+use crate::common::{
+    NOW, assert_derived_from_log, bodies, config, message, open, queues, read, records,
+};
 
 /// Sends a message that names light queues; returns what its record says of its offsets there.
 fn send(store: &Store, topic: &str, body: &str, names: &str) -> Result<Option<String>, PushError> {

@@ -12,4 +12,3 @@ mod lagging;
 mod light;
 mod replica;
 mod tiering;
-mod unreadable;

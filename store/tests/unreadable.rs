@@ -1,6 +1,9 @@
 //! A disk that cannot read what it took. In a process of its own: from then on nothing is mapped there.
 
-use crate::common;
+#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
+
+#[allow(dead_code, reason = "the other tests use the rest")]
+mod common;
 
 use common::{PLENTY, bodies, open, send};
 

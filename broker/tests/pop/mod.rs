@@ -1,9 +1,6 @@
 //! Messages taken one by one, as remoting clients do it: popped, acknowledged, hidden anew, delivered again.
 
-
-use crate::consumer;
 mod handles;
-use crate::stage;
 
 use std::collections::BTreeMap;
 
@@ -16,8 +13,8 @@ use protocol::json::{self, Dialect};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 
-use consumer::{GROUP, Got, TOPIC, bodies, pop_request, read, watch};
-use stage::{Stage, request};
+use crate::consumer::{GROUP, Got, TOPIC, bodies, pop_request, read, watch};
+use crate::stage::{Stage, request};
 
 #[tokio::test]
 async fn what_is_popped_is_hidden_and_what_is_acknowledged_never_comes_back() {

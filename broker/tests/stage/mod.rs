@@ -1,6 +1,5 @@
 //! A running broker on a folder of its own, and a way to ask it. Each test file adds what it asks.
 
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -89,11 +89,13 @@ impl Contents {
             {
                 let own = inline.iter().fold(folder.to_owned(), |all, it| all.join(it.1));
                 let own = own.join(name);
-                let places = [path.take(), Some(own.with_extension("rs")), Some(own.join("mod.rs"))];
+                let places =
+                    [path.take(), Some(own.with_extension("rs")), Some(own.join("mod.rs"))];
                 if let Some(place) = places.into_iter().flatten().find(|it| it.is_file()) {
                     self.read(&place, &own, &format!("{}::", full_name(name)));
                 }
-            } else if let Some(name) = item.strip_prefix("mod ").and_then(|it| it.strip_suffix(" {"))
+            } else if let Some(name) =
+                item.strip_prefix("mod ").and_then(|it| it.strip_suffix(" {"))
             {
                 inline.push((indent, name));
                 path = None;

@@ -392,7 +392,7 @@ fn clients_of_a_stock_broker_see_no_difference() {
 }
 
 #[test]
-#[ignore = "needs the Spring Boot starter, in '.ci/run whole'; see docs/testing.md"]
+#[ignore = "needs the Spring Boot starter; see docs/testing.md"]
 fn the_spring_boot_starter_works_directly_and_through_the_proxy() {
     let cluster =
         cluster_with(&[("transactionCheckInterval", "1000"), ("transactionTimeOut", "1000")]);

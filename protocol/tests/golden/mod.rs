@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use protocol::frame::{Command, frame_len};
-use protocol::json;
 use protocol::request::RequestCode;
 
-use crate::common;
+use crate::common::{Golden, folder, frames, names};
 
 mod bodies;
 mod cpp;
@@ -18,8 +17,6 @@ mod text;
 /// Of the crate's own tests; it finds the reader at the root.
 #[path = "../../src/body/tests/tree.rs"]
 mod tree;
-
-use common::{Golden, folder, frames, names};
 
 /// 4.9.8 escapes U+007F and U+2028 in a string; 5.5.0 leaves them as they are, and so do we.
 const ESCAPED_BY_STOCK: [&str; 1] = ["send_message_v2.request.v4-unicode"];

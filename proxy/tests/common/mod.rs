@@ -4,7 +4,6 @@
 
 pub mod fake;
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::time::Duration;
@@ -32,7 +31,6 @@ use tonic_prost::ProstCodec;
 pub const WAIT: Duration = Duration::from_secs(60);
 
 /// Runs stories both ways, on what a function `stage` of the file makes for them.
-#[macro_export]
 macro_rules! both_ways {
     ($($name:ident)*) => {
         mod inside {
@@ -484,5 +482,3 @@ pub fn body(message: &Message) -> String {
 pub fn codes(statuses: impl IntoIterator<Item = Option<Status>>) -> Vec<i32> {
     statuses.into_iter().map(|status| status.unwrap().code).collect()
 }
-
-pub type Counts = BTreeMap<String, usize>;

@@ -77,7 +77,12 @@ fn a_store_opens_though_there_is_no_room_for_what_is_derived() {
     let output = Command::new("sh")
         .args(["-c", limited])
         .arg(std::env::current_exe().unwrap())
-        .args(["--exact", "damage::full_disk::opens_where_files_do_not_grow", "--ignored", "--nocapture"])
+        .args([
+            "--exact",
+            "damage::full_disk::opens_where_files_do_not_grow",
+            "--ignored",
+            "--nocapture",
+        ])
         .env("STORE_ROOT", dir.path())
         .output()
         .unwrap();

@@ -1,6 +1,5 @@
 //! What a crash or a bad disk leaves behind is cut, refused or rebuilt, never believed.
 
-use crate::common;
 mod derived;
 mod full_disk;
 mod groups;
@@ -16,9 +15,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use common::{NOW, assert_derived_from_log, bodies, config, message, open, read, send, send_at};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use store::{Access, AppendError, Batch, Config, DiskSpace, OpenError, Status, StockFiles, Store};
+
+use crate::common;
+use crate::common::{
+    NOW, assert_derived_from_log, bodies, config, message, open, read, send, send_at,
+};
 
 fn log_file(root: &Path, base: u64) -> PathBuf {
     root.join("commitlog").join(format!("{base:020}"))

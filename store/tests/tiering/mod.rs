@@ -2,7 +2,6 @@
 //! that is not safe.
 #![allow(clippy::print_stdout, reason = "a test may panic and tell, in its helpers too")]
 
-use crate::common;
 mod light;
 mod purge;
 mod reading;
@@ -17,7 +16,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::*;
 use parking_lot::Mutex;
 use protocol::record::Record;
 use rand::rngs::StdRng;
@@ -30,6 +28,8 @@ use store::{
     Access, All, AppendError, Boundary, Cleaning, Config, Disk, DiskSpace, KeyKind, KeyQuery,
     Limits, Retention, Status, Store,
 };
+
+use crate::common::*;
 
 const HOUR_MS: i64 = 3_600_000;
 /// When everything that is local has expired.

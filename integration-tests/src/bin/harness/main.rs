@@ -50,7 +50,7 @@ fn main() -> Result<ExitCode> {
         "flow-figures" => flow_figures::main(arguments)?,
         "operations" => operations::main(arguments)?,
         "read-figures" => read_figures::main(arguments)?,
-        "relay" => relay::main(arguments)?,
+        "relay" => relay::run(arguments)?,
         "scale" => scale::main(arguments)?,
         "tiering" => tiering::main(arguments)?,
         _ => bail!(USAGE),

@@ -27,7 +27,7 @@ struct Servers {
 }
 
 pub(crate) fn main(arguments: &[String]) -> Result<()> {
-    let class_path = arguments.first().context("usage: read-figures CLASS_PATH")?;
+    let class_path = arguments.first().context("usage: read-figures CLASS_PATH")?.clone();
     let (our_data, their_data) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let settings = [
         ("flushDiskType", "ASYNC_FLUSH"),
@@ -35,7 +35,7 @@ pub(crate) fn main(arguments: &[String]) -> Result<()> {
         ("maxTransferBytesOnMessageInMemory", "2097152"),
     ];
     let ours = Standalone::start(our_data.path(), &settings)?;
-    let kafka = kafka::Broker::start(class_path, their_data.path())?;
+    let kafka = kafka::Broker::start(&class_path, their_data.path())?;
     let servers = Servers { ours, kafka, class_path };
     servers.on_kafka(&format!("fill {MESSAGES}"))?;
     servers.on_kafka(&format!("read {} {WARMUP_SECONDS}", BATCHES[0].1))?;

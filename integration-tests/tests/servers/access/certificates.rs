@@ -115,8 +115,9 @@ async fn a_verified_certificate_stands_for_its_user_and_for_nobody_else() {
 
     // A proxy lends its own certificate to nobody.
     roles.run("user create server --admin", "never sent");
-    let sent =
-        crate::access::roles::wire(roles.proxy, None).call(ask::plain_send("orders", 0, b"x")).unwrap();
+    let sent = crate::access::roles::wire(roles.proxy, None)
+        .call(ask::plain_send("orders", 0, b"x"))
+        .unwrap();
     assert_eq!(sent.code, ReplyCode::NoPermission.to_wire());
 }
 

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use integration_tests::cluster::{self, Process, Standalone, ferromq, wait_until};
+use integration_tests::load;
 use integration_tests::s3::S3;
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::runbooks::load;
 
 const SMALL_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "1048576");
 

@@ -1,8 +1,8 @@
 //! The runbook "Redriving dead letters".
 
 use integration_tests::cluster::wait_until;
+use integration_tests::load::{Consumer, Producer};
 
-use super::load::{Consumer, Producer};
 use super::shell::Shell;
 
 #[test]
@@ -47,11 +47,16 @@ fn a_redrive_under_load_reaches_only_its_group_and_only_once() {
     // A failure that was under way during the redrive is a new dead letter.
     wait_until("the last dead letters", || {
         shell.ok("ferromq group redrive billing");
-        super::load::numbers(&sent).is_subset(&super::load::numbers(&billing.received()))
+        integration_tests::load::numbers(&sent)
+            .is_subset(&integration_tests::load::numbers(&billing.received()))
     });
     shipping.wait_for_all(&sent);
     assert_eq!(pending(), 0);
     for received in [billing.stop(), shipping.stop()] {
-        assert_eq!(super::load::numbers(&received).len(), received.len(), "a message came twice");
+        assert_eq!(
+            integration_tests::load::numbers(&received).len(),
+            received.len(),
+            "a message came twice"
+        );
     }
 }

@@ -7,7 +7,6 @@ mod dead_letters;
 mod deployments;
 mod doctor;
 mod limits;
-pub mod load;
 mod move_queue;
 mod new_queues;
 mod scaling;

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use integration_tests::ask::{self, Consumed};
 use integration_tests::cluster::{Process, broker, ferromq, nameserver, wait_until};
+use integration_tests::load;
 use integration_tests::stock;
 use integration_tests::wire::{Wire, bodies};
 use protocol::body::{
@@ -22,8 +23,6 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 use tempfile::TempDir;
-
-use crate::runbooks::load;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 

@@ -7,11 +7,10 @@ use std::process::{Command, Output, Stdio};
 
 use integration_tests::cluster::{self, Process, wait_until};
 use integration_tests::demo::Demo;
+use integration_tests::load::{self, Consumer, Producer};
 use integration_tests::{ask, wire::Wire};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use crate::runbooks::load::{self, Consumer, Producer};
 
 /// A nameserver, and broker groups with one broker each.
 struct Site {

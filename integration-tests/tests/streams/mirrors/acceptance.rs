@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::mirrors::clients::{number, stored_numbers};
 use crate::mirrors::harness::{Site, Stored};
-use crate::mirrors::load::{Consumer, Entry, numbers};
+use integration_tests::load::{Consumer, Entry, numbers};
 
 /// Level 3 is not RocketMQ's default, so the mirror must use the times of the source.
 const LEVELS: (&str, &str) =

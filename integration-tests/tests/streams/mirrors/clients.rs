@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::mirrors::harness::{Site, Stored};
-use crate::mirrors::load::{Consumer, Producer};
+use integration_tests::load::{Consumer, Producer};
 
 /// The round trip of a link between two regions.
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(100);

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use integration_tests::cluster::status_bytes;
 use integration_tests::link::Link;
+use integration_tests::load::{Consumer, Producer, assert_in_order, numbers};
 use remoting::clock;
 use serde_json::{Value, json};
 
 use crate::mirrors::clients::{ROUND_TRIP, assert_same_queues, first_copies, stored_numbers};
 use crate::mirrors::harness::Site;
-use crate::mirrors::load::{Consumer, Producer, assert_in_order, numbers};
 
 const CUT: Duration = Duration::from_secs(60);
 /// A proxy's memory may grow by this much during a cut.

@@ -10,9 +10,6 @@ mod groups;
 mod guards;
 #[allow(dead_code, reason = "each test uses a part of the harness")]
 mod harness;
-#[allow(dead_code, reason = "the tests of runbooks use the other functions")]
-#[path = "../../servers/runbooks/load.rs"]
-pub mod load;
 mod management;
 mod queues;
 mod runbooks;

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::mirrors::clients::stored_numbers;
 use crate::mirrors::harness::{Outgoing, Site, printed};
-use crate::mirrors::load::{Entry, assert_in_order, numbers};
+use integration_tests::load::{Entry, assert_in_order, numbers};
 
 const PAGE: &str = include_str!("../../../../docs/mirror-runbooks.md");
 const KEYS: u64 = 8;

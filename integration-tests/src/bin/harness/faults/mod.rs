@@ -4,9 +4,9 @@
 
 mod clocks;
 mod dns;
-mod faults;
 mod group;
 mod hosts;
+mod kinds;
 mod moves;
 mod named;
 mod round;
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::faults::faults::{ALL, Fault};
 use crate::faults::group::Group;
+use crate::faults::kinds::{ALL, Fault};
 use crate::faults::round::Round;
 
 pub(crate) fn main(arguments: &[String]) -> Result<()> {

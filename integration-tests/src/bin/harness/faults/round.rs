@@ -15,8 +15,8 @@ use protocol::json;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-use crate::faults::faults::Fault;
 use crate::faults::group::{Group, Node};
+use crate::faults::kinds::Fault;
 
 /// Has messages at the start of the log that nobody reads.
 pub(crate) const OLD_TOPIC: &str = "old";

@@ -13,8 +13,8 @@ use protocol::header::send::Send;
 use protocol::message::BatchEntry;
 use protocol::request::RequestCode;
 
-use crate::faults::faults::{last, tamper_with, without_a_switch};
 use crate::faults::group::{Group, Node};
+use crate::faults::kinds::{last, tamper_with, without_a_switch};
 use crate::faults::round::OLD_TOPIC;
 
 const CALLS: &str = "/^(fsync|fdatasync|sync_file_range|fallocate|unlink.*|rename.*)$";

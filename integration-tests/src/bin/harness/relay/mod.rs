@@ -31,7 +31,7 @@ struct Link {
 }
 
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn main(arguments: &[String]) -> Result<()> {
+pub(crate) async fn run(arguments: &[String]) -> Result<()> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["record", folder, control, links @ ..] => record(folder, control, links).await,

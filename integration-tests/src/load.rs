@@ -3,11 +3,16 @@
 //! The body of a message is `{"number":N}`, and its message key is `nN`. `clients/run` lists all flags. Among the flags,
 //! `CLIENT=4.9.8` chooses the older client, and any other `NAME=VALUE` sets an environment variable.
 
+#![expect(
+    clippy::unwrap_used,
+    reason = "only tests use this module, and a failure should fail them"
+)]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use integration_tests::cluster::{PATIENCE, Process, wait_until};
-use integration_tests::stock;
+use crate::cluster::{PATIENCE, Process, wait_until};
+use crate::stock;
 use tempfile::NamedTempFile;
 
 /// A message that a client has sent, received or failed.
@@ -101,7 +106,7 @@ impl Consumer {
     /// Waits until each of these messages has been consumed. A lost message fails the test.
     pub fn wait_for_all(&self, sent: &[Entry]) {
         let mut missing = numbers(sent);
-        let waited = integration_tests::cluster::until("the acknowledged messages", || {
+        let waited = crate::cluster::until("the acknowledged messages", || {
             missing = &missing - &numbers(&self.received());
             missing.is_empty().then_some(())
         });
