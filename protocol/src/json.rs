@@ -64,6 +64,8 @@ pub struct JsonError {
 }
 
 /// Reads a whole body.
+// Without inlining, a crate can use the copy that one of its dependencies has compiled.
+#[inline(never)]
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, JsonError> {
     read::read(bytes)
 }
@@ -73,6 +75,7 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, JsonError> {
 ///
 /// # Panics
 /// If a hand-written `Serialize` reports an error or offers raw bytes; our bodies do neither.
+#[inline(never)]
 pub fn write<T: Serialize + ?Sized>(value: &T, dialect: Dialect) -> Vec<u8> {
     write::write(value, dialect).expect("bodies are plain structs, which always serialize")
 }

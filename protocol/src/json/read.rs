@@ -5,7 +5,6 @@ mod scan;
 
 use std::borrow::Cow;
 
-use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, SeqAccess,
     Visitor,
@@ -29,7 +28,9 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, JsonError> {
     reader.whole().map_err(|Failed(what)| JsonError { what: what.into_owned(), at: reader.at })
 }
 
-impl Reader<'_> {
+// Every type that is read compiles the generic functions again, so they call each method of a visitor in one place,
+// and leave all other work to plain functions.
+impl<'a> Reader<'a> {
     fn whole<T: DeserializeOwned>(&mut self) -> Result1<T> {
         match self.peek()? {
             None => return Failed::of("the input is empty"),
@@ -45,71 +46,82 @@ impl Reader<'_> {
 
     /// Hands an object to the visitor.
     fn object<'de, V: Visitor<'de>>(&mut self, visitor: V, counted: bool) -> Result1<V::Value> {
-        match self.peek()? {
-            Some(b'{') => {
-                self.enter()?;
-                let value = visitor.visit_map(Entries { reader: self, first: true, counted })?;
-                self.leave(b'}')?;
-                Ok(value)
-            }
-            _ => match self.scalar()? {
-                Scalar::Null => empty_object(visitor),
-                Scalar::Text(text) => self.object_in_text(&text, visitor, counted),
-                _ => Failed::of("expected an object"),
-            },
+        let place = self.object_place()?;
+        let mut inner = self.open(&place)?;
+        let value = visitor.visit_map(Entries { reader: &mut inner, first: true, counted });
+        self.close(&place, &mut inner, value.is_ok()).and(value)
+    }
+
+    fn object_place(&mut self) -> Result1<Place<'a>> {
+        if self.peek()? == Some(b'{') {
+            return Ok(Place::Here);
+        }
+        match self.scalar()? {
+            Scalar::Null => Ok(Place::Nowhere),
+            Scalar::Text(text) if text.trim().is_empty() => Ok(Place::Nowhere),
+            Scalar::Text(text) if text.starts_with('{') => Ok(Place::Quoted(text)),
+            _ => Failed::of("expected an object"),
         }
     }
 
-    fn object_in_text<'de, V: Visitor<'de>>(
-        &mut self,
-        text: &str,
-        visitor: V,
-        counted: bool,
-    ) -> Result1<V::Value> {
-        if text.trim().is_empty() {
-            return empty_object(visitor);
-        }
-        if !text.starts_with('{') {
-            return Failed::of("expected an object");
-        }
-        let mut inner = Reader {
-            input: text.as_bytes(),
-            at: 0,
-            depth: self.depth + 1,
-            memory_left: self.memory_left,
+    /// Returns a reader that stands behind the opening brace of an object.
+    fn open<'p>(&self, place: &'p Place<'a>) -> Result1<Reader<'p>> {
+        let mut inner = match place {
+            Place::Here => Reader { ..*self },
+            Place::Nowhere => Reader { input: b"{}", at: 0, depth: 0, ..*self },
+            Place::Quoted(_) if self.depth == DEPTH_MAX => {
+                return Failed::of("objects and lists are nested too deeply");
+            }
+            Place::Quoted(text) => {
+                Reader { input: text.as_bytes(), at: 0, depth: self.depth + 1, ..*self }
+            }
         };
-        if inner.depth > DEPTH_MAX {
-            return Failed::of("objects and lists are nested too deeply");
-        }
-        let value = inner.object(visitor, counted)?;
+        inner.enter()?;
+        Ok(inner)
+    }
+
+    /// Continues behind an object that `inner` has read, or at the place of its error.
+    fn close(&mut self, place: &Place<'_>, inner: &mut Reader<'_>, is_read: bool) -> Result1<()> {
+        let left = if is_read { inner.leave(b'}') } else { Ok(()) };
         self.memory_left = inner.memory_left;
-        match inner.peek()? {
-            None => Ok(value),
-            Some(_) => Failed::of("unexpected data after the end of a quoted object"),
+        match place {
+            Place::Here => self.at = inner.at,
+            Place::Quoted(_) if is_read && left.is_ok() && inner.peek()?.is_some() => {
+                return Failed::of("unexpected data after the end of a quoted object");
+            }
+            Place::Quoted(_) | Place::Nowhere => {}
         }
+        left
     }
 
     fn list<'de, V: Visitor<'de>>(&mut self, visitor: V) -> Result1<V::Value> {
-        if self.peek()? == Some(b'[') {
-            self.enter()?;
-            let value = visitor.visit_seq(Elements { reader: self, first: true })?;
+        let is_here = self.open_list()?;
+        let value = visitor.visit_seq(Elements { reader: self, first: true, is_here })?;
+        if is_here {
             self.leave(b']')?;
-            return Ok(value);
+        }
+        Ok(value)
+    }
+
+    /// Steps into a list and returns true, or over a value that stands for an empty list.
+    fn open_list(&mut self) -> Result1<bool> {
+        if self.peek()? == Some(b'[') {
+            return self.enter().map(|()| true);
         }
         match self.scalar()? {
-            Scalar::Null => empty_list(visitor),
-            Scalar::Text(text) if text.trim().is_empty() => empty_list(visitor),
+            Scalar::Null => Ok(false),
+            Scalar::Text(text) if text.trim().is_empty() => Ok(false),
             _ => Failed::of("expected a list"),
         }
     }
 }
 
-fn empty_object<'de, V: Visitor<'de>>(visitor: V) -> Result1<V::Value> {
-    visitor.visit_map(MapDeserializer::<_, Failed>::new(std::iter::empty::<((), ())>()))
-}
-
-fn empty_list<'de, V: Visitor<'de>>(visitor: V) -> Result1<V::Value> {
-    visitor.visit_seq(SeqDeserializer::<_, Failed>::new(std::iter::empty::<()>()))
+/// Where the text of an object is.
+enum Place<'a> {
+    Here,
+    Quoted(Cow<'a, str>),
+    /// A null or an empty string stands for an empty object.
+    Nowhere,
 }
 
 /// What a value and a map's key have in common: asked for a type, they bend towards it.
@@ -292,10 +304,9 @@ struct Entries<'r, 'a> {
     counted: bool,
 }
 
-impl<'de> MapAccess<'de> for Entries<'_, '_> {
-    type Error = Failed;
-
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result1<Option<K::Value>> {
+impl Entries<'_, '_> {
+    /// Moves to the next key, if there is one.
+    fn advance(&mut self, key_bytes: usize) -> Result1<bool> {
         while self.reader.another(&mut self.first, b'}')? {
             let start = self.reader.at;
             self.reader.skip_key()?;
@@ -304,19 +315,33 @@ impl<'de> MapAccess<'de> for Entries<'_, '_> {
                 continue;
             }
             self.reader.at = start;
-            if self.counted {
-                self.reader.charge(size_of::<K::Value>())?;
-            }
-            return seed.deserialize(Key(self.reader)).map(Some);
+            return self.charge(key_bytes).map(|()| true);
         }
-        Ok(None)
+        Ok(false)
+    }
+
+    fn advance_to_value(&mut self, value_bytes: usize) -> Result1<()> {
+        self.reader.expect(b':', "a colon is missing")?;
+        self.charge(value_bytes)
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result1<()> {
+        if self.counted { self.reader.charge(bytes) } else { Ok(()) }
+    }
+}
+
+impl<'de> MapAccess<'de> for Entries<'_, '_> {
+    type Error = Failed;
+
+    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result1<Option<K::Value>> {
+        if !self.advance(size_of::<K::Value>())? {
+            return Ok(None);
+        }
+        seed.deserialize(Key(self.reader)).map(Some)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result1<V::Value> {
-        self.reader.expect(b':', "a colon is missing")?;
-        if self.counted {
-            self.reader.charge(size_of::<V::Value>())?;
-        }
+        self.advance_to_value(size_of::<V::Value>())?;
         seed.deserialize(&mut *self.reader)
     }
 }
@@ -325,20 +350,30 @@ impl<'de> MapAccess<'de> for Entries<'_, '_> {
 struct Elements<'r, 'a> {
     reader: &'r mut Reader<'a>,
     first: bool,
+    /// False for a value that stands for an empty list.
+    is_here: bool,
+}
+
+impl Elements<'_, '_> {
+    /// Moves to the next element, if there is one.
+    fn advance(&mut self, element_bytes: usize) -> Result1<bool> {
+        while self.is_here && self.reader.another(&mut self.first, b']')? {
+            if !self.reader.null_ahead() {
+                return self.reader.charge(element_bytes).map(|()| true);
+            }
+            self.reader.skip()?;
+        }
+        Ok(false)
+    }
 }
 
 impl<'de> SeqAccess<'de> for Elements<'_, '_> {
     type Error = Failed;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result1<Option<T::Value>> {
-        while self.reader.another(&mut self.first, b']')? {
-            if self.reader.null_ahead() {
-                self.reader.skip()?;
-                continue;
-            }
-            self.reader.charge(size_of::<T::Value>())?;
-            return seed.deserialize(&mut *self.reader).map(Some);
+        if !self.advance(size_of::<T::Value>())? {
+            return Ok(None);
         }
-        Ok(None)
+        seed.deserialize(&mut *self.reader).map(Some)
     }
 }
