@@ -7,6 +7,7 @@ use protocol::fields::Header;
 use protocol::frame::Command;
 use protocol::json;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use remoting::peer::Peer;
 use serde::de::DeserializeOwned;
@@ -174,7 +175,7 @@ pub(crate) fn on_thread(
     async move {
         let _permit = threads.acquire().await.expect("it is never closed");
         let shared = threads.clone();
-        let work = tokio::task::spawn_blocking(move || {
+        let work = spawn_blocking(move || {
             let (broker, peer, request, threads) = (&broker, &peer, &request, &shared);
             let principal = principal.as_ref();
             let context = Context {

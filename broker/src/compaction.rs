@@ -6,6 +6,7 @@ use std::time::Duration;
 use compaction::{Keys, Location};
 use protocol::record::Record;
 use protocol::reply::Refusal;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::{Access, Batch, NewMessage, QueueRef};
 use tracing::{error, warn};
@@ -35,7 +36,7 @@ pub async fn run(broker: Arc<Broker>) {
         }
         known = generation;
         let for_step = broker.clone();
-        match tokio::task::spawn_blocking(move || step(&for_step)).await {
+        match spawn_blocking(move || step(&for_step)).await {
             Ok(Ok(())) => {}
             Ok(Err(refusal)) => warn!(error = %refusal, "compaction failed"),
             Err(defect) => error!(%defect, "compaction panicked"),

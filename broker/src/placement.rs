@@ -15,6 +15,7 @@ use protocol::header::route::{DeleteKvConfig, GetKvListByNamespace, GetRouteInfo
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
 use protocol::{json, perm};
+use remoting::blocking::spawn_blocking;
 use remoting::pool::Failed;
 use serde::de::DeserializeOwned;
 use tracing::{debug, warn};
@@ -241,7 +242,7 @@ impl Reconciler {
     async fn round(&mut self, broker: &Arc<Broker>) -> bool {
         let own = &broker.config.load_full().name;
         let for_listing = broker.clone();
-        let listing = tokio::task::spawn_blocking(move || {
+        let listing = spawn_blocking(move || {
             let all = for_listing.state.topics.special();
             all.iter().filter(|it| it.is_compacted).map(|it| it.name.clone()).collect::<Vec<_>>()
         });

@@ -10,8 +10,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::pool::{Pool, host_of};
 use remoting::process::{DropGuard, Shutdown, Starting};
@@ -159,7 +161,7 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
 pub(crate) async fn open_store(config: &Config, ports: &Ports) -> anyhow::Result<Arc<Store>> {
     let mut settings = config.store_settings();
     settings.tier = tiering::settings(config, ports.current.clone(), ports.current.counts.clone())?;
-    let store = tokio::task::spawn_blocking(move || Store::open(settings)).await??;
+    let store = spawn_blocking(move || Store::open(settings)).await??;
     ports.hold_log(&store);
     if let Err(error) = in_place(|| Epochs::fit_to_log(store.root(), store.appended_position())) {
         // An election would wait for the position of this log for as long as the broker runs.
@@ -261,7 +263,7 @@ pub(crate) async fn serve(
     let (opened, root) = (store.clone(), config.store_root.clone());
     let fast = config.port.checked_sub(2).map(|port| SocketAddr::new(config.bind_ip, port));
     let for_broker = shutdown.clone();
-    let broker = tokio::task::spawn_blocking(move || {
+    let broker = spawn_blocking(move || {
         load::load(config, opened, pool, store_host, for_broker, follower_tables)
     })
     .await?
@@ -273,40 +275,41 @@ pub(crate) async fn serve(
         (end, serving)
     });
     let workers = ports.workers.clone();
-    serving.spawn(serve_on(server, &workers, &broker, &shutdown));
+    // Boxed tasks share one compiled copy of Tokio's task machinery.
+    serving.spawn(serve_on(server, &workers, &broker, &shutdown).boxed());
     // Old clients send through the port two below; not being able to listen there harms nobody else.
     match fast.map(Server::bind) {
         Some(Ok(server)) => {
             let server = server.with_tls(ports.tls.clone());
-            serving.spawn(serve_on(server, &workers, &broker, &shutdown));
+            serving.spawn(serve_on(server, &workers, &broker, &shutdown).boxed());
         }
         Some(Err(error)) => {
             info!(%error, "cannot listen on the VIP channel port that old clients use")
         }
         None => {}
     }
-    serving.spawn(ports.tls.clone().watch(tls::WATCH_PERIOD, shutdown));
-    serving.spawn(registration::run(broker.clone()));
-    serving.spawn(replica::repair::run(broker.clone()));
-    serving.spawn(expire_clients(broker.clone()));
+    serving.spawn(ports.tls.clone().watch(tls::WATCH_PERIOD, shutdown).boxed());
+    serving.spawn(registration::run(broker.clone()).boxed());
+    serving.spawn(replica::repair::run(broker.clone()).boxed());
+    serving.spawn(expire_clients(broker.clone()).boxed());
     let files = if follows {
-        serving.spawn(migration::tables::retire_when_replaced(broker.clone()));
+        serving.spawn(migration::tables::retire_when_replaced(broker.clone()).boxed());
         if !broker.config.load().replicas.by_controller {
-            serving.spawn(replica::commits::keep_saved(broker.clone()));
+            serving.spawn(replica::commits::keep_saved(broker.clone()).boxed());
         }
         tokio::spawn(read_on(broker.clone()))
     } else {
-        serving.spawn(delay::deliver::run(broker.clone()));
-        serving.spawn(delay::save_index::run(broker.clone()));
-        serving.spawn(compaction::run(broker.clone()));
-        serving.spawn(crate::placement::run(broker.clone()));
-        serving.spawn(crate::moved::run(broker.clone()));
-        serving.spawn(crate::consume::subscribed::run(broker.clone()));
-        serving.spawn(crate::monitoring::deleted_unread::run(broker.clone()));
-        serving.spawn(crate::history::run(broker.clone()));
-        serving.spawn(transaction::check::run(broker.clone()));
-        serving.spawn(write_pops(broker.clone()));
-        serving.spawn(lite::expiry::run(broker.clone()));
+        serving.spawn(delay::deliver::run(broker.clone()).boxed());
+        serving.spawn(delay::save_index::run(broker.clone()).boxed());
+        serving.spawn(compaction::run(broker.clone()).boxed());
+        serving.spawn(crate::placement::run(broker.clone()).boxed());
+        serving.spawn(crate::moved::run(broker.clone()).boxed());
+        serving.spawn(crate::consume::subscribed::run(broker.clone()).boxed());
+        serving.spawn(crate::monitoring::deleted_unread::run(broker.clone()).boxed());
+        serving.spawn(crate::history::run(broker.clone()).boxed());
+        serving.spawn(transaction::check::run(broker.clone()).boxed());
+        serving.spawn(write_pops(broker.clone()).boxed());
+        serving.spawn(lite::expiry::run(broker.clone()).boxed());
         let for_pops = broker.clone();
         serving.spawn_blocking(move || load_in_background(&for_pops));
         ports.hold.lock().take();
@@ -334,7 +337,7 @@ async fn read_on(broker: Arc<Broker>) {
         let now_ms = clock::now_ms();
         broker.stats.flow.sample(now_ms, clock::utc_offset_ms(now_ms));
         let for_step = broker.clone();
-        let step = tokio::task::spawn_blocking(move || for_step.state.read_on());
+        let step = spawn_blocking(move || for_step.state.read_on());
         match step.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => warn!(%error, "cannot replay the master's state"),
@@ -359,8 +362,7 @@ impl Running {
         let store = self.broker.store.clone();
         let has_replicas = self.broker.leader.get().is_some_and(|leader| leader.waits());
         self.ended().await?;
-        tokio::task::spawn_blocking(move || replication::intact::close(&store, has_replicas))
-            .await??;
+        spawn_blocking(move || replication::intact::close(&store, has_replicas)).await??;
         info!("the store is closed");
         Ok(())
     }
@@ -396,7 +398,7 @@ impl Running {
             return Ok(());
         }
         let broker = self.broker.clone();
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             if let Err(error) = broker.state.pops.write(&broker.store, clock::now_ms(), true) {
                 warn!(%error, "cannot write the latest pop state to the log; the next start recovers that state from the tail file on disk");
             }
@@ -463,7 +465,7 @@ async fn write_pops(broker: Arc<Broker>) {
         }
         rests = 0;
         let for_step = broker.clone();
-        let step = tokio::task::spawn_blocking(move || {
+        let step = spawn_blocking(move || {
             crate::pop::retries::commit(&for_step);
             let now_ms = clock::now_ms();
             // The file beside the log would be lost with this master.
@@ -505,9 +507,7 @@ async fn expire_clients(broker: Arc<Broker>) {
         debug_assert!(SAMPLE_PERIOD == EXPIRY_PERIOD, "one tick serves both");
         // A pass over a million topics would delay replication and heartbeats on this thread.
         let stats = broker.stats.clone();
-        if let Err(defect) =
-            tokio::task::spawn_blocking(move || stats.sample(clock::now_ms())).await
-        {
+        if let Err(defect) = spawn_blocking(move || stats.sample(clock::now_ms())).await {
             error!(%defect, "the task that samples the counters has panicked");
         }
     }
@@ -537,7 +537,7 @@ async fn write_files(broker: Arc<Broker>, root: PathBuf) {
             offsets_due = 0;
         }
         let (for_step, for_root) = (broker.clone(), root.clone());
-        let step = tokio::task::spawn_blocking(move || {
+        let step = spawn_blocking(move || {
             if let Err(error) = write_once(&for_step, &for_root, &mut writer, with_offsets, last) {
                 warn!(%error, "cannot write config/*.json; no state is lost, because the log contains all of it");
             }

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use remoting::blocking::in_place;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::{DropGuard, Shutdown, Starting};
@@ -196,8 +197,7 @@ impl Host {
                 }
                 Next::End => {
                     let is_complete = self.replica.is_complete();
-                    tokio::task::spawn_blocking(move || intact::close(&store, is_complete))
-                        .await??;
+                    spawn_blocking(move || intact::close(&store, is_complete)).await??;
                     info!("the store is closed");
                     return Ok(());
                 }
@@ -391,7 +391,7 @@ async fn cut(
     position: Option<u64>,
 ) -> Result<Arc<Store>> {
     let weak = Arc::downgrade(&store);
-    tokio::task::spawn_blocking(move || store.close()).await??;
+    spawn_blocking(move || store.close()).await??;
     // The tasks that still hold the store are ending.
     let started = clock::instant();
     while weak.strong_count() > 0 && started.elapsed() < LEAVE_MAX {

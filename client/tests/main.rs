@@ -1,5 +1,4 @@
 //! The SDK in front of scripted proxies, and programs written for earlier releases.
 
-
 mod proxies;
 mod released;

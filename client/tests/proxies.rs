@@ -1,6 +1,11 @@
 //! The SDK before proxies that misbehave: what it does on the wire.
 
-#![allow(clippy::unwrap_used, missing_debug_implementations, unreachable_pub, reason = "a test that cannot go on panics; nobody prints or publishes its proxies")]
+#![allow(
+    clippy::unwrap_used,
+    missing_debug_implementations,
+    unreachable_pub,
+    reason = "a test that cannot go on panics; nobody prints or publishes its proxies"
+)]
 
 use std::collections::HashSet;
 use std::sync::Arc;

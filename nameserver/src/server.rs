@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::latency::Latencies;
 use remoting::pool::Pool;
@@ -71,7 +72,7 @@ async fn open_and_serve(
 ) -> anyhow::Result<Running> {
     let config = config.with_kept_changes()?;
     let path = config.kv_config_path.clone();
-    let kv = tokio::task::spawn_blocking(|| kv::Store::open(path)).await??;
+    let kv = spawn_blocking(|| kv::Store::open(path)).await??;
     let tls = Acceptor::new(config.tls.clone(), &[])?;
     let connector = Connector::new(&config.tls)?;
     let server = Server::bind(listen).context("the nameserver cannot start")?.with_tls(tls.clone());

@@ -10,6 +10,7 @@ use backend::Backend;
 use backend::cluster::Cluster;
 use backend::local::Local;
 use flow_api::Flows;
+use futures_util::FutureExt as _;
 use mirror_api::Mirrors;
 use protocol::reply::Refusal;
 use remoting::http::Health;
@@ -75,8 +76,10 @@ pub fn start(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
     let managed = managed(&proxy, &proxy.config.cluster, proxy.config.access.own.clone(), admin);
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
     let mut running = serve(proxy.clone(), managed, &workers, calls.clone(), shutdown.clone())?;
-    running.serving.spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()));
-    running.serving.spawn(broker_requests::report(proxy, shutdown));
+    running
+        .serving
+        .spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()).boxed());
+    running.serving.spawn(broker_requests::report(proxy, shutdown).boxed());
     running.calls = Some(calls.drop_guard());
     Ok(running)
 }
@@ -111,8 +114,10 @@ pub fn start_local(
             }
         }
     });
-    running.serving.spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()));
-    running.serving.spawn(broker_requests::report(proxy, shutdown));
+    running
+        .serving
+        .spawn(broker_requests::forward(proxy.clone(), notices, shutdown.clone()).boxed());
+    running.serving.spawn(broker_requests::report(proxy, shutdown).boxed());
     running.calls = Some(calls.drop_guard());
     Ok(running)
 }
@@ -138,7 +143,7 @@ fn serve(
     let mut serving = JoinSet::new();
     let acceptor = Acceptor::new(encryption(&proxy.config), &[b"h2", b"http/1.1"])?;
     let period = proxy.config.certificate_watch;
-    serving.spawn(acceptor.clone().watch(period, shutdown.clone()));
+    serving.spawn(acceptor.clone().watch(period, shutdown.clone()).boxed());
     let brokers = Connector::new(&proxy.config.tls)?;
     let health = Health::new(shutdown.clone());
     let bridge = match proxy.config.event_bridge {
@@ -176,16 +181,20 @@ fn serve(
         let (workers, acceptor) = (workers.clone(), acceptor.clone());
         let routes = routes.for_clients(listener.address);
         let (proxy, shutdown) = (proxy.clone(), shutdown.clone());
-        serving.spawn(listener.serve(workers, proxy, remoting_service, acceptor, routes, shutdown));
+        serving.spawn(
+            listener.serve(workers, proxy, remoting_service, acceptor, routes, shutdown).boxed(),
+        );
     }
     if let Some(events) = &events {
-        serving.spawn(events.bridge.clone().run());
-        serving.spawn(events.flows.clone().run());
-        serving.spawn(events.mirrors.clone().run());
+        serving.spawn(events.bridge.clone().run().boxed());
+        serving.spawn(events.flows.clone().run().boxed());
+        serving.spawn(events.mirrors.clone().run().boxed());
     }
-    serving.spawn(catalog_api::sample_periodically(catalogs));
-    serving.spawn(reports::run(proxy.clone(), events, addresses.clone(), urls, shutdown.clone()));
-    serving.spawn(crate::members::report(proxy.clone(), shutdown));
+    serving.spawn(catalog_api::sample_periodically(catalogs).boxed());
+    serving.spawn(
+        reports::run(proxy.clone(), events, addresses.clone(), urls, shutdown.clone()).boxed(),
+    );
+    serving.spawn(crate::members::report(proxy.clone(), shutdown).boxed());
     health.started();
     let served = Shutdown::new();
     let renewing = tokio::spawn(renewal::run(proxy.clone(), served.clone()));

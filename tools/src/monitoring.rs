@@ -10,6 +10,7 @@ use broker::process::current::CurrentBroker;
 use broker::replica::Replica;
 use otlp::Exporter;
 use parking_lot::Mutex;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::http::{
     ADDRESS_KEY, Binding, Health, HttpServer, KEYS, PORT_KEY, Reply, Router, StatusCode,
@@ -216,7 +217,7 @@ fn metrics(registry: Arc<Registry>) -> Router {
     Router::new().get("/metrics", move |_| {
         let registry = registry.clone();
         let begun = clock::instant();
-        let written = tokio::task::spawn_blocking(move || registry.text(|| begun.elapsed()));
+        let written = spawn_blocking(move || registry.text(|| begun.elapsed()));
         async move {
             match written.await {
                 Ok(text) => Reply::new(StatusCode::OK, "text/plain; version=0.0.4", text),

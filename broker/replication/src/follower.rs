@@ -6,13 +6,13 @@ use auth::Credentials;
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
+use remoting::blocking::spawn_blocking;
 use remoting::process::Shutdown;
 use remoting::server::host_of;
 use remoting::socket;
 use remoting::tls::Connector;
 use store::{Epochs, Hold, QueueRef, Receiver, Store};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::task::spawn_blocking;
 use tracing::{debug, info};
 
 use crate::authentication::{self, Side};

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use remoting::blocking::spawn_blocking;
 use store::Store;
 use tracing::warn;
 
@@ -50,7 +51,7 @@ pub fn close(store: &Store, is_complete: bool) -> io::Result<()> {
 /// Records that the log is complete and on disk up to `end`, and that acknowledgements wait for this disk.
 pub(crate) fn note_flushed(root: &Path, end: u64) {
     // The loss of the file is safe, so no caller waits for the disk.
-    drop(write(root, Reason::Flushed, end).map(tokio::task::spawn_blocking));
+    drop(write(root, Reason::Flushed, end).map(spawn_blocking));
 }
 
 /// Removes the file. This must be on disk before a message is acknowledged without a flush. Waits for the disk.

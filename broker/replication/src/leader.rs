@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::detect::{self, Prefixed, Refused, Stream};
 use remoting::process::Shutdown;
@@ -685,7 +686,7 @@ pub(crate) async fn with_heartbeats<T: Send + 'static>(
     heartbeat: &Frame,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
-    let mut work = tokio::task::spawn_blocking(work);
+    let mut work = spawn_blocking(work);
     loop {
         match tokio::time::timeout(BEAT, &mut work).await {
             Ok(done) => return done.map_err(std::io::Error::other),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, BytesMut};
 use protocol::record::{self, BLANK_BYTES, RecordError};
+use remoting::blocking::spawn_blocking;
 use store::{LogFile, LogRange, Store};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -70,7 +71,7 @@ pub(crate) async fn serve_slave(
         let mut from = from;
         loop {
             let (for_read, at) = (store.clone(), from);
-            let read = tokio::task::spawn_blocking(move || for_read.log_bytes(at, PIECE_BYTES));
+            let read = spawn_blocking(move || for_read.log_bytes(at, PIECE_BYTES));
             let bytes = read.await.map_err(std::io::Error::other)??;
             if bytes.is_empty() {
                 let grown = tokio::time::timeout(HEARTBEAT, store.appended_beyond(from)).await;

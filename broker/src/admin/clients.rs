@@ -24,6 +24,7 @@ use protocol::name;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::peer::{CallError, Peer};
 use store::Access;
@@ -203,7 +204,7 @@ pub fn consume_directly(context: &Context<'_>) -> impl Future<Output = Outcome> 
         let position = u64::try_from(position).map_err(|_| missing())?;
         let store = broker.store.clone();
         let read = move || store.message_at(position, Access::Blocking);
-        let read = tokio::task::spawn_blocking(read).await.map_err(failed)?;
+        let read = spawn_blocking(read).await.map_err(failed)?;
         let record = read.map_err(unreadable)?.ok_or_else(missing)?;
         let (message, _) = Record::decode(&record).map_err(|_| missing())?;
         permit.check(&broker, &message)?;

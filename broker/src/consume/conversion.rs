@@ -15,6 +15,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::{self, Record, V1_TOPIC_BYTES_MAX, body_crc, sys_flag};
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 
 use super::whole_batch;
 use crate::error::{defect, failed};
@@ -113,7 +114,7 @@ impl Reader {
         let Some(reader) = reader.filter(|it| it.needs_conversion(&slices)) else {
             return Ok(slices);
         };
-        let work = tokio::task::spawn_blocking(move || reader.convert(&slices, from));
+        let work = spawn_blocking(move || reader.convert(&slices, from));
         Ok(vec![work.await.map_err(|_| defect())??])
     }
 

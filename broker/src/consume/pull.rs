@@ -13,6 +13,7 @@ use protocol::light;
 use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, Limits, QueueRef, Read, Status};
@@ -412,7 +413,7 @@ impl Pull {
         let to = self.to;
         let threads = self.threads.clone();
         let _permit = threads.acquire().await.expect("it is never closed");
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let mut chunk = Chunk::default();
             match self.read(self.request.queue_offset, Access::Blocking) {
                 Ok(read) => self.answer(&mut chunk, &read),

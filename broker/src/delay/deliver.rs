@@ -8,6 +8,7 @@ use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::{Access, Batch, Limits, NewMessage, QueueRef, Status};
 use timer::{Change, Entry};
@@ -53,7 +54,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         let arrived = broker.timers.arrived.notified();
         let for_step = broker.clone();
-        let step = tokio::task::spawn_blocking(move || step(&for_step)).await;
+        let step = spawn_blocking(move || step(&for_step)).await;
         if let Some(position) = broker.store.behind() {
             // A failed disk is reported by the next step, and a full one must not keep the broker from ending.
             tokio::select! {

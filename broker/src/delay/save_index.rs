@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use remoting::blocking::spawn_blocking;
 use tracing::{error, warn};
 
 use crate::broker::Broker;
@@ -32,7 +33,7 @@ pub async fn run(broker: Arc<Broker>) {
             continue;
         }
         let for_step = broker.clone();
-        let saved = tokio::task::spawn_blocking(move || {
+        let saved = spawn_blocking(move || {
             for_step.timers.save(&for_step.store, &for_step.state.timers, false)
         });
         match saved.await {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use protocol::light;
 use protocol::reply::Refusal;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::QueueRef;
 use tracing::{error, info, warn};
@@ -33,7 +34,7 @@ pub async fn run(broker: Arc<Broker>) {
             info!(clients = forgotten, "removed the lite topic subscriptions of inactive clients");
         }
         let for_step = broker.clone();
-        let step = tokio::task::spawn_blocking(move || expire(&for_step, clock::now_ms()));
+        let step = spawn_blocking(move || expire(&for_step, clock::now_ms()));
         match step.await {
             Ok(Ok(0)) => {}
             Ok(Ok(count)) => info!(count, "lite topics have expired"),

@@ -13,6 +13,7 @@ use protocol::header::lite::{
 use protocol::light;
 use protocol::perm;
 use protocol::reply::Refusal;
+use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 
 use super::bound::{group, parent};
@@ -104,7 +105,7 @@ pub fn lite_topic(context: &Context<'_>, out: &mut Outbox) {
         let owner = route.and_then(|route| owner(&route, &lite_topic));
         let sharding_to_broker = owner.is_none_or(|owner| owner == broker.config.load().name);
         let _permit = threads.acquire().await.expect("it is never closed");
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let queue = light::lite_queue(&parent_topic, &lite_topic);
             body(&GetLiteTopicInfoResponseBody {
                 topic_offset: reach(&broker, &queue)?,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use remoting::blocking::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::broker::Broker;
@@ -28,7 +29,7 @@ pub(crate) fn retire_when_replaced(broker: Arc<Broker>) -> impl Future<Output = 
                 continue;
             }
             let broker = broker.clone();
-            let step = tokio::task::spawn_blocking(move || {
+            let step = spawn_blocking(move || {
                 if !files::are_foreign(broker.store.root()) {
                     return Ok(true);
                 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::name;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::QueueRef;
 use tracing::{error, warn};
@@ -42,7 +43,7 @@ pub async fn run(broker: Arc<Broker>) {
         }
         (seen, scanned) = (now, clock::instant());
         let for_scan = broker.clone();
-        if let Err(defect) = tokio::task::spawn_blocking(move || scan(&for_scan)).await {
+        if let Err(defect) = spawn_blocking(move || scan(&for_scan)).await {
             error!(%defect, "the task that counts messages deleted before consumption has panicked");
         }
         rest = PERIOD.max(scanned.elapsed() * REST_FACTOR);

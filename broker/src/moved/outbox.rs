@@ -10,6 +10,7 @@ use protocol::properties;
 use protocol::record::Record;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use store::{Access, Batch, Hold, Limits, NewMessage, Store};
 use tracing::warn;
 
@@ -108,7 +109,7 @@ impl Forwarder {
         }
         self.is_failing = result.is_err();
         let (broker, hold) = (broker.clone(), self.hold.clone());
-        let released = tokio::task::spawn_blocking(move || release_log(&broker, &hold)).await;
+        let released = spawn_blocking(move || release_log(&broker, &hold)).await;
         if let Err(error) = released.unwrap_or_else(|_| Err(defect())) {
             warn!(%error, "cannot copy messages for moved queues to the end of the log, so their log file is not deleted yet");
         }
@@ -154,7 +155,7 @@ async fn forward_all(broker: &Arc<Broker>) -> Result<(), Refusal> {
         }
         let store = broker.store.clone();
         let read = move || store.read(queue, from, LIMITS, Access::Blocking, store::All);
-        let read = tokio::task::spawn_blocking(read).await.map_err(|_| defect())?;
+        let read = spawn_blocking(read).await.map_err(|_| defect())?;
         let read = read.map_err(unreadable)?;
         if from < read.min_offset {
             let messages = read.min_offset - from;

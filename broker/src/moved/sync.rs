@@ -12,6 +12,7 @@ use protocol::body::LogicQueueMappingItem;
 use protocol::name;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
@@ -152,7 +153,7 @@ impl Reporter {
             let table = broker.state.topics.clone();
             let list =
                 move || table.special().into_iter().filter(|it| it.has_moved_queues()).collect();
-            let Ok(topics) = tokio::task::spawn_blocking(list).await else { return };
+            let Ok(topics) = spawn_blocking(list).await else { return };
             self.topics = Some((generation, topics));
         }
         self.sent.retain(|_, (_, at)| at.elapsed() < REPEAT);

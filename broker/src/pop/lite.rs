@@ -10,6 +10,7 @@ use protocol::header::pop::NotificationReply;
 use protocol::light;
 use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::Access;
 use tracing::warn;
@@ -268,8 +269,7 @@ impl LitePop {
                 this.try_take(&inbox, Access::Cached)
             } else {
                 let (that, there) = (this.clone(), inbox.clone());
-                let attempt =
-                    tokio::task::spawn_blocking(move || that.try_take(&there, Access::Blocking));
+                let attempt = spawn_blocking(move || that.try_take(&there, Access::Blocking));
                 attempt.await.unwrap_or_else(|_| Err(crate::error::defect()))
             };
             let due_in_ms = match attempt? {

@@ -11,6 +11,7 @@ use protocol::header::pop::{
 };
 use protocol::header::pull::PeekMessage;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, QueueRef};
@@ -296,7 +297,7 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
     let (threads, reader) = (context.threads.clone(), Reader::of(context.request));
     out.later(async move {
         let _permit = threads.acquire().await.expect("it is never closed");
-        let peeked = tokio::task::spawn_blocking(move || pop.peek()).await;
+        let peeked = spawn_blocking(move || pop.peek()).await;
         match peeked.unwrap_or_else(|_| Err(crate::error::defect())) {
             Ok(reply) => {
                 let none = reply.slices.is_empty();

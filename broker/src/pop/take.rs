@@ -10,6 +10,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::{Access, Filter, Limits, QueueRef, Read, Status};
 
@@ -711,7 +712,7 @@ impl Pop {
             return;
         }
         let (broker, subscription) = (self.broker.clone(), self.subscription.clone());
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             dead.iter().for_each(|dead| super::ack::dead_letter(&broker, &subscription, dead));
         });
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use protocol::header::pop::NotificationReply;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::process::Shutdown;
 use store::{Access, Limits};
@@ -222,7 +223,7 @@ impl Pop {
     /// Looks on a thread that may wait for the disk: what was brought in does not stay in memory.
     async fn try_take_blocking(self: &Arc<Self>) -> Result<Attempt, Refusal> {
         let pop = self.clone();
-        let attempt = tokio::task::spawn_blocking(move || pop.try_take(Access::Blocking));
+        let attempt = spawn_blocking(move || pop.try_take(Access::Blocking));
         attempt.await.unwrap_or_else(|_| Err(crate::error::defect()))
     }
 }
@@ -231,7 +232,7 @@ impl Pop {
 /// would be waited for again below, with the ledger locked, and with it the threads of all who want that.
 pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal> {
     let broker = broker.clone();
-    let read = tokio::task::spawn_blocking(move || -> io::Result<()> {
+    let read = spawn_blocking(move || -> io::Result<()> {
         for (queue, offset, count) in cold {
             let bytes = broker.config.load().pull_bytes_max;
             let limits = Limits { messages: count, bytes, scan: SCAN_MAX };

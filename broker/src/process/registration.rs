@@ -13,6 +13,7 @@ use protocol::frame::FRAME_BYTES_MAX;
 use protocol::header::route::{QueryDataVersion, RegisterBroker, RegisterTopic, UnregisterBroker};
 use protocol::json::{self, Dialect};
 use protocol::perm;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::names::LOOK_UP_PERIOD;
 use remoting::peer::Peer;
@@ -275,7 +276,7 @@ async fn register_all(
         parts(topics, config.split_registration, PART_BYTES_MAX)
     };
     // Copying a million topics would stall the connections of this thread.
-    let parts = tokio::task::spawn_blocking(copy).await;
+    let parts = spawn_blocking(copy).await;
     let parts = parts.map_err(|error| Failed::Unreadable(error.to_string()))?;
     register_parts(broker, address, parts, version).await
 }
@@ -381,7 +382,7 @@ async fn register(
         RegisterBrokerBody { filter_server_list, topic_config_serialize_wrapper }.encode(compressed)
     };
     // Many topics take a while.
-    let encoded = tokio::task::spawn_blocking(encode).await;
+    let encoded = spawn_blocking(encode).await;
     let body = encoded.map_err(|error| Failed::Unreadable(error.to_string()))?;
     let header = RegisterBroker {
         broker_name: config.name.clone(),

@@ -15,6 +15,7 @@ use protocol::record::sys_flag;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use protocol::{name, perm};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::Outbox;
 use store::{Batch, NewMessage};
@@ -60,9 +61,9 @@ pub fn load_keys(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
         let keys = broker.state.compaction.keys(queue);
         catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())
     };
-    Some(Box::pin(async move {
-        tokio::task::spawn_blocking(load).await.map_err(|_| defect())?.map_err(unreadable)
-    }))
+    Some(Box::pin(
+        async move { spawn_blocking(load).await.map_err(|_| defect())?.map_err(unreadable) },
+    ))
 }
 
 /// Codes 300030 and 300032. The response waits for the disk and the replicas as that of a send does.

@@ -7,6 +7,7 @@ use protocol::header::send::ReadKey;
 use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 use store::QueueRef;
 
@@ -24,7 +25,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         let (request, reader) = (request?, broker.clone());
         let found = {
             let _permit = threads.acquire().await.expect("it is never closed");
-            let work = tokio::task::spawn_blocking(move || newest(&reader, &request));
+            let work = spawn_blocking(move || newest(&reader, &request));
             work.await.map_err(|_| defect())??
         };
         let reply = Command::reply(&Empty {});

@@ -12,8 +12,8 @@ use machine::atomic_file::write_atomically;
 use protocol::json::{self, Dialect};
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::pool::Pool;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{info, warn};
 

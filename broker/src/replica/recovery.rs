@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow};
 use protocol::java_properties;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::pool::{Failed, Pool};
 use remoting::process::Shutdown;
@@ -18,7 +19,6 @@ use remoting::tls::Connector;
 use replication::roster::Roster;
 use replication::{Replica, intact};
 use store::{Epochs, Store};
-use tokio::task::spawn_blocking;
 use tracing::{debug, info, warn};
 
 use super::{commits, epochs, log_range, members, no_role};

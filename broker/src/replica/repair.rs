@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use protocol::header::query::ViewMessage;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::{Access, CopyError, Damaged, Epochs, Store, damaged_in};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, warn};
 

@@ -22,6 +22,7 @@ use protocol::json::{self, Dialect};
 use protocol::paging::{Pager, Table};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode as Code;
+use remoting::blocking::spawn_blocking;
 use remoting::pool::{Failed, successful};
 use replication::StockLog;
 use serde::Serialize;
@@ -265,7 +266,7 @@ async fn continue_empty_queues(broker: &Broker, mut ends: Vec<QueueEnd>) -> Resu
     ends.retain(|QueueEnd { topic, queue_id, end }| {
         *end > 0 && store.find_queue(topic, *queue_id).is_none_or(|it| store.max_offset(it) == 0)
     });
-    Ok(tokio::task::spawn_blocking(move || store.continue_queues(&ends)).await??)
+    Ok(spawn_blocking(move || store.continue_queues(&ends)).await??)
 }
 
 async fn copy_tables(broker: &Arc<Broker>, master: &str, pages: bool) -> Result<()> {
@@ -296,7 +297,7 @@ async fn copy_tables(broker: &Arc<Broker>, master: &str, pages: bool) -> Result<
         broker.state.take_copied_files(broker.store.root());
         Ok(())
     };
-    tokio::task::spawn_blocking(save).await?
+    spawn_blocking(save).await?
 }
 
 /// Reads a table that may exceed a frame, and returns it as the content of its file.

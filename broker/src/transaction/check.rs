@@ -14,6 +14,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::{Access, Appended, Batch, Limits, NewMessage, ReadError, Status};
 use tracing::{debug, error, warn};
@@ -115,7 +116,7 @@ pub fn open_in(broker: &Broker, topic: &str) -> Result<i64, ReadError> {
 pub async fn run(broker: Arc<Broker>) {
     loop {
         let for_step = broker.clone();
-        let step = tokio::task::spawn_blocking(move || step(&for_step)).await;
+        let step = spawn_blocking(move || step(&for_step)).await;
         let now_ms = clock::now_ms();
         let next_ms = step.unwrap_or_else(|defect| {
             error!(%defect, "the transaction check panicked");

@@ -17,6 +17,7 @@ use protocol::header::controller::HANDS_OVER;
 use protocol::header::replication::NotifyBrokerRoleChanged;
 use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::latency::Latencies;
 use remoting::peer::Peer;
 use remoting::pool::{Pool, host_of};
@@ -25,7 +26,7 @@ use remoting::server::Server;
 use remoting::tls::{self, Acceptor, Connector};
 use remoting::unsigned::Unsigned;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
 use crate::acknowledged::Acknowledged;

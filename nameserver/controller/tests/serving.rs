@@ -1,6 +1,5 @@
 //! Three controllers, and brokers that are no more than their requests.
 
-
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;

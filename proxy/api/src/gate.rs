@@ -24,7 +24,7 @@ use crate::cookie::Cookie;
 use crate::error::{Error, Result};
 
 /// The users of the cluster, as a proxy knows them.
-pub trait Users: fmt::Debug + Send + Sync {
+pub trait Users: Send + Sync {
     fn asks(&self) -> Asks;
 
     /// Whether requests without credentials are served although authentication is enabled.
@@ -39,6 +39,12 @@ pub trait Users: fmt::Debug + Send + Sync {
         name: &'a str,
         visit: &'a mut (dyn FnMut(&Access) + Send),
     ) -> BoxFuture<'a, Result<()>>;
+}
+
+impl fmt::Debug for dyn Users + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Users")
+    }
 }
 
 /// A cluster without access control.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use auth::Asks;
 use bytes::Bytes;
 use remoting::audit;
+use remoting::blocking::spawn_blocking;
 use remoting::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
@@ -103,7 +104,7 @@ async fn document(document: Arc<Document>, _: Call) -> Result<Reply> {
         };
         document.text.get_or_init(text).clone()
     };
-    let text = tokio::task::spawn_blocking(write).await;
+    let text = spawn_blocking(write).await;
     let text =
         text.map_err(|error| Error::unavailable(format!("cannot describe the API: {error}")))?;
     Ok(Reply::new(StatusCode::OK, JSON, text))

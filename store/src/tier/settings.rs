@@ -1,6 +1,6 @@
 //! The settings of tiered storage, and the interface through which the store queries the broker.
 
-use std::fmt::Debug;
+use std::fmt;
 use std::sync::Arc;
 
 use crate::tier::remote::{PIECE_BYTES, Remote};
@@ -88,7 +88,7 @@ pub enum Role {
 }
 
 /// The interface through which tiered storage queries and notifies the broker.
-pub trait Owner: Debug + Send + Sync {
+pub trait Owner: Send + Sync {
     fn role(&self) -> Role;
 
     /// The position up to which the other replicas have the log. Only data before it is uploaded.
@@ -106,6 +106,12 @@ pub trait Owner: Debug + Send + Sync {
 
     /// Reports the number of messages of a queue that were uploaded.
     fn moved(&self, _topic: &str, _queue_id: i32, _messages: u64) {}
+}
+
+impl fmt::Debug for dyn Owner + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Owner")
+    }
 }
 
 /// The kinds of search in the object store.

@@ -14,6 +14,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
 use protocol::header::send::SendMessageReply;
 use protocol::properties::{self, name};
+use remoting::blocking::spawn_blocking;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -193,7 +194,7 @@ async fn whole_body(args: &Args) -> Result<Vec<u8>> {
         );
     }
     let (mut input, mut body) = (args.open()?.take(BODY_BYTES_MAX as u64 + 1), Vec::new());
-    let read = tokio::task::spawn_blocking(move || input.read_to_end(&mut body).map(|_| body));
+    let read = spawn_blocking(move || input.read_to_end(&mut body).map(|_| body));
     let body = read.await?.context("cannot read the input")?;
     ensure!(
         body.len() <= BODY_BYTES_MAX,
@@ -213,7 +214,7 @@ async fn send_lines(
 ) -> Result<u64> {
     let (sender, mut drafts) = mpsc::channel(2 * BATCH_MESSAGES_MAX);
     // Reading may block, so it has its own thread.
-    let reader = tokio::task::spawn_blocking(move || {
+    let reader = spawn_blocking(move || {
         let mut bytes = 0;
         template.read(input, is_json, |draft| {
             bytes += draft.body.len();

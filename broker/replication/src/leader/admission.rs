@@ -2,6 +2,7 @@
 
 use bytes::BytesMut;
 use remoting::blocking::in_place;
+use remoting::blocking::spawn_blocking;
 use remoting::detect::{Prefixed, Stream};
 use store::Epochs;
 use tracing::warn;
@@ -95,7 +96,7 @@ impl Leader {
             let find = move || {
                 marks.into_iter().flatten().filter(|it| evidence::has(&store, it)).collect()
             };
-            shared = tokio::task::spawn_blocking(find).await.map_err(std::io::Error::other)?;
+            shared = spawn_blocking(find).await.map_err(std::io::Error::other)?;
         }
         let epochs = in_place(|| self.epochs_for_followers())?;
         let (min, end) = (self.store.min_position(), self.store.appended_position());

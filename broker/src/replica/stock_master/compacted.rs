@@ -9,6 +9,7 @@ use protocol::frame::Command;
 use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use store::stock::files::numbered;
 
 use super::TIMEOUT;
@@ -65,5 +66,5 @@ pub(super) async fn copy(
         let mut older = numbered(&[&folder])?.into_iter().filter(|it| it.path != path);
         Ok(older.try_for_each(|it| std::fs::remove_file(it.path))?)
     };
-    tokio::task::spawn_blocking(replace).await?
+    spawn_blocking(replace).await?
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::body::ClusterInfo;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 
 use super::cache::{Cache, State, Update};
@@ -89,7 +90,7 @@ async fn run(task: Task, cluster: Cluster) {
                     (tables.merge(missing), tables)
                 };
                 let figures;
-                (figures, tables) = match tokio::task::spawn_blocking(merge).await {
+                (figures, tables) = match spawn_blocking(merge).await {
                     Ok(merged) => merged,
                     Err(_) => return,
                 };

@@ -6,6 +6,7 @@ use protocol::body::{
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -57,7 +58,7 @@ pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
         Err(error) => Err(error),
         Ok(reply) if reply.body.len() <= INLINE_BYTES_MAX => body(&reply).map(Some),
         Ok(reply) => {
-            let decoded = tokio::task::spawn_blocking(move || body(&reply).map(Some)).await;
+            let decoded = spawn_blocking(move || body(&reply).map(Some)).await;
             decoded.map_err(|error| Error::unreadable(address, error))?
         }
     }

@@ -9,6 +9,7 @@ use protocol::header::query::{BEFORE_POSITION, QueryMessage};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use remoting::blocking::spawn_blocking;
 
 use super::range::Scope;
 use crate::cluster::{BrokerQueue, Cluster};
@@ -171,7 +172,7 @@ impl<T: Send + 'static> Lane<T> {
         places: Range<i64>,
     ) -> Result<Sifted<T>, Error> {
         let (shared, broker) = (shared.clone(), self.queue.queue.broker_name.clone());
-        let work = tokio::task::spawn_blocking(move || sift(&shared, &broker, &records, &places));
+        let work = spawn_blocking(move || sift(&shared, &broker, &records, &places));
         let sifted = work.await.map_err(anyhow::Error::from).and_then(|sifted| sifted);
         let sifted = sifted.map_err(|error| Error::unreadable(&self.queue.address, error))?;
         self.bytes += sifted.bytes;

@@ -14,6 +14,7 @@ use openraft::{
     StorageIOError, StoredMembership, Vote,
 };
 use parking_lot::{Mutex, RwLock};
+use remoting::blocking::spawn_blocking;
 use serde::{Deserialize, Serialize};
 
 use super::{Member, NodeId, Outcome, Types};
@@ -109,7 +110,7 @@ impl Log {
     /// Writes the records, in the order of the calls, and takes them into account.
     async fn write(&self, records: Vec<Record>, sync: bool) -> io::Result<()> {
         let log = self.0.clone();
-        let writing = tokio::task::spawn_blocking(move || {
+        let writing = spawn_blocking(move || {
             let bytes = encoded(&records)?;
             let mut journal = log.journal.lock();
             journal.append(&bytes, sync)?;
@@ -235,7 +236,7 @@ impl Machine {
 
     async fn keep(&self, bytes: Vec<u8>) -> Result<(), Failed> {
         let path = self.path.clone();
-        let writing = tokio::task::spawn_blocking(move || write_atomically(&path, &bytes));
+        let writing = spawn_blocking(move || write_atomically(&path, &bytes));
         let written = writing.await.map_err(io::Error::other).flatten();
         written.map_err(|error| StorageIOError::write_snapshot(None, &error).into())
     }

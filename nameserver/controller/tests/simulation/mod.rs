@@ -6,7 +6,6 @@
 //! them, and the simulation has to notice. `FERROMQ_SEEDS=1000000 cargo test -p controller --release --test simulation`
 //! runs longer.
 
-
 mod histories;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use super::material::contents;
 use super::{CLIENT_IS_USER, ClientAuth, Mode, Settings, TlsError, certificate, material};
 use crate::admission::Admission;
+use crate::blocking::spawn_blocking;
 use crate::process::Shutdown;
 
 /// How often certificate files are looked at.
@@ -149,7 +150,7 @@ impl Acceptor {
         }
         while shutdown.run_until_cancelled(tokio::time::sleep(period)).await.is_some() {
             let read = paths.clone();
-            let now = tokio::task::spawn_blocking(move || contents(&read)).await;
+            let now = spawn_blocking(move || contents(&read)).await;
             let now = now.unwrap_or_default();
             if now == *self.seen.lock() {
                 continue;

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use super::authorities::Authorities;
 use super::{Settings, TlsError, key, material};
+use crate::blocking::spawn_blocking;
 
 /// What our handshakes are made with.
 #[derive(Clone)]
@@ -91,7 +92,7 @@ impl Connector {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
         if !self.0.files.is_empty() {
             let shared = self.0.clone();
-            tokio::task::spawn_blocking(move || shared.refresh()).await?;
+            spawn_blocking(move || shared.refresh()).await?;
         }
         TlsConnector::from(self.0.config()).connect(name, stream).await
     }

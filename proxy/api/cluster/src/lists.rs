@@ -2,6 +2,7 @@
 
 use admin::masters::MissingBroker;
 use api::{Error, ListQuery, Missing, Page, Result, Sort};
+use remoting::blocking::spawn_blocking;
 
 pub(crate) fn missing(brokers: &[MissingBroker]) -> Vec<Missing> {
     brokers
@@ -25,7 +26,7 @@ pub(crate) fn page_by<T>(
 pub(crate) async fn on_blocking_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = spawn_blocking(work).await;
     result.map_err(|error| Error::unavailable(format!("the request was interrupted: {error}")))?
 }
 

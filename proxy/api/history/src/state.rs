@@ -1,6 +1,6 @@
 //! The state of the routes: the cluster, and the results that all callers share.
 
-use std::fmt::Debug;
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ const REPLIES_MAX: usize = 64;
 const REPLY_TIME: Duration = Duration::from_secs(10);
 
 /// The rules, flows and mirrors of a proxy.
-pub trait Events: Debug + Send + Sync {
+pub trait Events: Send + Sync {
     /// The names of all rules, as `BUS/RULE`.
     fn rules(&self) -> Vec<String>;
 
@@ -34,6 +34,12 @@ pub trait Events: Debug + Send + Sync {
 
     /// The mirrors that have not ended, as in `GET /v1/mirrors`.
     fn mirrors(self: Arc<Self>) -> BoxFuture<'static, Vec<Value>>;
+}
+
+impl fmt::Debug for dyn Events + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Events")
+    }
 }
 
 #[derive(Debug)]

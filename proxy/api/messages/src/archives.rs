@@ -7,6 +7,7 @@ use api::{Call, Error, Json, Permission, Result};
 use archive::copy;
 use bytes::Bytes;
 use protocol::record::{Record, sys_flag};
+use remoting::blocking::spawn_blocking;
 use runtime::{ArchiveContents, tables};
 
 use crate::browse;
@@ -68,7 +69,7 @@ pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>>
     }
     let stored_ms = copy::stored_ms(&record);
     let view = View::WHOLE.decoding(state.formats(&contents.bus_topic, &call.caller).await);
-    let shown = tokio::task::spawn_blocking(move || view.of_located(&located)).await;
+    let shown = spawn_blocking(move || view.of_located(&located)).await;
     let shown = shown.map_err(|error| Error::unavailable(error.to_string()))?;
     Ok(Json(Message { stored_ms, ..shown }))
 }

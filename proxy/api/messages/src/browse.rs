@@ -9,6 +9,7 @@ use admin::scan::{self, Cursor, Scan, Scope, Select};
 use api::{Call, Download, Error, Json, Lines, Result};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::record::Record;
+use remoting::blocking::spawn_blocking;
 
 use crate::filter::Filter;
 use crate::state::State;
@@ -130,7 +131,7 @@ fn page_of_one(located: Option<&Located>, filter: &Filter, view: &View) -> Messa
 pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>> {
     let located = state.message(&call).await?;
     let view = View::WHOLE.decoding(state.formats(call.param("topic"), &call.caller).await);
-    let shown = tokio::task::spawn_blocking(move || view.of_located(&located)).await;
+    let shown = spawn_blocking(move || view.of_located(&located)).await;
     shown.map(Json).map_err(|error| Error::unavailable(error.to_string()))
 }
 
@@ -158,7 +159,7 @@ pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Resul
                 let selected = select_some(&selection.0, &selection.1, &broker, &mut messages);
                 (selected, (!messages.is_empty()).then_some((broker, messages)))
             };
-            let selected = tokio::task::spawn_blocking(select).await;
+            let selected = spawn_blocking(select).await;
             let (selected, rest) =
                 selected.map_err(|error| Error::unavailable(error.to_string()))?;
             Ok::<_, Error>(Some((stream::iter(selected), (export, rest, slot))))

@@ -6,6 +6,7 @@ use admin::send::Draft;
 use api::{Call, Error, Json, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use protocol::properties::name;
+use remoting::blocking::spawn_blocking;
 use remoting::http::StatusCode;
 
 use crate::state::State;
@@ -20,7 +21,7 @@ const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs b
 pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result<Json<Imported>> {
     let _slot = state.transfers.take().await?;
     let (text, keeps_ids) = (call.request.body.clone(), call.query.keep_ids == Some(true));
-    let drafts = tokio::task::spawn_blocking(move || drafts(&text, keeps_ids)).await;
+    let drafts = spawn_blocking(move || drafts(&text, keeps_ids)).await;
     let drafts = drafts.map_err(|error| Error::unavailable(error.to_string()))??;
     let (count, bytes) = (drafts.len(), drafts.iter().map(|draft| draft.body.len()).sum());
     let plan = state.context.admin()?.plan_message_import(call.param("topic"), drafts).await?;

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka_protocol::protocol::{Encodable as _, StrBytes};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -143,7 +144,7 @@ impl Connection {
         };
         let challenge = self.authenticate(scram.first_message()).await?;
         let password = password.to_owned();
-        let proof = tokio::task::spawn_blocking(move || scram.answer(&password, &challenge));
+        let proof = spawn_blocking(move || scram.answer(&password, &challenge));
         let (answer, expected) = proof.await.map_err(Error::new)??;
         if self.authenticate(answer).await?.split(',').next() != Some(expected.as_str()) {
             return Err(Error::new(format!(

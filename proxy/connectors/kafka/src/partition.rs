@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use connectors::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet};
 use kafka_protocol::error::ResponseError;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use tokio::sync::watch;
 
@@ -196,9 +197,7 @@ impl PartitionReader<'_> {
             let (base, epoch) = (batch.base_offset, batch.leader_epoch);
             let records = match batch.small_records() {
                 Some(records) => Ok(records),
-                None => {
-                    tokio::task::spawn_blocking(|| batch.records()).await.map_err(Error::new)?
-                }
+                None => spawn_blocking(|| batch.records()).await.map_err(Error::new)?,
             };
             let (records, mut failure) = match records {
                 Ok(records) => (Some(records), None),

@@ -8,6 +8,7 @@ use connectors::SinkError;
 use futures_util::future::join_all;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use remoting::blocking::spawn_blocking;
 
 use crate::batch::{self, Record};
 use crate::cluster::{Cluster, PAUSES, Topic, topic_name};
@@ -182,7 +183,7 @@ async fn send(
         move || batches.iter().map(|it| batch::encode(it, codec)).collect::<Result<Vec<Bytes>>>();
     let encoded = match codec {
         Codec::None => encode()?,
-        _ => tokio::task::spawn_blocking(encode).await.map_err(Error::new)??,
+        _ => spawn_blocking(encode).await.map_err(Error::new)??,
     };
     let mut topics: HashMap<&str, Vec<PartitionProduceData>> = HashMap::new();
     for ((topic, partition), records) in places.iter().zip(encoded) {

@@ -13,6 +13,7 @@ use eventbridge::rule::Invalid;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use parking_lot::Mutex;
+use remoting::blocking::spawn_blocking;
 use tokio::sync::watch;
 
 use crate::cluster::{self, Cluster, Operation, check_topic};
@@ -254,7 +255,7 @@ impl KafkaSource {
             }
             Ok(events.into())
         };
-        tokio::task::spawn_blocking(convert).await.map_err(Error::new)?
+        spawn_blocking(convert).await.map_err(Error::new)?
     }
 }
 

@@ -12,6 +12,7 @@ use eventbridge::rule::{AuthKind, Invalid};
 use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, Conn, OptsBuilder, Row, SslOpts, Value};
+use remoting::blocking::spawn_blocking;
 
 const SCHEMES: &[(&str, u16)] = &[("mysql", 3306), ("mariadb", 3306)];
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -250,7 +251,7 @@ pub(crate) async fn limited<T>(
 async fn tls_options(dialer: &Dialer) -> Result<SslOpts, Failure> {
     let tls = dialer.tls_settings();
     let roots = if tls.authority.is_empty() {
-        tokio::task::spawn_blocking(system_roots).await.map_err(Failure::new)?
+        spawn_blocking(system_roots).await.map_err(Failure::new)?
     } else {
         vec![tls.authority.into_bytes()]
     };

@@ -7,6 +7,7 @@ use eventbridge::rule::Invalid;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 
 use crate::bucket::Bucket;
@@ -120,5 +121,5 @@ impl ObjectSink {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, SinkError> {
-    tokio::task::spawn_blocking(work).await.map_err(SinkError::retryable)
+    spawn_blocking(work).await.map_err(SinkError::retryable)
 }

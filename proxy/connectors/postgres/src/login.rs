@@ -8,6 +8,7 @@ use postgres_protocol::authentication::sasl::{
     ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
 };
 use postgres_protocol::message::frontend;
+use remoting::blocking::spawn_blocking;
 use ring::digest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use x509_parser::signature_algorithm::SignatureAlgorithm;
@@ -164,8 +165,7 @@ async fn scram(client: &mut Client, mechanism: &str, mut exchange: ScramSha256) 
     frontend::sasl_initial_response(mechanism, exchange.message(), &mut client.output)?;
     let challenge = expect(client, SASL_CONTINUE).await?;
     // The server chooses how many rounds of hashing this takes.
-    let hashing =
-        tokio::task::spawn_blocking(move || exchange.update(&challenge).map(|()| exchange));
+    let hashing = spawn_blocking(move || exchange.update(&challenge).map(|()| exchange));
     let mut exchange = hashing.await.map_err(Error::new)??;
     frontend::sasl_response(exchange.message(), &mut client.output)?;
     Ok(exchange.finish(&expect(client, SASL_FINAL).await?)?)

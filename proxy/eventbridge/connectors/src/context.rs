@@ -1,6 +1,6 @@
 //! The resources that all sinks (the code that writes events to targets) of a proxy share.
 
-use std::fmt::Debug;
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::sink::SinkError;
 use crate::target::CompiledTarget;
 
 /// The operations that the runtime provides to sinks.
-pub trait Services: Debug + Send + Sync {
+pub trait Services: Send + Sync {
     /// Returns a connection with its decrypted credentials, or the reason why it is unavailable.
     fn connection(&self, name: &str) -> Result<Arc<Connection>, String>;
 
@@ -29,6 +29,12 @@ pub trait Services: Debug + Send + Sync {
 
     /// Returns a new unique message id.
     fn message_id(&self) -> String;
+}
+
+impl fmt::Debug for dyn Services + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Services")
+    }
 }
 
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The interface between flows and a source, which reads events from another system.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt;
 use std::sync::Arc;
 
 use eventbridge::event::Event;
@@ -126,7 +126,7 @@ pub struct SourceSetup {
 }
 
 /// Reads events from another system. The runtime puts a time limit on every method except [`Source::read`].
-pub trait Source: Debug + Send + Sync {
+pub trait Source: Send + Sync {
     /// The names of the parts that can be read independently, such as the partitions of a topic. Each gets a task.
     /// The runtime calls this periodically unless [`Source::has_fixed_partitions`] is true. A name has at most 400 bytes.
     fn partitions(&self) -> BoxFuture<'_, Result<Vec<String>, SourceError>> {
@@ -159,6 +159,12 @@ pub trait Source: Debug + Send + Sync {
     /// A position as people read it, such as `LSN 0/16B3748`.
     fn describe(&self, position: &str) -> String {
         position.to_owned()
+    }
+}
+
+impl fmt::Debug for dyn Source + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Source")
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use connectors::{CompiledTarget, Connector, SourceConnector};
 use eventbridge::rule::{Invalid, Rule, Target};
 use flow::{Definition, DefinitionError, Plan};
+use remoting::blocking::spawn_blocking;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::needs::function_field;
@@ -67,7 +68,7 @@ impl Compiler {
         let copy = definition.clone();
         let compile = move || Plan::compile(&copy);
         let Some(field) = function_field(definition) else {
-            let compiled = tokio::task::spawn_blocking(compile).await;
+            let compiled = spawn_blocking(compile).await;
             return Ok(compiled.map_err(|_| interrupted())??);
         };
         if !self.allows_functions {

@@ -1,6 +1,6 @@
 //! The flows that a runner runs, and the services that it needs from the proxy.
 
-use std::fmt::Debug;
+use std::fmt;
 
 use backend::Entry;
 use connectors::{CompiledTarget, SinkError, SourceConnector};
@@ -72,7 +72,7 @@ pub struct BusMessage {
 
 /// The services that a runner needs from the event bridge. Only [`Host::pause`] may send requests to brokers, because
 /// step threads call the other methods.
-pub trait Host: Debug + Send + Sync {
+pub trait Host: Send + Sync {
     /// Returns the topic of a bus, or `None` if the bus does not exist.
     fn bus_topic(&self, bus: &str) -> Option<String>;
 
@@ -92,4 +92,10 @@ pub trait Host: Debug + Send + Sync {
 
     /// Pauses a flow on all proxies, because one of its functions cannot be interrupted. Users see `reason`.
     fn pause<'a>(&'a self, flow: &'a Flow, reason: &'a str) -> BoxFuture<'a, Result<(), String>>;
+}
+
+impl fmt::Debug for dyn Host + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Host")
+    }
 }

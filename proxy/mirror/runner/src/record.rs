@@ -1,6 +1,6 @@
 //! The mirrors that a runner runs, and the services that it needs from the proxy.
 
-use std::fmt::{self, Debug};
+use std::fmt;
 
 use futures_util::future::BoxFuture;
 use mirror::definition::Definition;
@@ -65,7 +65,7 @@ pub struct Settings {
 }
 
 /// The services that a runner needs from the store of mirrors.
-pub trait Host: Debug + Send + Sync {
+pub trait Host: Send + Sync {
     /// Stores a new phase at the end of a switch. It must change nothing, and succeed, if the stored mirror no longer
     /// has the id, the phase and the `switch` of `mirror`.
     fn set_phase<'a>(
@@ -73,6 +73,12 @@ pub trait Host: Debug + Send + Sync {
         mirror: &'a Mirror,
         phase: Phase,
     ) -> BoxFuture<'a, Result<(), String>>;
+}
+
+impl fmt::Debug for dyn Host + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Host")
+    }
 }
 
 /// The reason why a request about a mirror has failed.

@@ -15,6 +15,7 @@ use protocol::grpc::{
     Broker, ClientType, Code, Encoding, FilterExpression, FilterType, Message, MessageQueue,
     ReceiveMessageRequest,
 };
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -117,7 +118,7 @@ pub(super) async fn receive(
         messages.into_iter().map(|it| ReceivedMessage::new(it, &mut room)).collect()
     };
     let messages = if is_slow {
-        let converted = tokio::task::spawn_blocking(convert).await;
+        let converted = spawn_blocking(convert).await;
         converted.map_err(|error| Error::unavailable(error.to_string()))?
     } else {
         convert()

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use api::{Context, Error, Missing, Result};
 use catalog::{Catalog, Inputs};
 use parking_lot::Mutex;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use runtime::Bridge;
 use tokio::sync::Semaphore;
@@ -83,7 +84,7 @@ impl Step {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = spawn_blocking(work).await;
     done.map_err(|error| Error::unavailable(format!("cannot read the catalogue: {error}")))?
 }
 

@@ -7,6 +7,7 @@ use api::{Json, Kind, READ};
 use bindings::{Code, Language, TYPES_MAX};
 use eventbridge::event::Event;
 use http::StatusCode;
+use remoting::blocking::spawn_blocking;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -51,7 +52,7 @@ async fn generate(bridge: Arc<Bridge>, request: Request) -> Answer<Code> {
     }
     let bus = bridge.configuration.bus(request.param("bus"))?;
     let permit = GENERATING.acquire().await.expect("the semaphore is never closed");
-    let generated = tokio::task::spawn_blocking(move || {
+    let generated = spawn_blocking(move || {
         let _permit = permit;
         let events =
             wanted.types.iter().map(|kind| event(&bridge, &bus.name, kind, wanted.version));

@@ -4,6 +4,7 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
+use remoting::blocking::spawn_blocking;
 use remoting::http::{Request, StatusCode, header};
 
 use crate::problem::Problem;
@@ -28,7 +29,7 @@ pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> R
         _ => return Err(unsupported("use gzip or deflate, or send the body uncompressed")),
     };
     let body = request.body.clone();
-    let decoding = tokio::task::spawn_blocking(move || decompress(&body, is_gzip, bytes_max));
+    let decoding = spawn_blocking(move || decompress(&body, is_gzip, bytes_max));
     let failed = |_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "decompression was interrupted");
     request.body = decoding.await.map_err(failed)??;
     request.headers.remove(header::CONTENT_ENCODING);

@@ -11,6 +11,7 @@ use eventbridge::event::Event;
 use eventbridge::pattern::Explanation;
 use eventbridge::rule::Rule;
 use protocol::record::Record;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
@@ -147,7 +148,7 @@ async fn preview(
     let newest_ms = events.first().and_then(|(_, stored_ms)| *stored_ms);
     let until_ms = newest_ms.map_or_else(clock::now_ms, |stored_ms| stored_ms + 1);
     // Many targets and large events take too long for a thread that serves clients.
-    let events = tokio::task::spawn_blocking(move || evaluate(&bridge, &rule, events)).await;
+    let events = spawn_blocking(move || evaluate(&bridge, &rule, events)).await;
     let events = events.map_err(|_| api::Error::unavailable("the preview was interrupted"))?;
     Ok(Json(RulePreview { events, until_ms }))
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use api::is_cross_origin;
 use eventbridge::webhook::{self, Context, Receipt, Scheme, Source};
 use futures_util::future::OptionFuture;
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::http::{Method, Reply, Request, Router, StatusCode, header, is_webhook_origin};
 use serde_json::{Value, json};
@@ -128,7 +129,7 @@ async fn accept(
     let interrupted =
         |_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "verification was interrupted");
     let receipt = match request.body.len() > INLINE_BYTES_MAX {
-        true => tokio::task::spawn_blocking(receive).await.map_err(interrupted)?,
+        true => spawn_blocking(receive).await.map_err(interrupted)?,
         false => receive(),
     };
     let Receipt { event, answer } = receipt

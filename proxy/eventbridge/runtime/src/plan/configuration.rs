@@ -1,7 +1,7 @@
 //! This proxy's copy of the configuration: the stored records, and the plan that is compiled from them.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -55,11 +55,17 @@ pub type MirrorRecords = BTreeMap<String, Arc<serde_json::Value>>;
 
 /// Receives changes of targets. The methods are called while the plan is locked for writing, so a caller that holds
 /// [`Configuration::plan`] never sees the plan and the observer disagree. They must not lock the plan.
-pub(crate) trait TargetObserver: Debug + Send + Sync {
+pub(crate) trait TargetObserver: Send + Sync {
     /// A target was created, or its rule or API destination was changed.
     fn target_saved(&self, target: &Arc<CompiledTarget>);
     /// A target or its rule was deleted.
     fn target_removed(&self, target: &CompiledTarget);
+}
+
+impl fmt::Debug for dyn TargetObserver + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("TargetObserver")
+    }
 }
 
 /// The buses, rules, schemas, connections, API destinations and replays that this proxy has read.
