@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parent.parent
 CORE = "core"
 CANNOT_RUN = 77
 COMMAND_MINUTES_MAX = 30
-# Without CI_BASE, the change consists of the commits that are at most this much older than the last one.
+# Without CI_BASE, the change consists of the commits of this many hours before the last one.
 CHANGE_HOURS = 12
 STORES = "$PWD/integration-tests/clients/target/object-stores"
 ENVIRONMENT = {
@@ -71,7 +71,9 @@ def read_table() -> dict[str, Share]:
 
 def git(*arguments: str) -> str:
     """Returns the output of git, or nothing if it fails, as it does outside a checkout."""
-    done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False
+    )
     return done.stdout.strip() if done.returncode == 0 else ""
 
 
@@ -85,7 +87,9 @@ def changed_files() -> set[str]:
         commits = f"--max-age={last - CHANGE_HOURS * 3600}"
     committed = git("log", "--format=", "--name-only", "--no-renames", commits)
     edited = git("diff", "--name-only", "--no-renames", "HEAD")
-    return {path for path in f"{committed}\n{edited}".splitlines() if path and not path.endswith(".md")}
+    return {
+        path for path in f"{committed}\n{edited}".splitlines() if path and not path.endswith(".md")
+    }
 
 
 def order(shares: dict[str, Share], changed: set[str], turn: int) -> list[tuple[str, bool]]:
@@ -102,7 +106,9 @@ def order(shares: dict[str, Share], changed: set[str], turn: int) -> list[tuple[
     ['a', 'b', 'c', 'd', 'e', 'a']
     """
     points: dict[str, float] = dict.fromkeys(shares, 0.0)
-    groups = Counter(tuple(name for name in shares if shares[name].covers(path)) for path in changed)
+    groups = Counter(
+        tuple(name for name in shares if shares[name].covers(path)) for path in changed
+    )
     for names, files in sorted(groups.items()):
         for name in names:
             points[name] += files / len(names)
@@ -133,7 +139,9 @@ def variables(share: Share) -> dict[str, str]:
 def shell(command: str, environment: dict[str, str]) -> int:
     print(f"$ {command}", flush=True)
     limit = ["timeout", "--kill-after=30", f"{COMMAND_MINUTES_MAX}m"]
-    return subprocess.call([*limit, "bash", "-ec", command], cwd=ROOT, env=environment, stdin=subprocess.DEVNULL)
+    return subprocess.call(
+        [*limit, "bash", "-ec", command], cwd=ROOT, env=environment, stdin=subprocess.DEVNULL
+    )
 
 
 def install(share: Share) -> int:

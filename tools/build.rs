@@ -1,18 +1,37 @@
-//! Compiles the mimalloc allocator with options for which its Rust crates have no feature.
+//! Compiles the mimalloc allocator with options for which its Rust crates have no feature, and chooses linker options.
 //!
 //! Setting them in `.cargo/config.toml` would not work for `cargo install --git`, which ignores that file.
 
 use std::env;
+use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
+
+/// Options that make a release build several megabytes smaller. The first needs glibc 2.36, and the second LLD or mold.
+const LINKER_OPTIONS: [&str; 2] = ["-Wl,-z,pack-relative-relocs", "-Wl,--icf=all"];
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    println!("cargo::rustc-check-cfg=cfg(release_build)");
+    compile_allocator();
+    if variable("PROFILE") != "release" {
+        return;
+    }
+    println!("cargo::rustc-cfg=release_build");
+    if variable("CARGO_CFG_TARGET_OS") == "linux" && variable("HOST") == variable("TARGET") {
+        for option in LINKER_OPTIONS.into_iter().filter(|option| works(option)) {
+            println!("cargo::rustc-link-arg-bins={option}");
+        }
+    }
+}
+
+fn compile_allocator() {
     let include = env::var_os("DEP_MIMALLOC_INCLUDE_DIR").map(PathBuf::from);
     let include = include.expect("the build script of libmimalloc-sys exports its include folder");
     let mut build = cc::Build::new();
-    if env::var("OPT_LEVEL").as_deref() == Ok("0") {
-        // An unoptimized allocator would slow down every test of the program.
-        build.opt_level(1);
+    if variable("OPT_LEVEL") == "0" {
+        // The allocator is on the path of every message.
+        build.opt_level(2);
     }
     build
         .include(&include)
@@ -27,4 +46,22 @@ fn main() {
         .flag("-ftls-model=initial-exec")
         .warnings(false)
         .compile("ferromq_mimalloc");
+}
+
+/// Whether an empty program links with this option, and then runs.
+fn works(option: &str) -> bool {
+    let program = PathBuf::from(variable("OUT_DIR")).join("probe");
+    let source = program.with_extension("rs");
+    let mut rustc = Command::new(variable("RUSTC"));
+    rustc.arg(&source).arg("-o").arg(&program).arg(format!("-Clink-arg={option}"));
+    rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    let succeeds = |command: &mut Command| command.output().is_ok_and(|it| it.status.success());
+    fs::write(&source, "fn main() {}").is_ok()
+        && succeeds(&mut rustc)
+        && succeeds(Command::new(&program).current_dir(variable("OUT_DIR")))
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap_or_default()
 }

@@ -9,7 +9,7 @@ on:
   workflow_call:
     inputs:
       whole:
-        description: Run every suite in full
+        description: Run every share
         type: boolean
         default: false
 
@@ -19,13 +19,16 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 360
     env:
       MODE: ${{ (inputs.whole || github.event_name == 'schedule') && 'whole' || '' }}
+      CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The history decides which shares run.
+          fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/setup-java@v4
         with:

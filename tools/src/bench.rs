@@ -61,6 +61,12 @@ pub(crate) fn run(args: Args) -> Result<()> {
     // The caller reports an error as an event.
     let log = tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false);
     log.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).init();
+    if !cfg!(release_build) {
+        tracing::warn!(
+            "this is not a release build, so it is slower as a load generator and as a server; \
+             for true figures, build it with `cargo build --release`"
+        );
+    }
     match args.workload {
         Workload::Send(args) => send::run(&args)?.print(args.target.json),
         Workload::Pull(args) => pull::run(&args)?.print(args.target.json),
