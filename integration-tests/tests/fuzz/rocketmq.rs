@@ -21,7 +21,8 @@ pub(crate) fn seeds(target: &str) -> Vec<Vec<u8>> {
         "json_header" => headers(Encoding::Json),
         "binary_header" => headers(Encoding::Binary),
         "record" => records(),
-        "batch" => of("send_batch_message.request"),
+        // The requests that RocketMQ refused before it read them have no batch as their body.
+        "batch" => of("send_batch_message.request").into_iter().filter(|it| it != b"no").collect(),
         "properties" => {
             let properties = |bytes: Vec<u8>| Record::decode(&bytes).unwrap().0.properties.to_vec();
             records().into_iter().map(properties).collect()

@@ -211,8 +211,9 @@ fn killed_concurrent_and_damaged_backups_do_not_harm_the_others() {
         assert!(backup.ended().unwrap().success(), "{}", backup.said());
     }
 
+    // A log file ends early if the next group of messages does not fit, so the sizes of pieces vary.
     let is_piece =
-        |path: &PathBuf| path.extension().is_none() && path.metadata().unwrap().len() > 900_000;
+        |path: &PathBuf| path.extension().is_none() && path.metadata().unwrap().len() > 100_000;
     let pieces: Vec<_> = files(&data).into_iter().filter(is_piece).collect();
     let mut bytes = std::fs::read(&pieces[0]).unwrap();
     bytes[5000] ^= 1;

@@ -493,12 +493,14 @@ fn pulls_and_pops_get_each_message_once_and_in_order_while_files_move() {
     wire.ask(&ask::topic(TOPIC, 1)).unwrap();
     send(&mut wire, 0..2 * MESSAGES);
     let mut admin = Wire::connect(server.broker).unwrap();
+    // The pops write new log files, perhaps faster than these are uploaded, so only the present files count.
+    let log = std::fs::read_dir(data.path().join("data/store/commitlog")).unwrap();
+    let files: Vec<_> = log.map(|entry| entry.unwrap().path()).collect();
     std::thread::scope(|scope| {
         let mover = scope.spawn(|| {
-            let log = data.path().join("data/store/commitlog");
             wait_until("log files stay", || {
                 admin.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
-                std::fs::read_dir(&log).unwrap().count() <= 2
+                files.iter().filter(|file| file.exists()).count() <= 2
             });
         });
         for round in 0.. {
