@@ -11,6 +11,7 @@ shares.py run NAME       runs a share; exits with status 77 if this machine cann
 import os
 import re
 import shutil
+import signal
 import string
 import subprocess
 import sys
@@ -31,8 +32,6 @@ ENVIRONMENT = {
     "FERROMQ_CONNECTORS": "whole",
     "FERROMQ_VERSITYGW": f"{STORES}/versitygw",
     "FERROMQ_AZURITE": f"{STORES}/node_modules/.bin/azurite-blob",
-    # The tests print their seeds and the cases that they have repeated.
-    "NEXTEST_SUCCESS_OUTPUT": "immediate",
 }
 
 
@@ -83,6 +82,8 @@ def changed_files() -> set[str]:
     if base and git("rev-parse", "--verify", f"{base}^{{commit}}"):
         commits = f"{base}..HEAD"
     else:
+        if base:
+            print(f"CI_BASE names no commit: {base}; using {CHANGE_HOURS} hours", file=sys.stderr)
         last = int(git("log", "-1", "--format=%ct") or 0)
         commits = f"--max-age={last - CHANGE_HOURS * 3600}"
     committed = git("log", "--format=", "--name-only", "--no-renames", commits)
@@ -139,9 +140,15 @@ def variables(share: Share) -> dict[str, str]:
 def shell(command: str, environment: dict[str, str]) -> int:
     print(f"$ {command}", flush=True)
     limit = ["timeout", "--kill-after=30", f"{COMMAND_MINUTES_MAX}m"]
-    return subprocess.call(
-        [*limit, "bash", "-ec", command], cwd=ROOT, env=environment, stdin=subprocess.DEVNULL
-    )
+    words = [*limit, "bash", "-ec", command]
+    with subprocess.Popen(words, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL) as child:
+        try:
+            return child.wait()
+        except KeyboardInterrupt:
+            # `timeout` has a process group of its own, to which it passes the signal.
+            child.terminate()
+            child.wait()
+            sys.exit(130)
 
 
 def install(share: Share) -> int:
@@ -164,7 +171,7 @@ def run(share: Share) -> int:
         return status
     statuses = []
     if share.tests:
-        selection = {"FERROMQ_TESTS": filterset(share.tests)}
+        selection = {"FERROMQ_TESTS": filterset(share.tests), "NEXTEST_PROFILE": "share"}
         statuses.append(shell("tools/test --ignored", variables(share) | selection))
     statuses += [shell(command, variables(share)) for command in share.commands]
     if set(statuses) - {0, CANNOT_RUN}:
@@ -173,6 +180,7 @@ def run(share: Share) -> int:
 
 
 def main() -> int:
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     shares = read_table()
     others = {name: share for name, share in shares.items() if name != CORE}
     match sys.argv[1:]:

@@ -41,7 +41,7 @@ require() {
 # background NAME COMMAND… starts a check. finish NAME waits for it, and prints its output.
 declare -A jobs_by_name
 background() {
-  record "$1 (in the background)" "${@:2}" >"$logs/$1.out" &
+  { record "$1 (in the background)" "${@:2}"; touch "$logs/$1.ended"; } >"$logs/$1.out" &
   jobs_by_name[$1]=$!
 }
 finish() {
@@ -49,6 +49,7 @@ finish() {
   # The shell can forget a job that ended long ago.
   wait "${jobs_by_name[$1]}" 2>/dev/null || true
   cat "$logs/$1.out"
+  [ -e "$logs/$1.ended" ] || echo "$1, which was killed" >>"$logs/failed"
 }
 
 shares_run=()

@@ -148,7 +148,7 @@ cannot_write() { fail "cannot write to $1; check its permissions and free space,
 install_files() {
   { cp "$files/bin/ferromq" "$staging/ferromq" && chmod 755 "$staging/ferromq"; } || cannot_write "$prefix/bin"
   version=$("$staging/ferromq" --version </dev/null) ||
-    fail "the new program does not run on this machine, so $program is unchanged; build FerroMQ from source"
+    fail "the new program does not run on this machine, so $program is unchanged; if $prefix is mounted with noexec, choose another --prefix, or else build FerroMQ from source"
   {
     mkdir -p "$prefix/share/doc/ferromq" &&
       cp -Rf "$files/share/." "$prefix/share" &&
@@ -160,7 +160,8 @@ install_files() {
 
 explain_path() {
   found=$(command -v ferromq) || found=''
-  [ "$found" != "$program" ] || return 0
+  # An entry of PATH may end with a slash.
+  [ "$(printf %s "$found" | tr -s /)" != "$(printf %s "$program" | tr -s /)" ] || return 0
   if [ -n "$found" ]; then
     printf 'The command ferromq still runs %s, because PATH leads there first.\n' "$found"
   else
