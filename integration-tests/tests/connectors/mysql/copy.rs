@@ -84,9 +84,10 @@ impl Drop for Stop<'_> {
 }
 
 pub(super) fn a_copy_equals_its_source_despite_kills(case: &Case<'_>) {
-    // In both sizes, the large transaction exceeds the source's buffer.
+    let many = std::env::var("FERROMQ_MYSQL_ROWS").map_or(1_000_000, |it| it.parse().unwrap());
+    // In every size, the large transaction exceeds the source's buffer.
     let (rows, large, width) =
-        if is_whole() { (1_000_000, 1_000_000, 20) } else { (6000, 3000, 3000) };
+        if is_whole() { (many, many, 20_000_000 / many) } else { (6000, 3000, 3000) };
     let (cluster, name, seed) = (case.cluster, case.name, rand::random());
     println!("the seed of the random writes is {seed}");
     case.create("t", "id bigint PRIMARY KEY, amount decimal(30, 3), note text");
