@@ -17,7 +17,7 @@ const SAMPLE: [&str; 8] = [
     "fifo-order",
     "many-clients",
 ];
-/// The clients of a short run, which `clients/run build sample` builds.
+/// The clients of a short run.
 const SAMPLE_CLIENTS: [&str; 4] = ["java-5.2.0", "go-5.1.4", "python-5.1.2", "node-1.0.8"];
 /// The clients that use TLS by default.
 const TLS_CLIENTS: [&str; 3] = ["java-5.2.0", "java-5.0.7", "go-5.1.4"];

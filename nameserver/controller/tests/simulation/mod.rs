@@ -3,7 +3,7 @@
 //! restores from snapshots.
 //!
 //! The replicas are small models that keep to the rules of `docs/replication.md`. Each planted bug breaks one of
-//! them, and the simulation has to notice. `FERROMQ_SEEDS=1000000 cargo test -p controller --release --test simulation`
+//! them, and the simulation has to notice. `FERROMQ_SEEDS=1000000 cargo test -p controller --release --test main simulation::`
 //! runs longer.
 
 mod histories;
