@@ -6,6 +6,8 @@ use std::process::Command;
 use integration_tests::cluster::workspace;
 use serde_json::Value;
 
+use crate::inventory::cargo;
+
 const TABLE_HEAD: &str = "| crate | may use (of ours) |";
 
 type Uses = BTreeMap<String, BTreeSet<String>>;
@@ -70,19 +72,13 @@ fn table() -> Uses {
 }
 
 fn metadata() -> Value {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     // Of this platform only: crates of other platforms may never have been downloaded.
     let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let host = Command::new(rustc).args(["--print", "host-tuple"]).output().unwrap().stdout;
     let host = String::from_utf8(host).unwrap();
-    let output = Command::new(cargo)
-        .args(["metadata", "--format-version", "1", "--offline"])
-        .args(["--filter-platform", host.trim()])
-        .current_dir(workspace())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    let command =
+        format!("metadata --format-version 1 --offline --filter-platform {}", host.trim());
+    serde_json::from_str(&cargo(&command)).unwrap()
 }
 
 /// Crates of ours that each crate of ours names in its Cargo.toml, for whatever purpose.
