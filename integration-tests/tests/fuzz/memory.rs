@@ -32,13 +32,13 @@ fn count(change: isize) {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: what the caller promises is passed on.
+        // SAFETY: the system allocator has the same requirements as this function.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
-        // SAFETY: what the caller promises is passed on.
+        // SAFETY: the system allocator has the same requirements as this function.
         unsafe { System.dealloc(pointer, layout) }
     }
 }

@@ -1,4 +1,4 @@
-//! What runs on top of topics: events, flows, mirrors, archives, SQL and the catalogue, with real processes.
+//! Tests of events, flows, mirrors, archives, SQL and the catalogue, with real processes.
 
 #![allow(
     clippy::unwrap_used,
