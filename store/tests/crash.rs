@@ -57,9 +57,10 @@ fn appends_until_killed() {
     let mut number = 0;
     loop {
         if random.random_ratio(1, 200) {
+            // The kill may come between the deletion and any line after it.
+            writeln!(out, "deleting brief").unwrap();
             let deleted = store.delete_topic("brief", NOW).unwrap();
             block_on(store.durable(deleted.end)).unwrap();
-            writeln!(out, "deleted brief").unwrap();
         }
         batch.clear();
         let mut bodies = Vec::new();
@@ -177,7 +178,7 @@ fn run_and_kill(
                 acknowledged.insert(key, id.to_string());
                 left -= 1;
             }
-            ["deleted", "brief"] => acknowledged.retain(|(topic, ..), _| topic != "brief"),
+            ["deleting", "brief"] => acknowledged.retain(|(topic, ..), _| topic != "brief"),
             _ => {}
         }
         if left <= 0 && !killed {
@@ -193,20 +194,13 @@ fn check(store: &Store, acknowledged: &HashMap<(String, i32, i64), String>, when
     let one = Limits { messages: 1, bytes: 1, scan: 1 };
     for ((topic, queue_id, offset), id) in acknowledged {
         let queue = store.find_queue(topic, *queue_id).unwrap_or_else(|| panic!("{when}: {topic}"));
-        // A deletion that was written but not acknowledged may have taken these.
-        if topic == "brief" && store.max_offset(queue) <= *offset {
-            continue;
-        }
         let read = store.read(queue, *offset, one, Access::Blocking, All).unwrap();
         let found = records(&read.slices);
         let (record, _) =
             found.first().unwrap_or_else(|| panic!("{when}: {topic} {offset}: {read:?}"));
         let body = std::str::from_utf8(record.body).unwrap();
         let same = body.rsplit_once('-').is_some_and(|(found, _)| found == id);
-        assert!(
-            same || topic == "brief",
-            "{when}: {topic} {queue_id} {offset}: {id}, not {body:.30}"
-        );
+        assert!(same, "{when}: {topic} {queue_id} {offset}: {id}, not {body:.30}");
     }
     let last: Vec<_> =
         queues(store).into_iter().filter_map(|queue| queue.4.last().copied()).collect();
