@@ -33,6 +33,7 @@ use crate::metrics::clients::ClientMetrics;
 use crate::metrics::requests::Requests;
 use crate::receipts::{Left, Receipts, Released};
 use crate::receives::Receives;
+use crate::relay::HalfMessages;
 
 /// One proxy.
 #[derive(Debug)]
@@ -44,6 +45,7 @@ pub struct Proxy {
     pub broker_clocks: BrokerClocks,
     pub receives: Receives,
     pub receipts: Mutex<Receipts>,
+    pub half_messages: HalfMessages,
     /// Set off when a renewal has ended.
     pub renewed: Notify,
     /// How many subscriptions to lite topics there have been in this second.
@@ -138,6 +140,7 @@ impl Proxy {
             broker_clocks: BrokerClocks::default(),
             receives: Receives::default(),
             receipts: Mutex::default(),
+            half_messages: HalfMessages::default(),
             renewed: Notify::new(),
             subscribing: Mutex::default(),
             turn: AtomicUsize::new(0),

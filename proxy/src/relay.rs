@@ -1,8 +1,8 @@
 //! The remoting service: forwards each request of a 4.x client to the broker it is meant for.
 //!
-//! Every client has connections of its own to brokers, so that a broker sees each client as if it had come
-//! straight to it: rebalancing, notices, transaction checks and replies need no state here. Routes name the
-//! address that the client dialled instead of the brokers'.
+//! The proxy opens separate broker connections for each client, so a broker treats the client as directly connected
+//! and handles its rebalancing, notices, transaction checks and replies. In routes, the proxy address to which the
+//! client connected replaces the addresses of the brokers.
 
 mod client;
 mod polls;
@@ -10,6 +10,7 @@ mod queues;
 mod route;
 mod service;
 mod target;
+mod transactions;
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ use remoting::server::Service;
 
 use client::Client;
 pub use service::RemotingService;
+pub use transactions::HalfMessages;
 
 /// One client.
 #[derive(Debug)]

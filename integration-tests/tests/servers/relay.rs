@@ -18,10 +18,12 @@ use protocol::header::client::{
 };
 use protocol::header::offset::ResetOffset;
 use protocol::header::route::GetRouteInfo;
-use protocol::header::send::Send;
+use protocol::header::send::{Send, SendMessageReply};
 use protocol::header::stats::GetConsumeStats;
 use protocol::header::topic::{CreateTopic, GetTopicStatsInfo};
+use protocol::header::transaction::EndTransaction;
 use protocol::json::{self, Dialect};
+use protocol::record::sys_flag;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -119,6 +121,43 @@ fn send(wire: &mut Wire, broker: Option<&str>) -> Option<i32> {
     let header = Send { broker_name: broker, ..Send::plain("tests", "t", 0) };
     let request = ask::send(RequestCode::SendMessageV2, &header, b"hello".to_vec());
     Some(wire.call(request).unwrap().code)
+}
+
+/// The Go client names no broker and no topic when it ends a transaction.
+#[test]
+fn a_transaction_ends_on_the_broker_of_its_half_message() {
+    let cluster = cluster();
+    let mut wire = Wire::connect(cluster.proxy).unwrap();
+    let mut ends = Vec::new();
+    for (broker, topic) in cluster.brokers.iter().zip(["on-a", "on-b"]) {
+        Wire::connect(*broker).unwrap().ask(&ask::topic(topic, 1)).unwrap();
+        let properties = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}UNIQ_KEY\u{1}{topic}");
+        let half = Send {
+            sys_flag: sys_flag::TRANSACTION_PREPARED,
+            properties: Some(&properties),
+            ..Send::plain("p", topic, 0)
+        };
+        let reply = wire.call(ask::send(RequestCode::SendMessage, &half, topic.into())).unwrap();
+        let stored: SendMessageReply = success(10, reply).unwrap().fields.read().unwrap();
+        ends.push(EndTransaction {
+            topic: None,
+            producer_group: "p".to_owned(),
+            tran_state_table_offset: stored.queue_offset,
+            commit_log_offset: protocol::id::decode_offset_id(&stored.msg_id).unwrap().1,
+            commit_or_rollback: sys_flag::TRANSACTION_COMMIT,
+            from_transaction_check: Some(false),
+            msg_id: topic.to_owned(),
+            transaction_id: stored.transaction_id,
+        });
+    }
+    let mut other = Wire::connect(cluster.proxy).unwrap();
+    let unknown = EndTransaction { msg_id: "unknown".to_owned(), ..ends[0].clone() };
+    let refused = other.call(Command::request(37, &unknown)).unwrap();
+    assert_eq!(refused.code, ReplyCode::VersionNotSupported.to_wire());
+    for (end, broker) in ends.iter().zip(&cluster.brokers) {
+        success(37, other.call(Command::request(37, end)).unwrap()).unwrap();
+        assert_eq!(Wire::connect(*broker).unwrap().bodies(&end.msg_id, 0), [end.msg_id.as_str()]);
+    }
 }
 
 #[test]

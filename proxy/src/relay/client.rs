@@ -26,13 +26,14 @@ use remoting::process::Shutdown;
 use remoting::server;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::service::{Outcome, RemotingService};
 use super::target::{self, Target};
 use super::{queues, route};
 use crate::grpc::access;
 use crate::members;
+use crate::proxy::Proxy;
 
 /// How long a broker may take for what does not wait for messages, and how much longer for what does.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
@@ -88,7 +89,7 @@ impl Client {
         Arc::new(Self { remoting_service, peer, links, heard, repeated, reply_registration, ended })
     }
 
-    /// The client is gone: so it is for the brokers.
+    /// Closes the client's connections to the brokers.
     pub(super) fn end(&self) {
         self.ended.cancel();
     }
@@ -116,7 +117,13 @@ impl Client {
             },
             code if code.server() == Server::NameServer => self.ask_nameserver(request).await,
             code => {
-                let broker = match target::find(self, code, &request).await? {
+                let target = target::find(self, code, &request).await;
+                // The client does not wait for the response to this request, so only the log can report the failure.
+                if let (Code::EndTransaction, Err(refusal)) = (code, &target) {
+                    let client = self.peer.remote;
+                    warn!(%client, %refusal, "cannot find the broker of a transaction, which stays open until its next check");
+                }
+                let broker = match target? {
                     Target::One(broker) => broker,
                     Target::Members(brokers) => return self.list_members(&brokers, request).await,
                     Target::Queues(brokers) => {
@@ -129,7 +136,12 @@ impl Client {
                     self.register_for_replies().await;
                 }
                 let timeout = ANSWER_MAX + target::waits(code, &request);
-                self.ask(&broker, request, timeout).await.map_err(gone)
+                let half_message = target::unnamed_half_message(code, &request);
+                let reply = self.ask(&broker, request, timeout).await.map_err(gone)?;
+                if let Some(unique_id) = half_message {
+                    self.remoting_service.proxy.half_messages.stored(&broker, &unique_id, &reply);
+                }
+                Ok(reply)
             }
         }
     }
@@ -374,7 +386,8 @@ impl Client {
         let failed = |reason: String| CallError::Connect { address: broker.to_owned(), reason };
         let address = address.map_err(|error| failed(error.to_string()))?;
         let connecting = async {
-            let session = Asking(self.peer.clone());
+            let proxy = self.remoting_service.proxy.clone();
+            let session = Asking { client: self.peer.clone(), broker: broker.to_owned(), proxy };
             let (tls, ended) = (self.remoting_service.tls.as_ref(), self.ended.clone());
             let link = if self.remoting_service.proxy.backend.reads_proxy_headers(&address).await {
                 server::connect_for(self.peer.remote, &address, tls, session, ended).await
@@ -430,14 +443,19 @@ pub(super) fn failed(failure: Failed) -> Refusal {
     }
 }
 
-/// What a broker asks of the client.
+/// Forwards the requests of a broker to the client.
 #[derive(Debug)]
-struct Asking(Arc<Peer>);
+struct Asking {
+    client: Arc<Peer>,
+    broker: String,
+    proxy: Arc<Proxy>,
+}
 
 impl connection::Session for Asking {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
-        let (client, request) = (self.0.clone(), request.into_owned());
+        self.proxy.half_messages.checked(&self.broker, &request);
+        let (client, request) = (self.client.clone(), request.into_owned());
         if to.oneway {
             if let Err(error) = client.push(request) {
                 debug!(%error, "cannot forward a broker's request to a client");

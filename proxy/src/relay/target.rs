@@ -54,6 +54,11 @@ pub(super) async fn find(
         let is_listing = code == Code::GetConsumerConnectionList;
         return Ok(if is_listing { Target::Members([broker].into()) } else { Target::One(broker) });
     }
+    if code == Code::EndTransaction
+        && let Some(broker) = client.remoting_service.proxy.half_messages.broker(request)
+    {
+        return Ok(Target::One(broker));
+    }
     let mut brokers = BTreeSet::new();
     for topic in deciding_topics(client, code, request, topic) {
         brokers = holders(client, &topic).await;
@@ -165,6 +170,16 @@ fn field<'r>(
 pub(super) fn expects_reply(code: RequestCode, request: &Command<'_>) -> bool {
     let all = field(code, request, "properties", "i").filter(|_| is_send(code)).unwrap_or_default();
     properties::get_str(all.as_bytes(), properties::name::MESSAGE_REPLY_TO_CLIENT).is_some()
+}
+
+/// The unique id of the message, if a request sends a half message without naming its broker.
+pub(super) fn unnamed_half_message(code: RequestCode, request: &Command<'_>) -> Option<String> {
+    if !is_send(code) || field(code, request, "bname", "n").is_some() {
+        return None;
+    }
+    let all = field(code, request, "properties", "i")?.as_bytes();
+    properties::get_str(all, properties::name::TRANSACTION_PREPARED)?;
+    properties::get_str(all, properties::name::UNIQ_KEY).map(str::to_owned)
 }
 
 fn is_send(code: RequestCode) -> bool {

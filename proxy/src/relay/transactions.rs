@@ -1,0 +1,81 @@
+//! Remembers which broker holds the half message of a transaction.
+//!
+//! The Go client ends a transaction without naming a broker or a topic. The request cannot go to all brokers, because
+//! another broker may hold a different half message at the same position.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
+
+use parking_lot::Mutex;
+use protocol::frame::Command;
+use protocol::header::send::SendMessageReply;
+use protocol::header::transaction::{CheckTransactionState, EndTransaction};
+use protocol::id;
+use protocol::request::RequestCode;
+
+/// At least this many of the latest transactions are remembered. A broker's next check brings an older one back.
+const REMEMBERED: usize = 50_000;
+
+/// The brokers of the latest half messages that have passed through this proxy.
+#[derive(Debug, Default)]
+pub struct HalfMessages {
+    hasher: RandomState,
+    /// The newer and the older generation, by the hash of a message's position and unique id.
+    brokers: Mutex<[HashMap<u64, Box<str>>; 2]>,
+}
+
+impl HalfMessages {
+    /// Notes the response to the send of a half message.
+    pub(super) fn stored(&self, broker: &str, unique_id: &str, reply: &Command<'_>) {
+        if let Ok(reply) = reply.fields.read::<SendMessageReply>()
+            && let Ok((_, position)) = id::decode_offset_id(&reply.msg_id)
+        {
+            self.insert(position, unique_id, broker);
+        }
+    }
+
+    /// Notes a request of a broker to a client, if it is a transaction check.
+    pub(super) fn checked(&self, broker: &str, request: &Command<'_>) {
+        if request.code == RequestCode::CheckTransactionState.to_wire()
+            && let Ok(check) = request.fields.read::<CheckTransactionState>()
+            && let Some(unique_id) = &check.msg_id
+        {
+            self.insert(check.commit_log_offset, unique_id, broker);
+        }
+    }
+
+    /// Returns the broker for a request that ends a transaction.
+    pub(super) fn broker(&self, request: &Command<'_>) -> Option<String> {
+        let end = request.fields.read::<EndTransaction>().ok()?;
+        self.get(end.commit_log_offset, &end.msg_id)
+    }
+
+    fn insert(&self, position: i64, unique_id: &str, broker: &str) {
+        let key = self.hasher.hash_one((position, unique_id));
+        let [newer, older] = &mut *self.brokers.lock();
+        if newer.len() >= REMEMBERED {
+            *older = std::mem::take(newer);
+        }
+        newer.insert(key, broker.into());
+    }
+
+    fn get(&self, position: i64, unique_id: &str) -> Option<String> {
+        let key = self.hasher.hash_one((position, unique_id));
+        self.brokers.lock().iter().find_map(|it| it.get(&key).map(ToString::to_string))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_transactions_are_remembered_and_memory_is_bounded() {
+        let halves = HalfMessages::default();
+        let count = 2 * REMEMBERED as i64 + 1;
+        (0..count).for_each(|position| halves.insert(position, "id", "a"));
+        assert_eq!(halves.get(0, "id"), None);
+        assert_eq!(halves.get(count - REMEMBERED as i64, "id").as_deref(), Some("a"));
+        assert_eq!(halves.get(count - 1, "another id"), None);
+    }
+}
