@@ -68,6 +68,8 @@ final class Stage implements AutoCloseable {
 
     private static void configure(ClientConfig client, String namesrv) {
         client.setNamesrvAddr(namesrv);
+        // On a busy machine, the first request spends the default of three seconds on loading classes.
+        client.setMqClientApiTimeout(10_000);
         client.setInstanceName("suite-" + RUN + "-" + NEXT.incrementAndGet());
     }
 
