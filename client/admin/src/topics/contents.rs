@@ -39,7 +39,7 @@ pub struct TopicDescription {
     pub estimated: bool,
     /// The time for which the broker keeps its log files. It is absent if the user may not read the broker's settings.
     pub retention_ms: Option<i64>,
-    /// The same for the copies in an object store, if the broker has one.
+    /// The time for which the object store keeps the topic's messages, if the broker has one.
     pub tiered_retention_ms: Option<i64>,
     pub last_stored_ms: Option<i64>,
 }
@@ -134,6 +134,9 @@ async fn describe(
     let hours = |key: &str| settings.get(key)?.parse::<i64>().ok()?.checked_mul(HOUR_MS);
     let is_set = |key: &&str| settings.get(*key).is_some_and(|it| !matches!(&**it, "" | "null"));
     let is_tiered = ["objectStoreBucket", "tieredStoreFilePath"].iter().any(is_set);
+    let broker_ms = hours("tieredStoreFileReservedTime").unwrap_or(TIERED_RETENTION_MS);
+    let tiered_retention_ms =
+        is_tiered.then(|| own_retention_ms(&config.attributes).unwrap_or(broker_ms));
     let kind = config.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str).to_lowercase();
     Ok(Some(TopicDescription {
         kind,
@@ -146,8 +149,13 @@ async fn describe(
         bytes: size.as_ref().map(|it| it.bytes),
         estimated: size.is_some_and(|it| it.estimated),
         retention_ms: hours("fileReservedTime"),
-        tiered_retention_ms: is_tiered
-            .then(|| hours("tieredStoreFileReservedTime").unwrap_or(TIERED_RETENTION_MS)),
+        tiered_retention_ms,
         last_stored_ms: queues.values().filter_map(|it| known_time(it.last_update_timestamp)).max(),
     }))
+}
+
+/// The retention that a topic sets for itself in the object store. A negative value selects that of the broker.
+fn own_retention_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
+    let hours: i64 = attributes.get("reserve.time")?.parse().ok()?;
+    (hours >= 0).then(|| hours.saturating_mul(HOUR_MS))
 }

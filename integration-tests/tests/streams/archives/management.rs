@@ -31,6 +31,9 @@ fn archives_without_a_pattern_raise_the_retention_of_their_bus_and_restore_it() 
     ] {
         site.shell.ok(command, "");
         assert_eq!(reserve_time(&site, "shop"), json!(hours), "{command}");
+        let described = site.shell.json("topic describe shop");
+        let kept: i64 = hours.map_or(72, |it| it.parse().unwrap());
+        assert_eq!(described[0]["tieredRetentionMs"], kept * 3_600_000, "{command}");
     }
     let said = printed(&site.shell.run("archive delete month", ""));
     assert!(said.contains("the bus `shop` keeps its events for 100 hours"), "{said}");
