@@ -1,6 +1,7 @@
 """Runs the official Python 5.x client through its paces against whatever serves at the given endpoints."""
 
 import argparse
+import asyncio
 import sys
 import threading
 import time
@@ -33,11 +34,16 @@ def main():
     unknown = set(names) - set(CASES)
     if unknown or not flags.endpoints or not flags.run:
         sys.exit(f"--endpoints and --run are needed, unknown cases: {unknown}")
-    with ThreadPoolExecutor(flags.jobs) as pool:
+    with ThreadPoolExecutor(flags.jobs, initializer=add_event_loop) as pool:
         order = [name for name in CASES if name in names]
         passed = list(pool.map(lambda name: attempt(name, flags), order))
     print(f"{passed.count(True)} passed, {passed.count(False)} failed", flush=True)
     return all(passed)
+
+
+def add_event_loop():
+    """If a route arrives early, the client handles it in the caller's thread, which then needs a loop."""
+    asyncio.set_event_loop(asyncio.new_event_loop())
 
 
 printing = threading.Lock()
