@@ -103,7 +103,7 @@ fn the_console_is_typed_by_the_current_document() {
 }
 
 #[test]
-#[ignore = "needs Python and openapi-spec-validator; see docs/testing.md"]
+#[ignore = "needs Python and openapi-spec-validator; see docs/internals/testing.md"]
 fn an_outside_validator_accepts_the_document() {
     let validate = |text: &str| {
         let file = tempfile::NamedTempFile::new().unwrap();

@@ -137,7 +137,7 @@ fn groups_and_batches_are_whole_or_absent_after_a_failover() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn rocketmq_reads_a_store_with_groups_and_refuses_the_request() {
     let home = tempfile::tempdir().unwrap();
     let root = home.path().join("store");

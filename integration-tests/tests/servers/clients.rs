@@ -16,7 +16,7 @@ use remoting::clock;
 const JVM_PATIENCE: Duration = Duration::from_secs(120);
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_see_no_difference_where_the_broker_has_settings_of_its_own() {
     let data = tempfile::tempdir().expect("a folder for the server");
     let settings = [
@@ -35,7 +35,7 @@ fn java_clients_see_no_difference_where_the_broker_has_settings_of_its_own() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
     let data = tempfile::tempdir().expect("a folder for the server");
     let settings = [("useServerSideResetOffset", "false")];
@@ -90,7 +90,7 @@ fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn every_client_reads_every_special_record() {
     let data = tempfile::tempdir().expect("a folder for the server");
     let server = Standalone::start(data.path(), &[]).expect("the server starts");
@@ -134,7 +134,7 @@ fn passes_by(
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_of_5_5_1_see_no_difference() {
     let client = ["java", "5.5.1"];
     passes_by(stock::suite_again, &client, &[], &[]);
@@ -144,32 +144,32 @@ fn java_clients_of_5_5_1_see_no_difference() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_of_5_5_0_see_no_difference() {
     passes(&["java", "5.5.0"], &[]);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_of_5_5_0_with_binary_headers_see_no_difference() {
     let binary = [("JAVA_OPTS", "-Drocketmq.serialize.type=ROCKETMQ")];
     passes_by(stock::suite_again, &["java", "5.5.0"], &[], &binary);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_of_4_9_8_see_no_difference() {
     passes(&["java", "4.9.8"], &[]);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn go_clients_see_no_difference() {
     passes(&["go"], &[]);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn encrypted_clients_see_no_difference() {
     let cases = "send-sync,send-batch,consume-rebalance,consume-tags,order-by-key,body-sizes";
     for version in ["5.5.0", "4.9.8"] {

@@ -50,7 +50,7 @@ fn deployment(side: Side, nameserver: SocketAddr, proxy: SocketAddr) -> Deployme
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn every_client_works_with_a_proxy_before_a_broker() {
     let cluster = Cluster::start().unwrap();
     let selected = |name: &&str| !stock::is_sample() || SAMPLE_CLIENTS.contains(name);
@@ -61,7 +61,7 @@ fn every_client_works_with_a_proxy_before_a_broker() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_client_may_be_given_several_proxies() {
     let cluster = Cluster::start().unwrap();
     let (_second, other) = cluster::proxy(cluster.nameserver, &[]).unwrap();
@@ -72,7 +72,7 @@ fn a_client_may_be_given_several_proxies() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn our_proxy_works_before_a_stock_broker() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, nameserver) = stock::nameserver(&data.path().join("nameserver")).unwrap();
@@ -92,7 +92,7 @@ fn our_proxy_works_before_a_stock_broker() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_stock_proxy_works_before_our_broker() {
     let data = tempfile::tempdir().unwrap();
     let (name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();

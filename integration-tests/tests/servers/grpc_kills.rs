@@ -111,7 +111,7 @@ fn broker(data: &Path, nameserver: SocketAddr, port: &str) -> (Process, SocketAd
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn clients_go_on_at_once_with_another_proxy_when_theirs_is_killed() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
@@ -130,7 +130,7 @@ fn clients_go_on_at_once_with_another_proxy_when_theirs_is_killed() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_broker_killed_under_receivers_loses_nothing() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();

@@ -7,7 +7,7 @@ use integration_tests::cluster::{Standalone, ferromq};
 use integration_tests::stock;
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn mqadmin_prints_of_ours_what_it_prints_of_stock() {
     let said = compare().unwrap_or_else(|error| panic!("{error:#}"));
     let (_, table) = said.split_once("| command |").unwrap();
@@ -15,7 +15,7 @@ fn mqadmin_prints_of_ours_what_it_prints_of_stock() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn mqadmin_manages_users_of_ours_as_those_of_stock() {
     let data = tempfile::tempdir().unwrap();
     let admin = Credentials::new("admin", "the secret of the first user");

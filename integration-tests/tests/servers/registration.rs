@@ -157,7 +157,7 @@ fn whoever_hears_that_a_first_message_is_stored_finds_its_topic() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_stock_nameserver_takes_a_hundred_thousand_topics() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = stock::nameserver(&data.path().join("nameserver")).unwrap();

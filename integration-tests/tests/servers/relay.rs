@@ -398,25 +398,25 @@ fn passes(client: &[&str]) {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_of_5_5_0_see_no_difference() {
     passes(&["java", "5.5.0"]);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn java_clients_of_4_9_8_see_no_difference() {
     passes(&["java", "4.9.8"]);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn go_clients_see_no_difference() {
     passes(&["go"]);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn clients_of_a_stock_broker_see_no_difference() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = stock::nameserver(&data.path().join("nameserver")).unwrap();
@@ -431,7 +431,7 @@ fn clients_of_a_stock_broker_see_no_difference() {
 }
 
 #[test]
-#[ignore = "needs the Spring Boot starter; see docs/testing.md"]
+#[ignore = "needs the Spring Boot starter; see docs/internals/testing.md"]
 fn the_spring_boot_starter_works_directly_and_through_the_proxy() {
     let cluster =
         cluster_with(&[("transactionCheckInterval", "1000"), ("transactionTimeOut", "1000")]);

@@ -30,13 +30,13 @@ const CASES: &str = "send-sync,send-async,send-one-way,send-batch,send-creates-t
                      offset-over-restart,request-reply";
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_stock_broker_of_5_5_0_works_with_our_nameserver() {
     stock_broker_with_our_nameserver(Release::V5_5_0);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_stock_broker_of_5_5_1_works_with_our_nameserver() {
     stock_broker_with_our_nameserver(Release::V5_5_1);
 }
@@ -51,13 +51,13 @@ fn stock_broker_with_our_nameserver(release: Release) {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn our_broker_works_with_a_stock_nameserver_of_5_5_0() {
     our_broker_with_stock_nameserver(Release::V5_5_0);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn our_broker_works_with_a_stock_nameserver_of_5_5_1() {
     our_broker_with_stock_nameserver(Release::V5_5_1);
 }
@@ -101,13 +101,13 @@ const QUEUES: i32 = 3;
 const PRODUCERS: &str = "both-producers";
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn one_store_is_served_by_ours_then_by_5_5_0_then_by_ours_again() {
     there_and_back(Release::V5_5_0);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn one_store_is_served_by_ours_then_by_5_5_1_then_by_ours_again() {
     there_and_back(Release::V5_5_1);
 }
@@ -187,7 +187,7 @@ fn there_and_back(release: Release) {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_killed_store_with_gaps_moves_to_a_stock_broker_with_light_queues_and_back() {
     const SIZE: (&str, &str) = ("mappedFileSizeCommitLog", "16777216");
     let home = tempfile::tempdir().unwrap();

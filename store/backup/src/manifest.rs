@@ -1,4 +1,4 @@
-//! The stored formats of a backup. `docs/storage-format.md` describes them, and `golden/` has examples that must stay readable.
+//! The stored formats of a backup. `docs/internals/storage-format.md` describes them, and `golden/` has examples that must stay readable.
 
 use std::fmt;
 

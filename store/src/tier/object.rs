@@ -1,5 +1,5 @@
 //! The object format of a closed log file: its records sorted by topic and queue, and the data needed to find them and to
-//! rebuild the file. Layout: `docs/storage-format.md`.
+//! rebuild the file. Layout: `docs/internals/storage-format.md`.
 
 mod checksum;
 mod index;

@@ -2,7 +2,7 @@
 //!
 //! The tasks are stopped stage by stage, each after its input on that group has been read. A task is stopped by giving
 //! its checkpoint the flow's next revision, which its owner refuses to run. The checkpoints and the state are then
-//! copied, and the record of that revision names the new home. `docs/storage-format.md` describes the keys.
+//! copied, and the record of that revision names the new home. `docs/internals/storage-format.md` describes the keys.
 
 use std::time::Duration;
 

@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use anyhow::{Result, anyhow, bail};
 
 const USAGE: &str = "\
-usage: harness COMMAND [ARGUMENT…]; docs/testing.md lists the arguments
+usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the arguments
 
   faults         runs three replicas under network and disk faults
   power          cuts the power of brokers and controllers under load

@@ -132,7 +132,7 @@ fn answers_name_only_what_the_user_may_see() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn topics_and_groups_work_in_front_of_rocketmq() {
     let home = tempfile::tempdir().unwrap();
     let nameserver = stock::nameserver(&home.path().join("nameserver")).unwrap();
@@ -184,7 +184,7 @@ fn topics_and_groups_work_in_front_of_rocketmq() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn offsets_and_lag_equal_those_of_mqadmin() {
     let shop = Shop::start(&["a", "b"], &[]);
     shop.change("PUT", "groups/billing", json!({}));

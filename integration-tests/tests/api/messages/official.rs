@@ -9,7 +9,7 @@ use super::{Consumer, all_pages, column, dead_letter, run, send, start};
 use crate::client::Api;
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn the_java_remoting_client_receives_a_redriven_dead_letter() {
     let data = tempfile::tempdir().unwrap();
     let (server, api) = start(data.path(), &[]);
@@ -33,7 +33,7 @@ fn the_java_remoting_client_receives_a_redriven_dead_letter() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn messages_are_searched_followed_and_traced_in_front_of_rocketmq() {
     const ORDERS: &str = "/v1/topics/orders/messages";
     let home = tempfile::tempdir().unwrap();

@@ -81,7 +81,7 @@ fn curl_alone_creates_topics_and_moves_normal_ordered_and_delayed_messages() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn curl_exchanges_messages_with_the_official_remoting_client() {
     let server = Server::start();
     let nameserver = server.standalone.nameserver.to_string();
@@ -116,7 +116,7 @@ fn curl_exchanges_messages_with_the_official_remoting_client() {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn curl_shares_a_group_with_the_official_grpc_client() {
     let server = Server::start();
     let proxy = server.standalone.proxy.to_string();

@@ -256,7 +256,7 @@ fn client(user: Option<&Credentials>, args: &[&str]) -> (bool, String) {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn official_clients_are_served_as_what_their_users_may() {
     let data = tempfile::tempdir().unwrap();
     let admin = admin();

@@ -37,7 +37,7 @@ fn send_orders(wire: &mut Wire) -> Vec<(String, String)> {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_dledger_store_is_imported_with_its_offsets_and_message_ids_and_stays_unchanged() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();

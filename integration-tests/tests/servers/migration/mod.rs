@@ -83,7 +83,7 @@ fn assert_nothing_is_lost(
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn a_broker_of_ours_follows_a_stock_master_and_takes_its_place() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();

@@ -40,20 +40,20 @@ fn reads_everything(client: impl Fn(&Standalone) -> String, number: Number) {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn the_official_remoting_client_gets_each_message_once_and_in_order() {
     reads_everything(|server| remoting_client(server.nameserver), remoting_number);
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn the_official_grpc_client_gets_each_message_once_and_in_order() {
     reads_everything(|server| grpc_client(server.proxy), grpc_number);
 }
 
 /// With an S3 server if the environment names one, and with a directory otherwise.
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn official_clients_and_mqadmin_find_old_and_new_messages_after_a_restore() {
     let data = tempfile::tempdir().unwrap();
     let s3 = std::env::var_os(s3::PROGRAM).map(|_| S3::start(&data.path().join("s3")).unwrap());
@@ -90,7 +90,7 @@ fn with_history(data: &Path, settings: &[(&str, &str)]) -> (Standalone, Wire) {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn official_clients_are_refused_while_the_archive_is_away_and_then_get_everything() {
     // A broker for each: the second client would find the messages in the cache.
     for is_grpc in [false, true] {
@@ -115,7 +115,7 @@ fn official_clients_are_refused_while_the_archive_is_away_and_then_get_everythin
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn official_clients_get_old_messages_as_fast_as_their_threshold_says() {
     let data = tempfile::tempdir().unwrap();
     let (server, mut wire) = with_history(data.path(), &[("coldDataFlowControlEnable", "true")]);

@@ -147,7 +147,7 @@ fn client(name: &str, server: &Standalone, more: &[&str]) -> String {
 }
 
 #[test]
-#[ignore = "needs the official clients; see docs/testing.md"]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
 fn the_clients_of_others_put_and_manage_events() {
     let data = tempfile::tempdir().unwrap();
     let target = Target::start(TAKES);

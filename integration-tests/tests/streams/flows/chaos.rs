@@ -83,7 +83,7 @@ struct Window {
 }
 
 #[test]
-#[ignore = "needs about a minute of both cores; see docs/testing.md"]
+#[ignore = "needs about a minute of both cores; see docs/internals/testing.md"]
 fn each_event_is_counted_once_while_proxies_and_masters_fail() {
     let (messages, counts) = match std::env::var("FERROMQ_FLOW_CHAOS").as_deref() {
         Ok("whole") => (1_000_000, [50, 5, 10]),

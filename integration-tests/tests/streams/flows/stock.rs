@@ -34,7 +34,7 @@ fn user() -> Credentials {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn messages_are_routed_from_and_to_rocketmq_4_9() {
     let home = tempfile::tempdir().unwrap();
     let [nameserver, broker] = stock::cluster_4_9(home.path(), &user()).unwrap();
@@ -42,7 +42,7 @@ fn messages_are_routed_from_and_to_rocketmq_4_9() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn messages_are_routed_from_and_to_rocketmq_5_5() {
     let home = tempfile::tempdir().unwrap();
     let (_nameserver, nameserver) = stock::nameserver(&home.path().join("nameserver")).unwrap();
@@ -54,7 +54,7 @@ fn messages_are_routed_from_and_to_rocketmq_5_5() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn on_rocketmq_brokers_a_stateless_flow_runs_at_least_once_and_a_stateful_one_is_refused() {
     let home = tempfile::tempdir().unwrap();
     let (_nameserver, nameserver) = stock::nameserver(&home.path().join("nameserver")).unwrap();

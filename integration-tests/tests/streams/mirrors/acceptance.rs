@@ -20,7 +20,7 @@ const REMINDERS: u64 = 12;
 const AUDIT: [i64; 4] = [3, 0, 7, 1];
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn groups_and_delayed_messages_survive_the_loss_of_rocketmq_5_5() {
     let kept = (0..REMINDERS).filter(|number| number % 3 != 0).collect();
     let delay = format!("--delay-ms {DELAY_MS} --recall-every 3");
@@ -28,14 +28,14 @@ fn groups_and_delayed_messages_survive_the_loss_of_rocketmq_5_5() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn groups_and_delayed_messages_survive_the_loss_of_rocketmq_4_9() {
     let kept = (0..REMINDERS).collect();
     fails_over(Site::stock_4_9("old", &[LEVELS]), "CLIENT=4.9.8", "--level 3", &kept);
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_popping_group_misses_nothing_after_the_loss_of_rocketmq() {
     let (mut source, target) = (Site::stock_5_5("old", &[]), Site::ours("new"));
     source.create_consumed_topic("orders", 4, &["billing"]);

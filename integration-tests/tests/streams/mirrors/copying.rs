@@ -149,13 +149,13 @@ fn a_mirror_begins_at_its_start_and_keeps_to_its_bandwidth() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn one_queue_crosses_a_slow_link_from_and_to_rocketmq_4_9() {
     crosses_a_slow_link(&Site::stock_4_9("stock", &[]));
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn one_queue_crosses_a_slow_link_from_and_to_rocketmq_5_5() {
     crosses_a_slow_link(&Site::stock_5_5("stock", &[]));
 }

@@ -142,7 +142,7 @@ fn a_failover_schedules_the_messages_that_wait_in_ferromq() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_failover_schedules_the_messages_that_wait_in_rocketmq_4_9() {
     let a = Site::stock_4_9("a", &[LEVELS]);
     let from = a.remote();
@@ -150,7 +150,7 @@ fn a_failover_schedules_the_messages_that_wait_in_rocketmq_4_9() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_failover_schedules_the_messages_that_wait_in_rocketmq_5_5() {
     let a = Site::stock_5_5_with_acl("a", &[LEVELS, ("recallMessageEnable", "true")]);
     let from = a.remote();
@@ -158,7 +158,7 @@ fn a_failover_schedules_the_messages_that_wait_in_rocketmq_5_5() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_failover_schedules_the_messages_that_wait_behind_a_rocketmq_proxy() {
     let mut a = Site::stock_5_5("a", &[("recallMessageEnable", "true")]);
     let proxy = a.add_stock_proxy();
@@ -167,7 +167,7 @@ fn a_failover_schedules_the_messages_that_wait_behind_a_rocketmq_proxy() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_message_that_rocketmq_rolls_is_held_once_and_stays_recalled() {
     let settings = [("recallMessageEnable", "true"), ("timerRollWindowSlot", "2")];
     let (a, b) = (Site::stock_5_5("a", &settings), Site::ours("b"));
@@ -256,7 +256,7 @@ fn a_source_that_refuses_its_delay_topics_causes_a_warning() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_stock_target_schedules_what_it_can_delay() {
     let targets: [(fn() -> Site, _, _); 2] = [
         (|| Site::stock_5_5("b", &[]), TIMER_TOPIC, ["day", "hour", "near"].as_slice()),

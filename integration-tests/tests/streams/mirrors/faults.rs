@@ -19,19 +19,19 @@ const GROWTH_BYTES_MAX: u64 = 64 << 20;
 const KEYS: u64 = 8;
 
 #[test]
-#[ignore = "needs Java and Maven, and takes minutes; see docs/testing.md"]
+#[ignore = "needs Java and Maven, and takes minutes; see docs/internals/testing.md"]
 fn rocketmq_5_5_is_copied_exactly_once_despite_kills_and_a_cut_link() {
     from_stock(Site::stock_5_5_with_acl("old", &[]), "");
 }
 
 #[test]
-#[ignore = "needs Java and Maven, and takes minutes; see docs/testing.md"]
+#[ignore = "needs Java and Maven, and takes minutes; see docs/internals/testing.md"]
 fn rocketmq_4_9_is_copied_exactly_once_despite_kills_and_a_cut_link() {
     from_stock(Site::stock_4_9("old", &[]), "CLIENT=4.9.8");
 }
 
 #[test]
-#[ignore = "needs Java and Maven, and takes minutes; see docs/testing.md"]
+#[ignore = "needs Java and Maven, and takes minutes; see docs/internals/testing.md"]
 fn a_cluster_is_copied_exactly_once_through_its_proxies_while_they_and_its_masters_are_killed() {
     let mut run = Run::start(Site::replicated("a", 2), Site::separate("b", 1, 2, &[]), "");
     let through_proxies = |run: &mut Run| {
@@ -50,13 +50,13 @@ fn a_cluster_is_copied_exactly_once_through_its_proxies_while_they_and_its_maste
 }
 
 #[test]
-#[ignore = "needs Java and Maven, and takes minutes; see docs/testing.md"]
+#[ignore = "needs Java and Maven, and takes minutes; see docs/internals/testing.md"]
 fn rocketmq_5_5_gets_each_message_in_order_despite_kills() {
     into_stock(Site::stock_5_5_with_acl("old", &[]), "");
 }
 
 #[test]
-#[ignore = "needs Java and Maven, and takes minutes; see docs/testing.md"]
+#[ignore = "needs Java and Maven, and takes minutes; see docs/internals/testing.md"]
 fn rocketmq_4_9_gets_each_message_in_order_despite_kills() {
     into_stock(Site::stock_4_9("old", &[]), "CLIENT=4.9.8");
 }

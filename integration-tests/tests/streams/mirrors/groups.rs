@@ -136,7 +136,7 @@ fn an_offset_passes_a_failed_message_only_when_its_retry_survives_a_failover() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_group_that_pops_from_rocketmq_is_set_back_and_receives_its_retries() {
     let (mut a, b) = (Site::stock_5_5("a", &[]), Site::ours("b"));
     a.create_topic(TOPIC, 1);
@@ -165,7 +165,7 @@ fn a_group_that_pops_from_rocketmq_is_set_back_and_receives_its_retries() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn offsets_are_read_through_the_proxy_of_rocketmq_and_written_to_rocketmq_4() {
     let (mut a, b) = (Site::stock_5_5("a", &[]), Site::ours("b"));
     let old = Site::stock_4_9("old", &[]);

@@ -144,7 +144,7 @@ fn create_again(a: &Site, b: &Site) {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn applications_move_from_a_rocksdb_store_and_back_without_a_loss_or_a_repetition() {
     let (old, new) =
         (Site::stock_5_5("old", &[("storeType", "defaultRocksDB")]), Site::ours("new"));

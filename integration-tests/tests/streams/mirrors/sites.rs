@@ -128,7 +128,7 @@ fn an_idle_mirror_notices_a_silent_link_and_abandons_its_connections() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn rocketmq_4_9_is_read_and_written_with_acl_tls_and_a_namespace() {
     let authority = Authority::new();
     // Only the broker gets the settings, so the nameserver has a certificate that it has generated itself.
@@ -139,7 +139,7 @@ fn rocketmq_4_9_is_read_and_written_with_acl_tls_and_a_namespace() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn rocketmq_5_5_is_read_and_written_with_acl_tls_and_a_namespace() {
     let authority = Authority::new();
     let tls = tls_settings(&authority);
@@ -164,7 +164,7 @@ fn rocketmq_5_5_is_read_and_written_with_acl_tls_and_a_namespace() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn rocketmq_is_read_and_written_through_its_proxy() {
     let mut stock = Site::stock_5_5("a", &[]);
     let proxy = stock.add_stock_proxy();

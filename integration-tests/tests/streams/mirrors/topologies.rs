@@ -39,19 +39,19 @@ fn a_pair_a_ring_and_a_hub_bring_each_message_to_each_site_once() {
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_pair_with_rocketmq_4_9_has_each_message_once() {
     under_load(&[Site::ours("a"), Site::stock_4_9("b", &[])], &PAIR);
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_ring_through_rocketmq_5_5_has_each_message_once() {
     under_load(&[Site::ours("a"), Site::stock_5_5("b", &[]), Site::ours("c")], &RING);
 }
 
 #[test]
-#[ignore = "needs Java and Maven; see docs/testing.md"]
+#[ignore = "needs Java and Maven; see docs/internals/testing.md"]
 fn a_hub_between_rocketmq_4_9_and_5_5_has_each_message_once() {
     under_load(&[Site::ours("hub"), Site::stock_4_9("b", &[]), Site::stock_5_5("c", &[])], &HUB);
 }

@@ -1,4 +1,4 @@
-//! The keys of the entries in a task's store. `docs/storage-format.md` describes them.
+//! The keys of the entries in a task's store. `docs/internals/storage-format.md` describes them.
 
 use crate::codec::{Reader, sortable};
 use crate::error::Error;
