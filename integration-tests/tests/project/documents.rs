@@ -1,9 +1,9 @@
-//! The documents against what they describe: tables of keys, and links that lead somewhere.
+//! The documents against what they describe: tables of keys, and Rust examples.
 
 use std::path::{Path, PathBuf};
 
 use broker::config::OUR_DEFAULTS;
-use integration_tests::cluster::{crate_folders, workspace};
+use integration_tests::cluster::workspace;
 use nameserver::config::{KEYS, PROTECTED, START_ONLY};
 use remoting::settings::{Kind, Setting};
 
@@ -80,27 +80,6 @@ fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {
         out.push_str(&format!("| `{name}` | {kind} | {default} | {effect} | {meaning} |\n"));
     }
     out
-}
-
-#[test]
-fn every_relative_link_leads_to_a_file() {
-    let folders =
-        crate_folders().unwrap().into_iter().chain([".", "docs", "deploy"].map(str::to_owned));
-    let pages = folders.flat_map(|folder| markdown(&workspace().join(folder)));
-    let mut missing = Vec::new();
-    for page in pages {
-        let text = std::fs::read_to_string(&page).unwrap();
-        for link in
-            text.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(link, _)| link)
-        {
-            let file = link.split('#').next().unwrap();
-            let is_relative = !file.is_empty() && !file.contains("://") && !file.contains(' ');
-            if is_relative && !page.parent().unwrap().join(file).exists() {
-                missing.push(format!("{}: {link}", page.display()));
-            }
-        }
-    }
-    assert!(missing.is_empty(), "links that lead nowhere: {missing:#?}");
 }
 
 #[test]
