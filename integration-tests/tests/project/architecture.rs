@@ -1,9 +1,8 @@
-//! Which crate uses which: Cargo's answer against the table in ARCHITECTURE.md.
+//! Which crate uses which: Cargo's answer against the table in `dependencies.md`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::process::Command;
 
-use integration_tests::cluster::workspace;
 use serde_json::Value;
 
 use crate::inventory::cargo;
@@ -25,7 +24,7 @@ fn every_crate_uses_what_the_table_allows_and_the_table_knows_every_crate() {
     );
     for (name, used) in &actual {
         let forbidden: Vec<_> = used.difference(&allowed[name]).collect();
-        assert!(forbidden.is_empty(), "{name} uses {forbidden:?}, which the table does not allow");
+        assert!(forbidden.is_empty(), "{name} uses {forbidden:?}, which dependencies.md forbids");
     }
     for (name, used) in &allowed {
         assert!(!used.contains("integration-tests"), "{name} may not use the tests");
@@ -52,10 +51,10 @@ fn the_sdk_includes_no_exporter_and_no_server_code() {
     }
 }
 
-/// The table of ARCHITECTURE.md.
+/// The table of `dependencies.md`.
 fn table() -> Uses {
-    let text = std::fs::read_to_string(workspace().join("ARCHITECTURE.md")).unwrap();
-    let (_, rows) = text.split_once(TABLE_HEAD).expect("ARCHITECTURE.md has the table");
+    let text = include_str!("dependencies.md");
+    let (_, rows) = text.split_once(TABLE_HEAD).expect("dependencies.md has the table");
     let rows = rows.lines().skip(2).take_while(|row| row.starts_with('|'));
     let named = |cell: &str| -> BTreeSet<String> {
         cell.split('`').skip(1).step_by(2).map(str::to_owned).collect()
