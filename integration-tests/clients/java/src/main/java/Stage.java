@@ -31,6 +31,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.RPCHook;
+import org.apache.rocketmq.remoting.exception.RemotingException;
 
 final class Stage implements AutoCloseable {
     /** A consumer that meets its own first timer starts up to 20 s later, and its route may be 30 s old. */
@@ -63,7 +64,25 @@ final class Stage implements AutoCloseable {
         configure(producer, namesrv);
         producer.setSendMsgTimeout(10_000);
         producer.start();
+        connect(producer);
         return producer;
+    }
+
+    /**
+     * Connects to the nameserver. On a busy machine, the first connection can exceed the client's fixed timeouts,
+     * and a send would then take the queues of the template topic.
+     */
+    private static void connect(DefaultMQProducer producer) {
+        for (int attempt = 0; attempt < 5; attempt++) {
+            try {
+                producer.fetchPublishMessageQueues(producer.getCreateTopicKey());
+                return;
+            } catch (MQClientException failure) {
+                if (!(failure.getCause() instanceof RemotingException)) {
+                    return;
+                }
+            }
+        }
     }
 
     private static void configure(ClientConfig client, String namesrv) {

@@ -8,7 +8,6 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import org.apache.rocketmq.client.exception.MQClientException;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 
 public final class Suite {
@@ -71,7 +70,6 @@ public final class Suite {
         String cluster = flags.get("cluster", "DefaultCluster");
         int jobs = Integer.parseInt(flags.get("jobs", "10"));
         DefaultMQProducer producer = Stage.startProducer(namesrv);
-        connect(producer, cluster);
         AtomicInteger failed = new AtomicInteger();
         ExecutorService pool = Executors.newFixedThreadPool(jobs);
         for (Case each : cases) {
@@ -92,18 +90,6 @@ public final class Suite {
         producer.shutdown();
         System.out.println((cases.size() - failed.get()) + " passed, " + failed.get() + " failed");
         return failed.get() == 0;
-    }
-
-    /** Connects before the cases start. On a busy machine, the first connection can exceed the client's fixed timeouts. */
-    private static void connect(DefaultMQProducer producer, String cluster) {
-        for (int attempt = 0; attempt < 5; attempt++) {
-            try {
-                producer.fetchPublishMessageQueues(cluster);
-                return;
-            } catch (MQClientException failure) {
-                System.err.println("no route of " + cluster + " yet: " + failure.getCause());
-            }
-        }
     }
 
     /** The reason of the failure on one line, or null. */
