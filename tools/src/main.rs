@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use clap_complete::CompleteEnv;
 
 mod allocator;
@@ -14,6 +14,7 @@ mod conventions;
 mod demo;
 mod explain;
 mod flags;
+mod help;
 mod log;
 mod monitoring;
 mod reload;
@@ -76,7 +77,8 @@ fn main() -> ExitCode {
     }
     // A shell that completes a command line asks the program itself.
     CompleteEnv::with_factory(Cli::command).complete();
-    let cli = Cli::parse();
+    let cli = Cli::from_arg_matches_mut(&mut help::with_headings(Cli::command()).get_matches());
+    let cli = cli.unwrap_or_else(|error| error.format(&mut Cli::command()).exit());
     let outcome = match cli.command.unwrap_or_else(|| Command::Standalone(Standalone::default())) {
         Command::Standalone(args) => roles::run(roles::standalone(args)),
         Command::Nameserver(args) => roles::run(roles::nameserver(args)),
