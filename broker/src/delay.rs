@@ -1,7 +1,8 @@
 //! Delayed messages: timers of any length, and the delay levels.
 //!
-//! They lie in one queue of the log, where a stock broker looks for them, too. An index says which is due next; what was
-//! delivered is an event in the same group as the messages, so that neither is in the log without the other.
+//! All delayed messages are stored in one queue of the log, the timer queue, which a stock broker
+//! also reads. An index orders them by due time. A delivery is recorded as an event in the same
+//! atomic group as the delivered messages, so the log contains both or neither.
 
 pub(crate) mod deliver;
 mod due;
@@ -27,10 +28,11 @@ use tracing::warn;
 use crate::config::Config;
 use recall::{Recalled, SendNumbers};
 
-/// So much of the queue a start may have to read; the index is written down when there is more.
+/// The index is saved after this many new records in the timer queue. This limits the number of
+/// records that a start must read.
 const UNSAVED_MAX: i64 = 16 * 1024;
 
-/// What a broker knows of the messages that wait.
+/// The state of a broker's pending delayed messages.
 #[derive(Debug)]
 pub struct Timers {
     pub(crate) queue: QueueRef,
@@ -38,9 +40,10 @@ pub struct Timers {
     started: Instant,
     clock: Mutex<Clock>,
     pending: Mutex<Pending>,
-    /// What waits in the log from here on is not deleted.
+    /// Protects the log files that contain pending messages from deletion.
     hold: Hold,
-    /// The same for messages that a retirement has released and not yet moved to another broker group.
+    /// Protects the messages that a retirement has released and not yet moved to another broker
+    /// group.
     released_hold: Hold,
     arrived: Notify,
 }
@@ -50,16 +53,18 @@ struct Pending {
     index: Index<Files>,
     /// The first offset of the queue that is not in the index.
     followed: i64,
-    /// What of it a start would know.
+    /// The value of `followed` when the index was last saved.
     saved: i64,
-    /// The first offset that was not written again.
+    /// The first offset of the queue that `roll` has not processed.
     rolled: i64,
-    /// Runs were written that the manifest does not know.
+    /// Whether the index must be saved: it has runs that the manifest does not list, or many new
+    /// entries.
     unsaved: bool,
     recalled: Recalled,
-    /// The time of the last step: what was due then is delivered.
+    /// The time of the last step. Messages that were due by then count as delivered.
     now_ms: i64,
-    /// The clock may have been ahead before this process began.
+    /// True until the first step has checked whether the clock was ahead before this process
+    /// started.
     clock_unsure: bool,
     /// Delay levels whose own queues may still hold messages of an earlier release.
     levels: Vec<i32>,
@@ -77,7 +82,8 @@ impl Timers {
         }
         let index = Index::open(files, &manifest.runs, progress)?;
         let followed = manifest.followed.max(min);
-        // The queues of the delay levels are emptied before the hold first moves.
+        // The hold also covers the queues of the delay levels. Their messages move to the timer
+        // queue before the hold first advances.
         let mut first = store.appended_position();
         for (_, queue) in store.queues_of(name::SCHEDULE_TOPIC).into_iter().chain([(0, queue)]) {
             first =
@@ -106,18 +112,19 @@ impl Timers {
         })
     }
 
-    /// The time by which messages are due. Goes on steadily while the clock of the machine leaps.
+    /// The current time, against which due times are compared. It advances steadily when the system
+    /// clock jumps.
     pub fn now_ms(&self) -> i64 {
         let steady = self.started.elapsed();
         self.clock.lock().now(clock::now_ms(), steady)
     }
 
-    /// A message was stored that waits.
+    /// Wakes the delivery task, for example after a delayed message was stored.
     pub fn arrived(&self) {
         self.arrived.notify_one();
     }
 
-    /// Messages that wait, as far as they were looked at.
+    /// The number of pending messages. Messages that are not yet indexed are not counted.
     pub fn count(&self, progress: &Mutex<Progress>) -> u64 {
         match self.count_before(&[i64::MAX], progress) {
             Ok(counts) => counts[0],
@@ -130,7 +137,8 @@ impl Timers {
         self.pending.lock().index.next_ms()
     }
 
-    /// How many messages are due before each of these times, which rise, as far as they were looked at.
+    /// Counts the indexed messages that are due before each of `times_ms`, which must be in
+    /// ascending order.
     pub fn count_before(
         &self,
         times_ms: &[i64],
@@ -141,12 +149,12 @@ impl Timers {
         pending.index.messages_before(times_ms, &progress)
     }
 
-    /// The first message of the queue that was not looked at yet.
+    /// The first offset of the timer queue that is not yet indexed.
     pub fn followed(&self) -> i64 {
         self.pending.lock().followed
     }
 
-    /// Writes down which messages wait, so that a start need not look for them. Waits for the disk.
+    /// Saves the index, so that a start need not rebuild it from the log. Blocks on disk I/O.
     fn save(&self, store: &Store, progress: &Mutex<Progress>, all: bool) -> io::Result<()> {
         let (saving, dropped) = {
             let mut pending = self.pending.lock();
@@ -160,7 +168,7 @@ impl Timers {
             let manifest = timer::Manifest { followed: pending.followed, runs };
             (pending.index.storage().saving(manifest), dropped)
         };
-        // What the index speaks of must not be lost before it.
+        // Flush the log first, so that the saved index never refers to records that a crash lost.
         let saved = store.flush().map_err(io::Error::other).and_then(|()| saving.run());
         let mut pending = self.pending.lock();
         if saved.is_ok() {
@@ -170,7 +178,7 @@ impl Timers {
         saved
     }
 
-    /// The end of a broker: the next start goes on where this one stopped.
+    /// Saves the index at shutdown, so that the next start continues from this state.
     pub fn close(&self, store: &Store, progress: &Mutex<Progress>) -> io::Result<()> {
         self.save(store, progress, true)
     }
@@ -186,7 +194,8 @@ fn first_released(store: &Store) -> io::Result<Option<u64>> {
     Ok(Some(store.position_from(queue, first)?.unwrap_or(0)))
 }
 
-/// What a record of the queue stands for.
+/// Builds the index entry for a record of the timer queue. Returns `None` if the record has no due
+/// time.
 fn entry(record: &Record<'_>, position: u64, size: u32) -> Option<Entry> {
     let (mut due_ms, mut topic, mut is_recall) = (None, "", false);
     for (name, value) in properties::pairs(record.properties) {
@@ -202,10 +211,11 @@ fn entry(record: &Record<'_>, position: u64, size: u32) -> Option<Entry> {
     Some(make(due_ms?, position, size, timer::topic_hash(topic)))
 }
 
-/// Has a message wait in the queue of timers until this time; its own topic and queue wait in the properties.
+/// Sets the properties that a message needs in the timer queue: its destination topic and queue,
+/// its due time and the time at which it was accepted.
 pub fn wait_until(properties: &mut Vec<u8>, topic: &str, queue_id: i32, due_ms: i64, now_ms: i64) {
     let mut digits = itoa::Buffer::new();
-    // Who sends on what he got may send this on, too.
+    // A client that resends a received message may include this property.
     properties::remove(properties, property::TIMER_ROLL_TIMES);
     properties::set(properties, property::REAL_TOPIC, topic.as_bytes());
     properties::set(properties, property::REAL_QUEUE_ID, digits.format(queue_id).as_bytes());
@@ -232,7 +242,7 @@ mod tests {
         put(broker, name::TIMER_TOPIC, &properties);
     }
 
-    /// The unique keys of what arrived, in order.
+    /// The unique keys of the delivered messages, in order.
     fn arrived(broker: &Broker) -> String {
         let Some(queue) = broker.store.find_queue("t", 0) else { return String::new() };
         let limits = Limits { messages: 99, bytes: 1 << 20, scan: 99 };
@@ -261,7 +271,7 @@ mod tests {
             (broker.timers.count(&broker.state.timers), broker.timers.next_ms()),
             (1, Some(FAR_MS))
         );
-        // Not again, also not after a crash, whether or not the index was written down.
+        // A restart does not deliver the messages again, whether or not the index was saved.
         for save in [false, true] {
             if save {
                 broker.timers.close(&broker.store, &broker.state.timers).unwrap();

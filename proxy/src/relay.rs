@@ -24,7 +24,7 @@ use client::Client;
 pub use service::RemotingService;
 pub use transactions::HalfMessages;
 
-/// One client.
+/// The session of one client connection.
 #[derive(Debug)]
 pub struct Session(Arc<Client>);
 

@@ -23,40 +23,40 @@ use crate::moved::outbox;
 use crate::state::events::Event;
 use crate::transaction::copy;
 
-/// How long a message that just came may wait until it is looked at.
+/// The longest wait after a new message arrives, so that several messages are indexed together.
 const GATHER: Duration = Duration::from_millis(5);
-/// After a failure nothing is delivered for so long.
+/// The wait before the next attempt after a failed step.
 const REST: Duration = Duration::from_secs(1);
-/// A clock that is set is noticed within this time.
+/// The longest wait between steps, so that a change of the system clock is noticed.
 const SLEEP_MAX: Duration = Duration::from_secs(60);
-/// Messages and bytes that are delivered as one group.
+/// The limits of one atomic group of deliveries, in messages and in bytes.
 pub(super) const GROUP_MESSAGES: usize = 512;
 const GROUP_BYTES: usize = 1 << 20;
-/// Messages and bytes that are looked at together.
+/// The limits of one read from the timer queue during indexing.
 const LIMITS: Limits = Limits { messages: 1024, bytes: 4 << 20, scan: 1024 };
-/// Entries of the index that are moved between two looks at what is due.
+/// The number of index entries that are merged between two checks for due messages.
 const TIDY_ENTRIES: usize = 16 * 1024;
-/// A message that was accepted so far ahead of now came when the clock was wrong.
+/// If a message was accepted more than this far in the future, the clock was wrong at that time.
 const AHEAD_MS: i64 = 60_000;
 
-/// What becomes of a message.
+/// The action for a message that is taken from the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Deliver,
-    /// It goes on waiting, further on in the log.
+    /// Copy the message to the end of the timer queue, where it stays pending.
     WriteAgain,
-    /// It leaves this broker through this queue, and waits on another broker group.
+    /// Store the message in this queue, from which it moves to another broker group.
     Release(QueueRef),
 }
 
-/// Delivers what is due until the process ends.
+/// Delivers due messages until the broker shuts down.
 pub(crate) async fn run(broker: Arc<Broker>) {
     loop {
         let arrived = broker.timers.arrived.notified();
         let for_step = broker.clone();
         let step = spawn_blocking(move || step(&for_step)).await;
         if let Some(position) = broker.store.behind() {
-            // A failed disk is reported by the next step, and a full one must not keep the broker from ending.
+            // The next step reports a disk failure. A full disk must not block the shutdown.
             tokio::select! {
                 _ = broker.store.durable(position) => continue,
                 () = broker.shutdown.cancelled() => return,
@@ -75,14 +75,15 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         };
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
-            // Messages that come close together are looked at together.
+            // Wait briefly, so that one step indexes messages that arrive close together.
             () = arrived => tokio::time::sleep(GATHER.min(wait)).await,
             () = broker.shutdown.cancelled() => return,
         }
     }
 }
 
-/// Does what there is to do; returns how long there is nothing more.
+/// Indexes, delivers and rewrites messages until no work remains. Returns the time to wait before
+/// the next step.
 pub(crate) fn step(broker: &Broker) -> Result<Duration, Refusal> {
     let timers = &broker.timers;
     while !broker.shutdown.is_cancelled() && broker.store.behind().is_none() {
@@ -119,7 +120,8 @@ pub(crate) fn step(broker: &Broker) -> Result<Duration, Refusal> {
     Ok(SLEEP_MAX)
 }
 
-/// Takes the next group of pending messages, whenever they are due, and stores it in [`RELEASED_TIMERS_TOPIC`].
+/// Takes the next group of pending messages, regardless of their due times, and stores it in
+/// [`RELEASED_TIMERS_TOPIC`].
 pub(crate) fn release(broker: &Broker) -> Result<(), Refusal> {
     let queue = broker.topic_or_create(RELEASED_TIMERS_TOPIC, 1, 0)?.queue(&broker.store, 0)?;
     let mut pending = broker.timers.pending.lock();
@@ -135,7 +137,7 @@ pub(crate) fn release(broker: &Broker) -> Result<(), Refusal> {
 }
 
 impl Pending {
-    /// Enters into the index what was stored since.
+    /// Indexes the records that were appended to the timer queue since the last call.
     pub(super) fn follow(&mut self, broker: &Broker) -> Result<(), Refusal> {
         loop {
             let queue = broker.timers.queue;
@@ -172,7 +174,8 @@ impl Pending {
         }
     }
 
-    /// Delivers one group of what is due; false if nothing is.
+    /// Applies `onward` to one group of the messages that are due at `now_ms`. Returns false if no
+    /// index entry is due.
     pub(super) fn deliver(
         &mut self,
         broker: &Broker,
@@ -211,7 +214,8 @@ impl Pending {
         stuck.map_or(Ok(!taken.is_empty()), Err)
     }
 
-    /// Adds a message to those that are delivered, unless it was taken back or never can be.
+    /// Adds the message of an entry to the batch. Skips recall records, recalled messages and
+    /// messages that can never be delivered.
     fn push(
         &mut self,
         broker: &Broker,
@@ -238,7 +242,8 @@ impl Pending {
             }
         };
         match pushed {
-            // Only what can never be delivered is passed over; the others must not wait for it.
+            // Skip a message only after a permanent error, so that it does not block later
+            // messages.
             Err(refusal) if is_hopeless(&refusal) => {
                 warn!(position, error = %refusal, "skipping a delayed message");
                 Ok(())
@@ -247,7 +252,8 @@ impl Pending {
         }
     }
 
-    /// Writes messages again that wait at the front of the log, whose files are to go. False if the hold did not move.
+    /// Copies the oldest pending messages to the end of the log, so that retention can delete their
+    /// files. Returns false if the hold did not advance.
     fn roll(&mut self, broker: &Broker) -> Result<bool, Refusal> {
         let timers = &broker.timers;
         let progress = broker.state.timers.lock().clone();
@@ -277,8 +283,9 @@ impl Pending {
         Ok(timers.hold.position() > before)
     }
 
-    /// After the clock was set back: messages that came while it was ahead wait as long as they were to wait, those
-    /// with a time of their own until then. They are the last ones of the queue.
+    /// Corrects the messages that were accepted while the clock was ahead; they are the last
+    /// records of the queue. A relative delay starts again at `now_ms`, and an absolute delivery
+    /// time is kept.
     fn correct(&mut self, broker: &Broker, now_ms: i64) -> Result<(), Refusal> {
         let (store, queue) = (&broker.store, broker.timers.queue);
         let accepted_ms = |record: &Record<'_>| -> i64 {
@@ -310,7 +317,7 @@ impl Pending {
             }
         }
         while first < end {
-            // Not what is written here.
+            // Stop at `end`, so that the copies that this loop appends are not read.
             let messages = GROUP_MESSAGES.min((end - first) as usize);
             let limits = Limits { messages, bytes: GROUP_BYTES, scan: messages };
             let read = store.read(queue, first, limits, Access::Blocking, store::All);
@@ -343,8 +350,8 @@ impl Pending {
         self.follow(broker)
     }
 
-    /// Has messages of the delay levels' own queues wait with the others; earlier releases, and a stock broker,
-    /// leave some there. False if there are no more.
+    /// Moves one batch from the queue of a delay level to the timer queue. Earlier releases and
+    /// stock brokers leave messages in those queues. Returns false when all levels are done.
     fn take_over_levels(&mut self, broker: &Broker, now_ms: i64) -> Result<bool, Refusal> {
         let Some(&level) = self.levels.last() else { return Ok(false) };
         let from = broker.state.delay_offsets.lock().get(&level).copied().unwrap_or(0);
@@ -365,7 +372,7 @@ impl Pending {
             let mut properties = record.properties.to_vec();
             let topic = properties::get_str(record.properties, property::REAL_TOPIC);
             let queue_id = properties::get_number(record.properties, property::REAL_QUEUE_ID);
-            // A clock that was wrong must not have it wait longer than its level does.
+            // Limit the wait to the level's delay, in case the clock was wrong.
             let due_ms = at.tags_code.min(now_ms.saturating_add(wait_ms));
             let (topic, queue_id) = (topic.unwrap_or_default(), queue_id.unwrap_or(0));
             wait_until(&mut properties, topic, queue_id, due_ms, record.store_timestamp);
@@ -377,7 +384,8 @@ impl Pending {
     }
 }
 
-/// Counts a message that has begun to wait, unless it is written again or came before this start.
+/// Adds a new delayed message to the metrics of its topic. Ignores recalls, copies made by
+/// `write_again` and messages stored before this process started.
 fn count(broker: &Broker, entry: &Entry, record: &Record<'_>) {
     let properties = record.properties;
     if entry.is_recall()
@@ -395,7 +403,8 @@ fn count(broker: &Broker, entry: &Entry, record: &Record<'_>) {
 /// Adds the message to the topic and queue it was sent to.
 fn push(broker: &Broker, batch: &mut Batch, record: &Record<'_>) -> Result<(), Refusal> {
     let Due { topic, queue_id, properties } = Due::new(record.properties, clock::now_ms());
-    // With these a stock broker waits for what was popped: `pop::stock` reads them where they are.
+    // These are a stock broker's pop checkpoints and acknowledgements. `pop::stock` reads them
+    // directly from the timer queue.
     if topic.starts_with(name::REVIVE_TOPIC_PREFIX) {
         return Ok(());
     }
@@ -413,7 +422,7 @@ fn push(broker: &Broker, batch: &mut Batch, record: &Record<'_>) -> Result<(), R
     Ok(())
 }
 
-/// Adds a message that still waits to the end of the queue of timers.
+/// Adds to the batch a copy of a pending message for the end of the timer queue.
 pub(super) fn write_again(
     broker: &Broker,
     batch: &mut Batch,
@@ -428,7 +437,7 @@ pub(super) fn write_again(
     broker.store.push(batch, broker.timers.queue, &message).map_err(not_pushed)
 }
 
-/// Whether a message that was refused so will be refused for ever.
+/// Whether an error is permanent, so that a retry cannot deliver the message.
 fn is_hopeless(refusal: &Refusal) -> bool {
     matches!(
         refusal.code,

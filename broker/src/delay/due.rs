@@ -4,7 +4,7 @@ use protocol::properties::{self, NAME_END, VALUE_END, name as property};
 
 use super::recall::SEND_NUMBER;
 
-/// A delayed message whose time has come.
+/// A delayed message that is due.
 pub(super) struct Due<'a> {
     pub(super) topic: &'a str,
     pub(super) queue_id: i32,

@@ -14,7 +14,8 @@ use protocol::record::Record;
 
 /// The property with the number of a send, in a pending message and in the record that recalls it.
 pub(crate) const SEND_NUMBER: &str = "TIMER_SEND_NUMBER";
-/// Stands for the number of a message that has none: one of a delay level, a stock broker or an earlier release.
+/// The send number of a message without one: a message with a delay level, or one stored by a stock
+/// broker or an earlier release.
 pub(super) const UNNUMBERED: u64 = 0;
 
 /// Generates the numbers of sends.
@@ -50,7 +51,8 @@ impl Sent {
         Self { due_ms, id: id.to_owned(), number: Some(number_of(record).unwrap_or(UNNUMBERED)) }
     }
 
-    /// The send that a handle was given for. `pending` has the pending messages with its id; all of them if `is_complete`.
+    /// Finds the send that a handle refers to. `pending` lists pending messages with the handle's
+    /// id, and `is_complete` says whether it lists all of them.
     pub(super) fn select(
         handle: &RecallHandle<'_>,
         pending: &[Self],

@@ -24,16 +24,16 @@ use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::error::{invalid, not_pushed, unreadable};
 
-/// Messages one answer lists.
+/// The maximum number of messages in one response.
 const LISTED_MAX: i32 = 1000;
-/// Entries of the index that one request goes through, so that deliveries do not wait for it.
+/// The maximum number of index entries that one request scans. The scan blocks deliveries.
 const SCANNED_MAX: usize = 64 * 1024;
-/// Messages with one key that one request takes back.
+/// The maximum number of records with one key that a recall or cancellation reads.
 const CANCELLED_MAX: usize = 64;
-/// As the stock broker tags what takes a message back.
+/// The tag of a recall record, as a stock broker writes it.
 const RECALL_TAG: &str = "_RECALL_TAG_";
 
-/// Code 370: a producer takes back a message that it delayed.
+/// Code 370: recalls a delayed message at the request of its producer.
 pub fn recall(context: &Context<'_>) -> Outcome {
     let request: RecallMessage = context.header()?;
     let broker = context.broker;
@@ -74,14 +74,15 @@ pub fn recall(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&RecallMessageReply { msg_id: handle.id.into_owned(), region }))
 }
 
-/// Code 45: how far the queues are delivered that a stock broker has for the delay levels.
+/// Code 45: returns the delivery offsets of the queues that a stock broker uses for the delay
+/// levels.
 pub fn level_offsets(context: &Context<'_>) -> Outcome {
     let offset_table = context.broker.state.delay_offsets.lock().clone();
     let body = DelayOffsetFile { offset_table, ..DelayOffsetFile::default() };
     Ok(Command::reply(&Empty {}).with_body(json::write(&body, Dialect::Standard)))
 }
 
-/// Ours: takes back what has this key or message id.
+/// FerroMQ extension: cancels the pending messages that have a given key or message id.
 pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
     let request: CancelTimers = context.header()?;
     let (found, _) = waiting(context.broker, &request.topic, &request.key, KeyKind::Any)?;
@@ -89,7 +90,7 @@ pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
     for sent in &found {
         match cancel(context.broker, &request.topic, sent, "") {
             Ok(()) => cancelled += 1,
-            // It was faster.
+            // The message became due before it could be cancelled.
             Err(refusal) if refusal.code == ReplyCode::IllegalOperation => {}
             Err(refusal) => return Err(refusal),
         }
@@ -132,7 +133,8 @@ fn waiting(
     Ok((found, records.len() < CANCELLED_MAX))
 }
 
-/// Stores that a message is not to be delivered, beside the message, where it is read at the same time.
+/// Appends a recall record to the timer queue. The record has the message's due time, so the index
+/// returns it before the message.
 fn cancel(broker: &Broker, topic: &str, sent: &Sent, producer_group: &str) -> Result<(), Refusal> {
     let (id, due_ms) = (sent.id.as_str(), sent.due_ms);
     let timers = &broker.timers;
@@ -154,7 +156,8 @@ fn cancel(broker: &Broker, topic: &str, sent: &Sent, producer_group: &str) -> Re
     };
     let mut batch = Batch::new();
     broker.store.push(&mut batch, timers.queue, &message).map_err(not_pushed)?;
-    // Nothing is taken meanwhile, and who takes something later reads this first.
+    // The lock blocks deliveries during the check and the append. Each later step indexes the
+    // recall before it delivers.
     let pending = timers.pending.lock();
     if due_ms <= timers.now_ms().max(pending.now_ms) {
         return Err(refused("recall failed, timestamp invalid: the message was delivered already"));
@@ -169,7 +172,7 @@ fn refused(remark: impl Into<std::borrow::Cow<'static, str>>) -> Refusal {
     Refusal::new(ReplyCode::IllegalOperation, remark)
 }
 
-/// Ours: what waits, in the order in which it is due.
+/// FerroMQ extension: lists pending messages in the order of their due times.
 pub fn list(context: &Context<'_>) -> Outcome {
     let request: ListTimers = context.header()?;
     let broker = context.broker;

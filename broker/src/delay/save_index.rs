@@ -8,12 +8,13 @@ use tracing::{error, warn};
 
 use crate::broker::Broker;
 
-/// How often log files are looked for that wait to be deleted.
+/// The interval between checks for expired log files that delayed messages still hold.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The index is written down after so many of these, if it changed.
+/// The number of periods between saves of an index that has changed.
 const SAVE_AFTER: u32 = 5;
 
-/// Writes the index down now and then, which may have to wait for the disk, and has room made for the log.
+/// Saves the index periodically. Also wakes the delivery task when retention needs a log file that
+/// delayed messages hold.
 pub async fn run(broker: Arc<Broker>) {
     let mut period = tokio::time::interval(PERIOD);
     let mut periods = 0u32;

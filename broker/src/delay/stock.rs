@@ -1,7 +1,8 @@
 //! Imports pending delayed messages from a stock broker, and exports them for one.
 //!
-//! Both look for them in the same queue of the log. How far a stock broker is done with it stands in `config/timercheck`; its
-//! wheel is made from that queue, so that it need not be written.
+//! FerroMQ and a stock broker use the same timer queue. A stock broker records its progress in
+//! `config/timercheck`. It builds its timer wheel from the queue, so an export need not write the
+//! wheel.
 
 use std::collections::HashMap;
 use std::io;
@@ -24,15 +25,15 @@ use crate::state::events::Event;
 use crate::state::journal;
 
 const LIMITS: Limits = Limits { messages: 512, bytes: 1 << 20, scan: 1024 };
-/// A stock broker delivers to the second.
+/// The precision of a stock broker's timers.
 const PRECISION_MS: i64 = 1000;
 
-/// How far a stock broker has come, as it writes it down.
+/// The timer checkpoint of a stock broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Check {
-    /// Everything is delivered that is due before.
+    /// All messages that are due before this time have been delivered.
     delivered_ms: i64,
-    /// The first offset of the queue that is not in its wheel.
+    /// The first offset of the timer queue that is not in the timer wheel.
     offset: i64,
 }
 
@@ -50,7 +51,8 @@ impl Check {
         Ok(word(0).zip(word(2)).map(|(delivered_ms, offset)| Self { delivered_ms, offset }))
     }
 
-    /// Delivered until, end of its own log, offset, offset of the master, and a version of three numbers.
+    /// Writes the fields in this order: `delivered_ms`, the end of the timer log, the queue offset,
+    /// the master's queue offset, and a data version of three numbers.
     fn write(&self, root: &Path) -> io::Result<()> {
         let words = [self.delivered_ms, 0, self.offset, self.offset, 0, 0, 0];
         let bytes: Vec<u8> = words.into_iter().flat_map(i64::to_be_bytes).collect();
@@ -58,12 +60,14 @@ impl Check {
     }
 }
 
-/// The first offset of the queue that a stock broker has not looked at, if one ran on this store.
+/// The first offset of the timer queue that a stock broker has not read, or `None` if the store has
+/// no timer checkpoint.
 pub(crate) fn unread_by_stock(root: &Path) -> io::Result<Option<i64>> {
     Ok(Check::read(root)?.map(|check| check.offset))
 }
 
-/// Leaves out what a stock broker has delivered since ours ran on the store. Reads the disk.
+/// Marks as delivered the messages that a stock broker has delivered since FerroMQ last ran on this
+/// store. Reads the disk.
 pub fn take_over(broker: &Broker) -> Result<(), Refusal> {
     let (store, queue) = (&broker.store, broker.timers.queue);
     let root = &broker.config.load().store_root;
@@ -89,8 +93,10 @@ pub fn take_over(broker: &Broker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Messages are written again in one group with the event that says so. A loss of power may leave a first part of it at the end
-/// of the log: copies that no event is behind, while what they were made of still waits.
+/// Discards the copies of an incomplete rewrite. Copies are appended in one group with the event
+/// that marks their originals as rewritten. Earlier releases did not make this group atomic, so a
+/// power failure could leave copies without the event at the end of the log, while the originals
+/// are still pending.
 fn drop_torn_copies(broker: &Broker) -> Result<(), Refusal> {
     let (store, queue) = (&broker.store, broker.timers.queue);
     let Some(journal) = store.find_queue(journal::TOPIC, 0) else { return Ok(()) };
@@ -111,8 +117,9 @@ fn drop_torn_copies(broker: &Broker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A stock broker writes again what waits for more than two days, and leaves the first copy where it is. If there are
-/// such, all that waits is written once more without them.
+/// Removes duplicates. A stock broker rewrites a message that waits for more than two days, and
+/// leaves the earlier copy in the queue. If such copies exist, all pending messages except those
+/// copies are rewritten.
 fn drop_first_copies(broker: &Broker, progress: &Progress) -> Result<(), Refusal> {
     let mut newest = HashMap::new();
     // Several sends, and their recalls, may share an id.
@@ -156,7 +163,8 @@ fn drop_first_copies(broker: &Broker, progress: &Progress) -> Result<(), Refusal
     Ok(())
 }
 
-/// Writes what waits to the end of the log and has a stock broker begin there. Nothing else may use the broker.
+/// Copies all pending messages to the end of the log, and writes a checkpoint that makes a stock
+/// broker start there. The caller must be the only user of the broker.
 pub fn hand_back(broker: &Broker) -> Result<(), Refusal> {
     let root = broker.config.load().store_root.clone();
     let mut pending = broker.timers.pending.lock();
@@ -167,7 +175,7 @@ pub fn hand_back(broker: &Broker) -> Result<(), Refusal> {
     while pending.deliver(broker, i64::MAX, Outcome::WriteAgain)? {}
     let delivered_ms = delivered_ms / PRECISION_MS * PRECISION_MS;
     Check { delivered_ms, offset }.write(&root).map_err(unreadable)?;
-    // What another stock broker left there is older.
+    // The timer wheel and timer log of an earlier stock broker are out of date.
     for (name, remove) in [
         ("timerwheel", std::fs::remove_file as fn(std::path::PathBuf) -> io::Result<()>),
         ("timerlog", std::fs::remove_dir_all),
@@ -180,7 +188,7 @@ pub fn hand_back(broker: &Broker) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Shows every record of the queue.
+/// Calls `see` for each record of the timer queue that has a due time.
 fn each(
     broker: &Broker,
     mut see: impl FnMut(&Record<'_>, Entry) -> Result<(), Refusal>,
@@ -284,7 +292,7 @@ mod tests {
         let check = Check::read(dir.path()).unwrap().unwrap();
         assert_eq!(check, Check { delivered_ms: 5_000, offset: 2 });
         assert_eq!(keys(&broker, check.offset), ["a", "b"]);
-        // If no stock broker ran, nothing comes twice.
+        // If no stock broker ran after the export, the import creates no duplicates.
         take_over(&broker).unwrap();
         assert_eq!(keys(&broker, 0), ["a", "b"]);
     }

@@ -60,7 +60,8 @@ impl Filter {
         self.matches_with(event, &OnceCell::new())
     }
 
-    /// The same where many filters look at one event, whose properties are written down once.
+    /// Like `matches`, but caches the event's encoded properties, so that many filters can share
+    /// them.
     pub(crate) fn matches_with(&self, event: &Event, properties: &OnceCell<Vec<u8>>) -> bool {
         match self {
             Self::Pattern(pattern) => pattern.matches(event),
@@ -70,7 +71,8 @@ impl Filter {
         }
     }
 
-    /// Why an event matches or does not. Expressions tell their value, patterns each predicate.
+    /// Explains why an event matches or not: the result of an expression, or the result of each
+    /// predicate of a pattern.
     pub fn explain(&self, event: &Event) -> Explanation {
         let (matched, reason) = match self {
             Self::Pattern(pattern) => return pattern.explain(event),
@@ -108,7 +110,7 @@ impl From<&Filter> for Filter {
     }
 }
 
-/// Tags, any of which an event may have; none stands for all events.
+/// The tags of which an event must have one. An empty list matches all events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tags(Box<[Box<str>]>);
 

@@ -1,8 +1,9 @@
 //! Matches an event against many rules at once.
 //!
-//! A pattern's combinations are found by one value each and then judged whole, so that the time for an event
-//! grows with the rules that nearly match it, not with all there are. Adding or removing a rule changes a few
-//! small tables; nothing is built anew.
+//! A pattern expands into combinations: lists of terms that must all hold. Each combination is
+//! indexed by one term, and evaluated in full only if the index selects it. The time for an event
+//! therefore grows with the number of rules that nearly match, not with the number of all rules.
+//! Adding or removing a rule updates a few small tables and never rebuilds the index.
 
 mod index;
 mod paths;
@@ -26,7 +27,7 @@ use values::{EventValues, Found, Together};
 
 const SHARDS: usize = 64;
 
-/// Patterns by the ids of their rules.
+/// The filters of a set of rules, by rule id.
 #[derive(Debug, Clone)]
 pub struct Matcher<Id> {
     ferro: RuleSet<Id>,
@@ -44,31 +45,33 @@ struct RuleSet<Id> {
     combinations: Slots<Combination>,
     paths: Paths,
     index: Index,
-    /// Combinations that ask for no value and are judged for each event.
+    /// Combinations that require no value. They cannot be indexed, so they are evaluated for every
+    /// event.
     always: Vec<u32>,
 }
 
 #[derive(Debug, Clone)]
 struct Rule<Id> {
     id: Id,
-    /// Mostly one.
+    /// Most rules have one combination.
     combinations: SmallVec<[u32; 2]>,
 }
 
 #[derive(Debug, Clone)]
 struct Combination {
     rule: u32,
-    /// The number of the term by which it is found, of those that ask for a value.
+    /// The term under which the combination is indexed, as a position in the result of
+    /// `Body::ways`.
     access: Option<u16>,
     body: Body,
 }
 
 #[derive(Debug, Clone)]
 enum Body {
-    /// Paths and their one text each, in few bytes: what most rules are.
+    /// The compact form for the most common case: each path must equal one string.
     Texts(Texts),
     Terms(Box<[(u32, Term)]>),
-    /// An expression, which is asked for every event.
+    /// A filter that is not a pattern. It is evaluated for every event.
     Filter(Arc<Filter>),
 }
 
@@ -231,8 +234,9 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
         }
     }
 
-    /// Whether a combination holds. Only where arrays are inside one another, or something must not be there,
-    /// does the event have to be read whole.
+    /// Whether a combination matches. The scanned values usually decide this. The event is parsed
+    /// in full only for cases such as nested arrays, negation, absence inside an array, or several
+    /// terms on one path.
     fn holds(&self, combination: &Combination, values: &EventValues<'_>) -> bool {
         let mut together = Together::default();
         match &combination.body {
@@ -264,7 +268,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
                         },
                         Term::Not(..) => together.unsure = true,
                     }
-                    // Both must hold for the same value.
+                    // Two terms on the same path must hold for the same value.
                     together.unsure |= terms[..number].iter().any(|(other, _)| other == node);
                 }
                 if !together.unsure {
@@ -277,7 +281,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
 }
 
 impl Body {
-    /// How each term that asks for a value can be found.
+    /// The index lookups for each term that requires a value.
     fn ways(&self) -> Vec<index::Way> {
         match self {
             Self::Texts(texts) => {
@@ -295,7 +299,8 @@ impl Body {
     }
 }
 
-/// Nodes with a text each: four bytes, two for the length, the text.
+/// Packed pairs of a path node and a string: four bytes for the node, two for the length, and then
+/// the string.
 #[derive(Debug, Clone)]
 struct Texts(Box<[u8]>);
 
@@ -327,8 +332,8 @@ impl Texts {
     }
 }
 
-/// Things that keep their number until they go. They stand in pieces of a fixed size, so that growing never
-/// copies them.
+/// A slab: each item keeps its number until it is removed. Items are stored in chunks of a fixed
+/// size, so growth never copies them.
 #[derive(Debug, Clone)]
 struct Slots<T> {
     pieces: Vec<Vec<Option<T>>>,
@@ -349,7 +354,7 @@ impl<T> Slots<T> {
         self.length as usize - self.free.len()
     }
 
-    /// The number that what is put next will have.
+    /// The number that the next `put` will assign.
     fn next(&self) -> u32 {
         self.free.last().copied().unwrap_or(self.length)
     }

@@ -53,7 +53,7 @@ impl Dialect {
     }
 }
 
-/// A pattern that was read.
+/// A parsed pattern.
 #[derive(Debug, Clone)]
 pub struct Pattern {
     dialect: Dialect,
@@ -64,7 +64,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Reads a pattern. `null` is the one that every event matches.
+    /// Parses a pattern. In FerroMQ's dialect, `null` matches every event.
     pub fn parse(text: &str, dialect: Dialect) -> Result<Self, PatternError> {
         let (expr, combinations) = parse::parse(text, dialect)?;
         let trees = combinations.iter().map(|terms| Tree::new(terms)).collect();
@@ -90,7 +90,7 @@ impl Pattern {
         self.holds(&self.dialect.view(event))
     }
 
-    /// Whether a JSON document matches as it stands, as if it were an event's structured form.
+    /// Whether a JSON document matches. The document is treated as an event in structured form.
     pub fn matches_document(&self, document: &[u8]) -> Result<bool, JsonError> {
         Ok(self.holds(&self.read(document)?))
     }
@@ -106,10 +106,10 @@ impl Pattern {
         Ok(explain::explain(self, &self.read(document)?))
     }
 
-    /// The ways to match, each a list of what must hold together.
+    /// Expands the pattern into combinations. It matches if all terms of any combination hold.
     pub(crate) fn combinations(&self) -> Vec<Vec<Term>> {
         let expr = self.expr.as_ref();
-        // What is too much was refused when the pattern was read.
+        // This cannot fail, because parsing rejects a pattern with too many combinations.
         expr.map_or_else(|| vec![Vec::new()], |expr| tree::combinations(expr).unwrap_or_default())
     }
 

@@ -1,4 +1,4 @@
-//! One remoting client: its connections to brokers, and what brokers have to know of it.
+//! One remoting client: its connections to brokers, and the heartbeat that registers it there.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher as _;
@@ -35,31 +35,33 @@ use crate::grpc::access;
 use crate::members;
 use crate::proxy::Proxy;
 
-/// How long a broker may take for what does not wait for messages, and how much longer for what does.
+/// The timeout of a forwarded request. For a long poll, the poll time is added.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long a list of members waits for one broker. The dashboard waits for three seconds.
+/// The timeout for each broker when a group's members are listed. The dashboard's own timeout is
+/// three seconds.
 const LISTING_MAX: Duration = Duration::from_millis(2500);
 /// How often a client that expects replies connects to brokers that are new or have restarted.
 const REGISTRATION_PERIOD: Duration = Duration::from_secs(5);
 /// How long an unreachable broker may delay a message that expects a reply.
 const REGISTRATION_MAX: Duration = Duration::from_secs(1);
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// Brokers one client may be connected to.
+/// The maximum number of broker connections for one client.
 const LINKS_MAX: usize = 1024;
-/// Queries of one client whose copies are counted at the same time.
+/// The maximum number of distinct queries for which one client's repetitions are counted.
 const REPEATED_MAX: usize = 1024;
 
-/// Connections by broker; each is made by whoever needs it first, the others wait for that.
+/// Connections by broker name. The first request for a broker connects, and concurrent requests
+/// wait for that attempt.
 type Links = HashMap<String, Arc<OnceCell<Link>>>;
 
-/// A connection, and where the master was when it was made.
+/// A connection to a broker, and the master's address at the time of connecting.
 #[derive(Debug, Clone)]
 struct Link {
     address: Arc<str>,
     peer: Arc<Peer>,
 }
 
-/// A client that is connected here.
+/// A remoting client that is connected to this proxy.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) remoting_service: Arc<RemotingService>,
@@ -73,7 +75,7 @@ pub(super) struct Client {
     ended: Shutdown,
 }
 
-/// What the client said of itself last.
+/// The client's latest heartbeat, and the subscriptions from its heartbeats.
 #[derive(Debug, Default)]
 struct Heard {
     heartbeat: Option<Command<'static>>,
@@ -110,7 +112,8 @@ impl Client {
             Code::GetRouteInfo => route::answer(self, request).await,
             Code::Heartbeat => self.heartbeat(request).await,
             Code::UnregisterClient => self.unregister(request).await,
-            // A filter is as good for one broker as for another; before any is known, there is no harm in it.
+            // Any broker can validate a filter. If the client has no broker connection yet, it is
+            // safe to skip the check.
             Code::CheckClientConfig => match self.linked().pop_first() {
                 Some(broker) => self.ask(&broker, request, ANSWER_MAX).await.map_err(gone),
                 None => Ok(Command::reply(&Empty {})),
@@ -146,11 +149,12 @@ impl Client {
         }
     }
 
-    /// What a nameserver answers to this client.
+    /// Checks the client's permission, and forwards its request to a nameserver.
     pub(super) async fn ask_nameserver(&self, request: Command<'static>) -> Outcome {
         let proxy = &self.remoting_service.proxy;
         let (asks, source) = (proxy.backend.asks() > Asks::Nothing, self.peer.remote.ip());
-        // The nameserver sees this proxy, and not the user.
+        // The proxy writes the audit entry, because the nameserver sees only the proxy, not the
+        // user.
         let is_audited = asks && auth::nameserver::is_change(&request);
         let entry = is_audited.then(|| audit::Entry::of(&request, source));
         let answer = match access::admit_remoting(proxy, &request, source).await {
@@ -163,7 +167,8 @@ impl Client {
         answer
     }
 
-    /// Everything that brokers do for a client depends on this: it goes to all that have its topics.
+    /// Forwards a heartbeat to the brokers that have the client's subscribed topics, and to those
+    /// that it already uses. A broker knows a client's groups only from its heartbeats.
     async fn heartbeat(&self, request: Command<'static>) -> Outcome {
         let data: HeartbeatData = json::read(&request.body).map_err(|error| {
             let remark = format!("the body of the heartbeat is malformed: {error}");
@@ -242,7 +247,8 @@ impl Client {
         Ok(Command::reply(&Empty {}).with_body(json::write(&all, Dialect::Standard)))
     }
 
-    /// Merges the responses of all brokers. Fails if any broker fails, because a part would look like the whole.
+    /// Merges the responses of all brokers. Fails if any broker fails, because the client could not
+    /// tell that the result is incomplete.
     async fn list_queues(
         &self,
         brokers: &BTreeSet<String>,
@@ -319,7 +325,7 @@ impl Client {
         self.links.lock().keys().cloned().collect()
     }
 
-    /// Passes a request on to a broker.
+    /// Forwards a request to a broker.
     async fn ask(
         &self,
         broker: &str,
@@ -350,10 +356,11 @@ impl Client {
         called
     }
 
-    /// The connection to a broker, made now if there is none.
+    /// Returns the connection to a broker, and connects if there is none.
     async fn link(&self, broker: &str) -> Result<Link, CallError> {
         let address = self.remoting_service.proxy.backend.address(broker).await;
-        // There may be another master by now, also while the old one hangs and its connection stays.
+        // Compare the addresses, because the master can change while the old master hangs with its
+        // connection still open.
         let has_moved = |name: &str, link: &Link| {
             name == broker && address.as_ref().is_ok_and(|address| **address != *link.address)
         };
@@ -372,7 +379,8 @@ impl Client {
         let link = cell.get_or_try_init(|| self.connect(broker, address)).await;
         let link = link.cloned();
         if link.is_err() {
-            // It may never come back, and need not be told of heartbeats then.
+            // Forget the broker, so that heartbeats are not forwarded to one that may be gone for
+            // good.
             self.links.lock().retain(|_, link| link.initialized() || !Arc::ptr_eq(link, &cell));
         }
         link
@@ -403,7 +411,7 @@ impl Client {
         let peer = link.await.map_err(|_| {
             failed(format!("cannot connect to the broker within {CONNECT_MAX:?}"))
         })??;
-        // The broker knows the client before it is asked for anything.
+        // Send the latest heartbeat first, so that the broker knows the client before any request.
         let heartbeat = self.heard.lock().heartbeat.clone();
         if let Some(heartbeat) = heartbeat
             && let Err(error) = peer.call(heartbeat, ANSWER_MAX).await
@@ -414,13 +422,13 @@ impl Client {
     }
 }
 
-/// Success if any broker says so; nobody to ask is as good.
+/// Succeeds if any broker succeeded, or if no broker was asked. Otherwise returns the last failure.
 fn first_success(replies: Vec<Result<Command<'static>, CallError>>) -> Outcome {
     let success = ReplyCode::Success.to_wire();
     let mut failure = None;
     for reply in replies {
         match reply {
-            // What else a broker says of itself, it does not say of the others.
+            // Drop the fields of the response, because they describe only one of the brokers.
             Ok(reply) if reply.code == success => return Ok(Command::reply(&Empty {})),
             Ok(reply) => failure = Some(Ok(reply)),
             Err(error) => failure = Some(Err(gone(error))),

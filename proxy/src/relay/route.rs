@@ -28,7 +28,8 @@ pub(super) async fn answer(client: &Client, request: Command<'static>) -> Outcom
     Ok(Command::reply(&Empty {}).with_body(json::write(&route, dialect)))
 }
 
-/// Shows every group as the one member that we pass requests on to, at `address`.
+/// Reduces each broker group to the member with the lowest id, which receives the forwarded
+/// requests, and replaces its address with `address`.
 fn shown_at(route: &mut TopicRouteData, address: &str) {
     for broker in &mut route.broker_datas {
         let serving = broker.broker_addrs.keys().next().copied();

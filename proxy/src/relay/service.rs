@@ -9,17 +9,18 @@ use remoting::tls::Connector;
 
 use crate::proxy::Proxy;
 
-/// Where remoting clients come in.
+/// The service that accepts remoting clients on one listener.
 #[derive(Debug)]
 pub struct RemotingService {
     pub proxy: Arc<Proxy>,
-    /// What clients are told to dial, `host:port`; without it what they dialled.
+    /// The `host:port` that routes give to clients. The default is the local address of the
+    /// client's connection.
     pub advertise: Option<String>,
-    /// How brokers are spoken to, if not plainly.
+    /// The TLS connector for connections to brokers, or `None` for plain TCP.
     pub tls: Option<Connector>,
-    /// Ends the connections to brokers, after everything that may use them.
+    /// Closes the connections to brokers. It is cancelled after all their users have stopped.
     pub calls: Shutdown,
 }
 
-/// How most requests end.
+/// The response to a request, or the error to send instead.
 pub(super) type Outcome = Result<Command<'static>, Refusal>;

@@ -16,7 +16,7 @@ use super::client::{Client, failed};
 
 /// The longest that a client may ask to wait for messages.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-/// The routes that are looked up for one request.
+/// The maximum number of routes that are looked up for a list of topics to delete.
 const ROUTES_MAX: usize = 64;
 
 /// The broker and the topic that a request names.
@@ -87,7 +87,8 @@ pub(super) async fn find(
         | Code::GetProducerConnectionList
         | Code::QueryTopicConsumeByWho => return Ok(Target::Any(brokers)),
         _ if !has_route => None,
-        // Tools read it after the statistics, to find out whether the topic is static.
+        // Tools read the configuration after the statistics, to find out whether the topic is
+        // static.
         Code::GetTopicConfig => return Ok(Target::Any(brokers)),
         Code::GetTopicStatsInfo => return Ok(Target::Queues(brokers)),
         Code::InvokeBrokerToResetOffset if resets_all_queues(request) => {
@@ -105,7 +106,8 @@ pub(super) async fn find(
     })
 }
 
-/// A queue id or an offset has a meaning on one broker only.
+/// Whether a reset names neither a queue id nor an offset. Only such a reset can go to several
+/// brokers, because queue ids and offsets are specific to one broker.
 fn resets_all_queues(request: &Command<'_>) -> bool {
     let reset = request.fields.read::<ResetOffset>();
     reset.is_ok_and(|reset| reset.queue_id < 0 && reset.offset.is_none_or(|offset| offset < 0))
@@ -192,7 +194,7 @@ fn has_short_names(code: RequestCode) -> bool {
     matches!(code, Code::SendMessageV2 | Code::SendBatchMessage | Code::SendReplyMessageV2)
 }
 
-/// The brokers that have a topic; none if nobody knows.
+/// The brokers that have a topic. The set is empty if the topic has no route or the lookup fails.
 pub(super) async fn holders(client: &Client, topic: &str) -> BTreeSet<String> {
     let route = client.remoting_service.proxy.backend.route(topic).await;
     let holders = route.ok().flatten();
@@ -212,13 +214,14 @@ async fn holders_of_list(client: &Client, request: &Command<'_>) -> BTreeSet<Str
     brokers
 }
 
-/// How long a request waits for messages by its own wish.
+/// The extra time that a broker may need for a request: the timeout of a long poll, or the time for
+/// a call to a consumer.
 pub(super) fn waits(code: RequestCode, request: &Command<'_>) -> Duration {
     use RequestCode as Code;
     let field = match code {
         Code::PullMessage | Code::LitePullMessage => "suspendTimeoutMillis",
         Code::PopMessage | Code::PopLiteMessage | Code::Notification => "pollTime",
-        // Other clients are asked on the way.
+        // The broker forwards these requests to a consumer and waits for its response.
         Code::GetConsumerRunningInfo | Code::ConsumeMessageDirectly => {
             return Duration::from_secs(20);
         }

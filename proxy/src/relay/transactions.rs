@@ -13,19 +13,21 @@ use protocol::header::transaction::{CheckTransactionState, EndTransaction};
 use protocol::id;
 use protocol::request::RequestCode;
 
-/// At least this many of the latest transactions are remembered. A broker's next check brings an older one back.
+/// The number of entries in one generation, and thus the minimum number of recent entries that are
+/// kept. A transaction check adds a new entry for its transaction.
 const REMEMBERED: usize = 50_000;
 
 /// The brokers of the latest half messages that have passed through this proxy.
 #[derive(Debug, Default)]
 pub struct HalfMessages {
     hasher: RandomState,
-    /// The newer and the older generation, by the hash of a message's position and unique id.
+    /// Broker names in two generations, the newer first. The key is the hash of a half message's
+    /// log position and unique id.
     brokers: Mutex<[HashMap<u64, Box<str>>; 2]>,
 }
 
 impl HalfMessages {
-    /// Notes the response to the send of a half message.
+    /// Records the broker that stored a half message, using the position in its send response.
     pub(super) fn stored(&self, broker: &str, unique_id: &str, reply: &Command<'_>) {
         if let Ok(reply) = reply.fields.read::<SendMessageReply>()
             && let Ok((_, position)) = id::decode_offset_id(&reply.msg_id)
@@ -34,7 +36,7 @@ impl HalfMessages {
         }
     }
 
-    /// Notes a request of a broker to a client, if it is a transaction check.
+    /// Records the broker that sent a transaction check. Ignores other requests.
     pub(super) fn checked(&self, broker: &str, request: &Command<'_>) {
         if request.code == RequestCode::CheckTransactionState.to_wire()
             && let Ok(check) = request.fields.read::<CheckTransactionState>()

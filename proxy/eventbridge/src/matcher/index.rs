@@ -14,34 +14,35 @@ use crate::pattern::predicate::{
     Anchor, Predicate, Relation, Scalar, Wildcard, address, network_key,
 };
 
-/// Bytes of a prefix, a suffix and a part that are looked up; the rest is judged.
+/// The maximum number of bytes in the key of a prefix or suffix, and of a substring. The remaining
+/// bytes are compared when the candidate is evaluated.
 const EDGE_BYTES: usize = 16;
 const PART_BYTES: usize = 4;
-/// Small tables grow without anybody having to wait.
+/// The index is divided into many small hash tables, so that resizing one causes no long pause.
 const SHARDS: usize = 256;
 
-/// A way to look a value up.
+/// The kind of an index key: how the key is derived from a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Kind {
     Exact,
     Prefix(u8),
     Suffix(u8),
-    /// Any bytes of this length in a row.
+    /// A substring of this many bytes, at any position.
     Part(u8),
     Folded,
     FoldedPrefix(u8),
     FoldedSuffix(u8),
-    /// The first bits of an address of IPv4, or of IPv6.
+    /// A network prefix of this many bits, for IPv4 and for IPv6.
     Network4(u8),
     Network6(u8),
 }
 
-/// Where a combination is entered for one predicate.
+/// The place in the index where a combination is stored for one predicate.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Access {
     Key(Key),
     Range(Range),
-    /// Under the path: found by every event that has it.
+    /// Indexed by the path alone. Every event with a value at that path selects the combination.
     Path,
 }
 
@@ -61,13 +62,15 @@ impl Access {
 }
 
 impl Key {
-    /// Parts are looked up, but no event keeps all of its own.
+    /// Whether this is a substring key. It cannot be a second key, because `collect_keys` keeps
+    /// only those substrings of a value that have index entries.
     fn is_part(&self) -> bool {
         matches!(self.kind, Kind::Part(_))
     }
 }
 
-/// Ranges in the order of their lower ends, the lowest without one.
+/// A numeric range that includes both bounds. A `from` of `None` means no lower bound, and sorts
+/// first.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Range {
     from: Option<Decimal>,
@@ -80,13 +83,13 @@ enum End {
     Open,
 }
 
-/// How a term of a combination can be found.
+/// The index lookups that can find one term of a combination.
 #[derive(Debug)]
 pub(super) struct Way {
     node: u32,
-    /// A place for each alternative.
+    /// One access for each alternative of the term.
     accesses: Vec<Access>,
-    /// Another key that the value has if the term holds.
+    /// An additional key that every matching value has. It can serve as the second key.
     also: Option<Key>,
 }
 
@@ -94,31 +97,32 @@ pub(super) struct Way {
 pub(super) struct Index {
     shards: Vec<HashMap<u64, Entries, AsIsBuild>>,
     nodes: Vec<Node>,
-    /// Entries that are found by a path alone.
+    /// The number of entries that are indexed by a path alone.
     by_path: usize,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Node {
-    /// The kinds of keys here, and how many there are of each.
+    /// The kinds of keys that are in use at this path, each with a reference count.
     kinds: Vec<(Kind, u32)>,
     ranges: Ranges,
     all: Vec<u32>,
 }
 
-/// A combination, and a key of another of its terms: without it in the event, the combination need not be judged.
+/// The id of a combination, and the short hash of a second key that it requires. If an event lacks
+/// that key, the combination is not evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     second: u32,
     id: u32,
 }
 
-/// In place of a second key where there is none.
+/// The value of `Entry::second` for a combination without a second key.
 const NONE: u32 = 0;
-/// So many are looked through one by one.
+/// Up to this many keys are searched linearly.
 const FEW: usize = 16;
 
-/// In their order, and mostly one.
+/// The sorted entries of one key. Most keys have one entry.
 #[derive(Debug, Clone)]
 enum Entries {
     One(Entry),
@@ -146,7 +150,7 @@ impl Entries {
         }
     }
 
-    /// Takes an entry out and says whether none is left.
+    /// Removes an entry. Returns whether no entry remains.
     fn remove(&mut self, entry: Entry) -> bool {
         match self {
             Self::One(one) => *one == entry,
@@ -159,7 +163,7 @@ impl Entries {
         }
     }
 
-    /// Those whose second key is among some.
+    /// Adds to `found` the combinations whose second key is in `keys`.
     fn select(&self, keys: &[u32], found: &mut impl Extend<u32>) {
         let entries = self.as_slice();
         if entries.len() > 4 * keys.len() {
@@ -195,13 +199,14 @@ impl Index {
         self.shards.iter().all(HashMap::is_empty) && self.nodes.iter().all(empty)
     }
 
-    /// The term by which a combination is found best.
+    /// Chooses the most selective term, under which the combination is then indexed.
     pub(super) fn best(&self, ways: &[Way]) -> Option<u16> {
         let numbers = 0..u16::try_from(ways.len()).unwrap_or(u16::MAX);
         numbers.min_by_key(|number| self.cost(&ways[usize::from(*number)].accesses))
     }
 
-    /// How many events a term would let through, in a measure that only orders terms.
+    /// Estimates how many candidates a term would produce. The value is only useful for comparing
+    /// terms.
     fn cost(&self, accesses: &[Access]) -> usize {
         let one = |access: &Access| match access {
             Access::Key(key) => {
@@ -220,7 +225,7 @@ impl Index {
         accesses.iter().map(one).fold(0, usize::saturating_add)
     }
 
-    /// Enters a combination under one of its terms.
+    /// Indexes combination `id` under its term number `by`.
     pub(super) fn insert(&mut self, ways: &[Way], by: u16, id: u32) {
         let second = second(ways, by);
         if let Some((node, key)) = second {
@@ -284,7 +289,7 @@ impl Index {
         &mut self.nodes[at]
     }
 
-    /// The combinations that an event may satisfy.
+    /// Adds to `found` the candidates: the combinations that an event with these values may match.
     pub(super) fn find(&self, leaves: &[Leaf<'_>], found: &mut impl Extend<u32>) {
         let mut keys: SmallVec<[u64; 32]> = SmallVec::new();
         for leaf in leaves {
@@ -304,7 +309,8 @@ impl Index {
         }
     }
 
-    /// The keys of a value, and what is found without one.
+    /// Adds the index keys of a value to `keys`. Adds to `found` the combinations that need no key:
+    /// those indexed by path or by numeric range.
     fn collect_keys(
         &self,
         leaf: &Leaf<'_>,
@@ -325,7 +331,7 @@ impl Index {
                         });
                         continue;
                     };
-                    // A long text has too many parts to keep those that nobody asks for.
+                    // A long string has many substrings, so keep only those that are in the index.
                     let parts = text.as_bytes().windows(usize::from(*size));
                     let parts = parts.map(|part| key(leaf.node, *kind, part).hash);
                     let mut known: SmallVec<[u64; 32]> =
@@ -363,7 +369,8 @@ impl Node {
     }
 }
 
-/// A key that an event must have besides the one that a combination is found by.
+/// Chooses the second key: one that an event must have in addition to the key under which the
+/// combination is indexed.
 fn second(ways: &[Way], by: u16) -> Option<(u32, Key)> {
     let by = usize::from(by);
     let others = ways.iter().enumerate().filter(|(number, _)| *number != by);
@@ -374,12 +381,13 @@ fn second(ways: &[Way], by: u16) -> Option<(u32, Key)> {
     keys.next().or_else(|| Some((ways[by].node, ways[by].also?)))
 }
 
-/// Never [`NONE`].
+/// Shortens a hash to 32 bits. The result is never [`NONE`].
 fn short(hash: u64) -> u32 {
     (hash >> 8) as u32 | 1
 }
 
-/// Looks a text up in one way.
+/// Calls `each` with the bytes that form a string's key of this kind, if it has one. `fold` caches
+/// the case-folded string.
 fn texts(kind: Kind, text: &str, fold: &mut Option<String>, each: &mut impl FnMut(Kind, &[u8])) {
     let bytes = text.as_bytes();
     match kind {
@@ -423,7 +431,7 @@ fn texts(kind: Kind, text: &str, fold: &mut Option<String>, each: &mut impl FnMu
 }
 
 fn shard(hash: u64) -> usize {
-    // The tables themselves use the highest and the lowest bits.
+    // Use the middle bits, because the hash tables use the highest and the lowest.
     (hash >> 40) as usize % SHARDS
 }
 
@@ -443,18 +451,18 @@ fn key(node: u32, kind: Kind, bytes: &[u8]) -> Key {
     Key { kind, hash: hash::bytes(space, bytes) }
 }
 
-/// How one text is found.
+/// The lookup for a term that requires one exact string.
 pub(super) fn text(node: u32, text: &str) -> Way {
     let key = key(node, Kind::Exact, text.as_bytes());
     Way { node, accesses: vec![Access::Key(key)], also: None }
 }
 
-/// The hash that a text has there.
+/// The hash of the exact key for a string at a path.
 pub(super) fn hash(node: u32, text: &str) -> u64 {
     key(node, Kind::Exact, text.as_bytes()).hash
 }
 
-/// How a field is found.
+/// The lookups for a field with the alternatives `any`.
 pub(super) fn way(node: u32, any: &[Predicate]) -> Way {
     let accesses = any.iter().map(|predicate| access(node, predicate)).collect();
     let keys = match any {
@@ -476,7 +484,8 @@ fn access(node: u32, predicate: &Predicate) -> Access {
         Predicate::Suffix(text) => edge(node, Kind::Suffix, text, false),
         Predicate::Contains(text) => part(node, text),
         Predicate::IgnoreCase(anchor, text) => folded_access(node, *anchor, text),
-        // For these letters Amazon's rule asks for no less than ours.
+        // For an ASCII pattern, every string that matches by Amazon's rule also matches by ours, so
+        // the same key finds it.
         Predicate::IgnoreCaseAws(anchor, text) if text.is_ascii() => {
             folded_access(node, *anchor, &text.to_ascii_lowercase())
         }
@@ -496,7 +505,7 @@ fn access(node: u32, predicate: &Predicate) -> Access {
     }
 }
 
-/// The first bytes, or the last.
+/// The access for a prefix if `first` is true, and otherwise for a suffix.
 fn edge(node: u32, kind: fn(u8) -> Kind, text: &str, first: bool) -> Access {
     let bytes = text.as_bytes();
     let size = bytes.len().min(EDGE_BYTES);
@@ -507,7 +516,7 @@ fn edge(node: u32, kind: fn(u8) -> Kind, text: &str, first: bool) -> Access {
     Access::Key(key(node, kind(size as u8), edge))
 }
 
-/// The last bytes of a text, which differ more often than its first.
+/// The access for a substring. It uses the last bytes, which differ more often than the first.
 fn part(node: u32, text: &str) -> Access {
     let part = &text.as_bytes()[text.len().saturating_sub(PART_BYTES)..];
     if part.is_empty() {
@@ -525,7 +534,7 @@ fn folded_access(node: u32, anchor: Anchor, text: &str) -> Access {
     }
 }
 
-/// The keys of a text with stars, the most telling first.
+/// The keys of a wildcard pattern, the most selective first.
 fn wildcard_keys(node: u32, Wildcard(parts): &Wildcard) -> Vec<Key> {
     let (Some(start), Some(end)) = (parts.first(), parts.last()) else { return Vec::new() };
     if parts.len() == 1 {
@@ -550,7 +559,8 @@ fn first(keys: &[Key]) -> Access {
     keys.first().map_or(Access::Path, |key| Access::Key(*key))
 }
 
-/// The range that some bounds leave, ends included.
+/// An inclusive range that contains all numbers that satisfy the bounds, or `None` if it would be
+/// unbounded at both ends.
 fn range(bounds: &[(Relation, Decimal)]) -> Option<Range> {
     let mut range = Range { from: None, to: End::Open };
     for (relation, bound) in bounds {
@@ -566,12 +576,14 @@ fn range(bounds: &[(Relation, Decimal)]) -> Option<Range> {
     (range.from.is_some() || range.to != End::Open).then_some(range)
 }
 
-/// Ranges of numbers, and the highest end of each block of them, so that a block without a hit is one step.
+/// Numeric ranges, sorted by lower bound. `highest` has the highest upper bound of each block of
+/// ranges, so a search skips a block without a match in one step.
 #[derive(Debug, Clone, Default)]
 struct Ranges {
     sorted: Vec<(Range, u32)>,
     highest: Vec<End>,
-    /// The highest end up to each block: the blocks before the first that reaches a number are not looked at.
+    /// The running maximum of `highest`. A search starts at the first block whose value reaches the
+    /// number.
     reach: Vec<End>,
 }
 

@@ -14,14 +14,16 @@ pub(super) struct Paths {
 pub(super) struct Node {
     parent: u32,
     key: Box<str>,
-    /// Hashed keys and where they lead, in order.
+    /// The hash of each child's key and the child's node, sorted by hash.
     children: Vec<(u64, u32)>,
-    /// A bit for each length modulo 64 that a child's key has.
+    /// One bit for the length, modulo 64, of each child's key. It rejects most other keys without
+    /// hashing them.
     lengths: u64,
-    /// Terms that end here, and those that end here or below.
+    /// `own` counts the terms whose path ends at this node. `uses` also counts those that end below
+    /// it.
     own: u32,
     uses: u32,
-    /// Nodes here and below at which terms end.
+    /// The number of nodes in this subtree, including this node, at which a term's path ends.
     ends: u32,
 }
 
@@ -52,7 +54,7 @@ impl Paths {
         same.map(|(_, child)| *child).find(|child| self.node(*child).key.as_bytes() == key)
     }
 
-    /// The node of a path, for one term more.
+    /// Returns the node of a path, creating it if necessary, and counts one more term that uses it.
     pub(super) fn acquire(&mut self, path: &[Box<str>]) -> u32 {
         let mut at = ROOT;
         for key in path {
@@ -67,7 +69,7 @@ impl Paths {
         at
     }
 
-    /// One term less. A node that none needs goes.
+    /// Counts one term fewer at a node, and removes the nodes that no term uses any more.
     pub(super) fn release(&mut self, node: u32) {
         self.node_mut(node).own -= 1;
         let ends = u32::from(self.node(node).own == 0);

@@ -1,4 +1,5 @@
-//! One pass over an event that keeps the values some rule asks for and stops when it has seen all of them.
+//! Scans an event once and collects the values at the paths that rules use. The scan stops early
+//! when it has passed all of these paths.
 
 use std::borrow::Cow;
 
@@ -12,7 +13,7 @@ use crate::pattern::Dialect;
 use crate::pattern::predicate::Scalar;
 use crate::view;
 
-/// A value that some rule asks for.
+/// A scalar value at a path that a rule uses.
 #[derive(Debug, Clone)]
 pub(super) struct Leaf<'e> {
     pub(super) node: u32,
@@ -20,19 +21,21 @@ pub(super) struct Leaf<'e> {
     pub(super) within: ArrayElement,
 }
 
-/// The element of the outermost array in which a value stands beside others that may be asked for.
+/// The element of the outermost array that contains a value. Terms on paths below an array must
+/// match in the same element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ArrayElement {
     /// The array's path.
     pub(super) array: u32,
-    /// Counted through the event from 1; 0 outside of arrays.
+    /// The number of the element, counted from 1 across the whole event. It is 0 outside arrays.
     pub(super) element: u32,
-    /// Whether there are further arrays inside.
+    /// Whether the value is also inside a nested array.
     pub(super) nested: bool,
 }
 
 const OUTSIDE: ArrayElement = ArrayElement { array: ROOT, element: 0, nested: false };
-/// Where a key may stand twice, nothing is known.
+/// An unknown location, used for duplicate keys and for values from a parsed tree. If several terms
+/// have such values, the matcher evaluates the fully parsed event.
 const ANYWHERE: ArrayElement = ArrayElement { array: ROOT, element: 1, nested: true };
 
 #[derive(Debug, Clone)]
@@ -110,9 +113,10 @@ struct Scanner<'e, 'p> {
     at: usize,
     paths: &'p Paths,
     leaves: Leaves<'e>,
-    /// Nodes whose values have not been seen.
+    /// The number of paths that the scan has yet to pass. It is set to `u32::MAX` where paths can
+    /// repeat.
     left: u32,
-    /// Elements of outermost arrays so far.
+    /// The number of elements of outermost arrays that the scan has seen.
     elements: u32,
     /// Whether the key `a.b` means `b` inside `a`, as it does for Amazon's patterns.
     dots_are_paths: bool,
@@ -120,7 +124,7 @@ struct Scanner<'e, 'p> {
     saw_dotted_path: bool,
 }
 
-/// The text is known to be JSON; what would not be is passed over.
+/// The input has already been validated as JSON, so the scanner reports no syntax errors.
 impl<'e> Scanner<'e, '_> {
     fn keep(&mut self, node: u32, value: Held<'e>, within: ArrayElement) {
         if self.paths.node(node).is_wanted() {
@@ -132,7 +136,7 @@ impl<'e> Scanner<'e, '_> {
         self.text.get(self.at).copied().unwrap_or(0)
     }
 
-    /// The next byte that is no blank.
+    /// Skips whitespace, and returns the next byte without consuming it.
     fn next(&mut self) -> u8 {
         while matches!(self.peek(), b' ' | b'\n' | b'\r' | b'\t') {
             self.at += 1;
@@ -144,7 +148,7 @@ impl<'e> Scanner<'e, '_> {
         let after = self.left.saturating_sub(self.paths.node(node).ends());
         match self.next() {
             b'{' => {
-                // Nothing stands here itself.
+                // The value is an object, so this path has no scalar to collect.
                 self.left -= u32::from(self.paths.node(node).is_wanted());
                 self.object(node, within);
                 if self.left == 0 {
@@ -180,7 +184,7 @@ impl<'e> Scanner<'e, '_> {
         self.left = after;
     }
 
-    /// The place of the next element of an array.
+    /// Returns the location of the next element of an array.
     fn element(&mut self, array: u32, within: ArrayElement) -> ArrayElement {
         if !self.paths.node(array).has_children() {
             return within;
@@ -222,7 +226,7 @@ impl<'e> Scanner<'e, '_> {
         if has_escapes { json::unescape(text_of(raw)) } else { Cow::Borrowed(text_of(raw)) }
     }
 
-    /// Reads a key; where it leads, if some rule asks for it.
+    /// Reads an object key. Returns its node if a rule uses that path.
     #[inline]
     fn key(&mut self, node: u32) -> Option<u32> {
         match self.raw_string() {
@@ -241,7 +245,7 @@ impl<'e> Scanner<'e, '_> {
         self.paths.child(node, key)
     }
 
-    /// What stands between the quotes, and whether it has escapes.
+    /// Reads a string. Returns the bytes between the quotes, and whether they contain escapes.
     #[inline]
     fn raw_string(&mut self) -> (&'e [u8], bool) {
         let start = self.at + 1;
@@ -249,7 +253,7 @@ impl<'e> Scanner<'e, '_> {
         (self.text.get(start..self.at - 1).unwrap_or_default(), has_escapes)
     }
 
-    /// Goes behind the closing quote, and says whether there were escapes.
+    /// Advances past the closing quote. Returns whether the string contains escapes.
     #[inline]
     fn skip_string(&mut self) -> bool {
         let bytes = self.text;
@@ -262,7 +266,7 @@ impl<'e> Scanner<'e, '_> {
         end != first
     }
 
-    /// Numbers and words.
+    /// Skips a number, `true`, `false` or `null`.
     fn skip_plain(&mut self) {
         while !matches!(self.peek(), b',' | b']' | b'}' | b' ' | b'\n' | b'\r' | b'\t' | 0) {
             self.at += 1;
@@ -280,7 +284,8 @@ impl<'e> Scanner<'e, '_> {
         }
     }
 
-    /// Brackets of the other kind need no counting: they close before these do.
+    /// Skips an object or array. Brackets of the other kind need not be counted, because they are
+    /// balanced inside it.
     fn skip_nested(&mut self, open: u8, close: u8) {
         let (bytes, mut depth) = (self.text, 0_u32);
         let next = |at: usize| Some(at + memchr::memchr3(b'"', open, close, bytes.get(at..)?)?);
@@ -298,7 +303,7 @@ impl<'e> Scanner<'e, '_> {
         }
     }
 
-    /// A value that was read already.
+    /// Collects the values from JSON that is already parsed.
     fn tree(&mut self, value: &Value<'e>, node: u32, within: ArrayElement) {
         match value {
             Value::Null => self.keep(node, Held::Null, within),
@@ -325,7 +330,7 @@ impl<'e> Scanner<'e, '_> {
     }
 }
 
-/// A whole string or number of the document, which is known to be UTF-8.
+/// Converts the bytes of a complete string or number. The document is known to be valid UTF-8.
 fn text_of(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap_or_default()
 }

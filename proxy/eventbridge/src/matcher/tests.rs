@@ -58,7 +58,8 @@ fn languages_mix() {
     assert_eq!(found, ["all", "cesql", "pattern", "sql"]);
 }
 
-/// Each rule nearly matches: both values are there, but only one pair stands in the same element.
+/// The event contains both values of every rule, but only one rule has both in the same array
+/// element.
 #[test]
 fn long_arrays_are_judged_element_by_element() {
     let mut matcher = Matcher::new();

@@ -111,7 +111,7 @@ impl Together {
             self.arrays.push(elements);
             return true;
         };
-        // Both are in the order of the event.
+        // Both lists are in the order of the event, so a binary search works.
         let element =
             |element: u32| elements.binary_search_by_key(&element, |within| within.element);
         self.unsure |= elements.iter().chain(other.iter()).any(|within| within.nested);

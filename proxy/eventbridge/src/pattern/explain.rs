@@ -122,7 +122,7 @@ impl Findings<'_, '_> {
     }
 }
 
-/// Whether a predicate holds if nothing else is asked.
+/// Whether a field matches when it is evaluated without the rest of the pattern.
 fn alone(field: &std::sync::Arc<Field>, base: &[Box<str>], event: &Json<'_>) -> bool {
     let is = (!field.any.is_empty()).then(|| Term::Is(field.clone()));
     let absent = field.absent.then(|| Term::Absent(field.clone()));
@@ -130,7 +130,7 @@ fn alone(field: &std::sync::Arc<Field>, base: &[Box<str>], event: &Json<'_>) -> 
     terms.any(|term| Tree::new(&[term]).below(base).holds(Some(event)))
 }
 
-/// The values at a path, through arrays.
+/// Collects the scalar values at a path, including those inside arrays.
 fn collect(json: &Json<'_>, path: &[Box<str>], seen: &mut Vec<serde_json::Value>) {
     match (&json.value, path) {
         _ if seen.len() >= SEEN_MAX => {}
@@ -145,7 +145,7 @@ fn collect(json: &Json<'_>, path: &[Box<str>], seen: &mut Vec<serde_json::Value>
     }
 }
 
-/// A value for people and programs to read; a number that JSON readers would round is text.
+/// Converts a value for an explanation. A number that JSON parsers would round becomes a string.
 fn shown(value: &Value<'_>) -> serde_json::Value {
     match value {
         Value::Number(number) => match serde_json::from_str::<serde_json::Number>(number) {

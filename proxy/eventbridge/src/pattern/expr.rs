@@ -8,20 +8,21 @@ use super::predicate::Predicate;
 pub(crate) enum Expr {
     All(Vec<Expr>),
     Any(Vec<Expr>),
-    /// What is at the path is not like this; paths inside begin there.
+    /// The value at the path must not match the inner expression, whose paths are relative to this
+    /// path.
     Not(Arc<[Box<str>]>, Box<Expr>),
     Field(Arc<Field>),
 }
 
-/// A path and what may stand there.
+/// A path and the conditions on its value.
 #[derive(Debug)]
 pub(crate) struct Field {
     pub(crate) path: Box<[Box<str>]>,
-    /// Any of these holds for the value.
+    /// The alternatives. The field matches if any of them holds for the value.
     pub(crate) any: Box<[Predicate]>,
-    /// Or there is none.
+    /// Whether the field also matches when the path has no value.
     pub(crate) absent: bool,
-    /// As the user wrote it, for explanations.
+    /// The path and the alternatives as the user wrote them, for explanations.
     pub(super) shown: Box<str>,
     pub(super) wanted: Box<str>,
 }

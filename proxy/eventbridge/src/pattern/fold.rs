@@ -1,14 +1,17 @@
-//! Case folding: Unicode's simple folding, one character for one, the same for pattern and event.
+//! Unicode simple case folding, which maps one character to one character. Patterns and events are
+//! folded in the same way.
 
-/// The character that stands for all that differ from this one by case alone.
+/// Returns the canonical form of a character, which all its case variants share.
 pub(crate) fn fold(c: char) -> char {
     if c.is_ascii() {
         return c.to_ascii_lowercase();
     }
     match c {
-        // Upper case loses the dot, or the lack of it, that makes another letter of them.
+        // The Turkish dotless and dotted i are separate letters. Case conversion would merge them
+        // with the ASCII i.
         'ı' | 'İ' => c,
-        // Written the same in full upper case only.
+        // These pairs share only an uppercase form of several characters, which `upper` does not
+        // use.
         '\u{1FD3}' => '\u{390}',
         '\u{1FE3}' => '\u{3B0}',
         '\u{FB05}' => '\u{FB06}',
@@ -20,7 +23,7 @@ pub(crate) fn folded(text: &str) -> String {
     text.chars().map(fold).collect()
 }
 
-/// Upper case where it is one character.
+/// The uppercase form if it is a single character, and otherwise `c`.
 fn upper(c: char) -> char {
     let mut upper = c.to_uppercase();
     if upper.len() == 1 { upper.next().unwrap_or(c) } else { c }
@@ -31,8 +34,9 @@ fn lower(c: char) -> char {
     if lower.len() == 1 { lower.next().unwrap_or(c) } else { c }
 }
 
-/// As Amazon's matcher compares: a character of the pattern stands for itself, its lower and its upper case,
-/// which may be several characters; one of the event for itself alone. Gives what follows the pattern.
+/// Strips `pattern` from the start of `text`, ignoring case as Amazon's matcher does. Each
+/// character of the pattern matches itself, its lowercase form or its uppercase form, which can be
+/// several characters. The text is not converted.
 pub(crate) fn strip_prefix_aws<'t>(pattern: &str, text: &'t str) -> Option<&'t str> {
     pattern.chars().try_fold(text, |rest, c| {
         rest.strip_prefix(c)

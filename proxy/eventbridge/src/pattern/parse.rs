@@ -11,23 +11,23 @@ use crate::decimal::Decimal;
 use crate::json::{self, Json, Member, Value};
 
 pub const PATTERN_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of one regular expression, and how many a pattern may have.
+/// The maximum size of one regular expression, and the maximum number of them in a pattern.
 pub const REGEX_BYTES_MAX: usize = 1024;
 pub const REGEXES_MAX: usize = 10;
 /// Memory that one compiled expression may take.
 const REGEX_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
-/// What is wrong with a pattern, and where.
+/// An error in a pattern, with its position.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("line {line}, column {column}: {message}")]
 pub struct PatternError {
-    /// From 1; columns count characters.
+    /// Lines and columns start at 1. Columns count characters.
     pub line: usize,
     pub column: usize,
     pub message: String,
 }
 
-/// An error on its way to its line and column.
+/// An error with a byte offset, which `parse` converts to a line and a column.
 struct Wrong {
     at: usize,
     message: String,
@@ -80,7 +80,7 @@ fn read(text: &str, dialect: Dialect) -> Parsed<(Option<Expr>, Vec<Vec<Term>>)> 
     }
 }
 
-/// What Amazon calls an event's type and data.
+/// Maps Amazon's names for an event's type and data to the names of the attributes.
 pub(super) fn aws_name(name: &str) -> Option<&'static str> {
     match name {
         "detail-type" => Some("type"),
@@ -91,7 +91,7 @@ pub(super) fn aws_name(name: &str) -> Option<&'static str> {
 
 struct Parser {
     dialect: Dialect,
-    /// From the root, or from where `$not` stands.
+    /// The path from the root to the current member, with a marker for each enclosing `$not`.
     path: Vec<Step>,
     regexes: usize,
 }
@@ -102,7 +102,7 @@ enum Step {
         name: Box<str>,
         shown: Box<str>,
     },
-    /// Paths inside begin here.
+    /// Marks a `$not`. The paths inside it are relative to this point.
     Not,
 }
 
@@ -115,7 +115,7 @@ impl Parser {
         for (index, member) in members.iter().enumerate() {
             let same = |other: &Member<'_>| other.key == member.key;
             if self.dialect == Dialect::Aws && members[index + 1..].iter().any(same) {
-                // There the last one counts.
+                // In Amazon's dialect, the last of several duplicate keys wins.
                 continue;
             }
             if self.dialect == Dialect::Ferro && members[..index].iter().any(same) {
@@ -170,7 +170,7 @@ impl Parser {
         items.iter().map(branch).collect()
     }
 
-    /// Goes to a key; to several with Amazon, where `a.b` is `b` in `a`.
+    /// Appends a key to the current path. In Amazon's dialect, `a.b` appends `a` and then `b`.
     fn enter(&mut self, key: &str) {
         if self.dialect == Dialect::Ferro {
             return self.path.push(Step::Key { name: key.into(), shown: key.into() });
@@ -182,7 +182,7 @@ impl Parser {
         }
     }
 
-    /// The path from where it begins.
+    /// The keys of the current path, relative to the innermost `$not` or to the root.
     fn keys(&self) -> Vec<Box<str>> {
         let start = self.path.iter().rposition(|step| matches!(step, Step::Not));
         let steps = &self.path[start.map_or(0, |at| at + 1)..];
@@ -254,7 +254,7 @@ impl Parser {
             Value::Bool(truth) => Ok(Predicate::Bool(*truth)),
             Value::Number(text) => number(json.at, text).map(Predicate::Number),
             Value::Text(text) => Ok(match address(text) {
-                // Amazon compares addresses as such, however they are written.
+                // Amazon compares IP addresses by value, regardless of their notation.
                 Some(address) if self.dialect == Dialect::Aws => Predicate::Cidr(address.into()),
                 _ => Predicate::Text((&**text).into()),
             }),
@@ -326,7 +326,7 @@ impl Parser {
         }
     }
 
-    /// Operators that ask something of a text.
+    /// Parses an operator that tests a string.
     fn text_operator(&mut self, name: &str, value: &Json<'_>) -> Parsed<Predicate> {
         let anchor = match name {
             "prefix" => Anchor::Start,
@@ -387,7 +387,7 @@ impl Parser {
                 wrong(at, "the regular expression is too large once its repetitions are expanded")
             }
             Err(error) => {
-                // The last line says what is wrong, those before draw where.
+                // The last line of the error has the reason. The earlier lines show the position.
                 let text = error.to_string();
                 let what = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
                 wrong(at, format!("invalid regular expression: {what}"))
@@ -523,7 +523,8 @@ impl Parser {
     }
 }
 
-/// Whether `$or` holds branches. An array of plain values is a field of that name.
+/// Whether the array of a `$or` or `$and` contains branches. If it has only plain values, the key
+/// is an ordinary field name.
 fn is_group(items: &[Json<'_>]) -> bool {
     items.is_empty() || items.iter().any(|item| matches!(item.value, Value::Object(_)))
 }

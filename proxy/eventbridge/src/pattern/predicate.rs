@@ -25,15 +25,16 @@ pub(crate) enum Predicate {
     Prefix(Box<str>),
     Suffix(Box<str>),
     Contains(Box<str>),
-    /// Whole text, start or end, without regard to case; the text is folded.
+    /// Compares the whole string, its prefix or its suffix, ignoring case. The operand is already
+    /// case-folded.
     IgnoreCase(Anchor, Box<str>),
-    /// The same by Amazon's rule; the text is as it was written.
+    /// Like `IgnoreCase`, but by Amazon's rule. The operand is not case-folded.
     IgnoreCaseAws(Anchor, Box<str>),
     Wildcard(Wildcard),
     Regex(Box<regex::Regex>),
-    /// All must hold.
+    /// Numeric comparisons that must all hold.
     Numeric(Box<[(Relation, Decimal)]>),
-    /// Text that is an address of this network.
+    /// A string that is an IP address in this network.
     Cidr(IpNet),
     /// Any value at all.
     Exists,
@@ -128,12 +129,13 @@ impl Relation {
     }
 }
 
-/// Text with `*` for any run of characters: the texts between the stars.
+/// A wildcard pattern, stored as the literal parts between its `*` characters. Each `*` matches any
+/// sequence of characters.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Wildcard(pub(crate) Box<[Box<str>]>);
 
 impl Wildcard {
-    /// `\*` is a star and `\\` a backslash.
+    /// Parses a wildcard pattern, in which `\*` is a literal asterisk and `\\` a literal backslash.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let (mut parts, mut part, mut chars) = (Vec::new(), String::new(), text.chars().peekable());
         while let Some(c) = chars.next() {
@@ -153,7 +155,8 @@ impl Wildcard {
         Ok(Self(parts.into()))
     }
 
-    /// Each part is taken where it is found first, so that the time grows with the text, not with its square.
+    /// Matches each part at its first occurrence, without backtracking, so the time is linear in
+    /// the length of the text.
     fn holds(&self, text: &str) -> bool {
         let [first, middle @ .., last] = &*self.0 else {
             return self.0.first().is_some_and(|whole| **whole == *text);
@@ -191,7 +194,7 @@ pub(crate) fn network_key(network: &IpNet) -> [u8; 16] {
     }
 }
 
-/// An address as text; one of IPv4 written for IPv6 is one of IPv4.
+/// Parses an IP address. An IPv4-mapped IPv6 address becomes an IPv4 address.
 pub(crate) fn address(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
         return text.parse::<Ipv6Addr>().ok().map(|address| IpAddr::V6(address).to_canonical());
@@ -199,7 +202,7 @@ pub(crate) fn address(text: &str) -> Option<IpAddr> {
     let (mut bytes, mut parts) = ([0; 4], text.split('.'));
     for byte in &mut bytes {
         let part = parts.next()?;
-        // Leading zeros are let through: they are decimal here as with Amazon.
+        // Leading zeros are accepted and the number is read as decimal, as Amazon does.
         if part.is_empty() || part.len() > 3 || !part.bytes().all(|b| b.is_ascii_digit()) {
             return None;
         }

@@ -1,7 +1,8 @@
-//! A pattern in the form that is evaluated: alternatives, each a tree of conditions that must hold together.
+//! The form in which a pattern is evaluated: alternatives, each a tree of conditions that must hold
+//! together.
 //!
-//! An array holds if one of its elements does, and all that is asked below it must hold in that same element.
-//! What asks only for absence holds if it does in every element.
+//! An array matches if one of its elements satisfies all conditions below the array's path. If
+//! those conditions are only absences and negations, every element must satisfy them.
 
 use std::sync::Arc;
 
@@ -9,25 +10,25 @@ use super::expr::{Expr, Field};
 use super::predicate::{Predicate, Scalar};
 use crate::json::{Json, Value};
 
-/// Combinations of the branches of `$or` in one pattern.
+/// The maximum number of combinations into which the `$or` branches of one pattern may expand.
 pub const COMBINATIONS_MAX: usize = 1000;
 
-/// Fields of all combinations together.
+/// The maximum number of terms in all combinations together.
 const TERMS_MAX: usize = 50_000;
 
-/// One combination: what must hold, path by path.
+/// One condition of a combination.
 #[derive(Debug, Clone)]
 pub(crate) enum Term {
     /// One of the field's predicates holds.
     Is(Arc<Field>),
-    /// There is no value.
+    /// The field's path has no value.
     Absent(Arc<Field>),
-    /// What is at the path is not like any of these.
+    /// The value at the path matches none of these trees.
     Not(Arc<[Box<str>]>, Arc<[Tree]>),
 }
 
 impl Term {
-    /// One text at a path.
+    /// A term that requires one exact string at a path.
     pub(crate) fn text(path: Box<[Box<str>]>, text: &str) -> Self {
         let any = [Predicate::Text(text.into())].into();
         let (shown, wanted) = (Box::default(), Box::default());
@@ -41,14 +42,14 @@ pub(crate) struct Tree {
     is: Vec<Arc<Field>>,
     absent: bool,
     nots: Vec<Arc<[Tree]>>,
-    /// Whether something must be there.
+    /// Whether a term in this subtree requires a value to be present.
     positive: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct TooMany;
 
-/// The combinations of an expression.
+/// Expands an expression into combinations, each a list of terms that must all hold.
 pub(crate) fn combinations(expr: &Expr) -> Result<Vec<Vec<Term>>, TooMany> {
     match expr {
         Expr::Field(field) => {
@@ -110,7 +111,7 @@ impl Tree {
         root
     }
 
-    /// The same tree under a path.
+    /// Nests this tree under a path.
     pub(crate) fn below(self, path: &[Box<str>]) -> Self {
         path.iter().rev().fold(self, |tree, key| Self {
             positive: tree.positive,
@@ -132,7 +133,7 @@ impl Tree {
         self.children[at].1.node(rest, positive)
     }
 
-    /// Whether it holds for a value, or for there being none.
+    /// Whether the tree matches a value. `None` stands for a missing value.
     pub(crate) fn holds(&self, json: Option<&Json<'_>>) -> bool {
         match json.map(|json| &json.value) {
             Some(Value::Array(items)) => self.one_of(items),
@@ -143,7 +144,7 @@ impl Tree {
                         match (values.next(), values.next()) {
                             (None, _) => child.holds(None),
                             (Some(member), None) => child.holds(Some(&member.value)),
-                            // A key given twice is like an array of both values.
+                            // A duplicate key is treated as an array of its values.
                             _ => {
                                 let same = members.iter().filter(|member| member.key == **key);
                                 child.one_of(same.map(|member| &member.value))
