@@ -9,27 +9,27 @@ use parking_lot::Mutex;
 pub const CONNECTIONS_PER_ADDRESS: &str = "listener.connectionsPerAddress";
 pub const TRUSTED_PROXIES: &str = "listener.trustedProxies";
 
-/// What the configuration says.
+/// The admission settings of a listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// 0 is no limit.
+    /// 0 means no limit.
     pub connections_per_address: usize,
-    /// Who may say in a PROXY header whose connection it is. Without a list everybody may.
+    /// The networks whose PROXY protocol headers are trusted. `None` trusts every sender.
     pub trusted_proxies: Option<Vec<IpNet>>,
 }
 
-/// Open connections by address.
+/// Counts the open connections of each client address.
 #[derive(Debug, Default)]
 pub struct Admission {
     rules: Rules,
     open: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// A connection that is counted until this is dropped.
+/// A guard that counts one connection until it is dropped.
 #[derive(Debug)]
 pub struct Counted<'a>(&'a Admission, IpAddr);
 
-/// One connection too many.
+/// The error for a connection that exceeds the limit of its address.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the client's address has reached the limit of {0} connections ({CONNECTIONS_PER_ADDRESS})"
@@ -41,7 +41,8 @@ impl Admission {
         Self { rules, open: Mutex::default() }
     }
 
-    /// Counts a connection, unless there is no limit for its address. A listed proxy has none: it carries many clients.
+    /// Counts a connection, or returns `Ok(None)` if its address has no limit.
+    /// A listed proxy has no limit, because it carries the connections of many clients.
     pub fn admit(&self, from: IpAddr) -> Result<Option<Counted<'_>>, TooMany> {
         let max = self.rules.connections_per_address;
         if max == 0 || self.is_listed(from) {
@@ -56,7 +57,7 @@ impl Admission {
         Ok(Some(Counted(self, from)))
     }
 
-    /// Whether a PROXY header from this address counts.
+    /// Whether a PROXY protocol header from this address is trusted.
     pub fn trusts(&self, from: IpAddr) -> bool {
         self.rules.trusted_proxies.is_none() || self.is_listed(from)
     }

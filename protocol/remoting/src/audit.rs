@@ -21,17 +21,18 @@ use tracing::{info, warn};
 use crate::clock;
 use crate::outbox::{Chunk, Outbox};
 
-/// The target of these lines in the log.
+/// The `tracing` target of audit lines.
 pub const TARGET: &str = "audit";
-/// Of a text that a client chose.
+/// The length limit for each client-supplied text in an entry.
 const CHARS_MAX: usize = 1000;
-/// Larger bodies are not searched for names: this happens before their sender is known.
+/// Larger bodies are not searched for names, because the search runs before the sender is authenticated.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// Header fields that say what is changed. Others may hold secrets.
+/// The header fields that identify the changed object. Other fields may contain secrets.
 const NAMING: &str = "topic group groupName consumerGroup srcGroup destGroup username subject resource brokerName \
                       brokerId brokerControllerIdsToClean namespace key timestamp";
 
-/// A change that was asked for. Its line is written when this is dropped, so also for a client that does not wait.
+/// A requested change. It is logged when the entry is dropped, so it is logged even if the client does not
+/// wait for the response.
 #[derive(Debug)]
 pub struct Entry {
     user: String,
@@ -55,7 +56,7 @@ struct Pending {
 }
 
 impl PendingChanges {
-    /// The changes that can wait. Further ones are only counted.
+    /// The limit on pending changes. Further changes are only counted.
     const CHANGES_MAX: usize = 1000;
     /// Any client can cause denied requests, so fewer of them are kept.
     const DENIED_MAX: usize = 10;
@@ -77,7 +78,7 @@ impl PendingChanges {
         self.0.lock().changes.clone()
     }
 
-    /// Removes all changes. If some did not fit, the last one gives their number.
+    /// Removes and returns all changes. If some were omitted, an additional last record gives their number.
     pub fn take(&self) -> Vec<ChangeRecord> {
         let Pending { mut changes, omitted, .. } = std::mem::take(&mut *self.0.lock());
         if omitted > 0 {
@@ -98,7 +99,7 @@ enum Outcome {
     Done,
     Denied,
     Failed(String),
-    /// It is served later, with another entry.
+    /// The request is handled later and gets a new entry then.
     Postponed,
 }
 
@@ -110,7 +111,7 @@ impl Entry {
         Self { user, source, request, object, outcome, copy: None, is_logged: true }
     }
 
-    /// Also adds the change to `pending` when its outcome is known.
+    /// Also adds the change to `pending` when the entry is dropped.
     pub fn copied_to(mut self, pending: &Arc<PendingChanges>) -> Self {
         self.copy = Some(pending.clone());
         self
@@ -122,7 +123,7 @@ impl Entry {
         self
     }
 
-    /// The entry of a remoting request.
+    /// Creates the entry for a remoting request.
     pub fn of(request: &Command<'_>, source: IpAddr) -> Self {
         let code = Code::from_wire(request.code);
         let field = |name| Some(format!("{name}={}", request.fields.get(name)?));
@@ -137,7 +138,7 @@ impl Entry {
         )
     }
 
-    /// This is its answer.
+    /// Takes the outcome from the response, and completes the entry.
     pub fn ended(self, answer: &Result<Command<'_>, Refusal>) {
         self.answered(
             answer.as_ref().map_or_else(|refusal| refusal.code.to_wire(), |reply| reply.code),
@@ -153,7 +154,7 @@ impl Entry {
         });
     }
 
-    /// It was answered with this HTTP status.
+    /// Takes the outcome from the status of an HTTP response.
     pub(crate) fn answered_over_http(&self, status: StatusCode) {
         self.outcome.get_or_init(|| match status {
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Denied,
@@ -162,8 +163,8 @@ impl Entry {
         });
     }
 
-    /// Takes the outcome from what `serve` answers to a request of this code, now or later. `serve` returns false
-    /// if it has put the request aside.
+    /// Calls `serve`, and takes the outcome from its immediate or deferred response to the request with this `code`.
+    /// `serve` returns false if it has postponed the request.
     pub fn watch(self, code: i32, out: &mut Outbox, serve: impl FnOnce(&mut Outbox) -> bool) {
         let (earlier, waiting) = (std::mem::take(&mut out.now.answered), out.later.len());
         if !serve(out) {
@@ -215,7 +216,7 @@ impl Drop for Entry {
             return;
         }
         if outcome == ChangeRecord::DENIED {
-            // Anybody can cause these, so the log limits them as it does other warnings.
+            // Any client can cause a denial, so log it as a warning, which is rate-limited.
             warn!(target: TARGET, user, %source, request, object, outcome, "a change was asked for");
         } else {
             info!(target: TARGET, user, %source, request, object, outcome, "a change was asked for");
@@ -223,7 +224,8 @@ impl Drop for Entry {
     }
 }
 
-/// What a request changes, where its body says that. Of settings only the keys are taken.
+/// Extracts the changed objects from the body of a request.
+/// For configuration updates, it returns the keys without their values.
 fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
     if body.len() > BODY_BYTES_MAX {
         return None;

@@ -1,4 +1,4 @@
-//! Work that waits for the disk or computes for long.
+//! Runs blocking work: disk I/O and long computations.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -38,8 +38,8 @@ impl<T: 'static> Future for Blocking<T> {
     }
 }
 
-/// Runs `work` in a task of the main runtime, after the other tasks of this thread have moved to another thread. Unlike work in the blocking pool, it
-/// can borrow, and it never continues after its task was cancelled.
+/// Runs `work` in the current task of the main runtime, after moving the other tasks of this thread to another thread.
+/// Unlike work in the blocking pool, it can borrow, and it never continues after its task was cancelled.
 ///
 /// A [worker](crate::workers) cannot move its tasks, so requests that a worker serves must use the blocking pool.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {

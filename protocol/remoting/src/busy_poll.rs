@@ -2,19 +2,19 @@
 
 use std::time::{Duration, Instant};
 
-/// How long is looked. On some machines it takes as long to be woken by another core.
+/// The maximum duration of busy polling. On some machines, a wake-up from another core takes this long.
 const POLL_MAX: Duration = Duration::from_micros(60);
-/// Requests in a row that must have come as fast before it is tried, at first and after many failures.
+/// The number of consecutive fast requests that enables polling: initially, and after many unsuccessful polls.
 const STREAK_MIN: u32 = 4;
 const STREAK_MAX: u32 = 1024;
 
-/// What a connection knows of the pauses its peer makes.
+/// The busy-polling state of a connection, based on the gaps between its requests.
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
-    /// When the peer was answered last.
+    /// The time of the last response.
     answered: Instant,
     streak: u32,
-    /// The streak that makes it worth trying; grows with every time nothing came.
+    /// The streak that enables polling. It doubles after an unsuccessful poll, and halves after a successful one.
     needed: u32,
     polling: bool,
 }
@@ -24,12 +24,12 @@ impl BusyPoll {
         Self { answered: now, streak: 0, needed: STREAK_MIN, polling: false }
     }
 
-    /// How long ago the peer was answered.
+    /// The time since the last response.
     pub(crate) fn silence(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.answered)
     }
 
-    /// A request is there; `alone` if nobody else was served since the last.
+    /// Records the arrival of a request. `alone` means that no other connection was served since the previous one.
     pub(crate) fn arrived(&mut self, alone: bool, now: Instant) {
         let fast = alone && self.silence(now) < POLL_MAX;
         self.streak = if fast { self.streak.saturating_add(1) } else { 0 };
@@ -39,7 +39,7 @@ impl BusyPoll {
         }
     }
 
-    /// All there is to answer is answered.
+    /// Records that all ready responses are written, and decides whether to poll.
     pub(crate) fn answered(&mut self, now: Instant) {
         self.answered = now;
         self.polling = self.streak >= self.needed;
@@ -49,7 +49,7 @@ impl BusyPoll {
         self.polling
     }
 
-    /// Nothing is there yet: whether to go on.
+    /// Whether to keep polling while no request has arrived. Giving up counts as an unsuccessful poll.
     pub(crate) fn goes_on(&mut self, alone: bool, now: Instant) -> bool {
         if alone && self.silence(now) < POLL_MAX {
             return true;

@@ -15,25 +15,26 @@ use crate::pool::Failed;
 
 type Answer<V> = Result<Option<V>, Failed>;
 
-/// What asks for a value.
+/// A future that fetches a value. It yields `Ok(None)` if the key does not exist.
 pub type Fetch<V> = Pin<Box<dyn Future<Output = Answer<V>> + Send>>;
 
-/// One question for all who want to know. It goes on when they have left: the next to come has the answer.
+/// A fetch that all callers for one key share. It continues if they stop waiting, so that the next
+/// caller finds the result.
 type Asking<V> = Shared<BoxFuture<'static, Answer<Arc<V>>>>;
 
-/// Values by name.
+/// A cache with string keys.
 #[derive(Debug)]
 pub struct Cache<V> {
     table: Mutex<Table<V>>,
     rules: Rules,
 }
 
-/// How long and how much.
+/// The age and size limits of a cache.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
-    /// A value this old is asked for again, and used meanwhile.
+    /// At this age, a value is refreshed in the background and is still returned.
     pub refresh: Duration,
-    /// A value this old is asked for again before it is used.
+    /// At this age, callers wait for a refresh before they use the value.
     pub expire: Duration,
     pub entries_max: usize,
 }
@@ -48,27 +49,27 @@ struct Table<V> {
 struct Entry<V> {
     value: Arc<V>,
     fetched: Instant,
-    /// It proved wrong since.
+    /// Whether a caller has reported the value as wrong since it was fetched.
     wrong: bool,
-    /// When the value was last asked for in vain.
+    /// The time of the last refresh that failed or did not find the key.
     in_vain: Option<Instant>,
-    /// When it was first said since that there is no such thing.
+    /// The time of the first refresh that did not find the key.
     denied: Option<Instant>,
 }
 
-/// How soon after nobody answered a value that proved wrong is asked for again.
+/// The delay before a failed refresh is retried, for a value that was reported as wrong.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How long a newer value is waited for when there is an old one; clients wait for three seconds.
+/// How long a caller waits for a refresh before it uses the old value. Clients time out after three seconds.
 const PATIENCE: Duration = Duration::from_millis(1500);
-/// A value serves for so long after it was first said that there is no such thing. A nameserver that has just
-/// started says so of everything, until brokers register again every 30 s.
+/// How long a value stays in use after the first "not found" response. A nameserver that has just started gives that
+/// response for every key until the brokers register again, which they do every 30 s.
 pub const DENIED_MAX: Duration = Duration::from_secs(60);
 
 enum Found<V> {
     Fresh(Arc<V>),
-    /// Good enough while a newer one is asked for.
+    /// Usable while a refresh runs in the background.
     Aging(Arc<V>),
-    /// To be used only if nobody knows better.
+    /// Usable only if a refresh yields no new value in time.
     Old(Arc<V>),
     Nothing,
 }
@@ -79,10 +80,10 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
         Arc::new(Self { table: Mutex::new(table), rules })
     }
 
-    /// The value of `key`, from here or from `fetch`. A failure is hidden by any value there is, however old:
-    /// who cannot be asked does not know better.
+    /// Returns the value of `key` from the cache or from `fetch`. If the fetch fails, a cached value of any age is
+    /// returned, because a failure does not show that the value has changed.
     ///
-    /// What fetches is made only when it is needed, and apart, so that finding a value stays small.
+    /// `fetch` is called only when needed and returns a boxed future, which keeps the future of a cache hit small.
     pub async fn get(
         self: &Arc<Self>,
         key: &str,
@@ -102,7 +103,7 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
         }
     }
 
-    /// A value proved wrong: it is asked for again before it is used.
+    /// Marks the value of `key` as wrong, so that it is refreshed before its next use.
     pub fn doubt(&self, key: &str) {
         if let Some(entry) = self.table.lock().entries.get_mut(key) {
             entry.wrong = true;
@@ -120,7 +121,7 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
         match entry.in_vain {
             Some(in_vain) if now.duration_since(in_vain) < pause => Found::Fresh(value),
             _ if entry.wrong => Found::Old(value),
-            // Nobody waits for those who did not answer the last time.
+            // The last refresh was unsuccessful, so do not make callers wait for the next one.
             Some(_) => Found::Aging(value),
             None if age >= expire => Found::Old(value),
             None if age >= refresh => Found::Aging(value),
@@ -128,7 +129,7 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
         }
     }
 
-    /// Joins those who ask, or is the first of them.
+    /// Joins the fetch in progress for `key`, or starts one.
     fn ask(self: &Arc<Self>, key: &str, fetch: impl FnOnce() -> Fetch<V>) -> Asking<V> {
         let mut table = self.table.lock();
         if let Some(asking) = table.asking.get(key).filter(|asking| asking.peek().is_none()) {
@@ -150,7 +151,7 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
         asking
     }
 
-    /// What an answer comes to beside the value there is.
+    /// Updates the cache with the result of a fetch, and returns the result for the callers.
     fn learn(&self, key: &str, answer: Answer<V>) -> Answer<Arc<V>> {
         let now = clock::instant();
         let mut table = self.table.lock();
@@ -209,7 +210,7 @@ mod tests {
         found.ok().flatten().as_deref().copied()
     }
 
-    /// Makes the entry of `a` older than it is.
+    /// Moves the timestamps of entry `a` back by `by`.
     fn age(cache: &Cache<u32>, by: Duration) {
         let mut table = cache.table.lock();
         let entry = table.entries.get_mut("a").unwrap();
@@ -219,7 +220,7 @@ mod tests {
         }
     }
 
-    /// Waits until nobody is asked any more.
+    /// Waits for the fetch of `a`, if one is in progress.
     async fn asked(cache: &Arc<Cache<u32>>) {
         let asking = cache.table.lock().asking.get("a").cloned();
         if let Some(asking) = asking {
@@ -264,7 +265,7 @@ mod tests {
         assert_eq!(get(&cache, "a", Ok(Some(1))).await, Some(1));
         cache.doubt("a");
         assert_eq!(get(&cache, "a", away()).await, Some(1));
-        // For a moment nobody else waits for an answer that does not come.
+        // After a failed refresh, callers briefly get the old value without a new fetch.
         assert_eq!(get(&cache, "a", Ok(Some(2))).await, Some(1));
         age(&cache, AGAIN);
         assert_eq!(get(&cache, "a", Ok(Some(2))).await, Some(2));

@@ -7,19 +7,19 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// Milliseconds since 1970, as everything on the wire and on disk counts.
+/// Milliseconds since the Unix epoch, the unit of timestamps in the protocol and on disk.
 pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Nanoseconds since 1970, as traces count.
+/// Nanoseconds since the Unix epoch, the unit of timestamps in traces.
 pub fn now_ns() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Local time minus UTC at this time, by `TZ` or else the system's time zone; nothing where that is not known.
+/// Local time minus UTC at `now_ms`, in the time zone of `TZ` or else of the system. Returns 0 if the zone is unknown.
 pub fn utc_offset_ms(now_ms: i64) -> i64 {
     offset_in(&TimeZone::system(), now_ms)
 }
@@ -29,12 +29,12 @@ fn offset_in(zone: &TimeZone, now_ms: i64) -> i64 {
     now.map_or(0, |now| i64::from(zone.to_offset(now).seconds()) * 1000)
 }
 
-/// A time as people and JSON have it: `2026-01-31T08:15:00.25Z`.
+/// Formats a time for display and for JSON, as in `2026-01-31T08:15:00.25Z`.
 pub fn rfc3339(at_ms: i64) -> String {
     Timestamp::from_millisecond(at_ms).unwrap_or_default().to_string()
 }
 
-/// A point for measuring how long something takes; never goes back.
+/// Reads the monotonic clock, for measuring durations.
 pub fn instant() -> Instant {
     Instant::now()
 }

@@ -27,69 +27,73 @@ use crate::oversized;
 use crate::peer::Peer;
 use crate::process::Shutdown;
 
-/// A connection on which nothing was read or written for so long is closed. Unit tests do not wait for minutes.
+/// A connection is closed after this time without traffic, unless it is paused or has pending responses.
+/// Unit tests use a shorter time.
 pub const IDLE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 120 });
-/// Answers of one connection that may be outstanding; at the limit it is not read until some are out.
+/// The limit on the pending responses of one connection. At the limit, the connection is not read.
 pub const LATER_MAX: usize = 20_000;
-/// Bytes of requests of one connection whose answers are outstanding; at the limit it is not read either.
+/// The limit on the total size of the requests that have pending responses on one connection.
+/// At the limit, the connection is not read.
 pub const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long a stopping process waits for answers that are still to come.
+/// How long a connection waits for pending responses during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 3 });
-/// How long a peer that goes on sending is listened to after the last answer, and how long a silent one.
+/// How long a closing connection keeps reading after its last response: in total, and while no data arrives.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_QUIET_MAX: Duration = Duration::from_millis(20);
 
-/// Answers gathered for one write; at the limit they are written before more is served.
+/// When this many bytes of responses are buffered, they are written before more requests are handled.
 const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A peer that was silent for so long does not send as fast as it is answered. Consumers that wait for its messages are answered first.
+/// A peer that was silent for this long is not limited by the latency of its responses.
+/// The consumers that its messages have woken are therefore answered first.
 const UNHURRIED: Duration = Duration::from_millis(1);
 
-/// The connection that was served last.
+/// The id of the peer from which this process last read requests.
 static SERVED_LAST: AtomicU64 = AtomicU64::new(0);
 
 const READ_BYTES_MIN: usize = 4 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
 const FRAME_GROWTH: usize = 16;
-/// Bytes of requests that are served before others of the thread have their turn.
+/// After this many bytes of requests, the connection writes its responses and lets other tasks of the thread run.
 const SERVED_BYTES_MAX: usize = 1024 * 1024;
-/// Bytes of a peer that are read before it has taken what is written to it; any frame has room.
+/// The limit on the input that is buffered while a write is blocked. It is large enough for any frame.
 const ASIDE_BYTES_MAX: usize = frame::FRAME_BYTES_MAX + READ_BYTES_MAX;
 
-/// What serves the requests of one connection.
+/// Handles the requests of one connection.
 ///
-/// `request` is called for each frame of one read in order, then `flush` once; a session may collect
-/// work in `request` and do it as a group in `flush`. Neither may block for longer than a wake-up takes.
+/// `request` is called for each frame of a read, in order, and then `flush` is called once. A session may collect work
+/// in `request` and do it as a batch in `flush`. Neither method may block for longer than it takes to wake a thread.
 pub trait Session: Send + 'static {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox);
     fn flush(&mut self, out: &mut Outbox);
-    /// The connection is gone; called once.
+    /// Called once, when the connection has ended.
     fn closed(&mut self);
 
-    /// Asked before `flush`. If true, the other connections that are ready on this thread have their turn in between,
-    /// and nothing else of this one.
+    /// Called between the requests of a read and `flush`. If it returns true, the other ready connections of this
+    /// thread run first, so that their work can join the same batch. This session gets no other call in between.
     fn joins_others(&mut self, _: &Outbox) -> bool {
         false
     }
 
-    /// Where it is counted how long requests took, if anybody wants to know.
+    /// The histograms that record request latencies, or `None` to record nothing.
     fn latencies(&self) -> Option<Arc<Latencies>> {
         None
     }
 
-    /// Whether the peer may connect again at once where this connection ends, instead of being told to ask elsewhere.
+    /// Whether the peer may reconnect to this address at once after a shutdown.
+    /// If not, its further requests get `GO_AWAY`.
     fn goes_on_here(&self) -> bool {
         false
     }
 
-    /// Asked at the shutdown, when all that was in flight is answered. If the next server of this address is to take the
-    /// connection over: the requests that it serves first.
+    /// Called at shutdown, after all requests in flight are answered. To pass the open connection to the next server on
+    /// this address, return the requests that this server must handle first.
     fn hand_over(&mut self, _: &mut Outbox) -> Option<Vec<Command<'static>>> {
         None
     }
 }
 
-/// Why a connection ended, other than by its peer's wish.
+/// The error that ended a connection. A normal close by the peer is not an error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error(transparent)]
@@ -100,10 +104,10 @@ pub(crate) enum Failure {
     Stalled,
 }
 
-/// A connection that its session has handed over, with what was read and not served.
+/// The stream of a connection that its session has handed over, and the unprocessed input.
 type LeftOpen<T> = Option<(T, Vec<u8>)>;
 
-/// Serves `stream`, of which `input` has been read already, until it ends or `shutdown` is set off.
+/// Serves `stream` until it ends or `shutdown` is cancelled. `input` holds the bytes that were already read from it.
 pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     input: Vec<u8>,
@@ -128,7 +132,7 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
         arrived: now,
         meter: Meter::new(session.latencies()),
     };
-    // A defect ends this connection; what is known of its peer is cleaned up all the same.
+    // A panic ends only this connection, and the peer and the session are still closed.
     let serving = AssertUnwindSafe(connection.serve_all(&mut session, &peer, &shutdown));
     let outcome = serving.catch_unwind().await;
     connection.measure(clock::instant(), !matches!(outcome, Ok(Ok(()))));
@@ -149,7 +153,7 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
     None
 }
 
-/// Done when the pause is; never without one.
+/// Waits for the end of the pause. Never completes if there is no pause.
 async fn paused(pause: &mut Option<Pause>) {
     match pause {
         Some(pause) => pause.await,
@@ -157,7 +161,7 @@ async fn paused(pause: &mut Option<Pause>) {
     }
 }
 
-/// An answer to come, with what is held for it, and when its request came.
+/// A pending response, with the size and the arrival time of its request.
 struct Weighed {
     bytes: usize,
     arrived: Instant,
@@ -178,20 +182,20 @@ struct Connection<T> {
     commands: mpsc::Receiver<Command<'static>>,
     out: Outbox,
     later: FuturesUnordered<Weighed>,
-    /// What the requests behind `later` came with.
+    /// The total size of the requests whose responses are in `later`.
     held_bytes: usize,
-    /// Bytes read and not yet decoded; its capacity follows the traffic.
+    /// Bytes that were read but not yet decoded. The capacity adapts to the traffic.
     input: Vec<u8>,
-    /// There are no replies in `input` up to here, where a frame starts.
+    /// The frame boundary up to which `input` was searched for replies.
     seen: usize,
-    /// How much of `out.now` the socket has taken.
+    /// The number of bytes of `out.now` that have been written.
     written: usize,
-    /// Whole frames may be left in `input`, their answers to be written after others.
+    /// Whether `input` may still hold complete frames, which are handled after the next write.
     begun: bool,
-    /// It stays open for the next server.
+    /// Whether the connection stays open for the next server.
     handed_over: bool,
     busy_poll: BusyPoll,
-    /// When something was read last.
+    /// The time of the last read.
     arrived: Instant,
     meter: Meter,
 }
@@ -214,7 +218,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Answers the oversized request that begins the input, and discards it. Returns whether the next frame can be read.
+    /// Refuses and discards the oversized request at the start of `input`. Returns whether the next frame can be read.
     async fn refuse_oversized(&mut self, bytes: u64, peer: &Peer, shutdown: &Shutdown) -> bool {
         if frame::frame_len(&self.input).is_ok() {
             return false;
@@ -243,7 +247,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.begun = !self.input.is_empty();
         self.go_on(session, peer, shutdown).await?;
         self.measure(clock::instant(), false);
-        // Each check of a token takes its lock, which all threads would fight for.
+        // Polling a token takes its lock. A child token avoids contention between threads for that lock.
         let mut ended = std::pin::pin!(shutdown.child_token().cancelled_owned());
         loop {
             self.reserve();
@@ -288,7 +292,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     }
                     continue;
                 }
-                // Others that are ready are served in between.
+                // Busy polling yields, so that other ready tasks still run.
                 () = tokio::task::yield_now(), if polls => continue,
             }
             self.take_ready();
@@ -300,7 +304,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// What there was to answer is written, or lost.
+    /// Records the latencies of the responses that were just written, or that were `lost` with the connection.
     fn measure(&mut self, now: Instant, lost: bool) {
         self.meter.ended(&mut self.out.now.answered, self.arrived, now, lost);
     }
@@ -310,7 +314,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.busy_poll.goes_on(alone, clock::instant())
     }
 
-    /// Serves what is left of the last read.
+    /// Handles the complete frames that remain in `input`, and writes their responses.
     async fn go_on<S: Session>(
         &mut self,
         session: &mut S,
@@ -325,13 +329,14 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Ok(())
     }
 
-    /// Whether more may be asked of us before what was asked is answered.
+    /// Whether the pending responses are below their limits, so that more requests may be handled.
     fn has_room(&self) -> bool {
         self.later.len() < LATER_MAX && self.held_bytes < HELD_BYTES_MAX
     }
 
-    /// Makes room for the next read. A busy connection gets more room, and so does the rest of a large frame. A peer cannot
-    /// claim memory with a length alone: the room is at most `FRAME_GROWTH` times what has arrived.
+    /// Reserves buffer space for the next read. A busy connection gets more space, and so does the rest of a large
+    /// frame. The space for a large frame is at most `FRAME_GROWTH` times the bytes received, so that a peer cannot
+    /// cause a large allocation with a length field alone.
     fn reserve(&mut self) {
         if self.input.is_empty() && self.input.capacity() > READ_BYTES_MAX {
             self.input = Vec::new();
@@ -356,7 +361,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Ok(())
     }
 
-    /// Gives the session the whole frames that were read, or as many as make one turn.
+    /// Passes the complete requests in `input` to the session, and the replies to their callers.
+    /// Stops early at a pause or at a batch limit.
     fn take_requests<S: Session>(&mut self, session: &mut S, peer: &Peer) -> Result<(), Failure> {
         let filled = self.input.len() == self.input.capacity();
         let mut at = 0;
@@ -381,7 +387,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 self.out.serving_bytes = len;
                 session.request(command, &mut self.out);
             }
-            // Others are served in between.
+            // End the batch at a limit, so that its responses are written and other connections can run.
             self.begun = self.out.now.len() >= WRITE_BYTES_MAX
                 || at >= SERVED_BYTES_MAX
                 || self.later.len() + self.out.later.len() >= LATER_MAX;
@@ -389,7 +395,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.input.drain(..at);
         self.seen = self.seen.saturating_sub(at);
         self.out.serving_bytes = 0;
-        // A read that filled the buffer says there is more: the next one may take more at once.
+        // A read that filled the buffer suggests that more data is waiting, so enlarge the buffer.
         if filled && self.input.capacity() < READ_BYTES_MAX {
             self.input.reserve(self.input.capacity() * 2);
         }
@@ -412,7 +418,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.out.now.append(chunk);
     }
 
-    /// Takes the answers that are ready, so that one write carries many.
+    /// Collects the responses and commands that are ready, so that they share one write.
     fn take_ready(&mut self) {
         while self.out.now.len() < WRITE_BYTES_MAX
             && let Some(Some(answer)) = self.later.next().now_or_never()
@@ -426,7 +432,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Writes what is there, unless the peer takes none of it for too long.
+    /// Writes the buffered output. Fails if the peer accepts no data for `IDLE_MAX`, or for
+    /// `DRAIN_MAX` during shutdown.
     async fn write_all(&mut self, peer: &Peer, shutdown: &Shutdown) -> Result<(), Failure> {
         // Most of the time the socket takes everything at once, and no timer is needed.
         if let Some(outcome) = self.write().now_or_never() {
@@ -452,8 +459,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Writes, and reads aside meanwhile, unless the peer has `ended`: one like us takes nothing before we have
-    /// taken what it writes.
+    /// Writes the output and, while the write is blocked, buffers input until the peer's stream has `ended`.
+    /// Without this, two peers that both write before they read would deadlock.
     fn poll_exchange(
         &mut self,
         cx: &mut Context<'_>,
@@ -476,7 +483,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Poll::Pending
     }
 
-    /// Gives replies to those who wait for them, and leaves requests where they are.
+    /// Removes the replies from `input` and passes them to their callers. Requests stay in `input`.
     fn hand_out(&mut self, peer: &Peer) -> Result<(), Failure> {
         while let Ok(Some(len)) = frame::frame_len(&self.input[self.seen..]) {
             let end = self.seen + len;
@@ -512,21 +519,21 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             }
             self.written += count;
         }
-        // An encrypting stream may hold back what the socket did not take.
+        // A TLS stream may buffer data that the socket has not accepted.
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.written = 0;
         self.out.now.clear();
         Poll::Ready(Ok(()))
     }
 
-    /// Answers what is in flight, reads nothing more.
+    /// Stops handling requests, writes the pending responses, and then hands the connection over or closes it.
     async fn drain(&mut self, session: &mut impl Session) -> Result<(), Failure> {
         let wait = async {
             while let Some(answer) = self.later.next().await {
                 self.take(answer);
             }
         };
-        // What is not answered by then will be asked again elsewhere.
+        // Clients retry on another server if a request is still unanswered after this time.
         let _ = tokio::time::timeout(DRAIN_MAX, wait).await;
         while let Ok(command) = self.commands.try_recv() {
             self.out.now.command(command);
@@ -541,7 +548,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             return Ok(());
         }
         if !session.goes_on_here() {
-            // Whoever writes even longer will find the connection closed.
+            // A peer that keeps sending beyond this limit finds the connection closed.
             let _ = tokio::time::timeout(LINGER_MAX, self.send_go_away()).await;
         }
         self.linger().await
@@ -574,10 +581,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Ends our half and reads on for a moment: bytes left unread would reset the connection, and with it
-    /// go answers that the peer has not read yet.
+    /// Shuts down the write side and briefly discards input. Closing a socket with unread bytes resets the connection,
+    /// and the peer would lose the responses that it has not read yet.
     async fn linger(&mut self) -> Result<(), Failure> {
-        // An encrypting stream has something to write here, which its peer may never take.
+        // A TLS stream writes `close_notify` here, which blocks if the peer does not read.
         let Ok(ended) = tokio::time::timeout(LINGER_MAX, self.stream.shutdown()).await else {
             return Err(Failure::Stalled);
         };
@@ -592,14 +599,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 }
             }
         };
-        // Whoever writes even longer has not read its end of the connection.
+        // A peer that keeps sending beyond this limit is not reading, and has missed the end of the stream.
         let _ = tokio::time::timeout(LINGER_MAX, discard).await;
         Ok(())
     }
 }
 
 impl Chunk {
-    /// A chunk with one refusal in it.
     pub fn refusal(to: crate::outbox::ReplyTo, refusal: &protocol::reply::Refusal) -> Self {
         let mut chunk = Self::default();
         chunk.refuse(to, refusal);
@@ -618,7 +624,7 @@ mod tests {
     use super::*;
     use crate::outbox::ReplyTo;
 
-    /// Answers everything with a body of so many bytes.
+    /// Answers each request with a body of the given size.
     struct Answers(usize, Arc<AtomicUsize>);
 
     impl Session for Answers {
@@ -706,7 +712,7 @@ mod tests {
         task.await.unwrap();
     }
 
-    /// Answers nothing before the end of time.
+    /// Counts requests and never answers them.
     struct Silent(Arc<AtomicUsize>);
 
     impl Session for Silent {

@@ -19,7 +19,8 @@ use crate::tls::{Acceptor, Mode, TlsError};
 /// Time limit for completing a PROXY header, a TLS handshake or the HTTP/2 preface.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
 const HEAD_BYTES: usize = 4 * 1024;
-/// The first byte of a TLS handshake, and the HTTP/2 preface. A remoting frame with either start would be too long.
+/// The first byte of a TLS handshake, and the HTTP/2 preface.
+/// Neither can begin a remoting frame, because its length would exceed the limit.
 const HANDSHAKE: u8 = 0x16;
 const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -27,7 +28,7 @@ const HTTP2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Remoting,
-    /// HTTP/1.1 and before.
+    /// HTTP/1.0 or HTTP/1.1.
     Http1,
     Http2,
 }
@@ -75,7 +76,7 @@ pub enum Refused {
 ///
 /// A client may stay idle after connecting, but must complete a header or handshake soon after starting it.
 pub fn open(stream: TcpStream, acceptor: &Acceptor) -> BoxFuture<'_, Result<Opened, Refused>> {
-    // In a box, so that it is compiled once and not for each server.
+    // The future is boxed so that it is compiled once, and not for each server.
     Box::pin(recognize(stream, acceptor))
 }
 
@@ -152,7 +153,8 @@ async fn detect_protocol(
             return Ok(Protocol::Http2);
         }
         if !HTTP2.starts_with(head) {
-            // A frame that began with a letter would be too long; a method begins with one.
+            // An HTTP method begins with an upper-case letter.
+            // As the first byte of a frame, a letter would give a length above the limit.
             let letter = head.first().is_some_and(u8::is_ascii_uppercase);
             return Ok(if letter { Protocol::Http1 } else { Protocol::Remoting });
         }

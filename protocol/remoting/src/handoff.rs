@@ -1,7 +1,7 @@
 //! Task handoff: a lightly loaded worker runs the task that it wakes, instead of waking the thread of that task.
 //!
-//! On an idle machine, waking a thread costs more than answering a long poll. Under load nobody sleeps for long,
-//! and every task stays on its own thread.
+//! On an idle machine, waking a thread costs more than answering a long poll.
+//! Under load no worker sleeps for long, and every task stays on its own thread.
 
 use std::cell::{Cell, OnceCell};
 use std::future::poll_fn;
@@ -18,32 +18,35 @@ use tokio::sync::mpsc;
 
 use crate::clock;
 
-/// A worker that has slept for so long has time for others.
+/// A worker that has slept for this long is idle enough to run the tasks of other workers.
 const SLEPT_MIN: Duration = Duration::from_micros(50);
-/// Turns that it gives to tasks of other workers before it has to sleep again. One answer over gRPC takes two or three.
+/// The number of times that a worker polls the tasks of other workers between two sleeps.
+/// One gRPC response needs two or three polls.
 const TURNS_MAX: u32 = 6;
 
 thread_local! {
-    /// Empty on a thread that is no worker.
+    /// Unset on a thread that is not a worker.
     static HERE: OnceCell<Here> = const { OnceCell::new() };
 }
 
-/// What a task does.
+/// The future of a task.
 pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Workers that end together. A task may keep a timer of any worker that has run it.
+/// A group of workers that stop together. Handoff is limited to a team, because a task may hold a timer of any
+/// worker that has run it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Team(Arc<()>);
 
-/// What others know of a worker.
+/// The state of a worker that other threads can access.
 struct Home {
     team: Team,
     asleep: AtomicBool,
-    /// Its tasks that have ended on other threads. They hold nothing any more, so nobody wakes it for them.
+    /// The wakers of this worker's tasks that ended on other threads.
+    /// These tasks hold no resources, so their cleanup waits until the worker wakes for another reason.
     ended: Mutex<Vec<Waker>>,
 }
 
-/// What a worker knows of itself.
+/// The thread-local state of a worker.
 struct Here {
     home: Arc<Home>,
     asleep_since: Cell<Instant>,
@@ -55,23 +58,23 @@ struct Here {
 }
 
 struct Task {
-    /// Locked while it is polled; `None` once it has ended.
+    /// Locked during a poll. `None` after the task has ended.
     future: Mutex<Option<Job>>,
     home: Arc<Home>,
-    /// Has it polled on its own thread.
+    /// The waker that schedules the task on its own thread.
     at_home: OnceLock<Waker>,
-    /// It waits for its turn on another thread.
+    /// Whether the task is queued on another thread.
     is_guest: AtomicBool,
 }
 
-/// Has the runtime of a worker tell when its thread sleeps.
+/// Installs the hooks that record when a worker's thread parks and unparks.
 pub(crate) fn watch_sleep(builder: &mut Builder) -> &mut Builder {
     builder
         .on_thread_park(|| with_here(|here| here.fall_asleep(clock::instant())).unwrap_or_default())
         .on_thread_unpark(|| with_here(|here| here.wake_up(clock::instant())).unwrap_or_default())
 }
 
-/// Makes this thread a worker of `team`. What is returned runs the tasks that it takes over.
+/// Makes this thread a worker of `team`. The returned future runs the tasks that the worker takes over.
 pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
     let (guests, mut arriving) = mpsc::unbounded_channel::<Arc<Task>>();
     let here = Here {
@@ -91,7 +94,8 @@ pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
     }
 }
 
-/// Starts a task on this thread. If that is a worker, others of its team may run the task while it sleeps.
+/// Spawns a task on this thread. If the thread is a worker, other workers of its team may run the task
+/// while the thread sleeps.
 pub fn spawn(future: Job) {
     let Some(home) = with_here(|here| here.home.clone()) else {
         tokio::spawn(future);
@@ -102,7 +106,7 @@ pub fn spawn(future: Job) {
     tokio::spawn(AtHome { waker: task.clone().into(), task });
 }
 
-/// The same on the thread of `runtime`.
+/// Calls [`spawn`] on the thread of `runtime`.
 pub(crate) fn spawn_on(runtime: &Handle, future: Job) {
     runtime.spawn(async move { spawn(future) });
 }
@@ -117,7 +121,7 @@ pub(crate) fn has_guests() -> bool {
     with_here(|here| here.guest_count.get() > 0).unwrap_or(false)
 }
 
-/// Lets the tasks run that are ready on this thread. Unlike `yield_now`, it does not ask the kernel for more.
+/// Yields to the ready tasks of this thread. Unlike `yield_now`, it does not poll the kernel for I/O events.
 pub(crate) async fn give_way() {
     let mut gave_way = false;
     poll_fn(|cx| {
@@ -149,7 +153,7 @@ impl Here {
         self.home.ended.lock().drain(..).for_each(Waker::wake);
     }
 
-    /// False if the task has to be woken on its own thread.
+    /// Tries to queue a woken task on this thread. Returns false if the task must be woken on its own thread.
     fn take_over(&self, task: &Arc<Task>) -> bool {
         if Arc::ptr_eq(&self.home, &task.home) {
             self.woken.set(self.woken.get() + 1);
@@ -159,7 +163,8 @@ impl Here {
         if self.turns.get() == 0 || !is_ours || !task.home.asleep.load(Ordering::Relaxed) {
             return false;
         }
-        // With the swap before its turn: that turn sees what it is woken for now.
+        // The task may already be queued. This swap pairs with the one in `run_as_guest`, so the queued poll sees the
+        // cause of this wake-up.
         if task.is_guest.swap(true, Ordering::AcqRel) {
             return true;
         }
@@ -175,7 +180,7 @@ impl Task {
         self.is_guest.swap(false, Ordering::AcqRel);
         let Some(mut future) = self.future.try_lock() else { return self.wake_at_home() };
         let waker = Waker::from(self.clone());
-        // A defect ends that task alone, as on its own thread.
+        // A panic ends only that task, as it would on the task's own thread.
         let turn = catch_unwind(AssertUnwindSafe(|| take_turn(&mut future, &waker)));
         if !matches!(turn, Ok(Poll::Pending)) {
             self.home.ended.lock().extend(self.at_home.get().cloned());
@@ -187,7 +192,7 @@ impl Task {
     }
 }
 
-/// Polls once. A future that has ended or panicked is gone, so that no other thread polls it again.
+/// Polls the future once. A future that completes or panics is dropped, so that no other thread polls it again.
 fn take_turn(future: &mut Option<Job>, waker: &Waker) -> Poll<()> {
     let Some(mut running) = future.take() else { return Poll::Ready(()) };
     let turn = running.as_mut().poll(&mut Context::from_waker(waker));
@@ -209,7 +214,7 @@ impl Wake for Task {
     }
 }
 
-/// What the runtime of a task's own thread polls.
+/// The future that represents a task in the runtime of its own thread.
 struct AtHome {
     task: Arc<Task>,
     waker: Waker,
@@ -219,16 +224,17 @@ impl Future for AtHome {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // A spawned task has one waker for life.
+        // The waker of a spawned task never changes, so it is stored once.
         self.task.at_home.get_or_init(|| cx.waker().clone());
-        // Waits for one turn at most. Other threads only try this lock, and no other is held here.
+        // This blocks for at most one poll by another thread.
+        // It cannot deadlock: other threads only use `try_lock`, and no other lock is held here.
         take_turn(&mut self.task.future.lock(), &self.waker)
     }
 }
 
 impl Drop for AtHome {
     fn drop(&mut self) {
-        // What the future waits for has its waker, and would keep it alive.
+        // Break the reference cycle: the resources that the future waits for hold its waker, which owns the future.
         let future = self.task.future.lock().take();
         drop(future);
     }

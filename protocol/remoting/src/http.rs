@@ -1,4 +1,4 @@
-//! HTTP routes of a process: a method and a path lead to an async function.
+//! The HTTP router, which maps a method and a path to an async handler.
 //!
 //! ```
 //! use remoting::http::{Method, Reply, Router, StatusCode};
@@ -41,42 +41,42 @@ pub use health::Health;
 pub use hosts::{HOSTS_KEY, Hosts, is_webhook_origin};
 pub use serve::{HttpServer, serve_connection};
 
-/// What a handler is given.
+/// The request that a handler receives.
 #[derive(Debug, Clone)]
 pub struct Request {
     pub method: Method,
-    /// As it was sent, still encoded.
+    /// The path as it was sent, still percent-encoded.
     pub path: String,
-    /// What stands in the places `{name}` of the route, decoded.
+    /// The decoded values of the route's `{name}` parameters.
     pub params: Vec<(String, String)>,
-    /// Names and values behind the `?`, decoded.
+    /// The decoded names and values of the query string.
     pub query: Vec<(String, String)>,
     pub headers: HeaderMap,
-    /// The client, also behind a load balancer that names it.
+    /// The client's address. Behind a load balancer, it comes from the PROXY protocol header, if there is one.
     pub peer: SocketAddr,
     /// The address that the client connected to.
     pub local: SocketAddr,
-    /// Never longer than the route allows.
+    /// The body, which never exceeds the limit of the route.
     pub body: Bytes,
 }
 
 impl Request {
-    /// What stands in the place `{name}`; empty if the route has none.
+    /// The value of the path parameter `{name}`, or an empty string if the route has no such parameter.
     pub fn param(&self, name: &str) -> &str {
         value_of(&self.params, name).unwrap_or_default()
     }
 
-    /// The first value of `name` behind the `?`.
+    /// The first value of the query parameter `name`.
     pub fn query(&self, name: &str) -> Option<&str> {
         value_of(&self.query, name)
     }
 
-    /// A header that is text.
+    /// The value of a header, or `None` if it is missing or is not ASCII text.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The body as JSON.
+    /// Parses the body as JSON.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Refused> {
         serde_json::from_slice(&self.body).map_err(|error| {
             let message = format!("the request body is not valid JSON: {error}");
@@ -89,7 +89,7 @@ fn value_of<'a>(pairs: &'a [(String, String)], name: &str) -> Option<&'a str> {
     pairs.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
 
-/// Why a request is not served, in a sentence that says what to do. A handler may return it with `?`.
+/// An error response, with a message that tells the client what to do. A handler can return it with `?`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
     pub status: StatusCode,
@@ -114,7 +114,7 @@ impl From<Result<Self, Refused>> for Reply {
     }
 }
 
-/// What a handler answers.
+/// The response that a handler returns.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
@@ -129,7 +129,7 @@ impl Reply {
         Self { status, headers, body: Body::whole(body.into()) }
     }
 
-    /// An answer without a body.
+    /// A response without a body.
     pub fn empty(status: StatusCode) -> Self {
         Self { status, headers: HeaderMap::new(), body: Body::whole(Bytes::new()) }
     }
@@ -148,13 +148,13 @@ impl Reply {
         }
     }
 
-    /// An error with a sentence that says what is wrong and what to do, and with the general code of `status`.
+    /// A JSON error response with the default code for `status`. `message` should state the problem and the remedy.
     pub fn error(status: StatusCode, message: impl Into<String>) -> Self {
         let (message, code) = (message.into(), error_code(status));
         Self::json(status, &serde_json::json!({"error": message, "code": code, "values": {}}))
     }
 
-    /// A body that is sent piece by piece, as `pieces` come; it ends with the first error.
+    /// A response whose body is streamed from `pieces`. The body ends at the first error.
     pub fn stream(
         status: StatusCode,
         content_type: &'static str,
@@ -163,7 +163,7 @@ impl Reply {
         Self { body: Body::stream(pieces), ..Self::new(status, content_type, Bytes::new()) }
     }
 
-    /// The answer as `hyper` sends it.
+    /// Converts the reply to a response for `hyper`.
     pub fn into_response(self) -> ::http::Response<Body> {
         let mut response = ::http::Response::new(self.body);
         *response.status_mut() = self.status;
@@ -171,7 +171,7 @@ impl Reply {
         response
     }
 
-    /// The same answer with one more header; a value that cannot be one is left out.
+    /// Appends a header. An invalid header value is ignored.
     pub fn with_header(mut self, name: header::HeaderName, value: &str) -> Self {
         if let Ok(value) = HeaderValue::from_str(value) {
             self.headers.append(name, value);
@@ -199,15 +199,15 @@ pub fn error_code(status: StatusCode) -> &'static str {
 type Answering = Pin<Box<dyn Future<Output = Reply> + Send>>;
 type Handler = Arc<dyn Fn(Request) -> Answering + Send + Sync>;
 
-/// One entry of the table.
+/// One entry of the route table.
 #[derive(Clone)]
 struct Route {
-    /// Nothing stands for every method that has no route of its own.
+    /// `None` matches every method that has no route of its own.
     method: Option<Method>,
     pattern: &'static str,
     body_bytes_max: usize,
     handler: Handler,
-    /// Where the handler runs; nothing means on the thread of the connection.
+    /// The runtime for the handler. `None` means the runtime of the connection.
     runtime: Option<Handle>,
 }
 
@@ -217,20 +217,20 @@ impl fmt::Debug for Route {
     }
 }
 
-/// The table of routes. In a pattern, `{name}` stands for one part of the path and `{*name}`, at the end,
-/// for all that follows. A clone shares the handlers.
+/// The table of routes. In a pattern, `{name}` matches one path segment, and a final `{*name}` matches the rest of the
+/// path. Clones share the handlers.
 #[derive(Debug, Clone, Default)]
 pub struct Router {
     routes: Vec<Route>,
-    /// Which routes a path leads to, by their places in `routes`: one for each method.
+    /// Maps a path to an index in `by_path`, which lists the indexes in `routes` for that pattern, one for each method.
     paths: matchit::Router<usize>,
     by_path: Vec<(&'static str, Vec<usize>)>,
 }
 
-/// Where a request goes.
+/// The result of a route lookup.
 enum Found<'a> {
     Route(&'a Route, Vec<(String, String)>),
-    /// The path is known; these are its methods.
+    /// The path exists only for these other methods.
     OtherMethods(String),
     Nothing,
 }
@@ -240,7 +240,7 @@ impl Router {
         Self::default()
     }
 
-    /// Adds a route whose requests have no body.
+    /// Adds a GET route, whose requests have no body.
     pub fn get<F, A>(self, pattern: &'static str, handler: F) -> Self
     where
         F: Fn(Request) -> A + Send + Sync + 'static,
@@ -249,12 +249,13 @@ impl Router {
         self.route(Method::GET, pattern, 0, handler)
     }
 
-    /// Adds a route whose requests have a body of at most `body_bytes_max`. With `None` it takes any method.
+    /// Adds a route whose requests have a body of at most `body_bytes_max`.
+    /// If `method` is `None`, it matches any method.
     ///
-    /// A handler ends where it waits if its client leaves. It must not block the thread.
+    /// If the client disconnects, the handler is cancelled at its current await point. It must not block the thread.
     ///
     /// # Panics
-    /// If the pattern is malformed or another one stands for the same paths: both are written in our code.
+    /// Panics if the pattern is malformed or conflicts with another one. Patterns are constants, so this is a bug.
     pub fn route<F, A>(
         mut self,
         method: impl Into<Option<Method>>,
@@ -274,7 +275,7 @@ impl Router {
         self
     }
 
-    /// These routes and those of `other`; where both have one, this one stays.
+    /// Adds the routes of `other`. If both routers have the same method and pattern, the route of `self` is kept.
     pub fn merge(mut self, other: &Self) -> Self {
         for route in &other.routes {
             self.add(route.clone());
@@ -282,8 +283,8 @@ impl Router {
         self
     }
 
-    /// The same routes, behind a check that may answer in their place. It may also give an entry of the audit trail,
-    /// which is told how the request ended.
+    /// Runs `guard` before the handler of each existing route. If the guard yields a reply, the handler is skipped.
+    /// If it returns an audit entry, the entry records the status of the response.
     pub fn guarded<F, A>(mut self, guard: F) -> Self
     where
         F: Fn(&Request) -> (A, Option<audit::Entry>) + Send + Sync + 'static,
@@ -330,7 +331,7 @@ impl Router {
         let Ok(found) = self.paths.at(path) else { return Found::Nothing };
         let routes = || self.by_path[*found.value].1.iter().map(|at| &self.routes[*at]);
         let with = |method: &Method| routes().find(|route| route.method.as_ref() == Some(method));
-        // What GET answers is known to HEAD; the body is left out on the way.
+        // HEAD falls back to the GET route. The HTTP server omits the body.
         let route = with(method).or_else(|| with(&Method::GET).filter(|_| *method == Method::HEAD));
         let Some(route) = route.or_else(|| routes().find(|route| route.method.is_none())) else {
             let methods: Vec<&str> =
@@ -342,12 +343,12 @@ impl Router {
     }
 }
 
-/// Text in which `%41` stands for `A`. What is not UTF-8 then is replaced.
+/// Percent-decodes `text`, and replaces invalid UTF-8.
 fn decoded(text: &str) -> String {
     percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
-/// The pairs of `a=1&b=2`, decoded.
+/// Parses and decodes a query string such as `a=1&b=2`.
 fn pairs(query: &str) -> Vec<(String, String)> {
     let parts = query.split('&').filter(|part| !part.is_empty());
     parts

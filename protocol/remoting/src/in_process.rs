@@ -1,5 +1,5 @@
-//! An in-process connection: requests go straight to a session, without a socket and without frames; only the responses,
-//! which the session writes as frames, are decoded.
+//! An in-process connection. Requests go directly to a session, without a socket and without encoding.
+//! Only the responses are decoded, because the session writes them as frames.
 
 use std::collections::HashMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,12 +20,12 @@ use crate::peer::{CallError, Peer};
 use crate::process::Shutdown;
 use crate::server::Service;
 
-/// Requests that wait for the session.
+/// The capacity of the session's request queue.
 const WAITING_MAX: usize = 4096;
-/// Requests served as one group.
+/// The maximum number of requests in one batch.
 const GROUP_MAX: usize = 256;
 
-/// The caller's end.
+/// The client side of an in-process connection.
 #[derive(Debug, Clone)]
 pub struct InProcess {
     requests: mpsc::Sender<Asked>,
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
     use crate::outbox::ReplyTo;
 
-    /// Answers with the body it got; odd codes later.
+    /// Echoes the body of each request. The response is deferred if the request code is odd.
     struct Echo;
 
     impl Session for Echo {

@@ -1,5 +1,5 @@
-//! Request latencies, by request type and result. Responses are counted once they are written, all of one kind together, in
-//! counters of the thread that serves the connection.
+//! Request latencies, by request type and result. Responses are counted after they are written, in batches of one kind.
+//! Each thread has its own counters.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -12,7 +12,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use telemetry::{Histogram, Metric, Page, Unit};
 
-/// Kinds of answers that one connection finds without a lock.
+/// The number of histograms that a connection caches, to find them without a lock.
 const KNOWN_MAX: usize = 64;
 
 const TIMES: Metric = Metric::histogram(
@@ -27,38 +27,38 @@ const TIMES_US: &[u64] =
 const REFUSED: Metric =
     Metric::counter("ferromq_refused_requests_total", "Rejected requests, by reason");
 
-/// What [`Latencies::write`] writes.
+/// The metrics that [`Latencies::write`] writes.
 pub const METRICS: &[Metric] = &[TIMES, REFUSED];
 
-/// How codes are called that nobody knows.
+/// The label for unknown request and response codes.
 const UNKNOWN: &str = "unknown";
 
-/// What became of an answer.
+/// The delivery result of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Fate {
     Written,
-    /// Nobody waited for it.
+    /// The request was one-way, so no response was sent.
     Oneway,
-    /// The connection was lost first.
+    /// The connection was lost before the response was written.
     Lost,
 }
 
-/// A kind of answer.
+/// The kind of a response. Each kind has its own histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Answer {
-    /// Codes as on the wire; -1 for what nobody knows.
+    /// The request code. In the keys of [`Latencies`], an unknown request or reply code is -1.
     pub request: i32,
     pub reply: i32,
-    /// The request waited for messages.
+    /// Whether the request was a long poll that waited for messages.
     pub polled: bool,
     pub fate: Fate,
 }
 
-/// How many of each kind there are in a chunk.
+/// The number of responses of each kind in a chunk, run-length encoded.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     last: Option<(Answer, u64)>,
-    /// Kinds that took turns with it.
+    /// The runs before `last`.
     before: Vec<(Answer, u64)>,
 }
 
@@ -75,7 +75,7 @@ impl Tally {
         self.before.extend(other.last.take());
     }
 
-    /// The code that a request of this kind was answered with.
+    /// The reply code of a response to a request with the code `request`.
     pub(crate) fn reply_to(&self, request: i32) -> Option<i32> {
         let mut answers = self.last.iter().chain(&self.before).map(|(answer, _)| answer);
         answers.find(|answer| answer.request == request).map(|answer| answer.reply)
@@ -93,7 +93,7 @@ pub struct Latencies {
     times: Mutex<HashMap<(ThreadId, Answer), Arc<Histogram>>>,
 }
 
-/// How often answers of a kind took up to each bound, and microseconds together.
+/// The count in each histogram bucket, and the sum of all latencies in microseconds.
 pub type Times = (Vec<u64>, u64);
 
 impl Default for Latencies {
@@ -103,13 +103,13 @@ impl Default for Latencies {
 }
 
 impl Latencies {
-    /// Counts by these bounds in microseconds.
+    /// Creates histograms with these bucket bounds, in microseconds.
     pub fn new(bounds_us: &'static [u64]) -> Self {
         Self { bounds_us, times: Mutex::default() }
     }
 
     fn of(&self, answer: Answer) -> Arc<Histogram> {
-        // Whoever asks for what does not exist gets no series of its own.
+        // Unknown codes share one series, so that clients cannot create an unlimited number of series.
         let request = RequestCode::from_wire(answer.request).map_or(-1, RequestCode::to_wire);
         let reply = ReplyCode::from_wire(answer.reply).map_or(-1, ReplyCode::to_wire);
         let key = (thread::current().id(), Answer { request, reply, ..answer });
@@ -117,7 +117,7 @@ impl Latencies {
         self.times.lock().entry(key).or_insert_with(new).clone()
     }
 
-    /// All there is by now.
+    /// Returns the current histograms, summed over all threads.
     pub fn read(&self) -> BTreeMap<Answer, Times> {
         let mut all: BTreeMap<Answer, Times> = BTreeMap::new();
         for ((_, answer), times) in &*self.times.lock() {
@@ -130,7 +130,7 @@ impl Latencies {
         all
     }
 
-    /// Writes them under RocketMQ's name and labels, and what was refused.
+    /// Writes the latencies with RocketMQ's metric name and labels, and the counts of rejected requests.
     pub fn write(&self, page: &mut Page) {
         let flag = |is| if is { "true" } else { "false" };
         let mut refused: BTreeMap<(String, String), u64> = BTreeMap::new();
@@ -169,12 +169,12 @@ fn request_label(code: i32) -> Cow<'static, str> {
     RequestCode::from_wire(code).map_or(Cow::Borrowed(UNKNOWN), RequestCode::label)
 }
 
-/// Measures one connection.
+/// Records the latencies of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     all: Option<Arc<Latencies>>,
     known: Vec<(Answer, Arc<Histogram>)>,
-    /// Of answers that came later, by when their requests arrived.
+    /// The counts of deferred responses, each with the arrival time of its request.
     later: Vec<(Instant, Tally)>,
 }
 
@@ -183,14 +183,15 @@ impl Meter {
         Self { all, ..Self::default() }
     }
 
-    /// An answer to what arrived `then` is about to be written.
+    /// Adds deferred responses that are about to be written. Their requests arrived at `then`.
     pub(crate) fn later(&mut self, then: Instant, tally: Tally) {
         if self.all.is_some() {
             self.later.push((then, tally));
         }
     }
 
-    /// Everything is written, or `lost`: what was answered later, and `tally`, whose requests came at `arrived`.
+    /// Records the latencies of the deferred responses and of `tally`, whose requests arrived at `arrived`.
+    /// `lost` means that the connection failed before the responses were written.
     pub(crate) fn ended(&mut self, tally: &mut Tally, arrived: Instant, now: Instant, lost: bool) {
         let Self { all, known, later } = self;
         let mut count = |then: Instant, tally: &mut Tally| {
@@ -244,7 +245,7 @@ mod tests {
         assert_eq!(read[&answer(310, 14)].0[1], 1);
         let pulled = &read[&Answer { polled: true, ..answer(11, 0) }];
         assert_eq!((pulled.0[8], pulled.1), (1, 2_002_000));
-        // Nobody makes series by asking for what does not exist.
+        // Unknown request codes share one series.
         (0..1000).for_each(|code| tally.add(answer(-100_000 - code, 3)));
         meter.ended(&mut tally, begun, begun, true);
         let read = all.read();

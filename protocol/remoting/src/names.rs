@@ -1,5 +1,5 @@
-//! Finds all servers behind a name. A name with several addresses, such as a headless service of Kubernetes, stands for one
-//! server at each address.
+//! Resolves a DNS name to all of its servers. A name with several addresses, such as a Kubernetes headless service,
+//! represents one server at each address.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -45,8 +45,8 @@ impl Names {
         self.known(names)
     }
 
-    /// Returns the last result without waiting, and renews an old one in the background. Until its first result, a name
-    /// stands for one server.
+    /// Returns the cached servers without waiting, and refreshes stale names in the background.
+    /// A name that has not been resolved yet represents one server.
     pub fn current(&self, names: &[String]) -> Vec<String> {
         let now = clock::instant();
         let mut all = self.0.lock();
@@ -66,7 +66,7 @@ impl Names {
         self.known(names)
     }
 
-    /// The name that led to this address. A TLS handshake asks for the name.
+    /// The name that resolved to `address`, for use in the TLS handshake.
     pub(crate) fn name_of(&self, address: &str) -> Option<String> {
         let all = self.0.lock();
         let mut names = all.iter().filter(|(_, it)| it.servers.iter().any(|it| it == address));
@@ -81,7 +81,7 @@ impl Names {
         }
     }
 
-    /// Each server once, in the order of the names.
+    /// The cached servers of `names`, in order and without duplicates.
     fn known(&self, names: &[String]) -> Vec<String> {
         let (all, mut seen) = (self.0.lock(), BTreeSet::new());
         let servers = names.iter().flat_map(|name| match all.get(name) {

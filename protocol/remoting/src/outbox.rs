@@ -11,39 +11,39 @@ use protocol::reply::{Refusal, ReplyCode};
 
 use crate::latency::{Answer, Fate, Tally};
 
-/// Bodies up to this size are copied behind their head; a larger one is written from its place.
+/// A body up to this size is copied into the buffer after its header. A larger body is written without a copy.
 const COPY_BYTES_MAX: usize = 2048;
-/// The same limit for the body of a whole command, which needs an allocation to be written from its place.
+/// The copy limit for the body of a `Command`. It is higher because avoiding the copy costs an allocation.
 const COMMAND_COPY_BYTES_MAX: usize = 64 * 1024;
 
 /// Encoded frames.
 #[derive(Debug, Default)]
 pub struct Chunk {
     text: Vec<u8>,
-    /// A body, and how much of `text` precedes it.
+    /// The uncopied bodies, each with its insertion offset in `text`.
     bodies: Vec<(usize, Bytes)>,
     body_bytes: usize,
-    /// What was answered, until it is measured.
+    /// The counts of these responses, kept until their latencies are recorded.
     pub(crate) answered: Tally,
 }
 
-/// An answer that comes later.
+/// A deferred response.
 pub type Later = Pin<Box<dyn Future<Output = Chunk> + Send>>;
 
-/// An answer that comes later, and how many bytes are held for it.
+/// A deferred response, with the size of its request in bytes.
 pub(crate) type Held = (usize, Later);
 
-/// What has to happen before more is read.
+/// A future that must complete before the connection is read again.
 pub(crate) type Pause = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What a session leaves for its connection to write, now or later.
+/// The immediate and deferred responses that a session passes to its connection.
 #[derive(Default)]
 pub struct Outbox {
     pub now: Chunk,
-    /// Since the last read of this connection, nothing of any other was served.
+    /// Whether no other connection of this process was read between the last two reads of this one.
     pub alone: bool,
     pub(crate) later: Vec<Held>,
-    /// The size of the request that is being served, which its answer may keep until it is there.
+    /// The size of the current request. A deferred response may keep that much memory until it completes.
     pub(crate) serving_bytes: usize,
     pub(crate) pause: Option<Pause>,
 }
@@ -54,16 +54,16 @@ impl std::fmt::Debug for Outbox {
     }
 }
 
-/// Whom an answer is for.
+/// The properties of a request that are needed to encode and count its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplyTo {
     pub opaque: i32,
     pub encoding: Encoding,
-    /// Nobody waits: whatever is answered is dropped.
+    /// Whether the request is one-way. Its response is then counted but not sent.
     pub oneway: bool,
-    /// What was asked.
+    /// The request code.
     pub code: i32,
-    /// The request waits for messages, so that its time says nothing of how fast it is served.
+    /// Whether the request is a long poll, whose latency does not reflect the speed of the server.
     pub polls: bool,
 }
 
@@ -73,19 +73,19 @@ impl ReplyTo {
         Self { opaque, encoding, oneway: request.is_oneway(), code, polls: false }
     }
 
-    /// The same for a request that begins to wait for messages.
+    /// Marks the request as a long poll that waits for messages.
     pub fn polling(self) -> Self {
         Self { polls: true, ..self }
     }
 }
 
 impl Outbox {
-    /// Writes what `answer` gives once it is done; the connection goes on meanwhile.
+    /// Defers a response until `answer` completes. The connection handles other requests in the meantime.
     pub fn later(&mut self, answer: impl Future<Output = Chunk> + Send + 'static) {
         self.later.push((self.serving_bytes, Box::pin(answer)));
     }
 
-    /// Reads nothing more from this connection until `until` is done; then `flush` is called again.
+    /// Stops reading from this connection until `until` completes. The session's `flush` is then called again.
     pub fn pause(&mut self, until: impl Future<Output = ()> + Send + 'static) {
         self.pause = Some(Box::pin(until));
     }
@@ -96,7 +96,7 @@ impl Outbox {
 }
 
 impl Chunk {
-    /// Appends an answer whose fields are written by `fields`, with the body in parts.
+    /// Appends a response. `fields` writes the header fields, and the parts in `body` are concatenated.
     pub fn frame(
         &mut self,
         to: ReplyTo,
@@ -114,7 +114,7 @@ impl Chunk {
         }
     }
 
-    /// Counts a request that nobody waits for as ended like this.
+    /// Counts a one-way request with the result `code`, without writing a response.
     pub fn unanswered(&mut self, to: ReplyTo, code: ReplyCode) {
         self.count(to, code.to_wire());
     }
@@ -166,7 +166,7 @@ impl Chunk {
         self.frame(to, &head, |_| {}, &[]);
     }
 
-    /// Appends a reply put together as a command.
+    /// Appends a reply that was built as a `Command`.
     pub fn answer(&mut self, to: ReplyTo, reply: Command<'_>) {
         self.count(to, reply.code);
         if !to.oneway {
@@ -178,7 +178,7 @@ impl Chunk {
         self.text.is_empty()
     }
 
-    /// Moves what `other` holds behind what is here.
+    /// Appends the frames and the response counts of `other`.
     pub fn append(&mut self, mut other: Self) {
         self.answered.append(std::mem::take(&mut other.answered));
         if self.is_empty() {
@@ -192,7 +192,7 @@ impl Chunk {
         self.body_bytes += other.body_bytes;
     }
 
-    /// The frames as they would be written.
+    /// Converts the frames to one contiguous buffer.
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         if self.bodies.is_empty() {
             return self.text;
@@ -212,12 +212,12 @@ impl Chunk {
         self.text.len() + self.body_bytes
     }
 
-    /// The frames, unless a body lies apart.
+    /// The frames as one slice, or `None` if a body is stored separately.
     pub(crate) fn in_one_piece(&self) -> Option<&[u8]> {
         self.bodies.is_empty().then_some(&self.text)
     }
 
-    /// The bytes from `written` on, in order, as many parts as `slices` takes.
+    /// Fills `slices` for a vectored write, starting at byte offset `written`. Stops at `PARTS_MAX` slices.
     pub(crate) fn slices<'a>(&'a self, mut written: usize, slices: &mut Vec<IoSlice<'a>>) {
         const PARTS_MAX: usize = 64;
         let mut push = |part: &'a [u8]| {
@@ -239,7 +239,7 @@ impl Chunk {
         push(&self.text[text_at..]);
     }
 
-    /// Empties this for reuse; gives memory back that one large batch took.
+    /// Empties the chunk for reuse, and releases the excess capacity that a large batch left.
     pub(crate) fn clear(&mut self) {
         const KEEP_BYTES_MAX: usize = 256 * 1024;
         self.text.clear();
@@ -249,7 +249,7 @@ impl Chunk {
     }
 }
 
-/// A remark may repeat what a client sent, which may be of any length.
+/// Truncates a remark, because it may quote client input of any length.
 fn shown(remark: &str) -> &str {
     const REMARK_BYTES_MAX: usize = 4096;
     let mut end = remark.len().min(REMARK_BYTES_MAX);

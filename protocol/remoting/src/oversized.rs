@@ -1,5 +1,5 @@
-//! Reads past input that exceeds a limit. Closing a socket with unread bytes resets the connection, and a peer that is
-//! still sending would never see the answer that names the limit.
+//! Discards input that exceeds a limit. Closing a socket with unread bytes resets the connection, and a peer that is
+//! still sending would never see the error response that names the limit.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::outbox::ReplyTo;
 
-/// The longest pause of a peer whose input is discarded, and the limit on the whole time.
+/// The time limits for discarding input: for a gap in the data, and in total.
 const QUIET_MAX: Duration = Duration::from_secs(1);
 const TIME_MAX: Duration = Duration::from_secs(60);
 /// The header of an oversized frame is read only up to this size.
@@ -46,7 +46,7 @@ async fn fill(
     Some(())
 }
 
-/// Clients do not repeat a request that was refused with this code.
+/// The refusal of an oversized request. Clients do not retry a request that was refused with this code.
 pub(crate) fn refusal(frame_bytes: u64) -> Refusal {
     let remark = format!(
         "the request has {frame_bytes} bytes, and the limit of a frame is {FRAME_BYTES_MAX} bytes; send smaller \

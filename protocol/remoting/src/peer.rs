@@ -17,19 +17,19 @@ use crate::socket::SILENCE_MAX;
 
 /// Commands waiting to be written to one peer.
 const OUTGOING_MAX: usize = 1024;
-/// Keeps the time at which an answer is due within the range of the clock.
+/// Caps the deadline of a call, so that adding a large timeout to an `Instant` cannot overflow.
 const HUNG_AFTER_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// One connected process.
+/// The remote side of a connection.
 #[derive(Debug)]
 pub struct Peer {
-    /// Unique within this process; a peer that comes back is another.
+    /// Unique within this process. A client that reconnects gets a new id.
     pub id: u64,
     pub remote: SocketAddr,
     pub local: SocketAddr,
-    /// It is part of this process, and speaks for clients that it has asked who they are.
+    /// Whether the peer is in this process. Such a peer has already authenticated the clients whose requests it sends.
     pub is_inside: bool,
-    /// The user whom its verified certificate names.
+    /// The user named in the peer's verified certificate.
     pub(crate) certified: Option<Arc<str>>,
     outgoing: mpsc::Sender<Command<'static>>,
     waiting: Mutex<HashMap<i32, oneshot::Sender<Command<'static>>>>,
@@ -51,7 +51,7 @@ struct Unanswered {
     due: Instant,
 }
 
-/// Why a call has no answer.
+/// The reason why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     #[error("cannot connect to {address}: {reason}")]
@@ -64,7 +64,8 @@ pub enum CallError {
     Timeout { address: SocketAddr, timeout: Duration },
 }
 
-/// A call that waits; also one that is given up leaves nothing behind.
+/// A guard for a call in progress. Dropping it unregisters the call, even a cancelled one, and
+/// records a missing response.
 struct Waiting<'p> {
     peer: &'p Peer,
     opaque: i32,
@@ -115,19 +116,20 @@ impl Peer {
         (peer, commands)
     }
 
-    /// The user of a request that is not signed, if the certificate of the connection names one.
+    /// The user named in the connection's certificate. Returns `None` for a signed request, whose signature
+    /// identifies the user.
     pub fn certified_user(&self, request: &Command<'_>) -> Option<&str> {
         self.certified.as_deref().filter(|_| auth::signature::signer(request).is_none())
     }
 
-    /// Sends a request that nobody answers.
+    /// Queues a one-way request. Fails at once if the outgoing queue is full.
     pub fn push(&self, mut request: Command<'static>) -> Result<(), CallError> {
         request.set_oneway();
         request.opaque = self.next_opaque.fetch_add(1, Ordering::Relaxed);
         self.enqueue(request)
     }
 
-    /// Sends a request that nobody answers, as soon as there is room for it.
+    /// Queues a one-way request. Waits up to `timeout` for space in the outgoing queue.
     pub async fn tell(
         &self,
         mut request: Command<'static>,
@@ -140,7 +142,7 @@ impl Peer {
         sent.map_err(|_| timed_out)?.map_err(|_| CallError::Closed(self.remote))
     }
 
-    /// Sends a request, as soon as there is room for it, and waits for its answer.
+    /// Sends a request and waits for its response. `timeout` includes the wait for space in the outgoing queue.
     pub async fn call(
         &self,
         mut request: Command<'static>,
@@ -156,7 +158,8 @@ impl Peer {
         if self.is_closed() {
             return Err(CallError::Closed(self.remote));
         }
-        // Whoever waits for room is served in turn; there mostly is some, and the request need not be kept.
+        // The queue usually has space, so the send future, which holds the request, is created only if it is full.
+        // Waiting senders are served in order.
         let room = match self.outgoing.try_send(request) {
             Ok(()) => None,
             Err(mpsc::error::TrySendError::Full(request)) => {
@@ -179,7 +182,7 @@ impl Peer {
         }
     }
 
-    /// Calls that wait for this peer's answer.
+    /// The number of calls that are waiting for a response from this peer.
     pub fn outstanding(&self) -> usize {
         self.waiting.lock().len()
     }
@@ -188,9 +191,10 @@ impl Peer {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// Whether a connection that this process has opened can take another call. It is closed here if the peer has sent
-    /// nothing since an unanswered call began, for that call's timeout and at least [`SILENCE_MAX`]. The socket does not
-    /// notice this case: the kernel of a hung process, or a relay in front of a lost one, still acknowledges data.
+    /// Whether a connection that this process has opened can take another call. This closes the connection if the
+    /// peer has sent nothing since an unanswered call began, for that call's timeout and at least [`SILENCE_MAX`].
+    /// TCP does not detect this case: the kernel of a hung process, or a relay in front of an unreachable one,
+    /// still acknowledges data.
     pub fn is_usable(&self) -> bool {
         let reads = self.reads.load(Ordering::Relaxed);
         let is_due = |call: &mut Unanswered| call.reads == reads && call.due <= clock::instant();
@@ -218,16 +222,16 @@ impl Peer {
         })
     }
 
-    /// Gives a reply to whoever waits for it; an answer nobody waits for any more is dropped.
+    /// Passes a reply to its caller. The reply is dropped if the caller has stopped waiting.
     pub(crate) fn answered(&self, reply: Command<'_>) {
         let waiting = self.waiting.lock().remove(&reply.opaque);
         if let Some(waiting) = waiting {
-            // The caller may have given up in this very moment.
+            // The caller may have just stopped waiting.
             let _ = waiting.send(reply.into_owned());
         }
     }
 
-    /// Nothing will come from this peer any more: whoever waits learns it now.
+    /// Marks the connection as closed, and fails all calls that are waiting for a response.
     pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.waiting.lock().clear();

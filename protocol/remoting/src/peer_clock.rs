@@ -6,7 +6,7 @@ use protocol::frame::Command;
 
 use crate::clock;
 
-/// A larger difference is reported.
+/// Clock differences above this limit are reported.
 pub const DIFFERENCE_MAX_MS: i64 = 2_000;
 
 /// The header field that carries the time of a server. RocketMQ's tools ignore it.
@@ -23,7 +23,7 @@ pub fn reported(reply: &Command<'_>) -> Option<i64> {
     reply.fields.get(FIELD)?.parse().ok()
 }
 
-/// The time of a server, read at some moment of a call.
+/// A server's time, which the server read at an unknown moment during a call.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
     pub server_ms: i64,
@@ -33,8 +33,8 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// The milliseconds by which the server's clock is ahead at least, or behind if negative. A slow call never adds
-    /// to the result. Returns `None` up to [`DIFFERENCE_MAX_MS`].
+    /// The smallest clock difference that is consistent with this reading, so that a slow call never inflates it.
+    /// It is positive if the server is ahead. Returns `None` if its magnitude is at most [`DIFFERENCE_MAX_MS`].
     pub fn difference_ms(self) -> Option<i64> {
         let round_trip_ms = i64::try_from(self.round_trip.as_millis()).unwrap_or(i64::MAX);
         let least = self.server_ms.saturating_sub(self.local_ms);

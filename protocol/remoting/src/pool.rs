@@ -25,13 +25,14 @@ use crate::{server, socket};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What serves requests that come back over connections of ours.
+/// The handler for requests that servers send over the pool's connections.
 pub type Incoming = dyn Fn(Command<'_>, &mut Outbox) + Send + Sync;
 
-/// Finds where an address (host:port) may be dialled.
+/// Resolves an address (`host:port`) to the socket address to connect to, or rejects it.
 pub type Finds = dyn Fn(String) -> BoxFuture<'static, Result<SocketAddr, String>> + Send + Sync;
 
-/// One attempt to connect. It goes on by itself, as those who wait for it may not be polled for long.
+/// A connection attempt. It runs in its own task, because the callers that wait for it may not be
+/// polled for a long time.
 type Attempt = Shared<BoxFuture<'static, Result<Arc<Peer>, CallError>>>;
 
 /// Connections to other processes.
@@ -52,7 +53,7 @@ impl std::fmt::Debug for Pool {
     }
 }
 
-/// Why a typed call gave no reply.
+/// The error of a typed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Failed {
     #[error(transparent)]
@@ -64,14 +65,14 @@ pub enum Failed {
 }
 
 impl Pool {
-    /// A pool whose peers may only answer.
+    /// Creates a pool that refuses all requests from servers.
     pub fn new(shutdown: Shutdown) -> Self {
         Self::serving(shutdown, |request, out| {
             out.now.refuse(ReplyTo::new(&request), &Refusal::unsupported(request.code));
         })
     }
 
-    /// A pool whose peers may also ask.
+    /// Creates a pool that passes requests from servers to `incoming`.
     pub fn serving(
         shutdown: Shutdown,
         incoming: impl Fn(Command<'_>, &mut Outbox) + Send + Sync + 'static,
@@ -87,22 +88,23 @@ impl Pool {
         }
     }
 
-    /// The same with encrypted connections, if there is something to encrypt them with.
+    /// Uses TLS for all connections, if a connector is given.
     pub fn with_tls(self, tls: Option<Connector>) -> Self {
         Self { tls, ..self }
     }
 
-    /// The same with requests signed by these credentials, if there are any.
+    /// Signs requests with these credentials, if any are given.
     pub fn signing_as(self, own: Option<Credentials>) -> Self {
         Self { own, ..self }
     }
 
-    /// The same for addresses that others choose: only what `finds` gives is dialled.
+    /// Connects only to the socket addresses that `finds` returns.
+    /// Use this when addresses come from outside the cluster.
     pub fn with_finds(self, finds: Option<Arc<Finds>>) -> Self {
         Self { finds, ..self }
     }
 
-    /// Sends `request` to `address` (host:port) and waits for the answer.
+    /// Signs `request`, sends it to `address` (`host:port`) and waits for the response.
     pub async fn call(
         &self,
         address: &str,
@@ -112,7 +114,7 @@ impl Pool {
         self.forward(address, self.signed(request), timeout).await
     }
 
-    /// The same for a request of somebody else, who has signed it if it has to be.
+    /// Like [`Self::call`], but does not sign. A forwarded request keeps the signature of its original sender.
     pub async fn forward(
         &self,
         address: &str,
@@ -122,7 +124,8 @@ impl Pool {
         let attempt = self.attempt(address);
         let connected = match attempt.peek() {
             Some(connected) => connected.clone(),
-            // A lost machine refuses nothing. The attempt continues for the next caller.
+            // An unreachable host does not refuse the connection, so limit the wait.
+            // The attempt continues for the next caller.
             None => Box::pin(tokio::time::timeout(timeout, attempt)).await.unwrap_or_else(|_| {
                 let reason = format!("the connection attempt timed out after {timeout:?}");
                 Err(CallError::Connect { address: address.to_owned(), reason })
@@ -131,7 +134,7 @@ impl Pool {
         connected?.call(request, timeout).await
     }
 
-    /// A request of this process as others want it, for a connection of this pool.
+    /// Signs `request` with the credentials of this pool, if it has any.
     pub fn signed(&self, mut request: Command<'static>) -> Command<'static> {
         if let Some(own) = &self.own {
             own.sign(&mut request);
@@ -139,7 +142,7 @@ impl Pool {
         request
     }
 
-    /// Sends `request` under its own code and reads the reply.
+    /// Sends a typed request and parses the header of a successful reply.
     pub async fn ask<R: Request>(
         &self,
         address: &str,
@@ -151,7 +154,7 @@ impl Pool {
         read_reply::<R>(self.call(address, command, timeout).await?)
     }
 
-    /// Sends a request that has no header of its own.
+    /// Sends a request without header fields, and checks that the reply is successful.
     pub async fn ask_plain(
         &self,
         address: &str,
@@ -163,7 +166,7 @@ impl Pool {
         successful(self.call(address, command, timeout).await?)
     }
 
-    /// The connection to `address`, made now if there is none.
+    /// Returns the connection to `address`, and connects if there is none.
     pub async fn peer(&self, address: &str) -> Result<Arc<Peer>, CallError> {
         self.attempt(address).await
     }
@@ -183,7 +186,7 @@ impl Pool {
         let session = Answering(self.incoming.clone());
         let (tls, shutdown) = (self.tls.clone(), self.shutdown.clone());
         let (mut to, finds) = (address.clone(), self.finds.clone());
-        // The TLS handshake names the host that was asked for, not the address that `finds` returns.
+        // The TLS handshake uses the requested host name, not the address that `finds` returns.
         let name = self.names.name_of(&address).unwrap_or_else(|| address.clone());
         let connecting = tokio::spawn(async move {
             let connect = async {
@@ -209,13 +212,14 @@ impl Pool {
     }
 }
 
-/// Whether an attempt goes on, or its connection does. Nobody else may have looked how it ended.
+/// Whether an attempt is in progress or its connection is usable.
+/// This polls the attempt, because it may have finished while no caller was waiting.
 fn is_usable(attempt: &Attempt) -> bool {
     let ended = attempt.clone().now_or_never();
     ended.is_none_or(|ended| ended.is_ok_and(|peer| peer.is_usable()))
 }
 
-/// A reply that says success, or what it says instead.
+/// Returns a successful reply, and converts any other reply to [`Failed::Refused`].
 pub fn successful(reply: Command<'static>) -> Result<Command<'static>, Failed> {
     if reply.code == ReplyCode::Success.to_wire() {
         return Ok(reply);
@@ -224,7 +228,7 @@ pub fn successful(reply: Command<'static>) -> Result<Command<'static>, Failed> {
     Err(Failed::Refused { code: reply.code, remark })
 }
 
-/// A reply to a request of this kind, if it says success.
+/// Checks that a reply is successful, and parses its header as the reply to `R`.
 pub fn read_reply<R: Request>(
     reply: Command<'static>,
 ) -> Result<(R::Reply, Command<'static>), Failed> {

@@ -5,11 +5,11 @@ use tokio_util::sync::CancellationToken;
 pub use tokio_util::sync::DropGuard;
 use tracing::warn;
 
-/// Tells every part of a process to finish what is in flight and stop.
+/// Tells every part of a process to finish its work in flight and stop.
 pub type Shutdown = CancellationToken;
 
-/// What the function that starts a role returns. As a plain `async fn`, it would be compiled anew in each crate and
-/// test that calls it, with every task that it spawns.
+/// The future returned by a function that starts a role. It is boxed because a plain `async fn`, with every task that
+/// it spawns, would be compiled again in each crate and test that calls it.
 pub type Starting<'a, T> = futures_util::future::BoxFuture<'a, T>;
 
 /// The host name of this machine.
@@ -17,7 +17,7 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// A token that SIGTERM and SIGINT cancel. Another signal after that ends the process at once.
+/// Returns a token that is cancelled by SIGTERM or SIGINT. A second signal ends the process immediately.
 pub fn shutdown_on_signal() -> std::io::Result<Shutdown> {
     let token = Shutdown::new();
     let (mut terminate, mut interrupt) =

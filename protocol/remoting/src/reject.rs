@@ -1,7 +1,8 @@
 //! Rejects connections beyond the limit of a listener.
 //!
-//! A remoting client reconnects at once when its connection is closed, and reports no reason to its user. The connection
-//! therefore stays open briefly, and each request gets a delayed "busy" response. gRPC clients back off by themselves.
+//! A remoting client reconnects at once when its connection is closed, and reports no reason to its user. The
+//! connection therefore stays open briefly, and each request gets a delayed "busy" response. gRPC clients
+//! back off by themselves.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ use crate::tls::Acceptor;
 static KEPT: Semaphore = Semaphore::const_new(128);
 /// After this time the connection is closed, so that the client reconnects and may be accepted.
 const KEPT_FOR: Duration = Duration::from_secs(3);
-/// Producers have three seconds for three attempts, of which one may go to another broker.
+/// The delay of a "busy" response. A producer has three seconds for three attempts, and one of them may
+/// go to another broker.
 const ANSWER_AFTER: Duration = Duration::from_millis(500);
 
 /// Rejects the requests on a connection that exceeds `limit`, then closes it.

@@ -1,4 +1,4 @@
-//! Listens, accepts, and gives every connection its task on one of the workers.
+//! The TCP server, which accepts connections and runs each as a task on a worker, and outgoing connections.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -24,24 +24,26 @@ use crate::socket::{self, Watched};
 use crate::tls::{Acceptor, Connector};
 use crate::workers::Workers;
 
-/// Connections one listener serves at a time; one more is turned away.
+/// The limit on concurrent connections of one listener. Further connections are rejected.
 pub static CONNECTIONS_MAX: LazyLock<usize> =
     LazyLock::new(|| connections_max(machine::memory_bytes(), machine::descriptors_max()));
 
-/// As many as have room in a quarter of the memory. Some descriptors are left for files.
+/// The number of connections that fit in a quarter of the memory, but at least 16,000.
+/// The result is capped so that a quarter of the file descriptors remains for files.
 fn connections_max(memory_bytes: u64, descriptors: usize) -> usize {
     const BYTES_OF_ONE: u64 = 64 * 1024;
     let fit = usize::try_from(memory_bytes / 4 / BYTES_OF_ONE).unwrap_or(usize::MAX);
     fit.max(16_000).min(descriptors - descriptors / 4)
 }
 
-/// What answers requests: one session for each connection.
+/// A request handler that opens one session for each connection.
 pub trait Service: Send + Sync + 'static {
     type Session: Session;
     fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Self::Session;
 }
 
-/// An address that is held while one server after the other serves it: who connects in between is served by the next.
+/// A listening socket that successive servers share. A client that connects between two servers is
+/// accepted by the second.
 #[derive(Debug)]
 pub struct HeldPort {
     socket: socket2::Socket,
@@ -49,7 +51,7 @@ pub struct HeldPort {
     handed_over: Arc<LeftOpen>,
 }
 
-/// The connections that wait for the next server of a [`HeldPort`], which may have begun already.
+/// The connections that wait for the next server of a [`HeldPort`]. That server may already be running.
 #[derive(Debug, Default)]
 struct LeftOpen {
     connections: Mutex<Vec<HandedOver>>,
@@ -65,19 +67,19 @@ impl LeftOpen {
     }
 }
 
-/// An open connection between two servers of one [`HeldPort`].
+/// An open connection that one server of a [`HeldPort`] passes to the next.
 #[derive(Debug)]
 struct HandedOver {
     stream: Stream,
     unserved: Vec<u8>,
     addresses: (SocketAddr, SocketAddr),
     certified: Option<Arc<str>>,
-    /// Where its socket is registered.
+    /// The runtime with which the socket is registered.
     runtime: Handle,
 }
 
 impl HeldPort {
-    /// Listens on `address`; the error names it.
+    /// Listens on `address`. A bind or listen error includes the address.
     pub fn take(address: SocketAddr) -> std::io::Result<Self> {
         let named = |error: std::io::Error| {
             std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
@@ -109,22 +111,23 @@ pub struct Server {
 }
 
 impl Server {
-    /// Listens on `address`; the error names it.
+    /// Listens on `address`. A bind or listen error includes the address.
     pub fn bind(address: SocketAddr) -> std::io::Result<Self> {
         HeldPort::take(address)?.server()
     }
 
-    /// Serves encrypted connections, too, or only such, as `tls` says.
+    /// Sets the TLS mode, the certificates and the admission rules of this server.
     pub fn with_tls(self, tls: Arc<Acceptor>) -> Self {
         Self { tls, ..self }
     }
 
-    /// Serves until `shutdown`, then waits for the connections to answer what is in flight.
+    /// Serves on the current runtime until `shutdown`, then waits for the connections to answer
+    /// their requests in flight.
     pub async fn serve<S: Service>(self, service: Arc<S>, shutdown: Shutdown) {
         self.serve_on(&Workers::here(), service, shutdown).await;
     }
 
-    /// The same, with the connections on `workers`.
+    /// Like [`Self::serve`], but runs the connections on `workers`.
     pub async fn serve_on<S: Service>(
         self,
         workers: &Workers,
@@ -147,12 +150,12 @@ impl Server {
                 }
                 Ok((stream, remote)) => {
                     let Ok(stream) = stream.into_std() else { continue };
-                    // A token of its own, as each connection looks at it whenever it has read.
+                    // Each connection checks its token after every read, so a shared token would be contended.
                     let shutdown = shutdown.child_token();
                     let (service, tls) = (service.clone(), self.tls.clone());
                     let handed_over = self.handed_over.clone();
                     workers.spawn(&tasks, async move {
-                        // Known to the runtime of its worker from here on.
+                        // This registers the socket with the worker's runtime.
                         match TcpStream::from_std(stream) {
                             Ok(stream) => {
                                 let open =
@@ -164,7 +167,7 @@ impl Server {
                     });
                 }
                 Err(error) => {
-                    // Out of descriptors: others have to close before this can go on.
+                    // The usual cause is a lack of file descriptors, so wait for other connections to close.
                     warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
@@ -175,14 +178,14 @@ impl Server {
         tasks.wait().await;
     }
 
-    /// Serves the connections that the server before has left open.
+    /// Serves the connections that the previous server has handed over.
     fn take_over<S: Service>(&self, tasks: &TaskTracker, service: &Arc<S>, shutdown: &Shutdown) {
         let all = std::mem::take(&mut *self.handed_over.connections.lock());
         for HandedOver { stream, unserved, addresses, certified, runtime } in all {
             let (service, shutdown) = (service.clone(), shutdown.child_token());
             let (handed_over, tls) = (self.handed_over.clone(), self.tls.clone());
             let serving = async move {
-                // It was admitted before, and counts again.
+                // Count the connection again, but do not reject it: it was already admitted.
                 let _counted = stream.tcp().peer_addr().map(|from| tls.admission.admit(from.ip()));
                 let open =
                     run_session(stream, unserved, addresses, certified, &service, shutdown).await;
@@ -221,14 +224,14 @@ async fn serve_one<S: Service>(
         warn!(%remote, "closing an HTTP connection: this port accepts only the remoting protocol");
         return None;
     }
-    // The certificate of a proxy says nothing of the client whose requests it passes on.
+    // With a PROXY header, the certificate identifies the proxy and not the client.
     let certified = certified.filter(|_| origin.is_none());
-    // Behind a load balancer everybody would look the same.
+    // Use the client's address from the PROXY header. Otherwise all clients would have the load balancer's address.
     let remote = origin.and_then(|it| it.addresses).map_or(remote, |(client, _)| client);
     run_session(stream, head, (remote, local), certified, service, shutdown).await
 }
 
-/// Serves a connection between `remote` and `local` of which `head` has been read already.
+/// Serves a connection between `remote` and `local`. `head` holds the bytes that were already read from it.
 pub async fn serve_stream<S: Service>(
     stream: Stream,
     head: Vec<u8>,
@@ -248,7 +251,7 @@ async fn run_session<S: Service>(
     service: &Arc<S>,
     shutdown: Shutdown,
 ) -> Option<HandedOver> {
-    // Asked now: the last turn of a connection may be on another worker than its socket.
+    // Get the runtime now: after a handoff, the task may end on a worker that does not own its socket.
     let runtime = Handle::current();
     let (mut peer, commands) = Peer::new(remote, local);
     peer.certified.clone_from(&certified);
@@ -270,7 +273,7 @@ async fn run_session<S: Service>(
     Some(HandedOver { stream, unserved, addresses: (remote, local), certified, runtime })
 }
 
-/// Connects to `address` (host:port), and serves what the other side asks with `session`.
+/// Connects to `address` (`host:port`). `session` handles the requests that the server sends.
 pub async fn connect(
     address: &str,
     tls: Option<&Connector>,
@@ -287,7 +290,7 @@ pub fn host_of(address: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// The same on behalf of `client`, whom the other side is told of.
+/// Like [`connect`], but first sends a PROXY protocol header with the address of `client`.
 pub async fn connect_for(
     client: SocketAddr,
     address: &str,

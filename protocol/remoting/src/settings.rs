@@ -1,5 +1,5 @@
-//! Checks the keys of a stock configuration file: supported keys, keys without effect here, and for every other key the one
-//! that was probably meant.
+//! Validates the keys of a stock configuration file. A key is supported, accepted without effect, or unknown.
+//! The error for an unknown key suggests a similar one.
 
 pub mod file;
 
@@ -11,15 +11,15 @@ use std::fmt::Write;
 pub struct Setting {
     pub key: &'static str,
     pub kind: Kind,
-    /// The value when the file does not name the key; `None` leaves the key out of what is shown.
+    /// The value if the file does not set the key. With `None`, an unset key is omitted when the settings are shown.
     pub default: Option<&'static str>,
-    /// Whether anything here depends on it, or it only tunes a JVM and its thread pools.
+    /// Whether the key has an effect in FerroMQ. Keys that only tune a JVM or its thread pools have none.
     pub honoured: bool,
     /// The description for the manual and `ferromq explain`. It is empty if `explain.tsv` has the description.
     pub help: &'static str,
 }
 
-/// What a value must look like.
+/// The type of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Text,
@@ -34,23 +34,23 @@ impl Setting {
         Self { key, kind, default: Some(default), honoured: true, help: "" }
     }
 
-    /// A key that a stock file may hold and that changes nothing here.
+    /// Defines a key that is valid in a stock file but has no effect in FerroMQ.
     pub const fn without_effect(key: &'static str, kind: Kind, default: &'static str) -> Self {
         Self { key, kind, default: Some(default), honoured: false, help: "" }
     }
 
-    /// The same key with a description.
+    /// Sets the description.
     pub const fn help(self, help: &'static str) -> Self {
         Self { help, ..self }
     }
 
-    /// The same key without a value of its own.
+    /// Removes the default value.
     pub const fn unset(self) -> Self {
         Self { default: None, ..self }
     }
 }
 
-/// A key or a value that is refused; what is told to whoever wrote it.
+/// An invalid key or value, with the message for the user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     #[error("unknown key `{key}`{}", meant(*.suggestion))]
@@ -59,20 +59,20 @@ pub enum Problem {
     Unreadable { key: &'static str, kind: Kind, value: String },
 }
 
-/// All that is wrong with a file at once.
+/// All problems of a file, reported as one error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", sentence(.0))]
 pub struct Problems(pub Vec<Problem>);
 
-/// Keys and values that passed.
+/// The validated keys and values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accepted {
     pub values: BTreeMap<&'static str, String>,
-    /// Those of them that change nothing here, for one warning.
+    /// The keys that have no effect and differ from their defaults, so that one warning can list them.
     pub without_effect: Vec<&'static str>,
 }
 
-/// Looks every key up in `table` and every value over.
+/// Validates all given keys and values against `table`.
 pub fn check(
     table: &'static [Setting],
     given: &BTreeMap<String, String>,
@@ -93,7 +93,7 @@ pub fn check(
     if problems.is_empty() { Ok(accepted) } else { Err(Problems(problems)) }
 }
 
-/// Looks one key up and its value over.
+/// Validates one key and its value against `table`.
 pub fn judge(
     table: &'static [Setting],
     key: &str,
@@ -128,7 +128,7 @@ pub fn names_socks_proxy(value: &str) -> bool {
     value != "null" && value.chars().any(|it| !it.is_whitespace() && !"{}".contains(it))
 }
 
-/// The known key with the fewest differing letters, if they are few.
+/// The known key with the smallest edit distance from `key`, if that distance is small.
 pub fn closest<'k>(known: impl Iterator<Item = &'k str>, key: &str) -> Option<&'k str> {
     const KEY_CHARS_MAX: usize = 128;
     let wanted: Vec<char> = key.chars().take(KEY_CHARS_MAX).flat_map(char::to_lowercase).collect();
@@ -136,7 +136,7 @@ pub fn closest<'k>(known: impl Iterator<Item = &'k str>, key: &str) -> Option<&'
     (distance <= (best.len() / 3).max(2)).then_some(best)
 }
 
-/// How many letters to add, drop or change, small and large letters being the same.
+/// The case-insensitive Levenshtein distance. `wanted` must already be in lower case.
 fn distance(wanted: &[char], known: &str) -> usize {
     let known: Vec<char> = known.chars().flat_map(char::to_lowercase).collect();
     let mut row: Vec<usize> = (0..=known.len()).collect();
@@ -152,7 +152,7 @@ fn distance(wanted: &[char], known: &str) -> usize {
     row[known.len()]
 }
 
-/// What is shown of something that may be of any length.
+/// Truncates user input for an error message.
 fn shortened(text: &str) -> String {
     text.chars().take(100).collect()
 }

@@ -1,8 +1,8 @@
 //! TLS: the stock configuration keys for it, and both sides of the handshake.
 //!
-//! The keys are those of the stock programs (`tls.server.mode` and its kin). They may stand in a role's own
-//! configuration file or in the file that `tls.config.file` names, which wins. The keys `listener.*` are ours; they are
-//! read here as they, too, apply before the first request of a connection.
+//! The keys, such as `tls.server.mode`, are those of the stock programs. They can be set in a role's configuration file
+//! or in the file named by `tls.config.file`, which takes precedence. The `listener.*` keys are specific to FerroMQ.
+//! They are read here because they also apply before the first request of a connection.
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +26,7 @@ pub use connector::Connector;
 pub use material::any_server;
 pub use probe::presented_certificate;
 
-/// Every key, with stock's default.
+/// All keys with their defaults, which for stock keys are the stock defaults.
 pub const KEYS: &[(&str, &str)] = &[
     ("tls.config.file", "/etc/rocketmq/tls.properties"),
     ("tls.enable", "false"),
@@ -52,12 +52,12 @@ pub const KEYS: &[(&str, &str)] = &[
 
 const CLIENT_IS_USER: &str = "tls.server.clientIsUser";
 
-/// Whether a key is for [`Settings::read`], known there or misspelt.
+/// Whether a key has one of the prefixes that [`Settings::read`] handles. The key itself may be unknown.
 pub fn is_key(key: &str) -> bool {
     key.starts_with("tls.") || key.starts_with("listener.")
 }
 
-/// Whether a server takes encrypted connections, plain ones, or both.
+/// Whether a server accepts TLS connections, plain connections, or both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Disabled,
@@ -73,30 +73,30 @@ pub enum ClientAuth {
     Require,
 }
 
-/// What one end shows of itself, and whom it believes.
+/// The identity and the trust settings of one side of a connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Party {
-    /// The chain, in PEM.
+    /// The PEM file with the certificate chain.
     pub cert_path: Option<PathBuf>,
     pub key_path: Option<PathBuf>,
     pub key_password: Option<Secret>,
-    /// Whether the other end's certificate is verified, with what `trust_path` holds.
+    /// Whether the peer's certificate is verified against the certificates in `trust_path`.
     pub verify: bool,
     pub trust_path: Option<PathBuf>,
 }
 
-/// All that is said of encryption.
+/// The TLS and admission settings of a role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     pub mode: Mode,
     pub client_auth: ClientAuth,
-    /// A server without a certificate makes one of its own; clients believe anyone.
+    /// In test mode, the server generates a self-signed certificate, and neither side verifies certificates.
     pub test_mode: bool,
     pub server: Party,
-    /// Whether our own connections to other processes are encrypted.
+    /// Whether outgoing connections to other processes use TLS.
     pub client_enabled: bool,
     pub client: Party,
-    /// Names of cipher suites and of protocol versions; nothing means all.
+    /// The permitted cipher suites and protocol versions. An empty list permits all.
     pub ciphers: Vec<String>,
     pub protocols: Vec<String>,
     /// Whether the common name of a verified client is the user of its unsigned requests.
@@ -104,7 +104,7 @@ pub struct Settings {
     pub admission: admission::Rules,
 }
 
-/// Why there is no encryption as configured.
+/// An error in the TLS configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TlsError {
     #[error("unknown key `{key}`{}", suggestion.map(|s| format!(", did you mean `{s}`?")).unwrap_or_default())]
@@ -137,8 +137,8 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads the pairs of a configuration, those that [`is_key`] selects, and over them
-    /// the file they name or stock's usual one.
+    /// Reads the settings from `pairs`, whose keys [`is_key`] has selected.
+    /// They are overridden by the file that `tls.config.file` names, or by the stock default file if it exists.
     pub fn read(pairs: impl IntoIterator<Item = (String, String)>) -> Result<Self, TlsError> {
         let mut given: Vec<(String, String)> = pairs.into_iter().collect();
         let named = given.iter().rfind(|(key, _)| key == "tls.config.file");
@@ -153,7 +153,7 @@ impl Settings {
         Self::from_pairs(&given)
     }
 
-    /// Whether a certificate that a client shows is checked against an authority.
+    /// Whether client certificates are verified against the trusted certificates.
     fn verifies_clients(&self) -> bool {
         self.client_auth != ClientAuth::None && self.server.verify && !self.test_mode
     }
@@ -191,7 +191,9 @@ impl Settings {
             "tls.client.authServer",
             "tls.client.trustCertPath",
         )?;
-        // Whoever names a certificate or an authority wants it used, unless the opposite is said.
+        // Test mode is the default unless a server certificate is set or verification is explicitly enabled. Outside
+        // test mode, a trust file for the server also enables the verification of clients, unless
+        // `tls.server.authClient` is set.
         let bare = server.cert_path.is_none() && !server.verify && !client.verify;
         server.verify |= server.trust_path.is_some() && !read.is_given("tls.server.authClient");
         Ok(Self {

@@ -14,11 +14,11 @@ use tracing::warn;
 
 use crate::clock;
 
-/// Callers that are told apart; those beyond are counted together.
+/// The number of callers that are counted separately. Further callers share one counter.
 const CALLERS_MAX: usize = 1000;
-/// A caller who goes on is named again after this time.
+/// The minimum interval between two warnings about the same caller.
 const NAMED_AGAIN: Duration = Duration::from_secs(600);
-/// Longer names are no groups.
+/// A longer name is not a valid group name, and is counted as an empty one.
 const GROUP_BYTES_MAX: usize = 255;
 
 const SERVED: Metric = Metric::counter(
@@ -26,16 +26,16 @@ const SERVED: Metric = Metric::counter(
     "Unauthenticated requests that `auth.mode=enforcing` would reject",
 );
 
-/// What [`Unsigned::write`] writes.
+/// The metrics that [`Unsigned::write`] writes.
 pub const METRICS: &[Metric] = &[SERVED];
 
-/// Who was served without being known.
+/// The counts of unauthenticated requests, by caller.
 #[derive(Debug, Default)]
 pub struct Unsigned(Mutex<Callers>);
 
 #[derive(Debug, Default)]
 struct Callers {
-    /// By address, and by the group in whose name they ask.
+    /// The calls by source address and by the group named in the request.
     known: HashMap<IpAddr, HashMap<Box<str>, Calls>>,
     count: usize,
     others: u64,
@@ -48,7 +48,7 @@ struct Calls {
 }
 
 impl Unsigned {
-    /// One more request. `group` tells the programs of one machine apart, where a request says it.
+    /// Counts an unauthenticated request. `group`, if the request has one, distinguishes the programs on one machine.
     pub fn served(&self, source: IpAddr, group: &str, request: &dyn std::fmt::Debug) {
         let group = if group.len() > GROUP_BYTES_MAX { "" } else { group };
         if self.0.lock().count(source, group, clock::instant()) {
@@ -61,7 +61,7 @@ impl Unsigned {
         }
     }
 
-    /// The same for a remoting request.
+    /// Calls [`Self::served`] with the group from the header of a remoting request.
     pub fn served_remoting(&self, source: IpAddr, request: &Command<'_>) {
         let group = ["consumerGroup", "producerGroup", "group", "a"]
             .iter()
@@ -86,7 +86,7 @@ impl Unsigned {
 }
 
 impl Callers {
-    /// Whether it is time to name this caller.
+    /// Counts a request, and returns whether to log a warning about its caller.
     fn count(&mut self, source: IpAddr, group: &str, now: Instant) -> bool {
         if let Some(calls) = self.known.get_mut(&source).and_then(|groups| groups.get_mut(group)) {
             calls.count += 1;
@@ -107,7 +107,7 @@ impl Callers {
     }
 }
 
-/// Whether a request proves nothing: it is not signed, or by somebody who is not known.
+/// Whether a request is unsigned, or is signed by an unknown user.
 pub fn is_of_nobody(access: &Access, request: &Command<'_>) -> bool {
     signature::signer(request).is_none_or(|name| !access.knows(name))
 }

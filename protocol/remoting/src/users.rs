@@ -1,4 +1,5 @@
-//! A cache of the brokers' users, for processes that store none: fetched by name, and kept for some seconds.
+//! A cache of the brokers' users, for processes that do not store users.
+//! Each user is fetched by name and cached for a few seconds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,37 +13,38 @@ use protocol::reply::ReplyCode;
 use crate::cache::{Cache, Fetch, Rules};
 use crate::pool::{Failed, Pool};
 
-/// A change of a user counts after ten seconds at the latest, as long as brokers answer.
+/// A change to a user takes effect within this time, as long as the brokers respond.
 pub const CACHED_MAX: Duration = Duration::from_secs(10);
 const RULES: Rules =
     Rules { refresh: Duration::from_secs(3), expire: CACHED_MAX, entries_max: 10_000 };
-/// Brokers that are asked about one user. All of them should know the same.
+/// The maximum number of brokers that are queried for one user. All brokers should have the same users.
 const ASKED_MAX: usize = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Where brokers are, asked for when a user is not known.
+/// A future that yields the addresses of the brokers. It is created only when a user must be fetched.
 pub type Brokers = BoxFuture<'static, Result<Vec<String>, Failed>>;
 
-/// Users as brokers know them.
+/// Looks up users and their permissions at brokers, and caches them.
 #[derive(Debug)]
 pub struct Users {
     own: Credentials,
     pool: Pool,
-    /// The processes of this cluster, for whom nobody has to be asked.
+    /// The access rights of this cluster's own processes, which need no lookup.
     members: Arc<Access>,
     nobody: Arc<Access>,
     known: Arc<Cache<Access>>,
 }
 
 impl Users {
-    /// Asks brokers over `pool`, in the name of `own`, which they have to have, too: only so they tell secrets, sealed.
+    /// Queries brokers through `pool` and signs with `own`. The brokers must have the same credentials, because they
+    /// share the secrets of users only with such callers, encrypted with these credentials.
     pub fn new(own: Credentials, pool: Pool) -> Arc<Self> {
         let (pool, members) = (pool.signing_as(Some(own.clone())), Access::new(Some(own.clone())));
         let (members, nobody) = (members.into(), Arc::default());
         Arc::new(Self { own, pool, members, nobody, known: Cache::new(RULES) })
     }
 
-    /// What is known of the user `name`; somebody who does not exist is nobody's fault, and may do nothing.
+    /// Returns the user `name` and its permissions. An unknown user is not an error: the result then permits nothing.
     pub async fn of(
         self: &Arc<Self>,
         name: &str,
@@ -63,7 +65,7 @@ impl Users {
         Ok(known.unwrap_or_else(|| self.nobody.clone()))
     }
 
-    /// The processes of this cluster, if `name` is theirs.
+    /// The access rights of this cluster's own processes, if `name` is their access key.
     pub fn members(&self, name: &str) -> Option<Arc<Access>> {
         (name == self.own.access_key).then(|| self.members.clone())
     }
@@ -101,7 +103,7 @@ impl Users {
             name: name.to_owned(),
             secret,
             kind: UserType::named(&named(&info.user_type)).unwrap_or_default(),
-            // What cannot be read is not taken for a yes.
+            // A missing or unknown status disables the user.
             status: UserStatus::named(&named(&info.user_status)).unwrap_or(UserStatus::Disable),
         });
         let acl = GetAcl { subject: Some(format!("User:{name}")) };

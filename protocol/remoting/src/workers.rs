@@ -1,4 +1,5 @@
-//! Threads that serve connections. Each has a runtime of its own, and a connection belongs to the one where it began.
+//! Worker threads that serve connections. Each has its own runtime, and a connection belongs to the worker on
+//! which it was started.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -12,26 +13,28 @@ use tokio_util::task::TaskTracker;
 use crate::handoff::{self, Team};
 use crate::process::{DropGuard, Shutdown};
 
-/// Threads for work that blocks, of all workers together.
+/// The limit on blocking threads, for all workers together.
 const BLOCKING_THREADS_MAX: usize = 512;
-/// Tokio wakes its idle threads in turn. With its default of 10 s, a few tasks a second keep all threads of a burst alive.
+/// Tokio wakes idle blocking threads in rotation. With its default of 10 s, a few tasks per second would keep all the
+/// threads of a burst alive.
 const BLOCKING_THREAD_IDLE_MAX: Duration = Duration::from_secs(1);
 
-/// A runtime wakes itself, which costs a system call and a turn, for each timer that ends before all others. With one
-/// that always ends within a second, the time limits of requests do not.
+/// The period of a timer that always runs. Tokio wakes its own driver whenever a new timer expires before all
+/// others, which costs a system call and an iteration of the event loop. Request timeouts expire after this timer,
+/// so they avoid that cost.
 const PULSE: Duration = Duration::from_secs(1);
 
-/// The tasks of a worker that serves nothing: its pulse, and the task that runs the tasks of other workers.
+/// The number of tasks on an idle worker: the `PULSE` timer, and the task that runs the tasks of other workers.
 const OWN_TASKS: usize = 2;
 /// The value of `Workers::claimed` while no thread is claimed.
 const NONE: usize = usize::MAX;
 
 thread_local! {
-    /// Empty on a thread that is no worker, and on the only worker of a process.
+    /// Unset on a thread that is not a worker, and if there is only one worker.
     static HERE: OnceCell<Here> = const { OnceCell::new() };
 }
 
-/// The threads, for as long as this is kept; whoever drops it has waited for the connections.
+/// The worker threads. Dropping this value stops them, so the owner must first wait for the connections to end.
 #[derive(Debug)]
 pub struct Workers {
     list: Vec<Worker>,
@@ -46,7 +49,7 @@ struct Worker {
     connections: Arc<AtomicUsize>,
 }
 
-/// The state with which a worker claims its thread.
+/// The thread-local state that a worker needs to claim its thread.
 struct Here {
     number: usize,
     worker: Worker,
@@ -66,7 +69,7 @@ pub fn claim_thread() -> Option<Claim> {
         }
         claimed.compare_exchange(NONE, *number, Ordering::SeqCst, Ordering::SeqCst).ok()?;
         let claim = Claim(claimed.clone());
-        // `Workers::spawn` counts first and then looks for a claim, so at least one side sees the other.
+        // `Workers::spawn` increments the count before it checks for a claim, so at least one side sees the other.
         (worker.connections.load(Ordering::SeqCst) <= 1).then_some(claim)
     })
 }
@@ -78,17 +81,17 @@ impl Drop for Claim {
 }
 
 impl Workers {
-    /// The runtime this is called in, for servers that are asked little.
+    /// Uses the current runtime as the only worker. This suits servers with little traffic.
     pub fn here() -> Self {
         let connections = Arc::new(AtomicUsize::new(0));
         let list = vec![Worker { runtime: Handle::current(), connections }];
         Self { list, claimed: Arc::new(AtomicUsize::new(NONE)), _stop: None }
     }
 
-    /// One thread for each core.
+    /// Starts one worker thread for each core.
     ///
-    /// A runtime that moves tasks between threads wakes one for another, and the memory of a connection
-    /// goes from core to core; neither is worth it when all tasks are short and many.
+    /// A work-stealing runtime wakes other threads and moves the memory of a connection between cores.
+    /// Neither cost is justified for many short tasks.
     pub fn start() -> std::io::Result<Self> {
         let count = thread::available_parallelism().map_or(1, usize::from);
         let (stop, team) = (Shutdown::new(), Team::default());
@@ -121,7 +124,7 @@ impl Workers {
         Ok(Self { list, claimed, _stop: Some(stop.drop_guard()) })
     }
 
-    /// Runs a connection where there are the fewest.
+    /// Runs a connection on the unclaimed worker that has the fewest connections.
     pub fn spawn<F>(&self, tasks: &TaskTracker, connection: F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -148,7 +151,7 @@ impl Workers {
     }
 }
 
-/// Counts one connection, however it ends.
+/// A guard that counts one connection until it is dropped.
 struct Counted(Arc<AtomicUsize>);
 
 impl Counted {

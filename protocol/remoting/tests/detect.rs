@@ -1,4 +1,4 @@
-//! Plain and encrypted connections, load balancers' headers, and certificates that change, on one port.
+//! Tests plain and TLS connections on one port, PROXY protocol headers, and the reloading of certificates.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -19,7 +19,7 @@ use remoting::tls::{Acceptor, ClientAuth, Connector, Mode, Party, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Answers everything, and remembers who asked.
+/// Echoes the body of each request, and records the address of each client.
 #[derive(Default)]
 struct Answers(Mutex<Vec<SocketAddr>>);
 
@@ -90,7 +90,7 @@ async fn who_is_not_wanted_is_closed() {
 async fn a_load_balancers_client_is_the_one_that_counts() {
     let (address, service, _shutdown) = serve(Acceptor::new(Settings::default(), &[]).unwrap());
     let mut stream = TcpStream::connect(address).await.unwrap();
-    // Byte by byte, so that every cut is seen.
+    // Send one byte at a time, so that the server reads incomplete headers.
     for byte in b"PROXY TCP4 203.0.113.7 10.0.0.1 5000 10911\r\n" {
         stream.write_all(&[*byte]).await.unwrap();
         tokio::task::yield_now().await;
@@ -141,7 +141,7 @@ async fn protocols_are_told_apart_with_and_without_encryption() {
     }
 }
 
-/// An authority and an end that it vouches for, as PEM: the authority, the certificate, its key.
+/// Generates a CA certificate, a certificate that the CA has signed, and the key of the latter, all in PEM format.
 fn issued() -> (String, String, String) {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::new()).unwrap();
@@ -154,7 +154,7 @@ fn issued() -> (String, String, String) {
     (authority_cert.pem(), cert.pem(), key.serialize_pem())
 }
 
-/// Writes what `issued` gives and says how an end uses it.
+/// Writes the results of `issued` to `folder`, and returns the settings that use them.
 fn party(folder: &Path) -> Party {
     let (authority, cert, key) = issued();
     let write = |name: &str, text: String| {
@@ -244,7 +244,7 @@ async fn new_certificates_are_taken_and_open_connections_go_on() {
         let client = Party { cert_path: None, key_path: None, ..party.clone() };
         encrypted(Settings { test_mode: false, client, ..Settings::default() })
     };
-    // The old authority's text is kept, as its file is about to be replaced.
+    // This pool connects before the files are replaced, and then keeps its connection.
     let before = trusting(&old);
     assert_eq!(asks(&before, address, 1).await, Ok(1));
     let new = party(folder.path());

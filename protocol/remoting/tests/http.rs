@@ -1,4 +1,4 @@
-//! HTTP as a client sees it, byte by byte.
+//! Tests the HTTP server with raw requests over TCP.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use remoting::process::Shutdown;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// What comes back until the connection ends, without the date.
+/// Sends `said`, and returns the output of the server up to the end of the connection, without the `date` header.
 async fn exchange(address: SocketAddr, said: &str) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(said.as_bytes()).await.unwrap();
@@ -105,6 +105,6 @@ fn probes_are_answered_while_the_roles_are_busy() {
         });
         done.0.send(())
     });
-    // The only thread of the roles waits here instead of serving.
+    // Block the only thread of the roles while the probes are sent.
     roles.block_on(async { done.1.recv_timeout(Duration::from_secs(10)).unwrap() });
 }

@@ -1,4 +1,4 @@
-//! Connections that speak another protocol than remoting.
+//! Integration tests of protocol detection, TLS and HTTP.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 

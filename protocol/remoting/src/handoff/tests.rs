@@ -40,7 +40,7 @@ impl Worker {
         is_done.recv_timeout(PATIENCE).unwrap();
     }
 
-    /// Starts a task that waits to be woken and then does `act`.
+    /// Starts a task that waits to be woken and then calls `act`.
     fn waiting(&self, act: impl FnOnce() + Send + 'static) -> oneshot::Sender<()> {
         let (wake, woken) = oneshot::channel();
         let task = async move {
@@ -51,13 +51,13 @@ impl Worker {
         wake
     }
 
-    /// The same for a task that tells on which thread it was run.
+    /// Like `waiting`, but the task reports the thread on which it runs.
     fn telling(&self, tell: &sync::Sender<ThreadId>) -> oneshot::Sender<()> {
         let tell = tell.clone();
         self.waiting(move || tell.send(thread::current().id()).unwrap())
     }
 
-    /// Stops the thread, asleep or at work, until what is returned is dropped.
+    /// Blocks the thread, marked as asleep or awake, until the returned sender is dropped.
     fn hold(&self, asleep: bool) -> sync::Sender<()> {
         let ((held, is_held), (go_on, goes_on)) = (sync::channel(), sync::channel());
         self.runtime.spawn(async move {
@@ -69,7 +69,7 @@ impl Worker {
         go_on
     }
 
-    /// Wakes all these in one turn, after a sleep of this length.
+    /// Wakes all `tasks` in one poll, after a simulated sleep of `slept`.
     fn wake(&self, slept: Duration, tasks: Vec<oneshot::Sender<()>>) {
         self.run(move |here| {
             let now = clock::instant();
@@ -113,7 +113,7 @@ fn a_defect_in_a_guest_ends_no_other_task_and_leaves_nothing_behind() {
     assert_eq!(told.recv_timeout(PATIENCE), Ok(quiet.thread));
     drop(held);
     home.run(|here| here.wake_up(clock::instant()));
-    // What is left: the task that runs guests, and the one that asks.
+    // Two tasks remain: the one that runs guests, and the one that makes this assertion.
     home.run(|_| assert_eq!(Handle::current().metrics().num_alive_tasks(), 2));
 }
 
@@ -146,7 +146,7 @@ fn no_wake_up_is_lost_while_threads_compete_for_a_task() {
             worker.runtime.spawn(async move { ask.send(answer) });
         }
         threads.extend((0..1 + round % 3).map(|_| answered.recv_timeout(PATIENCE).unwrap()));
-        // Both sides of the sleep that makes a worker quiet.
+        // Vary the idle time, so that workers sleep both shorter and longer than `SLEPT_MIN`.
         if round % 4 > 0 {
             thread::sleep(SLEPT_MIN);
         }

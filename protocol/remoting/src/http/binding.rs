@@ -6,22 +6,22 @@ use super::hosts::HOSTS_KEY;
 
 /// The port, or `off`.
 pub const PORT_KEY: &str = "httpPort";
-/// The address to listen on; loopback unless told otherwise.
+/// The address to listen on. The default is loopback.
 pub const ADDRESS_KEY: &str = "httpAddress";
 /// Whether the port serves the proxy's API; by default only at addresses where the proxy accepts clients.
 pub const API_KEY: &str = "httpServeApi";
-/// All keys of HTTP that RocketMQ does not have.
+/// All HTTP keys that are specific to FerroMQ.
 pub const KEYS: [&str; 4] = [PORT_KEY, ADDRESS_KEY, API_KEY, HOSTS_KEY];
 
-/// Where to listen, if at all.
+/// The address of the HTTP port, which is `None` if the port is disabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Binding {
     pub address: Option<SocketAddr>,
-    /// Nobody asked for this port: another process may have it.
+    /// Whether the port is the default and was not configured. A failure to bind it is then not fatal.
     pub optional: bool,
 }
 
-/// A value that is no port or address.
+/// An invalid port or address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadBinding {
     #[error("`{PORT_KEY}` cannot be `{0}`: use a port between 0 and 65535, or `off`")]
@@ -31,13 +31,13 @@ pub enum BadBinding {
 }
 
 impl Binding {
-    /// Loopback, at a port that was not asked for.
+    /// An optional binding to `port` on loopback.
     pub fn default_for(port: u16) -> Self {
         let address = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port);
         Self { address: Some(address), optional: true }
     }
 
-    /// What the values of the two keys say, over the default.
+    /// Reads [`PORT_KEY`] and [`ADDRESS_KEY`] through `value`. The defaults are `default_port` and loopback.
     pub fn read<'a>(
         value: impl Fn(&str) -> Option<&'a str>,
         default_port: u16,

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::Stream;
 use hyper::body::{Frame, SizeHint};
 
-/// Bytes on their way to a client.
 pub struct Body(Kind);
 
 enum Kind {

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use super::{Reply, Router, StatusCode};
 use crate::process::Shutdown;
 
-/// Whether a role can serve now; if not, a sentence that says why. Asked by a thread that must not wait:
-/// it looks at what is known, and never at other processes.
+/// Checks whether a role can serve requests, and returns the reason if it cannot.
+/// It runs on a thread that must not block, so it may only read local state and must not call other processes.
 type Ready = Box<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 /// The health of a process, or of one role.
@@ -24,12 +24,12 @@ pub struct Health {
 }
 
 impl Health {
-    /// Not started yet. With `ending` it is not ready any more.
+    /// Creates the state of a process that is starting. The process stops being ready when `ending` is cancelled.
     pub fn new(ending: Shutdown) -> Arc<Self> {
         Arc::new(Self { ending, ..Self::default() })
     }
 
-    /// Asks `role` from now on, too.
+    /// Adds a readiness check for `role`.
     pub fn ask(
         &self,
         role: &'static str,
@@ -52,12 +52,12 @@ impl Health {
         vital.iter().try_for_each(|(role, live)| live().map_err(|why| format!("{role}: {why}")))
     }
 
-    /// All roles serve.
+    /// Records that all roles have started.
     pub fn started(&self) {
         self.started.store(true, Ordering::Release);
     }
 
-    /// Why clients should go elsewhere for now, a line for each reason.
+    /// Checks readiness. The error has one line for each reason why the process cannot serve clients.
     pub fn ready(&self) -> Result<(), String> {
         if self.ending.is_cancelled() {
             return Err("the process is shutting down".to_owned());
@@ -67,7 +67,7 @@ impl Health {
         let of_roles = roles
             .iter()
             .filter_map(|(role, ready)| ready().err().map(|why| format!("{role}: {why}")));
-        // A start may wait for others, and a role says for whom.
+        // Startup may be waiting for other processes, so include the reasons of the roles, which name them.
         let why: Vec<String> = self.has_started().err().into_iter().chain(of_roles).collect();
         if why.is_empty() { Ok(()) } else { Err(why.join("\n")) }
     }
@@ -77,7 +77,7 @@ impl Health {
         started.then_some(()).ok_or_else(|| "the process is starting".to_owned())
     }
 
-    /// `/livez`, `/startupz` and `/readyz`: 200, or 503 and why.
+    /// The routes `/livez`, `/startupz` and `/readyz`. Each returns 200, or 503 with the reason.
     pub fn routes(self: &Arc<Self>) -> Router {
         let (live, starting, ready) = (self.clone(), self.clone(), self.clone());
         Router::new()

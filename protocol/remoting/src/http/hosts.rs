@@ -49,7 +49,7 @@ impl Hosts {
     }
 
     /// Refuses a request for an unknown name: always on a loopback listener, and elsewhere if a browser sent it.
-    /// `authority` is the one in the request's URI, where HTTP/2 has it.
+    /// `authority` is the authority of the request's URI, which HTTP/2 uses instead of `Host`.
     pub fn check(
         &self,
         listener: IpAddr,

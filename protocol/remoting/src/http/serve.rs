@@ -1,5 +1,5 @@
-//! Serves HTTP/1.1: on a port of its own, whose thread is never busy with anything else, or on a connection
-//! that somebody else has accepted.
+//! Serves HTTP/1.1, either on a dedicated port with its own thread, or on a connection that another
+//! listener has accepted.
 
 use std::convert::Infallible;
 use std::io;
@@ -28,22 +28,22 @@ use crate::oversized;
 use crate::process::{DropGuard, Shutdown};
 use crate::socket::{self, Watched};
 
-/// Connections the port of its own serves at a time; one more is closed at once.
+/// The limit on concurrent connections of the dedicated port. Further connections are closed at once.
 const CONNECTIONS_MAX: usize = 1000;
-/// A connection that sends no whole head for so long is closed.
+/// A connection is closed if it does not send a complete request head within this time.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const BODY_TIME_MAX: Duration = Duration::from_secs(60);
-/// What the bodies of all requests that are being read or handled may have together.
+/// The limit on the total size of all request bodies that are being read or handled.
 const BODIES_BYTES_MAX: usize = 256 << 20;
 
-/// What they have now.
+/// The current total size of these bodies.
 static BODIES_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// A port for those who run this process: probes, metrics, tools.
+/// The HTTP port for operators: probes, metrics and tools.
 ///
-/// It has a thread of its own, on which probes are answered. Other routes run on the runtime that adds them.
-/// It ends when this is dropped, so that probes are answered until the roles have ended.
+/// Probes are answered on a dedicated thread. Other routes run on the runtime that added them.
+/// The server stops only when this value is dropped, so that it can answer probes until the roles have stopped.
 #[derive(Debug)]
 pub struct HttpServer {
     pub address: SocketAddr,
@@ -52,7 +52,7 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Listens and answers probes; the error names the address.
+    /// Listens on `address` and starts answering probes. A bind error includes the address.
     pub fn start(address: SocketAddr, health: &Arc<Health>) -> io::Result<Self> {
         let named = |error: io::Error| {
             io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
@@ -72,7 +72,7 @@ impl HttpServer {
         Ok(Self { address, router, _stop: stop.drop_guard() })
     }
 
-    /// Serves `routes`, too, on the runtime this is called in.
+    /// Adds `routes`, whose handlers run on the current runtime.
     pub fn add(&self, routes: &Router) {
         let routes = routes.clone().on(&Handle::current());
         self.router.rcu(|known| known.as_ref().clone().merge(&routes));
@@ -106,7 +106,7 @@ async fn accept(
                 });
             }
             Err(error) => {
-                // Out of descriptors: others have to close before this can go on.
+                // The usual cause is a lack of file descriptors, so wait for other connections to close.
                 warn!(%error, "cannot accept");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -114,7 +114,8 @@ async fn accept(
     }
 }
 
-/// Serves a connection between a peer and a local address until it ends, or until `shutdown` and then for at most `drain_max`.
+/// Serves a connection until it ends. After `shutdown`, a request in flight has at most `drain_max` to finish.
+/// `between` holds the peer's address and the local address.
 pub async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     between: (SocketAddr, SocketAddr),
@@ -173,7 +174,7 @@ async fn serve(
 }
 
 impl Router {
-    /// The same routes, run by `runtime`.
+    /// Assigns `runtime` to the routes that have none.
     fn on(mut self, runtime: &Handle) -> Self {
         for route in &mut self.routes {
             route.runtime.get_or_insert_with(|| runtime.clone());
@@ -226,7 +227,8 @@ impl Router {
                 format!("the request body did not arrive within {} s", BODY_TIME_MAX.as_secs());
             Err(Refused::new(StatusCode::REQUEST_TIMEOUT, why))
         })?;
-        // HTTP/2 names the server in the URI. Signatures cover the first name, and the check of hosts all of them.
+        // HTTP/2 has the host in the URI, so append it as a `Host` header.
+        // Signatures cover the first `Host` value, and the host check covers all of them.
         if let Some(authority) = head.uri.authority()
             && let Ok(host) = HeaderValue::from_str(authority.as_str())
             && head.headers.get(HOST) != Some(&host)
@@ -246,7 +248,7 @@ impl Router {
         let handler = route.handler.clone();
         let answering = async move { handler(request).await };
         let runtime = route.runtime.clone().unwrap_or_else(Handle::current);
-        // A task, so that a defect ends this request alone; it ends if the client leaves.
+        // A separate task confines a panic to this request. It is aborted if the client disconnects.
         AbortOnDropHandle::new(runtime.spawn(answering)).await.map_err(|defect| {
             error!(route = ?route, %defect, "an HTTP request panicked");
             Refused::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error; see the server log")
@@ -254,7 +256,7 @@ impl Router {
     }
 }
 
-/// Counts the bytes of one body among those of all.
+/// A guard that counts the bytes of one body in `BODIES_BYTES`.
 struct Held(usize);
 
 impl Held {
@@ -274,7 +276,7 @@ impl Drop for Held {
     }
 }
 
-/// Reads a body of at most `max` bytes. Memory grows only as they arrive.
+/// Reads a body of at most `max` bytes. Memory is allocated only as the bytes arrive.
 async fn read<B>(body: B, max: usize, held: &mut Held) -> Result<Bytes, Refused>
 where
     B: hyper::body::Body<Data = Bytes>,
@@ -294,7 +296,7 @@ where
         let frame = frame.map_err(|error| {
             Refused::new(StatusCode::BAD_REQUEST, format!("cannot read the request body: {error}"))
         })?;
-        // Trailers tell nobody here anything.
+        // Trailers are ignored.
         let Ok(piece) = frame.into_data() else { continue };
         if first.len() + all.len() + piece.len() > max {
             return Err(too_large());

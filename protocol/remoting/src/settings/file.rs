@@ -6,27 +6,27 @@ use protocol::java_properties::{self, Line};
 
 use crate::http;
 
-/// Largest configuration file that is read; stock's longest has some 20 KiB.
+/// The size limit for a configuration file. The largest stock file has about 20 KiB.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// Why a file is refused, and the key that it is about.
+/// A validation error, and the key that caused it.
 #[derive(Debug)]
 pub struct Refused<E> {
     pub key: Option<String>,
-    /// The value is no truth value: stock takes anything but `true` for false.
+    /// Whether the value is an invalid boolean. Stock servers treat every value except `true` as false.
     pub is_flag: bool,
     pub error: E,
 }
 
-/// What a file says, without what a stock server passes over.
+/// The settings of a file, without the lines that a stock server ignores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accepted {
     pub pairs: Vec<(String, String)>,
-    /// A sentence for each line that was passed over.
+    /// A message for each line that was ignored or treated as false.
     pub notes: Vec<String>,
 }
 
-/// The text of a configuration file.
+/// Reads and decodes a configuration file of at most [`FILE_BYTES_MAX`] bytes.
 pub fn text_of(path: &Path) -> std::io::Result<String> {
     let bytes = std::fs::metadata(path)?.len();
     if bytes > FILE_BYTES_MAX {
@@ -38,8 +38,9 @@ pub fn text_of(path: &Path) -> std::io::Result<String> {
     Ok(protocol::text::decode(&std::fs::read(path)?).into_owned())
 }
 
-/// Reads a properties file. `check` tries what is left; what it refuses is passed over and noted, unless
-/// `promises` says that its key stands for durability, the place of data or the number of copies, or the line [`protects`].
+/// Parses a properties file and validates it with `check`. A line that `check` rejects is ignored with a note, and an
+/// invalid boolean is treated as false. The error is returned instead if [`protects`] or `promises` is true for the
+/// line. `promises` selects the keys that affect durability, the location of data or the number of replicas.
 pub fn read<E: std::fmt::Display>(
     text: &str,
     check: impl Fn(&[(String, String)]) -> Result<(), Refused<E>>,
@@ -50,10 +51,10 @@ pub fn read<E: std::fmt::Display>(
     for line in &mut lines {
         line.value = cleaned(&line.value).to_owned();
     }
-    // Each turn passes one line over, so there are no more turns than lines.
+    // Each iteration removes one line or sets its value to false, so the loop terminates.
     loop {
         let pairs = pairs_of(&lines);
-        // Those of the process are not for its roles to judge.
+        // These keys belong to the process, so the role does not validate them.
         let of_process = [http::PORT_KEY, http::ADDRESS_KEY];
         let of_role = |(key, _): &&(String, String)| !of_process.contains(&key.as_str());
         let tried: Vec<_> = pairs.iter().filter(of_role).cloned().collect();
@@ -76,8 +77,8 @@ pub fn read<E: std::fmt::Display>(
     }
 }
 
-/// Whether a setting, spelt rightly or nearly so, is meant to keep somebody out. Without it a process would be more
-/// open than its file says, so it is never passed over.
+/// Whether a setting, possibly misspelt, restricts access.
+/// Such a setting is never ignored, because the process would then be less protected than its file specifies.
 pub fn protects(key: &str, value: &str) -> bool {
     const FAMILIES: [&str; 4] = ["auth", "tls", "listener", "quota"];
     const KEYS: [&str; 11] = [
@@ -95,10 +96,10 @@ pub fn protects(key: &str, value: &str) -> bool {
     ];
     const TYPOS_MAX: usize = 2;
     if value.eq_ignore_ascii_case("false") {
-        // It asks for nothing, but may contradict a key that does.
+        // A false value requests no protection, but `auth.enabled=false` may contradict a key that does.
         return key == auth::ONE_SWITCH;
     }
-    // Stock takes some of them as flags of the JVM.
+    // Stock servers take some of these keys as JVM options.
     let key = key.trim_start_matches("-D").to_lowercase();
     let family = key.split(|letter: char| !letter.is_alphabetic()).find(|word| !word.is_empty());
     let letters: Vec<char> = key.chars().collect();
@@ -110,7 +111,7 @@ fn pairs_of(lines: &[Line]) -> Vec<(String, String)> {
     lines.iter().map(|line| (line.key.clone(), line.value.clone())).collect()
 }
 
-/// A value without the comment behind it, and a share without its sign.
+/// Removes a trailing comment from a value, and the `%` from a percentage.
 fn cleaned(value: &str) -> &str {
     let comment = value.match_indices('#').map(|(at, _)| at);
     let mut comment = comment.filter(|&at| value[..at].ends_with([' ', '\t']));

@@ -16,25 +16,25 @@ use crate::admission::Admission;
 use crate::blocking::spawn_blocking;
 use crate::process::Shutdown;
 
-/// How often certificate files are looked at.
+/// How often certificate files are checked for changes.
 pub const WATCH_PERIOD: Duration = Duration::from_millis(500);
 
-/// What handshakes of one listener are made with.
+/// The TLS configuration and the admission rules of a listener.
 #[derive(Debug)]
 pub struct Acceptor {
     pub mode: Mode,
     pub admission: Admission,
     settings: Settings,
-    /// The protocols that are offered inside (ALPN).
+    /// The application protocols that are offered with ALPN.
     offers: Vec<Vec<u8>>,
-    /// The files as they were before they were read: what changed since then is read again.
+    /// The contents of the files, read before they are loaded, so that a change during the load causes a reload.
     seen: Mutex<Vec<Option<Vec<u8>>>>,
-    /// In force for the next handshake; nothing yet when the certificate is to be made.
+    /// The configuration for the next handshake. It is empty until a certificate is loaded or generated.
     current: ArcSwapOption<ServerConfig>,
 }
 
 impl Acceptor {
-    /// Reads the files that are named. Without any, a certificate is made when the first client needs it.
+    /// Loads the configured files. In test mode, a certificate is generated for the first handshake instead.
     pub fn new(settings: Settings, offers: &[&[u8]]) -> Result<Arc<Self>, TlsError> {
         const NEEDED: &str = "tls.server.certPath, tls.server.trustCertPath and tls.server.need.client.auth, \
                               without tls.server.authClient=false and tls.test.mode.enable=true";
@@ -43,7 +43,7 @@ impl Acceptor {
                 return Err(TlsError::Unusable(format!("`{CLIENT_IS_USER}` needs {NEEDED}")));
             }
             let server = &settings.server;
-            // With a certificate that is made here, no client would be asked for one.
+            // Without a server certificate, test mode would apply, which never asks for a client certificate.
             if settings.client_auth == ClientAuth::Require
                 && settings.mode != Mode::Disabled
                 && server.verify
@@ -78,7 +78,7 @@ impl Acceptor {
         Ok(Arc::new(acceptor))
     }
 
-    /// One that refuses every handshake.
+    /// Creates an acceptor that refuses every TLS handshake.
     pub fn disabled() -> Arc<Self> {
         Arc::new(Self {
             mode: Mode::Disabled,
@@ -90,7 +90,7 @@ impl Acceptor {
         })
     }
 
-    /// What the next handshake is made with.
+    /// The configuration for the next handshake. In test mode, the first call generates the certificate.
     pub fn config(&self) -> Result<Arc<ServerConfig>, TlsError> {
         if let Some(config) = self.current.load_full() {
             return Ok(config);
@@ -99,12 +99,12 @@ impl Acceptor {
             return Err(TlsError::Unusable("TLS is not enabled on this server".to_owned()));
         }
         let made = self.build()?;
-        // Two first clients may come at once; both are shown the same certificate.
+        // If the first two handshakes race, both use the certificate that was stored first.
         self.current.compare_and_swap(&None::<Arc<ServerConfig>>, Some(made));
         self.config()
     }
 
-    /// The user whom the certificate of a client names, where certificates stand for users.
+    /// The common name in the client's certificate, if `tls.server.clientIsUser` is enabled.
     pub(crate) fn user(&self, connection: &ServerConnection) -> Option<Arc<str>> {
         let chain = connection.peer_certificates().filter(|_| self.settings.client_is_user)?;
         certificate::common_name(chain.first()?).map(Arc::from)
@@ -136,13 +136,13 @@ impl Acceptor {
         Ok(Arc::new(config))
     }
 
-    /// Reads the files again; what cannot be used changes nothing.
+    /// Reloads the files. After an error, the current configuration stays in use.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.current.store(Some(self.build()?));
         Ok(())
     }
 
-    /// Looks at the files every `period` and takes what has changed; open connections go on as they are.
+    /// Checks the files every `period`, and reloads them if they have changed. Open connections are not affected.
     pub async fn watch(self: Arc<Self>, period: Duration, shutdown: Shutdown) {
         let paths = files(&self.settings);
         if paths.is_empty() {
@@ -158,7 +158,8 @@ impl Acceptor {
             *self.seen.lock() = now;
             match self.reload() {
                 Ok(()) => info!(files = ?paths, "reloaded the server certificate"),
-                // Key and certificate are replaced one after the other; the second one is seen, too.
+                // The key and the certificate may be replaced one after the other.
+                // The second change causes another reload.
                 Err(error) => {
                     warn!(%error, "cannot reload the server certificate; keeping the current one")
                 }
@@ -167,7 +168,7 @@ impl Acceptor {
     }
 }
 
-/// The files a certificate is made of, if it is made of any.
+/// The files to watch. There are none if TLS is disabled or in test mode.
 fn files(settings: &Settings) -> Vec<PathBuf> {
     if settings.mode == Mode::Disabled || settings.test_mode {
         return Vec::new();

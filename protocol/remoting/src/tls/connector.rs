@@ -1,4 +1,4 @@
-//! The client side of TLS, for our own connections to other processes.
+//! The client side of TLS, for outgoing connections to other processes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use super::authorities::Authorities;
 use super::{Settings, TlsError, key, material};
 use crate::blocking::spawn_blocking;
 
-/// What our handshakes are made with.
+/// The TLS configuration for outgoing connections.
 #[derive(Clone)]
 pub struct Connector(Arc<Shared>);
 
 struct Shared {
     settings: Settings,
-    /// Certificate, key and authorities, as far as they are named.
+    /// The configured files among the certificate, the key and the trusted certificates.
     files: Vec<PathBuf>,
     current: Mutex<Current>,
 }
 
 struct Current {
-    /// What the files held when they were last looked at.
+    /// The contents of the files when `config` was built.
     seen: Vec<Option<Vec<u8>>>,
     config: Arc<ClientConfig>,
 }
@@ -40,7 +40,7 @@ impl std::fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// One as configured; nothing when our connections are to be plain.
+    /// Creates a connector, or returns `None` if TLS is disabled for outgoing connections.
     pub fn new(settings: &Settings) -> Result<Option<Self>, TlsError> {
         if !settings.client_enabled {
             return Ok(None);
@@ -83,7 +83,7 @@ impl Connector {
         Ok(Self(Arc::new(Shared { settings, files: Vec::new(), current })))
     }
 
-    /// Shakes hands with the server behind `host`, with the certificates as they are in their files now.
+    /// Performs the TLS handshake with `host`, after reloading the files if they have changed.
     pub async fn connect(
         &self,
         host: &str,
@@ -108,7 +108,7 @@ impl Shared {
         self.current.lock().config.clone()
     }
 
-    /// Takes files that have changed; what cannot be used changes nothing.
+    /// Reloads the files if they have changed. After an error, the current configuration stays in use.
     fn refresh(&self) {
         let now = material::contents(&self.files);
         if now == self.current.lock().seen {

@@ -38,12 +38,12 @@ pub fn reported(reply: &Command<'_>) -> Option<Vec<CertificateExpiry>> {
     serde_json::from_str(reply.fields.get(FIELD)?).ok()
 }
 
-/// A chain is valid until its first certificate expires.
+/// The certificate that expires first, which ends the validity of the chain.
 pub(super) fn of_chain(chain: &[CertificateDer<'_>]) -> Option<CertificateExpiry> {
     chain.iter().filter_map(read).min_by_key(|it| it.expires_ms)
 }
 
-/// A list of authorities often keeps expired ones, so it is usable until its last certificate expires.
+/// The certificate that expires last. A list of authorities often keeps expired ones, and is usable until then.
 pub(super) fn of_authorities(all: &[CertificateDer<'_>]) -> Option<CertificateExpiry> {
     let last = all.iter().filter_map(read).max_by_key(|it| it.expires_ms)?;
     Some(CertificateExpiry { is_authority: true, ..last })

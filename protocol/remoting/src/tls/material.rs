@@ -19,11 +19,11 @@ use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime}
 use super::authorities::{Authorities, Clients};
 use super::{ClientAuth, Party, Settings, TlsError, expiry, key};
 
-/// The cipher suites that are permitted.
+/// Creates a crypto provider that has only the permitted cipher suites.
 pub(super) fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, TlsError> {
     let mut provider = rustls::crypto::ring::default_provider();
     if !settings.ciphers.is_empty() {
-        // Java writes TLS_AES_… where this library writes TLS13_AES_….
+        // Java uses the prefix `TLS_` for the suites that rustls names `TLS13_`.
         let named = |suite: &str| {
             settings.ciphers.iter().any(|it| it.replacen("TLS13_", "TLS_", 1) == suite)
         };
@@ -55,7 +55,7 @@ pub(super) fn versions(
     Ok(versions)
 }
 
-/// What files hold, to see later whether they have changed.
+/// Reads the files, for change detection. An unreadable file gives `None`.
 pub(super) fn contents(paths: &[PathBuf]) -> Vec<Option<Vec<u8>>> {
     paths.iter().map(|path| std::fs::read(path).ok()).collect()
 }
@@ -80,7 +80,7 @@ pub(super) fn parse_certificates(text: &[u8]) -> Result<Vec<CertificateDer<'stat
     }
 }
 
-/// What an end shows of itself.
+/// Loads the certificate chain and the private key that a server or client presents.
 pub(super) fn identity(
     cert_path: &Path,
     key_path: &Path,
@@ -106,7 +106,7 @@ pub(super) fn identity(
                 format!("this private key is not the key of the first certificate in {of}"),
             ))
         }
-        // A certificate of the first version cannot be looked into, and is shown all the same.
+        // rustls cannot parse a version 1 certificate to compare the keys, so it is presented without this check.
         _ => {
             expiry::record(cert_path, expiry::of_chain(&identity.cert));
             Ok(Arc::new(identity))
@@ -114,7 +114,7 @@ pub(super) fn identity(
     }
 }
 
-/// A certificate that nobody vouches for.
+/// Generates a self-signed certificate for the loopback addresses and `localhost`.
 pub(super) fn self_signed(provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, TlsError> {
     let failed = |error: &dyn std::fmt::Display| {
         TlsError::Unusable(format!("cannot generate a self-signed certificate: {error}"))
@@ -133,7 +133,7 @@ fn authorities(path: &Path, provider: &CryptoProvider) -> Result<Authorities, Tl
     authorities.inspect(|_| expiry::record(path, last)).map_err(|error| unusable(path, error))
 }
 
-/// How a server looks at its clients.
+/// Creates the verifier for client certificates.
 pub(super) fn clients(
     settings: &Settings,
     provider: &Arc<CryptoProvider>,
@@ -152,7 +152,7 @@ pub(super) fn clients(
     Ok(Arc::new(clients.map_err(|error| unusable(path, error))?))
 }
 
-/// How we look at servers.
+/// Creates the verifier for server certificates.
 pub(super) fn servers(
     party: &Party,
     test_mode: bool,
@@ -166,13 +166,13 @@ pub(super) fn servers(
     Ok(Arc::new(authorities(path, provider)?))
 }
 
-/// For clients that encrypt and do not ask who the server is.
+/// Creates a verifier that accepts any server, for clients that need encryption without authentication.
 pub fn any_server(provider: Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
     Arc::new(Anyone { required: false, provider })
 }
 
-/// Believes whoever is there. Since anyone could be, the handshake's signature says nothing either, and
-/// certificates too old to be read are as good as others.
+/// Accepts any certificate. The handshake signature is not verified either, because it proves nothing about an
+/// unverified certificate. This also admits version 1 certificates, which rustls cannot parse.
 #[derive(Debug)]
 struct Anyone {
     required: bool,

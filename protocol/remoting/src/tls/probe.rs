@@ -11,8 +11,8 @@ use tokio_rustls::TlsConnector;
 use super::{expiry, material};
 use crate::socket;
 
-/// The first certificate to expire in the chain that a server presents. The chain is not verified, and no request is
-/// sent. The caller limits the time.
+/// Returns the certificate that expires first in the chain that a server presents.
+/// The chain is not verified, and no request is sent. The caller must apply a timeout.
 pub async fn presented_certificate(address: &str, host: &str) -> Option<CertificateExpiry> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider.clone())
