@@ -57,6 +57,9 @@ impl Leaf<'_> {
     }
 }
 
+/// Turns off the early end of a scan.
+const UNLIMITED: u32 = u32::MAX;
+
 pub(super) type Leaves<'e> = SmallVec<[Leaf<'e>; 8]>;
 
 pub(super) fn scan<'e>(event: &'e Event, dialect: Dialect, paths: &Paths) -> Leaves<'e> {
@@ -65,7 +68,7 @@ pub(super) fn scan<'e>(event: &'e Event, dialect: Dialect, paths: &Paths) -> Lea
         at: 0,
         paths,
         leaves: Leaves::new(),
-        left: u32::MAX,
+        left: UNLIMITED,
         elements: 0,
         dots_are_paths: dialect == Dialect::Aws,
         saw_dotted_path: false,
@@ -96,7 +99,7 @@ pub(super) fn scan<'e>(event: &'e Event, dialect: Dialect, paths: &Paths) -> Lea
         let twins = !data.has_unique_keys();
         // The scan cannot stop early if a path can occur again, as a duplicate key or as a key with dots.
         let can_repeat = twins || scanner.dots_are_paths;
-        scanner.left = if can_repeat { u32::MAX } else { paths.node(node).ends() };
+        scanner.left = if can_repeat { UNLIMITED } else { paths.node(node).ends() };
         scanner.value(node, if twins { ANYWHERE } else { OUTSIDE });
         if scanner.saw_dotted_path {
             scanner.leaves.clear();
@@ -113,8 +116,7 @@ struct Scanner<'e, 'p> {
     at: usize,
     paths: &'p Paths,
     leaves: Leaves<'e>,
-    /// The number of paths that the scan has yet to pass. It is set to `u32::MAX` where paths can
-    /// repeat.
+    /// The number of paths that the scan has yet to pass. It is [`UNLIMITED`] where paths can repeat.
     left: u32,
     /// The number of elements of outermost arrays that the scan has seen.
     elements: u32,
@@ -144,19 +146,24 @@ impl<'e> Scanner<'e, '_> {
         self.peek()
     }
 
+    /// Returns the value of `left` after the scan has passed this many paths.
+    fn left_after(&self, passed: u32) -> u32 {
+        if self.left == UNLIMITED { UNLIMITED } else { self.left.saturating_sub(passed) }
+    }
+
     fn value(&mut self, node: u32, within: ArrayElement) {
-        let after = self.left.saturating_sub(self.paths.node(node).ends());
+        let after = self.left_after(self.paths.node(node).ends());
         match self.next() {
             b'{' => {
                 // The value is an object, so this path has no scalar to collect.
-                self.left -= u32::from(self.paths.node(node).is_wanted());
+                self.left = self.left_after(u32::from(self.paths.node(node).is_wanted()));
                 self.object(node, within);
                 if self.left == 0 {
                     return;
                 }
             }
             b'[' => {
-                self.left = u32::MAX;
+                self.left = UNLIMITED;
                 self.at += 1;
                 while !matches!(self.next(), b']' | 0) {
                     let within = self.element(node, within);

@@ -40,6 +40,19 @@ fn what_goes_leaves_nothing_behind() {
     assert_eq!((matcher.unselective(), matcher.ferro.combinations.len()), (0, 0));
 }
 
+/// The product of the paths and the elements exceeds 32 bits.
+#[test]
+fn a_long_array_under_many_paths_is_scanned_to_its_end() {
+    let mut matcher = Matcher::new();
+    for id in 0..4000 {
+        matcher.insert(id, &pattern(&format!(r#"{{"data": {{"k{id}": [1]}}}}"#)));
+    }
+    let data = format!(r#"[{}{{"k1": 2, "k2": 1}}, {{"k3": 1}}]"#, "0,".repeat(1_100_000));
+    let mut found = matcher.matches(&event(&data));
+    found.sort_unstable();
+    assert_eq!(found, [2, 3]);
+}
+
 #[test]
 fn languages_mix() {
     let mut matcher = Matcher::new();
