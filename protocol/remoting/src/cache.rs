@@ -121,11 +121,11 @@ impl<V: std::fmt::Debug + Send + Sync + 'static> Cache<V> {
         match entry.in_vain {
             Some(in_vain) if now.duration_since(in_vain) < pause => Found::Fresh(value),
             _ if entry.wrong => Found::Old(value),
-            // The last refresh was unsuccessful, so do not make callers wait for the next one.
-            Some(_) => Found::Aging(value),
-            None if age >= expire => Found::Old(value),
-            None if age >= refresh => Found::Aging(value),
-            None => Found::Fresh(value),
+            // A recent refresh was unsuccessful, so do not make callers wait for the next one.
+            Some(in_vain) if now.duration_since(in_vain) < expire => Found::Aging(value),
+            _ if age >= expire => Found::Old(value),
+            _ if age >= refresh => Found::Aging(value),
+            _ => Found::Fresh(value),
         }
     }
 
@@ -257,6 +257,19 @@ mod tests {
             asked(&cache).await;
         }
         assert_eq!(get(&cache, "b", away()).await, None);
+    }
+
+    #[tokio::test]
+    async fn a_failed_refresh_does_not_keep_a_value_from_expiring() {
+        let cache = cache(LONG, 3 * LONG);
+        assert_eq!(get(&cache, "a", Ok(Some(1))).await, Some(1));
+        age(&cache, 3 * LONG);
+        assert_eq!(get(&cache, "a", away()).await, Some(1));
+        age(&cache, LONG);
+        assert_eq!(get(&cache, "a", away()).await, Some(1));
+        asked(&cache).await;
+        age(&cache, 3 * LONG);
+        assert_eq!(get(&cache, "a", Ok(Some(2))).await, Some(2));
     }
 
     #[tokio::test]
