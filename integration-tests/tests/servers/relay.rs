@@ -21,7 +21,7 @@ use protocol::header::route::GetRouteInfo;
 use protocol::header::send::{Send, SendMessageReply};
 use protocol::header::stats::GetConsumeStats;
 use protocol::header::topic::{CreateTopic, GetTopicStatsInfo};
-use protocol::header::transaction::EndTransaction;
+use protocol::header::transaction::{CheckTransactionState, EndTransaction};
 use protocol::json::{self, Dialect};
 use protocol::record::sys_flag;
 use protocol::reply::ReplyCode;
@@ -123,7 +123,64 @@ fn send(wire: &mut Wire, broker: Option<&str>) -> Option<i32> {
     Some(wire.call(request).unwrap().code)
 }
 
-/// The Go client names no broker and no topic when it ends a transaction.
+fn producer_heartbeat(wire: &mut Wire, client: &str, group: &str) {
+    let producer_data_set = vec![ProducerData { group_name: group.to_owned() }];
+    let data =
+        HeartbeatData { client_id: client.to_owned(), producer_data_set, ..Default::default() };
+    wire.ask_plain(RequestCode::Heartbeat, json::write(&data, Dialect::Standard)).unwrap();
+}
+
+/// Sends a half message of the group `p`, whose id and body are the name of its topic. Returns the commit that the Go
+/// client would send, which names no broker and no topic.
+fn prepare(wire: &mut Wire, topic: &str) -> EndTransaction {
+    let properties = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}UNIQ_KEY\u{1}{topic}");
+    let half = Send {
+        sys_flag: sys_flag::TRANSACTION_PREPARED,
+        properties: Some(&properties),
+        ..Send::plain("p", topic, 0)
+    };
+    let reply = wire.call(ask::send(RequestCode::SendMessage, &half, topic.into())).unwrap();
+    let stored: SendMessageReply = success(10, reply).unwrap().fields.read().unwrap();
+    EndTransaction {
+        topic: None,
+        producer_group: "p".to_owned(),
+        tran_state_table_offset: stored.queue_offset,
+        commit_log_offset: protocol::id::decode_offset_id(&stored.msg_id).unwrap().1,
+        commit_or_rollback: sys_flag::TRANSACTION_COMMIT,
+        from_transaction_check: Some(false),
+        msg_id: topic.to_owned(),
+        transaction_id: stored.transaction_id,
+    }
+}
+
+#[test]
+fn a_producer_that_only_reconnects_is_asked_about_its_transaction() {
+    let cluster = cluster_with(&[
+        ("transactionCheckInterval", "200"),
+        ("transactionTimeOut", "200"),
+        ("transactionCheckMax", "1000"),
+    ]);
+    let mut direct = Wire::connect(cluster.brokers[1]).unwrap();
+    direct.ask(&ask::topic("on-b", 1)).unwrap();
+    // The proxy may not know broker b yet.
+    let mut producer = wait_until("broker b knows the producer", || {
+        let mut producer = Wire::connect(cluster.proxy).unwrap();
+        producer_heartbeat(&mut producer, "producer", "p");
+        let known = direct.ask(&GetProducerConnectionList { producer_group: "p".to_owned() });
+        known.is_ok().then_some(producer)
+    });
+    let commit = prepare(&mut direct, "on-b");
+    let check: CheckTransactionState = producer.receive().unwrap().fields.read().unwrap();
+    let answer = EndTransaction {
+        tran_state_table_offset: check.tran_state_table_offset,
+        commit_log_offset: check.commit_log_offset,
+        from_transaction_check: Some(true),
+        ..commit
+    };
+    success(37, producer.call(Command::request(37, &answer)).unwrap()).unwrap();
+    assert_eq!(direct.bodies("on-b", 0), ["on-b"]);
+}
+
 #[test]
 fn a_transaction_ends_on_the_broker_of_its_half_message() {
     let cluster = cluster();
@@ -131,24 +188,7 @@ fn a_transaction_ends_on_the_broker_of_its_half_message() {
     let mut ends = Vec::new();
     for (broker, topic) in cluster.brokers.iter().zip(["on-a", "on-b"]) {
         Wire::connect(*broker).unwrap().ask(&ask::topic(topic, 1)).unwrap();
-        let properties = format!("TRAN_MSG\u{1}true\u{2}PGROUP\u{1}p\u{2}UNIQ_KEY\u{1}{topic}");
-        let half = Send {
-            sys_flag: sys_flag::TRANSACTION_PREPARED,
-            properties: Some(&properties),
-            ..Send::plain("p", topic, 0)
-        };
-        let reply = wire.call(ask::send(RequestCode::SendMessage, &half, topic.into())).unwrap();
-        let stored: SendMessageReply = success(10, reply).unwrap().fields.read().unwrap();
-        ends.push(EndTransaction {
-            topic: None,
-            producer_group: "p".to_owned(),
-            tran_state_table_offset: stored.queue_offset,
-            commit_log_offset: protocol::id::decode_offset_id(&stored.msg_id).unwrap().1,
-            commit_or_rollback: sys_flag::TRANSACTION_COMMIT,
-            from_transaction_check: Some(false),
-            msg_id: topic.to_owned(),
-            transaction_id: stored.transaction_id,
-        });
+        ends.push(prepare(&mut wire, topic));
     }
     let mut other = Wire::connect(cluster.proxy).unwrap();
     let unknown = EndTransaction { msg_id: "unknown".to_owned(), ..ends[0].clone() };
@@ -248,13 +288,8 @@ fn a_reply_arrives_through_a_broker_to_which_the_requester_has_sent_nothing() {
     let cluster = cluster();
     Wire::connect(cluster.brokers[0]).unwrap().ask(&ask::topic("t", 1)).unwrap();
     let mut requester = Wire::connect(cluster.proxy).unwrap();
-    let producer_data_set = vec![ProducerData { group_name: "requesters".to_owned() }];
-    let data = HeartbeatData {
-        client_id: "requester".to_owned(),
-        producer_data_set,
-        ..Default::default()
-    };
-    requester.ask_plain(RequestCode::Heartbeat, json::write(&data, Dialect::Standard)).unwrap();
+    assert_eq!(send(&mut requester, Some("a")), Some(0));
+    producer_heartbeat(&mut requester, "requester", "requesters");
     let properties = Some("CORRELATION_ID\u{1}1\u{2}REPLY_TO_CLIENT\u{1}requester");
     let question = Send { broker_name: Some("a"), properties, ..Send::plain("requesters", "t", 0) };
     // On a busy machine, the proxy stops waiting for a slow connection and forwards the request first.

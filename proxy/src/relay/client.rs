@@ -42,9 +42,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(10);
 const LISTING_MAX: Duration = Duration::from_millis(2500);
 /// How often a client that expects replies connects to brokers that are new or have restarted.
 const REGISTRATION_PERIOD: Duration = Duration::from_secs(5);
-/// How long an unreachable broker may delay a message that expects a reply.
+/// How long an unreachable broker may delay a producer's heartbeat, or a message that expects a reply.
 const REGISTRATION_MAX: Duration = Duration::from_secs(1);
 const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// The producer group that every Java client has, also one that only consumes.
+const INNER_PRODUCER: &str = "CLIENT_INNER_PRODUCER";
 /// The maximum number of broker connections for one client.
 const LINKS_MAX: usize = 1024;
 /// The maximum number of distinct queries for which one client's repetitions are counted.
@@ -71,7 +73,7 @@ pub(super) struct Client {
     /// How many copies of a query have arrived, by the hash of its header.
     repeated: Mutex<HashMap<u64, usize>>,
     /// The start of the latest attempt to connect to every broker, and the cell on which requests wait for its end.
-    reply_registration: Mutex<Option<(Instant, Arc<OnceCell<()>>)>>,
+    registration: Mutex<Option<(Instant, Arc<OnceCell<()>>)>>,
     ended: Shutdown,
 }
 
@@ -87,8 +89,8 @@ impl Client {
     pub(super) fn new(remoting_service: Arc<RemotingService>, peer: Arc<Peer>) -> Arc<Self> {
         let ended = remoting_service.calls.child_token();
         let (links, heard) = (Mutex::default(), Mutex::default());
-        let (repeated, reply_registration) = (Mutex::default(), Mutex::default());
-        Arc::new(Self { remoting_service, peer, links, heard, repeated, reply_registration, ended })
+        let (repeated, registration) = (Mutex::default(), Mutex::default());
+        Arc::new(Self { remoting_service, peer, links, heard, repeated, registration, ended })
     }
 
     /// Closes the client's connections to the brokers.
@@ -136,7 +138,7 @@ impl Client {
                     Target::All(brokers) => return self.ask_all(&brokers, request).await,
                 };
                 if target::expects_reply(code, &request) {
-                    self.register_for_replies().await;
+                    self.register_everywhere().await;
                 }
                 let timeout = ANSWER_MAX + target::waits(code, &request);
                 let half_message = target::unnamed_half_message(code, &request);
@@ -175,6 +177,9 @@ impl Client {
             Refusal::new(ReplyCode::SystemError, remark)
         })?;
         let mut brokers = self.linked();
+        // A producer that has only reconnected may have open transactions on any broker.
+        let is_idle_producer = brokers.is_empty()
+            && data.producer_data_set.iter().any(|it| it.group_name != INNER_PRODUCER);
         let mut wanted = BTreeSet::new();
         {
             let mut heard = self.heard.lock();
@@ -188,6 +193,9 @@ impl Client {
             }
             heard.heartbeat = Some(request.clone());
         }
+        if is_idle_producer {
+            self.register_everywhere().await;
+        }
         for topic in wanted {
             brokers.extend(target::holders(self, &topic).await);
         }
@@ -195,11 +203,10 @@ impl Client {
         first_success(join_all(told).await)
     }
 
-    /// Connects to every broker, because the responder may send its reply to any broker, and a broker can only deliver
-    /// replies to its own clients.
-    async fn register_for_replies(&self) {
+    /// Connects to every broker. A broker can deliver replies and transaction checks only to its own clients.
+    async fn register_everywhere(&self) {
         let attempt = {
-            let mut latest = self.reply_registration.lock();
+            let mut latest = self.registration.lock();
             latest.take_if(|(started, _)| started.elapsed() >= REGISTRATION_PERIOD);
             latest.get_or_insert_with(|| (clock::instant(), Arc::default())).1.clone()
         };
