@@ -64,7 +64,12 @@ fn prove(flush: &str) {
     let mut totals = Totals::default();
     let started = clock::instant();
     let mut counts = Counts::default();
-    for round in 0..rounds {
+    let is_enough = |counts: &Counts| counts.messages > 100 * rounds;
+    for round in 0..10 * rounds {
+        // With some seeds, all planned rounds are short.
+        if round >= rounds && is_enough(&counts) {
+            break;
+        }
         if round > 0 && round % 25 == 0 {
             println!("{flush}: {round} rounds, {:?}", started.elapsed());
         }
@@ -86,7 +91,7 @@ fn prove(flush: &str) {
     transact::ends(server.broker, &history).unwrap();
     println!("{flush}: {:?}, {totals:?}", started.elapsed());
     println!("{flush}: the last check saw {counts:?}");
-    assert!(counts.messages > 100 * rounds, "too little was stored: {counts:?}");
+    assert!(is_enough(&counts), "too little was stored: {counts:?}");
 }
 
 fn start(data: &Path, flush: &str) -> Result<Standalone> {
