@@ -9,6 +9,7 @@ mod codec;
 pub mod config;
 mod gather;
 pub mod grpc;
+pub mod half_messages;
 mod http;
 pub mod listener;
 pub mod lite;

@@ -28,12 +28,12 @@ use crate::broker_clocks::BrokerClocks;
 use crate::clients::Clients;
 use crate::config::Config;
 use crate::grpc::status::Failure;
+use crate::half_messages::HalfMessages;
 use crate::lite::RateLimit;
 use crate::metrics::clients::ClientMetrics;
 use crate::metrics::requests::Requests;
 use crate::receipts::{Left, Receipts, Released};
 use crate::receives::Receives;
-use crate::relay::HalfMessages;
 
 /// One proxy.
 #[derive(Debug)]

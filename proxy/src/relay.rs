@@ -10,7 +10,6 @@ mod queues;
 mod route;
 mod service;
 mod target;
-mod transactions;
 
 use std::sync::Arc;
 
@@ -22,7 +21,6 @@ use remoting::server::Service;
 
 use client::Client;
 pub use service::RemotingService;
-pub use transactions::HalfMessages;
 
 /// The session of one client connection.
 #[derive(Debug)]

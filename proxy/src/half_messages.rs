@@ -28,7 +28,7 @@ pub struct HalfMessages {
 
 impl HalfMessages {
     /// Records the broker that stored a half message, using the position in its send response.
-    pub(super) fn stored(&self, broker: &str, unique_id: &str, reply: &Command<'_>) {
+    pub(crate) fn stored(&self, broker: &str, unique_id: &str, reply: &Command<'_>) {
         if let Ok(reply) = reply.fields.read::<SendMessageReply>()
             && let Ok((_, position)) = id::decode_offset_id(&reply.msg_id)
         {
@@ -37,7 +37,7 @@ impl HalfMessages {
     }
 
     /// Records the broker that sent a transaction check. Ignores other requests.
-    pub(super) fn checked(&self, broker: &str, request: &Command<'_>) {
+    pub(crate) fn checked(&self, broker: &str, request: &Command<'_>) {
         if request.code == RequestCode::CheckTransactionState.to_wire()
             && let Ok(check) = request.fields.read::<CheckTransactionState>()
             && let Some(unique_id) = &check.msg_id
@@ -47,7 +47,7 @@ impl HalfMessages {
     }
 
     /// Returns the broker for a request that ends a transaction.
-    pub(super) fn broker(&self, request: &Command<'_>) -> Option<String> {
+    pub(crate) fn broker(&self, request: &Command<'_>) -> Option<String> {
         let end = request.fields.read::<EndTransaction>().ok()?;
         self.get(end.commit_log_offset, &end.msg_id)
     }
