@@ -286,7 +286,7 @@ impl HttpClient {
         key: &PoolKey,
         proxy: Option<&Intercept>,
     ) -> Result<reqwest::ClientBuilder, SinkError> {
-        let mut builder = reqwest::Client::builder()
+        let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(self.pool_tls_config(key)?)
             .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(key.connect_timeout())
@@ -295,11 +295,9 @@ impl HttpClient {
             .http2_keep_alive_interval(PING_INTERVAL)
             .http2_keep_alive_timeout(PING_INTERVAL)
             .no_proxy();
+        // The default of 30 s would end a slow upload before the target's own timeout.
         #[cfg(target_os = "linux")]
-        {
-            // The default of 30 s would end a slow upload before the target's own timeout.
-            builder = builder.tcp_user_timeout(None);
-        }
+        let builder = builder.tcp_user_timeout(None);
         Ok(match proxy {
             // This pool connects only to the proxy. The operator chose that address, so the policy does not apply.
             Some(proxy) => {
