@@ -99,9 +99,9 @@ def order(shares: dict[str, Share], changed: set[str], turn: int) -> list[tuple[
     A file divides one point among the shares that cover it, so that the only share of a
     small change comes before the many shares of the broker. Equal shares take turns.
 
-    >>> folders = {"a": "broker", "b": "broker", "c": "proxy/flow", "d": "deploy", "e": "docs"}
+    >>> folders = {"a": "broker", "b": "broker", "c": "proxy/flows", "d": "deploy", "e": "docs"}
     >>> shares = {name: Share("", 1, [folder, "!broker/timer"]) for name, folder in folders.items()}
-    >>> order(shares, {"broker/x.rs", "proxy/flow/y.rs", "deployment"}, 0)
+    >>> order(shares, {"broker/x.rs", "proxy/flows/y.rs", "deployment"}, 0)
     [('c', True), ('a', True), ('b', True), ('d', False), ('e', False)]
     >>> [order(shares, {"broker/timer/x.rs"}, turn)[0][0] for turn in range(6)]
     ['a', 'b', 'c', 'd', 'e', 'a']

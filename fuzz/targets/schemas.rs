@@ -17,7 +17,7 @@ pub(super) const TARGETS: &[(&str, Target)] = &[
 
 macro_rules! golden {
     ($name:literal) => {
-        include_str!(concat!("../../proxy/centre/formats/tests/golden/", $name))
+        include_str!(concat!("../../proxy/events/formats/tests/golden/", $name))
     };
 }
 

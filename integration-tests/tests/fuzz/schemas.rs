@@ -65,6 +65,6 @@ fn with_body(schema: &str, body: &[u8]) -> Vec<u8> {
 }
 
 fn golden(name: &str) -> String {
-    std::fs::read_to_string(workspace().join("proxy/centre/formats/tests/golden").join(name))
+    std::fs::read_to_string(workspace().join("proxy/events/formats/tests/golden").join(name))
         .unwrap()
 }

@@ -1,55 +1,49 @@
-//! The tables of all types of targets and sources, with one Cargo feature for each connector.
+//! The types of event targets and sources. A [`Connector`] describes one type of target and opens its [`Sink`], which
+//! makes single delivery attempts. A [`SourceConnector`] opens a [`Source`]. Both connect through a [`Dialer`]. Retries,
+//! ordering, batching, rate limits and dead letters belong to the crates `runtime` and `runner`.
 
-#[cfg(test)]
-mod tests;
+mod address;
+pub mod catalog;
+mod client;
+pub mod clusters;
+mod connector;
+mod context;
+mod credentials;
+mod dialer;
+mod finding;
+mod oauth;
+mod parameter;
+mod preview;
+pub mod reference;
+mod row;
+mod settings;
+mod signature;
+mod sink;
+mod sinks;
+mod source;
+mod syntax;
+mod target;
+mod tls;
 
-use connectors::{CONNECTORS, Connector, SourceConnector};
-
-/// The row of a connector if its feature is on. Otherwise a row that tells users why the type is missing.
-macro_rules! row {
-    ($feature:literal, $kind:ty, $name:literal, $row:path) => {{
-        #[cfg(feature = $feature)]
-        let row = $row;
-        #[cfg(not(feature = $feature))]
-        let row = <$kind>::omitted($name);
-        row
-    }};
-}
-
-/// The types of targets, beginning with the built-in ones.
-pub const TARGETS: &[Connector] = &[
-    CONNECTORS[0],
-    CONNECTORS[1],
-    CONNECTORS[2],
-    CONNECTORS[3],
-    CONNECTORS[4],
-    row!("postgres", Connector, "postgres", connector_postgres::TARGET),
-    row!("mysql", Connector, "mysql", connector_mysql::TARGET),
-    row!("kafka", Connector, "kafka", connector_kafka::TARGET),
-    row!("s3", Connector, "s3", connector_objects::TARGET),
-    row!("opensearch", Connector, "opensearch", connector_services::opensearch::TARGET),
-    row!("opensearch", Connector, "elasticsearch", connector_services::opensearch::ELASTICSEARCH),
-    row!("clickhouse", Connector, "clickhouse", connector_services::clickhouse::TARGET),
-    row!("redis", Connector, "redis", connector_queues::redis::TARGET),
-    row!("mqtt", Connector, "mqtt", connector_queues::mqtt::TARGET),
-    row!("amqp", Connector, "amqp", connector_queues::amqp::TARGET),
-    row!("nats", Connector, "nats", connector_queues::nats::TARGET),
-    row!("chat", Connector, "dingtalk", connector_services::chat::DINGTALK),
-    row!("chat", Connector, "feishu", connector_services::chat::FEISHU),
-    row!("chat", Connector, "wecom", connector_services::chat::WECOM),
-    row!("chat", Connector, "slack", connector_services::chat::SLACK),
-    row!("mail", Connector, "mail", connector_services::mail::TARGET),
-    row!("grpc", Connector, "grpc", connector_services::grpc::TARGET),
-];
-
-/// The types of sources in other systems.
-pub const SOURCES: &[SourceConnector] = &[
-    row!("postgres", SourceConnector, "postgres", connector_postgres::SOURCE),
-    row!("mysql", SourceConnector, "mysql", connector_mysql::SOURCE),
-    row!("kafka", SourceConnector, "kafka", connector_kafka::SOURCE),
-    row!("redis", SourceConnector, "redis", connector_queues::redis::SOURCE),
-    row!("mqtt", SourceConnector, "mqtt", connector_queues::mqtt::SOURCE),
-    row!("amqp", SourceConnector, "amqp", connector_queues::amqp::SOURCE),
-    row!("nats", SourceConnector, "nats", connector_queues::nats::SOURCE),
-    row!("http-polling", SourceConnector, "http", connector_services::polling::SOURCE),
-];
+pub use address::Address;
+pub use client::percent_encode;
+pub use connector::{Connector, Need, check_changes, check_credentials, permissions};
+pub use context::{Context, Services};
+pub use credentials::check_connection;
+pub use dialer::{Dialer, Stream};
+pub use finding::Finding;
+pub use parameter::{Parameter, ValueKind};
+pub use preview::{RequestPreview, preview};
+pub use settings::{Settings, parse_duration};
+pub use sink::{Delivery, Guarantee, Outgoing, Place, Receipt, Sink, SinkError};
+pub use sinks::CONNECTORS;
+pub use sinks::bus::bus_event;
+pub use sinks::http::HTTP_CREDENTIALS;
+pub use sinks::http::call::{Answer, Call};
+pub use sinks::rocketmq::{TopicMessage, topic_message};
+pub use source::{
+    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Intake, Outlet, POSITION_BYTES_MAX, Reading,
+    Source, SourceConnector, SourceError, SourceSetup,
+};
+pub use syntax::{check_header_name, check_header_value, check_url};
+pub use target::CompiledTarget;

@@ -16,7 +16,7 @@ const REFUND: &str = "CIGAgICAgIAQ";
 const CUT: &str = "CIE=";
 
 fn golden(name: &str) -> String {
-    workspace().join("proxy/centre/formats/tests/golden").join(name).display().to_string()
+    workspace().join("proxy/events/formats/tests/golden").join(name).display().to_string()
 }
 
 fn json_lines(text: &str) -> Vec<Value> {

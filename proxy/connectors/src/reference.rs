@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_the_connectors_of_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/events.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/events.md");
         let page = std::fs::read_to_string(path).unwrap();
         let (before, after) = (page.split_once(BEGIN).unwrap().0, page.split_once(END).unwrap().1);
         let expected = format!("{before}{BEGIN}\n{}\n{END}{after}", markdown(CONNECTORS));
