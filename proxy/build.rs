@@ -1,6 +1,20 @@
-//! Compiles the services of the gRPC protocol: what is served. The messages are `protocol::grpc`'s.
+//! Generates the gRPC services, and embeds the web console.
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+use std::error::Error;
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::{env, fs};
+
+use flate2::write::GzEncoder;
+use flate2::{Compression, Crc};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    compile_services()?;
+    embed_console()
+}
+
+/// Generates only the server side. The messages are those of `protocol::grpc`.
+fn compile_services() -> Result<(), Box<dyn Error>> {
     let include = "../protocol/proto";
     let files = [
         "apache/rocketmq/v2/definition.proto",
@@ -17,4 +31,28 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .compile_fds(descriptors)?;
     println!("cargo:rerun-if-changed={include}");
     Ok(())
+}
+
+/// Compresses the console's files, and writes the table through which `console.rs` embeds them.
+fn embed_console() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed=console/dist");
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    let mut rows = Vec::new();
+    for entry in fs::read_dir("console/dist")? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let content = fs::read(entry.path())?;
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
+        gzip.write_all(&content)?;
+        fs::write(out.join(format!("{name}.gz")), gzip.finish()?)?;
+        let mut crc = Crc::new();
+        crc.update(&content);
+        // The tag is weak, because the compressed and the plain answer share it.
+        let tag = format!("W/\"{:08x}-{:x}\"", crc.sum(), content.len());
+        rows.push(format!(
+            "File {{ name: {name:?}, tag: {tag:?}, gzip: include_bytes!(\"{name}.gz\") }}"
+        ));
+    }
+    rows.sort();
+    Ok(fs::write(out.join("files.rs"), format!("&[{}]", rows.join(",\n")))?)
 }

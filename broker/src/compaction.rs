@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use compaction::{Keys, Location};
+use crate::state::compaction::keys::{Keys, Location};
 use protocol::record::Record;
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;

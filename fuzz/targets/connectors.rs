@@ -69,9 +69,9 @@ fn gtids(input: &[u8]) -> bool {
 }
 
 fn change_event(input: &[u8]) -> bool {
-    let Ok(all) = changes::Change::parse(input) else { return false };
+    let Ok(all) = cdc::Change::parse(input) else { return false };
     for change in &all {
-        check_json(&changes::row_to_json(change.row()));
+        check_json(&cdc::row_to_json(change.row()));
     }
     !all.is_empty()
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::quota::{Quotas, WrongQuota};
-use eventbridge::address::{IpNet, parse_network};
+use events::address::{IpNet, parse_network};
 use remoting::http;
 use remoting::settings::closest;
 use remoting::tls;
@@ -202,13 +202,13 @@ const REMOTING_PORT: u16 = 8080;
 const HTTP_PORT: u16 = 5558;
 
 impl Config {
-    pub(crate) fn event_settings(&self) -> runtime::Settings {
+    pub(crate) fn event_settings(&self) -> rules::Settings {
         let near = self.listeners.iter().all(|listener| listener.bind.ip().is_loopback());
         let loopback = std::net::Ipv4Addr::LOCALHOST.into();
-        runtime::Settings {
-            connectors: integrations::TARGETS,
-            sources: integrations::SOURCES,
-            policy: eventbridge::address::Policy { near, allowed: self.event_networks.clone() },
+        rules::Settings {
+            connectors: crate::connectors::TARGETS,
+            sources: crate::connectors::SOURCES,
+            policy: events::address::Policy { near, allowed: self.event_networks.clone() },
             event_files: self.event_files.clone(),
             body_bytes_max: self.body_bytes_max,
             local_address: self.listeners.first().map_or(loopback, |first| first.bind.ip()),

@@ -6,15 +6,17 @@ mod messaging;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
+use admin_api::{cluster, history, messages};
 use api::{Context, Features, Gate, Port, Service, Table};
 use auth::Credentials;
 use catalog_api::Catalogs;
 use remoting::http::{API_KEY, Health, Refused, Reply, Request, Router, StatusCode};
 use remoting::tls;
-use runtime::Bridge;
+use rules::Bridge;
 use tracing::warn;
 
 use crate::config::Config;
+use crate::console;
 use crate::proxy::Proxy;
 use crate::reports::Events;
 pub(crate) use access::check_host;
@@ -62,15 +64,15 @@ fn table(
     catalogs: &Arc<Catalogs>,
 ) -> Table {
     let (bridge, flows) = events.map(|it| (it.bridge.clone(), it.flows.clone())).unzip();
-    cluster_api::routes(context)
+    cluster::routes(context)
         .merge(history::routes(context, events.map(|it| it.clone() as Arc<dyn history::Events>)))
         .merge(messaging::routes(proxy))
-        .merge(bridge.as_ref().map(runtime::routes).unwrap_or_default())
+        .merge(bridge.as_ref().map(rules::routes).unwrap_or_default())
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())
         .merge(events.map(|it| mirror_api::routes(&it.mirrors)).unwrap_or_default())
         .merge(sql_api::routes(context, bridge.clone(), proxy.known_brokers.clone()))
         .merge(catalog_api::routes(catalogs))
-        .merge(message_api::routes(context, bridge, flows))
+        .merge(messages::routes(context, bridge, flows))
 }
 
 impl Routes {
@@ -126,7 +128,7 @@ impl Routes {
     fn api(&self, port: Port, is_peer_verified: bool) -> Router {
         let api = self.api.router(port);
         match &self.events {
-            Some(bridge) => runtime::with_webhooks(api, bridge, is_peer_verified),
+            Some(bridge) => rules::with_webhooks(api, bridge, is_peer_verified),
             None => api,
         }
     }

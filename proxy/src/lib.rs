@@ -7,6 +7,8 @@ pub mod broker_requests;
 pub mod clients;
 mod codec;
 pub mod config;
+mod connectors;
+mod console;
 mod gather;
 pub mod grpc;
 pub mod half_messages;
@@ -27,7 +29,7 @@ pub mod renewal;
 mod reports;
 
 pub use http::Routes;
-pub use runtime::make_key as make_event_key;
+pub use rules::make_key as make_event_key;
 
 /// The services of the gRPC protocol.
 pub mod service {

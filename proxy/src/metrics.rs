@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use backend::Backend;
 use broker::monitoring::metrics::names::{CONSUMERS, labels};
 use protocol::grpc::ClientType;
-use runtime::Bridge;
+use rules::Bridge;
 use telemetry::{Metric, Page};
 
 use crate::config::Collector;
@@ -34,7 +34,7 @@ pub const METRICS: &[Metric] =
     &[UP, CONNECTIONS, CLIENTS, RECEIPTS, MESSAGES_IN, MESSAGES_OUT, REQUEST_TIME];
 
 /// The metrics of events.
-pub const EVENTS: &[Metric] = runtime::METRICS;
+pub const EVENTS: &[Metric] = rules::METRICS;
 
 /// The metrics of flows.
 pub const FLOWS: &[Metric] = flow_api::METRICS;

@@ -20,7 +20,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 use remoting::process::Shutdown;
-use runtime::Bridge;
+use rules::Bridge;
 use tracing::debug;
 
 use crate::clients::{Client, published};
@@ -50,7 +50,7 @@ pub(crate) struct Events {
     pub mirrors: Arc<Mirrors>,
 }
 
-impl history::Events for Events {
+impl admin_api::history::Events for Events {
     fn rules(&self) -> Vec<String> {
         self.bridge.rule_names()
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use compaction::Expected;
+use crate::state::compaction::keys::Expected;
 use protocol::append::{self, GroupEntry, Placement};
 use protocol::body::catalog::ProducerKind;
 use protocol::copies::{self, CopyEntry};

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::state::compaction::keys::Expected;
 use auth::Principal;
-use compaction::Expected;
 use parking_lot::Mutex;
 use protocol::fields::Sink;
 use protocol::frame::{Command, Head};

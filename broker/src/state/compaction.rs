@@ -3,12 +3,14 @@
 //! Messages are stored as always. Which of them is the last of its key is found by reading the queue; when the log file
 //! of one is deleted, it is written again, as it was, into a queue of the broker's own.
 
+pub mod keys;
+
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use compaction::{Expected, Keys, Location};
+use keys::{Expected, Keys, Location};
 use parking_lot::Mutex;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, tags_code};

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use eventbridge::rule::Bus;
-use eventbridge::schema::Schema;
+use events::rule::Bus;
+use events::schema::Schema;
 use formats::Format;
 use protocol::body::catalog::{Observed, Sent, Subscribed};
 

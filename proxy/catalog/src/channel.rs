@@ -38,7 +38,7 @@ impl FromStr for Channel {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once(':') {
-            Some(("bus", name)) => match eventbridge::rule::check_bus_name("bus", name) {
+            Some(("bus", name)) => match events::rule::check_bus_name("bus", name) {
                 Ok(()) => Ok(Self::Bus(name.to_owned())),
                 Err(invalid) => Err(invalid.to_string()),
             },

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-pub use eventbridge::event::message::PLAIN as PLAIN_TYPE;
-use eventbridge::pattern::{Dialect, Pattern};
-use eventbridge::rule::{Rule, State};
+pub use events::event::message::PLAIN as PLAIN_TYPE;
+use events::pattern::{Dialect, Pattern};
+use events::rule::{Rule, State};
 use protocol::body::catalog::Subscribed;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -156,7 +156,7 @@ impl Selector {
             Types::Tags(tags) => tags.contains(name),
             Types::Events(types) => types.contains(event_type),
             Types::Pattern(pattern, _) => {
-                pattern.matches(&eventbridge::event::Event::new("1", "/", event_type))
+                pattern.matches(&events::event::Event::new("1", "/", event_type))
             }
         }
     }
@@ -209,7 +209,7 @@ impl Consumer {
                 ),
                 _ => (String::new(), Selector::of_tags("")),
             };
-        let output = |it: &eventbridge::rule::Target| {
+        let output = |it: &events::rule::Target| {
             let target = json!({"name": it.name, "type": it.kind, "config": it.config, "edits": it.edits, "destination": it.destination});
             Output::of(&target, Writes::Same, url_of)
         };

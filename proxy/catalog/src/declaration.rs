@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eventbridge::rule::{Invalid, LABEL_NAME_MAX, LABEL_VALUE_MAX, LABELS_MAX};
-use eventbridge::schema::{Checker, Compatibility, Schema};
+use events::rule::{Invalid, LABEL_NAME_MAX, LABEL_VALUE_MAX, LABELS_MAX};
+use events::schema::{Checker, Compatibility, Schema};
 use formats::Format;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -195,9 +195,8 @@ pub struct Example {
 
 impl PartialEq for Example {
     fn eq(&self, other: &Self) -> bool {
-        let compact = |it: &Self| {
-            eventbridge::json::parse(it.data.get().as_bytes()).ok().map(|it| it.to_text())
-        };
+        let compact =
+            |it: &Self| events::json::parse(it.data.get().as_bytes()).ok().map(|it| it.to_text());
         self.name == other.name && compact(self) == compact(other)
     }
 }

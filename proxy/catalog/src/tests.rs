@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
-use eventbridge::rule::{Bus, Rule};
-use eventbridge::schema::Saving;
+use events::rule::{Bus, Rule};
+use events::schema::Saving;
 use protocol::body::catalog::{Observed, ProducerKind, Sampled, Sent, Subscribed};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use eventbridge::schema::Schema;
+use events::schema::Schema;
 
 use crate::channel::Channel;
 use crate::consumer::{Consumer, Flow, Selector};

@@ -1,6 +1,6 @@
 //! Describes all types of sources and targets as data, for the HTTP API and the manual.
 
-use eventbridge::rule::{AuthKind, Batch};
+use events::rule::{AuthKind, Batch};
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use auth::Credentials;
 use backend::Backend;
 use backend::cluster::{Cluster, OtherCluster};
-use eventbridge::address::Policy;
+use events::address::Policy;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use remoting::pool::Finds;

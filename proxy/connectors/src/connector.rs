@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use auth::{Action, Kind};
-use eventbridge::rule::{self, AuthKind, Batch, Connection, Invalid, Target};
+use events::rule::{self, AuthKind, Batch, Connection, Invalid, Target};
 use serde_json::{Value, json};
 
 use crate::context::Context;

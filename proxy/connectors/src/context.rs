@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use auth::Credentials;
 use backend::Backend;
-use eventbridge::address::Policy;
-use eventbridge::event::Event;
-use eventbridge::rule::{Auth, Connection};
+use events::address::Policy;
+use events::event::Event;
+use events::rule::{Auth, Connection};
 use futures_util::future::BoxFuture;
 use remoting::process::Shutdown;
 

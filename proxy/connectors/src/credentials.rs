@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use eventbridge::rule::{Auth, Connection, Invalid, Tls};
+use events::rule::{Auth, Connection, Invalid, Tls};
 use rustls::RootCertStore;
 use serde_json::Value;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use eventbridge::address::Policy;
-use eventbridge::rule::{Auth, Connection, Tls};
+use events::address::Policy;
+use events::rule::{Auth, Connection, Tls};
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -1,6 +1,6 @@
 //! The types of event targets and sources. A [`Connector`] describes one type of target and opens its [`Sink`], which
 //! makes single delivery attempts. A [`SourceConnector`] opens a [`Source`]. Both connect through a [`Dialer`]. Retries,
-//! ordering, batching, rate limits and dead letters belong to the crates `runtime` and `runner`.
+//! ordering, batching, rate limits and dead letters belong to the crates `rules` and `flow-runner`.
 
 mod address;
 pub mod catalog;

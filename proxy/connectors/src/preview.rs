@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eventbridge::event::Event;
+use events::event::Event;
 use serde::Serialize;
 
 use crate::context::Context;

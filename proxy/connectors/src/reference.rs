@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use eventbridge::rule::{AuthKind, Batch};
+use events::rule::{AuthKind, Batch};
 use serde_json::{Value, json};
 
 use crate::catalog::{Catalog, ParameterInfo, TypeInfo};
@@ -165,7 +165,7 @@ mod tests {
     use crate::sinks::CONNECTORS;
 
     const BEGIN: &str =
-        "<!-- target types: written by `UPDATE_DOCS=1 cargo test -p connectors` -->\n";
+        "<!-- target types: written by `UPDATE_DOCS=1 cargo test -p connector` -->\n";
     const END: &str = "<!-- end of target types -->\n";
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eventbridge::rule::{self, AuthKind, Connection, Invalid};
+use events::rule::{self, AuthKind, Connection, Invalid};
 
 use crate::parameter::Parameter;
 

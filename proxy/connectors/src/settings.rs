@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use eventbridge::rule::{self, Invalid};
-use eventbridge::transform::Form;
+use events::rule::{self, Invalid};
+use events::transform::Form;
 use serde_json::Value;
 use serde_json::value::RawValue;
 

@@ -1,7 +1,7 @@
 //! The interface between the event runtime and a sink, which writes events to one target.
 
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use futures_util::future::BoxFuture;
 
 use crate::finding::Finding;

@@ -14,7 +14,7 @@ pub const CONNECTORS: &[Connector] =
 
 #[cfg(test)]
 mod tests {
-    use eventbridge::rule::{Rule, Target};
+    use events::rule::{Rule, Target};
     use serde_json::{Value, json};
 
     use super::*;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use eventbridge::event::Event;
-use eventbridge::rule::{self, AuthKind, Connection, Invalid, PARAMETERS_MAX};
+use events::event::Event;
+use events::rule::{self, AuthKind, Connection, Invalid, PARAMETERS_MAX};
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 

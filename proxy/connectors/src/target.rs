@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eventbridge::encoding::Place;
-use eventbridge::event::{Event, REPLAY};
-use eventbridge::pattern::Dialect;
-use eventbridge::rule::{
-    Batch, DEFAULT_TIMEOUT_MS, Invalid, Order, Parameter, Rule, Target, rule_arn,
-};
-use eventbridge::transform::edit::Edits;
-use eventbridge::transform::{Context, Output, Segment, Transform};
+use events::encoding::Place;
+use events::event::{Event, REPLAY};
+use events::pattern::Dialect;
+use events::rule::{Batch, DEFAULT_TIMEOUT_MS, Invalid, Order, Parameter, Rule, Target, rule_arn};
+use events::transform::edit::Edits;
+use events::transform::{Context, Output, Segment, Transform};
 
 use crate::connector::Connector;
 use crate::settings::Settings;

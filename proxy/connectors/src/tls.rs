@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eventbridge::rule::{Connection, Tls};
+use events::rule::{Connection, Tls};
 use protocol::text;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -1,6 +1,6 @@
 //! Benchmarks the matcher on one core: events per second, memory per rule, time to add a rule.
 //!
-//! `cargo run --release -p eventbridge --example matching [RULES [FOLDER]]`
+//! `cargo run --release -p events --example matching [RULES [FOLDER]]`
 //!
 //! With a folder, rules and events are written there, a JSON document a line, for other matchers.
 
@@ -11,9 +11,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use eventbridge::event::Event;
-use eventbridge::matcher::Matcher;
-use eventbridge::pattern::{Dialect, Pattern};
+use events::event::Event;
+use events::matcher::Matcher;
+use events::pattern::{Dialect, Pattern};
 
 const EVENTS: usize = 10_000;
 

@@ -1,9 +1,9 @@
 //! Random patterns on random events: the matcher, a pattern by itself and its explanation agree with an
 //! evaluator that knows the grammar alone and takes its time.
 
-use eventbridge::event::Event;
-use eventbridge::matcher::Matcher;
-use eventbridge::pattern::{Dialect, Pattern};
+use events::event::Event;
+use events::matcher::Matcher;
+use events::pattern::{Dialect, Pattern};
 use serde_json::{Value, json};
 
 mod naive {

@@ -1,7 +1,7 @@
 //! The conformance tests of CloudEvents SQL.
 
-use eventbridge::cesql::{Expression, Fault};
-use eventbridge::event::Event;
+use events::cesql::{Expression, Fault};
+use events::event::Event;
 use serde_json::Value;
 
 /// What an expression comes to: its value as text, since attributes are text here, and what went wrong.

@@ -1,9 +1,9 @@
 //! What `docs/event-patterns.md` says holds.
 
-use eventbridge::event::Event;
-use eventbridge::pattern::{Dialect, Pattern};
-use eventbridge::transform::edit::{Edit, Edits};
-use eventbridge::transform::{Parameter, Transform};
+use events::event::Event;
+use events::pattern::{Dialect, Pattern};
+use events::transform::edit::{Edit, Edits};
+use events::transform::{Parameter, Transform};
 
 const PAGE: &str = include_str!("../../../docs/event-patterns.md");
 

@@ -1,6 +1,6 @@
 //! Patterns judged by Amazon's matcher are judged alike here, but for differences that are meant.
 
-use eventbridge::pattern::{Dialect, Pattern};
+use events::pattern::{Dialect, Pattern};
 
 const PAIRS: &str = include_str!("../golden/event-ruler.tsv");
 

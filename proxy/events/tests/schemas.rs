@@ -1,11 +1,11 @@
 //! Random schemas, data and patterns: what is said to be compatible, to never match or to fit holds for all data tried.
 
-use eventbridge::event::Event;
-use eventbridge::filter::{Filter, Language};
-use eventbridge::pattern::{Dialect, Pattern};
-use eventbridge::schema::impact::{Asks, broken};
-use eventbridge::schema::infer::Sample;
-use eventbridge::schema::{Checker, Compatibility, incompatibilities};
+use events::event::Event;
+use events::filter::{Filter, Language};
+use events::pattern::{Dialect, Pattern};
+use events::schema::impact::{Asks, broken};
+use events::schema::infer::Sample;
+use events::schema::{Checker, Compatibility, incompatibilities};
 use serde_json::{Map, Value, json};
 
 /// Names that every closed object has a word on, so that nothing is sent that a schema does not name.

@@ -1,6 +1,6 @@
 //! Limits on the events that one input can turn into.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::error::Failure;
 

@@ -1,8 +1,8 @@
 //! The filter of a `filter` step, of a target's `when`, and of a window's `until`.
 
-use eventbridge::event::Event;
-use eventbridge::filter::{Filter, FilterError, Language};
-use eventbridge::matcher::Matcher;
+use events::event::Event;
+use events::filter::{Filter, FilterError, Language};
+use events::matcher::Matcher;
 
 use crate::field::{Checked, Field};
 

@@ -1,6 +1,6 @@
 //! Replaces the data of an event, and keeps its content type correct.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::path::Found;
 

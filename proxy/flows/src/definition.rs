@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use eventbridge::json;
+use events::json;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::error::DefinitionError;

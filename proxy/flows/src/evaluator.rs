@@ -1,6 +1,6 @@
 //! Runs a flow in memory, as if its input were one queue and each stage were one task.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::budget::size_of_event;
 use crate::error::Failure;

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use eventbridge::encoding::{Draft, Kind, Place};
-use eventbridge::json;
+use events::encoding::{Draft, Kind, Place};
+use events::json;
 
 use crate::budget::check_length;
 use crate::error::Failure;

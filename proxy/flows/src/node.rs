@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::fmt;
 
-use eventbridge::json::{self, Json};
+use events::json::{self, Json};
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

@@ -5,7 +5,7 @@ pub(crate) fn is_json(text: &str) -> bool {
     let is_digit = |c: char| c.is_ascii_digit();
     text.starts_with(|c| c == '-' || is_digit(c))
         && text.ends_with(is_digit)
-        && eventbridge::json::parse(text.as_bytes()).is_ok()
+        && events::json::parse(text.as_bytes()).is_ok()
 }
 
 /// Converts a number as people write it, such as `+5`, `007` or `.5`, to JSON's syntax. All digits are kept.

@@ -2,8 +2,8 @@
 
 use std::fmt::Debug;
 
-use eventbridge::event::Event;
-use keyed::Stamp;
+use events::event::Event;
+use flow_state::Stamp;
 
 use crate::error::Failure;
 use crate::path::View;

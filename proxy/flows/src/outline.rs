@@ -8,7 +8,7 @@ pub struct Outline(Vec<String>);
 
 impl Outline {
     pub(crate) fn push(&mut self, kind: &str, step: &Node) {
-        let hash = keyed::hash(&[step.to_json().as_bytes()]);
+        let hash = flow_state::hash(&[step.to_json().as_bytes()]);
         self.0.push(format!("{kind}:{:08x}", hash as u32));
     }
 

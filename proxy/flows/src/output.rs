@@ -1,6 +1,6 @@
 //! The inputs and outputs of a stage.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each event")]

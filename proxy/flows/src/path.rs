@@ -5,9 +5,9 @@ use std::cell::OnceCell;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use eventbridge::event::{DataForm, Event};
-use eventbridge::json;
-use eventbridge::transform::path::{self as syntax, Selector, Step};
+use events::event::{DataForm, Event};
+use events::json;
+use events::transform::path::{self as syntax, Selector, Step};
 
 use crate::budget::check_length;
 use crate::error::Failure;

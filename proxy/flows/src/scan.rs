@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use eventbridge::json::{plain_end, unescape};
+use events::json::{plain_end, unescape};
 
 /// A member of an object.
 #[derive(Debug, Clone, Copy)]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eventbridge::filter::{Filter, Language};
-use eventbridge::rule::{self, Start};
+use events::filter::{Filter, Language};
+use events::rule::{self, Start};
 use protocol::name;
 
 use crate::definition::Definition;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::ops::Range;
 
-use eventbridge::event::Event;
-use keyed::{FUTURE_MS_MAX, Stamp};
+use events::event::Event;
+use flow_state::{FUTURE_MS_MAX, Stamp};
 
 use crate::budget::{Budget, MESSAGE_OVERHEAD_BYTES, size_of_event};
 use crate::error::Failure;

@@ -1,4 +1,4 @@
-//! The steps `window`, `dedupe` and `state`: reads their definitions and runs them on the crate `keyed`.
+//! The steps `window`, `dedupe` and `state`: reads their definitions and runs them on the crate `flow-state`.
 
 mod dedupe;
 mod inputs;

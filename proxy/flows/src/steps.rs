@@ -10,8 +10,8 @@ mod lookup;
 mod parse;
 mod split;
 
-use eventbridge::event::Event;
-use functions::{Function, Kind, Limits, Script};
+use events::event::Event;
+use flow_js::{Function, Kind, Limits, Script};
 
 pub(crate) use edits::Edits;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use eventbridge::json;
-use eventbridge::pattern::Dialect;
-use eventbridge::rule::{self, Parameter};
-use eventbridge::transform::{self, Form};
+use events::json;
+use events::pattern::Dialect;
+use events::rule::{self, Parameter};
+use events::transform::{self, Form};
 use serde::Deserialize as _;
 
 use crate::condition::Condition;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::field::{Checked, Field};
 use crate::node::{Node, Value};

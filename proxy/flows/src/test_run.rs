@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use eventbridge::event::{DataForm, Event};
+use events::event::{DataForm, Event};
 
 use crate::evaluator::{Evaluation, evaluate};
 use crate::node::{Node, Value};

@@ -1,6 +1,6 @@
 //! Records the output of each step, for previews and tests.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::budget::size_of_event;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ::api::Table;
-use connectors::SourceConnector;
+use connector::SourceConnector;
 use serde_json::{Value, json};
 
 use crate::bridge::Bridge;
@@ -56,7 +56,7 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
     Table::from(rows.routes).amend(move |document: &mut Value| {
         for name in ["Target", "TargetInput", "TargetBody"] {
             if let Some(target) = document["components"]["schemas"].get_mut(name) {
-                connectors::reference::complete_schema(connectors, target);
+                connector::reference::complete_schema(connectors, target);
             }
         }
         describe_sources(sources, &mut document["components"]["schemas"]);
@@ -73,6 +73,6 @@ fn describe_sources(table: &[SourceConnector], schemas: &mut Value) {
         "type": {"enum": ["rocketmq", "bus"]},
         "config": {"type": "object", "additionalProperties": true},
     }});
-    connectors::reference::complete_source_schema(table, &mut schema);
+    connector::reference::complete_source_schema(table, &mut schema);
     schemas["FlowSource"] = schema;
 }

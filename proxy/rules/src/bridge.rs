@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use api::Caller;
 use backend::Backend;
-use connectors::{Connector, Context, SourceConnector};
-use eventbridge::address::Policy;
-use eventbridge::rule::{Bus, Rule};
+use connector::{Connector, Context, SourceConnector};
+use events::address::Policy;
+use events::rule::{Bus, Rule};
 use futures_util::future::BoxFuture;
 use remoting::http::Refused;
 use remoting::process::Shutdown;

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use backend::{Backend, Entry, Failed};
-use eventbridge::event::Event;
+use events::event::Event;
 use parking_lot::Mutex;
 use protocol::id::UniqueIds;
 use protocol::properties::{self, name};

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use api::Caller;
-use eventbridge::rule::{Bus, Rule};
-use eventbridge::schema::{Saving, Schema};
+use events::rule::{Bus, Rule};
+use events::schema::{Saving, Schema};
 use remoting::http::Refused;
 use serde_json::Value;
 use worker::Versioned;
@@ -111,7 +111,7 @@ impl Bridge {
 
     /// The declared Protobuf and Avro formats. It waits for a broker only until the configuration has been read once.
     pub async fn formats(&self) -> Arc<formats::Formats> {
-        Box::pin(self.configuration.catch_up_for(eventbridge::rule::DEFAULT_BUS)).await;
+        Box::pin(self.configuration.catch_up_for(events::rule::DEFAULT_BUS)).await;
         self.catalog_api.get().and_then(Weak::upgrade).map(|api| api.formats()).unwrap_or_default()
     }
 

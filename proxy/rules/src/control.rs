@@ -13,7 +13,7 @@ mod webhooks;
 use std::sync::Arc;
 
 use backend::Backend;
-use eventbridge::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay};
+use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay};
 use http::StatusCode;
 use remoting::clock;
 use serde_json::Value;
@@ -137,7 +137,7 @@ impl Control {
                     after.keep_secrets(&mut before);
                     after.created_ms = before.created_ms;
                 }
-                connectors::check_connection(&after)?;
+                connector::check_connection(&after)?;
                 let encrypted = vault.encrypt(&after);
                 encrypted.map(Some).map_err(|error| {
                     Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())

@@ -13,8 +13,8 @@ pub(crate) mod stored;
 
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Context};
-use eventbridge::rule::State;
+use connector::{CompiledTarget, Context};
+use events::rule::State;
 use remoting::clock;
 use remoting::process::Shutdown;
 

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Weak};
 
 use backend::Entry;
-use connectors::{Connector, Context, SinkError, SourceConnector};
-use eventbridge::event::Event;
-use eventbridge::rule::{Destination, Target};
+use connector::{Connector, Context, SinkError, SourceConnector};
+use events::event::Event;
+use events::rule::{Destination, Target};
 use remoting::http::Refused;
 use serde_json::Value;
 use tokio::sync::watch;

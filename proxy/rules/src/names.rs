@@ -21,7 +21,7 @@ pub(crate) const QUEUES: i32 = 4;
 
 /// The dead-letter topic of a bus.
 pub(crate) fn dead_letter_topic(bus: &str) -> String {
-    eventbridge::rule::topic_name(&format!("{DEAD_PREFIX}{bus}"))
+    events::rule::topic_name(&format!("{DEAD_PREFIX}{bus}"))
 }
 
 /// A consumer of a topic. Each reader has its own consumer group, and therefore its own offsets.
@@ -83,7 +83,7 @@ impl Reader {
         if text.len() <= protocol::name::GROUP_BYTES_MAX {
             return text;
         }
-        let hash = eventbridge::delivery::delivery_id(&text, "", 0, "", "");
+        let hash = events::delivery::delivery_id(&text, "", 0, "", "");
         format!("{}{hash}", &text[..protocol::name::GROUP_BYTES_MAX - hash.len()])
     }
 }

@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use archive::{Archive, CompiledArchive};
-use connectors::{CompiledTarget, Connector};
-use eventbridge::event::{Event, REPLAY};
-use eventbridge::filter::{Filter, Language};
-use eventbridge::matcher::Matcher;
-use eventbridge::pattern::Dialect;
-use eventbridge::rule::{Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State};
-use eventbridge::schema::Schema;
+use connector::{CompiledTarget, Connector};
+use events::event::{Event, REPLAY};
+use events::filter::{Filter, Language};
+use events::matcher::Matcher;
+use events::pattern::Dialect;
+use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State};
+use events::schema::Schema;
 use serde_json::Value;
 use tracing::warn;
 
@@ -466,7 +466,7 @@ mod tests {
     use crate::plan::keys::key;
 
     fn plan(rules: &[Value]) -> Plan {
-        let mut plan = Plan::new(connectors::CONNECTORS, Vault::default());
+        let mut plan = Plan::new(connector::CONNECTORS, Vault::default());
         for rule in rules {
             let name = rule["name"].as_str().unwrap();
             plan.change(&key("rule", &["default", name]), Some(rule.clone()));
@@ -532,7 +532,7 @@ mod tests {
             ["default/both/t"]
         );
         let alone = plan.rule("default", "alone").unwrap();
-        let fired = eventbridge::schedule::event(&alone.rule, 86_400_000);
+        let fired = events::schedule::event(&alone.rule, 86_400_000);
         let names = |rule| ("default", rule, "t");
         assert!(
             plan.retry_target(names("alone"), &fired).is_some()

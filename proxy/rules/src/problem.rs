@@ -1,6 +1,6 @@
 //! The errors of requests to the event bridge.
 
-use eventbridge::rule::Invalid;
+use events::rule::Invalid;
 use http::StatusCode;
 use remoting::http::Refused;
 

@@ -1,7 +1,7 @@
 //! The stored events, delivery attempts and dead letters of buses, decoded for SQL.
 
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use protocol::properties;
 use protocol::record::Record;
 

@@ -3,7 +3,7 @@
 mod dead_letters;
 
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use protocol::record::Record;
 use worker::{Queue, offsets};
 

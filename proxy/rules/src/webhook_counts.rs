@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use eventbridge::webhook::Source;
+use events::webhook::Source;
 use parking_lot::Mutex;
 
 /// The result of one request.

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use backend::Backend;
 use backend::local::Local;
-use connectors::{CompiledTarget, Connector, Delivery, Parameter, Receipt, Sink, SinkError};
-use eventbridge::rule::Batch;
+use connector::{CompiledTarget, Connector, Delivery, Parameter, Receipt, Sink, SinkError};
+use events::rule::Batch;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use remoting::http::Router;
 use remoting::process::Shutdown;
-use runtime::{Bridge, Settings, Vault};
+use rules::{Bridge, Settings, Vault};
 use serde_json::{Value, json};
 use tokio::sync::broadcast;
 
@@ -119,7 +119,7 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         Bridge::new(Arc::new(Backend::Local(local)), "test", shutdown, settings, Vault::default());
     tokio::spawn(bridge.clone().run());
     let gate = api::Gate::new(Box::new(api::NoUsers), api::Settings::default()).unwrap();
-    api::Service::new(runtime::routes(&bridge), gate).router(api::Port::Plain)
+    api::Service::new(rules::routes(&bridge), gate).router(api::Port::Plain)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
-use query::engine;
+use sqlite::engine;
 
 use crate::error::{Error, ErrorKind};
 use crate::source::Scan;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use eventbridge::json::plain_end;
+use events::json::plain_end;
 use serde::de::IgnoredAny;
 
 use crate::row::Value;

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use eventbridge::event::Event;
-use eventbridge::json::write_text;
+use events::event::Event;
+use events::json::write_text;
 use protocol::properties::{self, KEY_SEPARATOR, name};
 use rusqlite::types::{Assign, ToSql, ValueRef};
 

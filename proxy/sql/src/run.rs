@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use parking_lot::Mutex;
-use query::SELECT_BYTES_MAX;
-use query::engine::{self, MemoryPool, SharedNumbers};
 use rusqlite::hooks::{AuthAction, AuthContext};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, Statement};
+use sqlite::SELECT_BYTES_MAX;
+use sqlite::engine::{self, MemoryPool, SharedNumbers};
 
 use crate::error::{Error, ErrorKind};
 use crate::functions;
@@ -198,7 +198,7 @@ impl Database {
                 return Err(Error::new(ErrorKind::Failed, message));
             }
             ValueRef::Text(text) => {
-                eventbridge::json::write_text(&String::from_utf8_lossy(text), json);
+                events::json::write_text(&String::from_utf8_lossy(text), json);
             }
             ValueRef::Blob(bytes) => {
                 json.push_str("{\"base64\":\"");

@@ -1,6 +1,6 @@
 //! The chat targets against mocks of their services.
 
-use connectors::percent_encode;
+use connector::percent_encode;
 use serde_json::{Value, json};
 
 use super::script::{self, Script};

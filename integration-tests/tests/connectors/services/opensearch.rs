@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use connectors::percent_encode;
+use connector::percent_encode;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 

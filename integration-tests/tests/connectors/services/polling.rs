@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use connectors::percent_encode;
+use connector::percent_encode;
 use serde_json::{Value, json};
 
 use super::script::{self, Script};

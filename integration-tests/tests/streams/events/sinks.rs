@@ -1,9 +1,9 @@
-//! The contract of `connectors::Sink`, checked for every connector, and the HTTP sink's handling of responses and TLS.
+//! The contract of `connector::Sink`, checked for every connector, and the HTTP sink's handling of responses and TLS.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use connectors::CONNECTORS;
+use connector::CONNECTORS;
 use integration_tests::cluster::{Process, Standalone, ferromq, wait_until};
 use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
 use rustls::pki_types::PrivateKeyDer;

@@ -7,7 +7,7 @@ use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration, TypeDeclaration};
 use catalog::viewer::Viewer as _;
 use formats::Format;
-use runtime::Bridge;
+use rules::Bridge;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration as _, TypeDeclaration};
-use eventbridge::event::Event;
+use events::event::Event;
 use formats::{Decoded, Format, FormatKind, Formats, TopicFormats};
 use parking_lot::Mutex;
-use runtime::Bridge;
+use rules::Bridge;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

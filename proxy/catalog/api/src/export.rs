@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::{Call, Error, Json, Missing, Result};
+use asyncapi::{Exported, Format, Note, Scope, Syntax, TopicSettings};
 use catalog::Channel;
-use exchange::{Exported, Format, Note, Scope, Syntax, TopicSettings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +78,7 @@ pub(crate) async fn export(
     blocking(move || {
         let form = (format, call.query.syntax.unwrap_or_default());
         let exported =
-            exchange::export(&view.catalog, &Access(&call.caller), &topics, &scope, form);
+            asyncapi::export(&view.catalog, &Access(&call.caller), &topics, &scope, form);
         let Exported { file_name, content, notes } =
             exported.map_err(|error| Error::invalid(error.to_string()))?;
         Ok(Json(CatalogDocument { file_name, content, notes, missing: view.missing.clone() }))

@@ -8,11 +8,11 @@ use catalog::consumer::Consumer;
 use catalog::loops::{self, Loop, Step};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
-use eventbridge::rule::{Bus, Rule};
+use events::rule::{Bus, Rule};
 use formats::Formats;
 use futures_util::future::BoxFuture;
 use remoting::http::Refused;
-use runtime::{Bridge, CatalogApi, SavedDeclaration};
+use rules::{Bridge, CatalogApi, SavedDeclaration};
 
 use crate::access::Access;
 use crate::state::Catalogs;

@@ -8,7 +8,7 @@ use catalog::consumer::ConsumerKind;
 use catalog::view::{ChannelEntry, TypeEntry};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel};
-use eventbridge::schema::{Checker, Fault};
+use events::schema::{Checker, Fault};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

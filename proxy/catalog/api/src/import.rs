@@ -6,11 +6,11 @@ use std::sync::Arc;
 use admin::Admin;
 use admin::topics::TopicSpec;
 use api::{Call, Error, Json, Result};
+use asyncapi::{NewChannel, Note, Options, Plan};
 use catalog::{Catalog, Channel};
-use eventbridge::rule::Bus;
-use exchange::{NewChannel, Note, Options, Plan};
+use events::rule::Bus;
 use protocol::attributes::{self, MESSAGE_TYPE};
-use runtime::SavedDeclaration;
+use rules::SavedDeclaration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ use crate::state::{Catalogs, blocking};
 use crate::{inputs, save};
 
 /// Quotes and line breaks take two bytes in a JSON string.
-pub(crate) const BODY_BYTES_MAX: usize = 2 * exchange::DOCUMENT_BYTES_MAX;
+pub(crate) const BODY_BYTES_MAX: usize = 2 * asyncapi::DOCUMENT_BYTES_MAX;
 /// The topics and buses that one import creates, and the queues of a topic on each broker.
 const CREATED_MAX: usize = 1000;
 const QUEUES_MAX: u64 = 1024;
@@ -130,7 +130,7 @@ fn plan(catalogs: &Catalogs, topics: &BTreeSet<String>, body: CatalogImport) -> 
     };
     let options = Options { service, channel, create, overwrite };
     let stored = Catalog::assemble(inputs);
-    exchange::import((&file_name, &document), &files, &options, &stored, &exists)
+    asyncapi::import((&file_name, &document), &files, &options, &stored, &exists)
         .map_err(|error| Error::invalid(error.to_string()).with("place", error.place))
 }
 

@@ -9,11 +9,11 @@ use catalog::consumer::{Consumer, Flow, Selector};
 use catalog::declaration::Service;
 use catalog::mirrors::Mirror;
 use catalog::view::ArchiveEntry;
-use eventbridge::rule::Rule;
+use events::rule::Rule;
 use protocol::body::catalog::{ObservationsReply, ObservationsRequest, Observed};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use runtime::Bridge;
+use rules::Bridge;
 
 use crate::store;
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use api::Permission::{AnyUser, SuperUser};
 use api::{Context, Routes, Table};
 use catalog::declaration::{Service, Team};
-use runtime::Bridge;
+use rules::Bridge;
 
 pub use crate::shapes::sample_periodically;
 pub use crate::state::Catalogs;

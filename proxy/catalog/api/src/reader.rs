@@ -11,10 +11,10 @@ use api::{Error, Result};
 use bytes::Bytes;
 use catalog::consumer::PLAIN_TYPE;
 use catalog::view::TypeEntry;
-use eventbridge::event::{DataForm, Event};
+use events::event::{DataForm, Event};
 use protocol::perm;
 use protocol::record::Record;
-use runtime::CatalogApi as _;
+use rules::CatalogApi as _;
 use serde_json::Value;
 
 use crate::decoding::{self, SampleDecoding};
@@ -215,7 +215,7 @@ impl Search<'_> {
             (message.encoded_properties(), Bytes::from(std::mem::take(&mut message.body)));
         self.bytes += properties.len() + MESSAGE_OVERHEAD_BYTES;
         if let Some(event) =
-            runtime::tables::event(&Record { body: &body, ..message.record(&properties) }, &body)
+            rules::tables::event(&Record { body: &body, ..message.record(&properties) }, &body)
         {
             let Message { queue_id, queue_offset: offset, store_timestamp: stored_ms, .. } =
                 message;

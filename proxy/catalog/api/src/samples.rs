@@ -6,8 +6,8 @@ use std::sync::Arc;
 use api::{Call, Error, Exact, Json, Raw, Result};
 use bytes::Bytes;
 use catalog::Channel;
-use eventbridge::event::{DataForm, Event};
-use eventbridge::schema::{Checker, Fault, infer};
+use events::event::{DataForm, Event};
+use events::schema::{Checker, Fault, infer};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -97,7 +97,7 @@ fn shown(
     let (data, text) = match event.data_form() {
         _ if bytes > DATA_BYTES_MAX => (None, None),
         DataForm::Json(text) => {
-            let parsed = eventbridge::json::parse(text.as_bytes()).ok();
+            let parsed = events::json::parse(text.as_bytes()).ok();
             (parsed.map(|it| Raw(catalog::fields::masked(schema, &it))), None)
         }
         DataForm::Text(text) if !has_sensitive => (None, Some(text.to_owned())),

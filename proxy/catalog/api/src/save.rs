@@ -9,9 +9,9 @@ use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use catalog::viewer::Viewer as _;
-use eventbridge::schema::{NotSaved, Saving, Schema};
+use events::schema::{NotSaved, Saving, Schema};
 use remoting::clock;
-use runtime::{Bridge, SavedDeclaration};
+use rules::{Bridge, SavedDeclaration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

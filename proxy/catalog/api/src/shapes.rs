@@ -9,7 +9,7 @@ use catalog::Channel;
 use catalog::declaration::{Declaration as _, TypeDeclaration, TypeRef};
 use catalog::shape::Shape;
 use catalog::view::{ChannelEntry, TypeEntry};
-use eventbridge::schema::Checker;
+use events::schema::Checker;
 use protocol::body::catalog::{Observed, Sampled};
 use protocol::request::RequestCode;
 use remoting::clock;

@@ -9,7 +9,7 @@ use catalog::{Catalog, Inputs};
 use parking_lot::Mutex;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use runtime::Bridge;
+use rules::Bridge;
 use tokio::sync::Semaphore;
 
 use crate::inputs::{self, ByBroker};

@@ -4,8 +4,8 @@ use catalog::Channel;
 use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
-use eventbridge::schema::Schema;
-use runtime::Bridge;
+use events::schema::Schema;
+use rules::Bridge;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 

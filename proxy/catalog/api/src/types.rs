@@ -11,7 +11,7 @@ use catalog::shape::{Difference, Shape};
 use catalog::traffic::{Place, Producer, Traffic};
 use catalog::view::{ChannelEntry, TypeEntry};
 use catalog::viewer::Viewer as _;
-use eventbridge::schema::{Compatibility, Version};
+use events::schema::{Compatibility, Version};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -61,7 +61,7 @@ pub(crate) fn digits(value: &Value) -> Option<&str> {
     let members = value.as_object().filter(|it| it.len() == 1)?;
     let text = members.get("$number")?.as_str()?;
     let is_number = text.starts_with(|it: char| it == '-' || it.is_ascii_digit())
-        && eventbridge::json::parse(text.as_bytes()).is_ok();
+        && events::json::parse(text.as_bytes()).is_ok();
     is_number.then_some(text)
 }
 

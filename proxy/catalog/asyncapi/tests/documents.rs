@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use asyncapi::{Format, Options, Plan, Scope, Syntax};
 use catalog::declaration::Declarations;
 use catalog::viewer::Unrestricted;
 use catalog::{Catalog, Channel, Inputs};
-use eventbridge::rule::Bus;
-use eventbridge::schema::{Checker, Saving};
-use exchange::{Format, Options, Plan, Scope, Syntax};
+use events::rule::Bus;
+use events::schema::{Checker, Saving};
 use serde_json::{Value, json};
 
 const CORPUS: [&str; 2] = [
@@ -34,7 +34,7 @@ fn declared(manifest: &Value) -> Catalog {
 }
 
 fn import(text: &str, options: &Options, stored: &Catalog) -> Result<Plan, String> {
-    let plan = exchange::import(("a.yaml", text), &BTreeMap::new(), options, stored, &|_| true);
+    let plan = asyncapi::import(("a.yaml", text), &BTreeMap::new(), options, stored, &|_| true);
     plan.map_err(|error| error.to_string())
 }
 
@@ -78,7 +78,7 @@ fn awkward_schemas_keep_their_verdicts_and_their_documents() {
     for form in [(Format::AsyncApi30, Syntax::Yaml), (Format::OpenApi, Syntax::Json)] {
         let export = |from: &Catalog| {
             let scope = Scope::Channel(shop());
-            exchange::export(from, &Unrestricted, &BTreeMap::new(), &scope, form).unwrap().content
+            asyncapi::export(from, &Unrestricted, &BTreeMap::new(), &scope, form).unwrap().content
         };
         let document = export(&first);
         let plan = fresh(&document);
@@ -122,7 +122,7 @@ fn a_document_has_only_the_teams_that_it_names() {
     ] {
         let export = |from: &Catalog| {
             let form = (format, Syntax::Yaml);
-            exchange::export(from, &Unrestricted, &BTreeMap::new(), &scope, form).unwrap().content
+            asyncapi::export(from, &Unrestricted, &BTreeMap::new(), &scope, form).unwrap().content
         };
         let document = export(&first);
         assert_eq!(document.contains("sales"), has_team, "{document}");

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use eventbridge::json::{self, Json};
+use events::json::{self, Json};
 use remoting::clock;
 
 use crate::value::{Field, Value, field, parse_row};

@@ -1,6 +1,6 @@
 //! The parameters that the sources and the targets of all SQL databases have.
 
-use connectors::{Parameter, Settings, SinkError, ValueKind};
+use connector::{Parameter, Settings, SinkError, ValueKind};
 
 use crate::value::Envelope;
 

@@ -1,7 +1,7 @@
 //! Selects tables by patterns such as `shop.*`.
 
-use connectors::Settings;
-use eventbridge::rule::Invalid;
+use connector::Settings;
+use events::rule::Invalid;
 
 use crate::parameters::{TABLES, TABLES_EXCLUDED};
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use connectors::SinkError;
+use connector::SinkError;
 
 use crate::parameters::Mode;
 use crate::reader::Change;

@@ -1,6 +1,6 @@
 //! Tests of envelopes, patterns and plans.
 
-use connectors::Settings;
+use connector::Settings;
 use serde_json::json;
 
 use super::*;
@@ -121,7 +121,7 @@ fn messages_without_rows_are_empty_and_other_data_is_an_error() {
 
 #[test]
 fn patterns_match_whole_names() {
-    const PARAMETERS: &[connectors::Parameter] = &[TABLES, TABLES_EXCLUDED];
+    const PARAMETERS: &[connector::Parameter] = &[TABLES, TABLES_EXCLUDED];
     let settings =
         Settings::of(PARAMETERS, json!({"tables": ["shop.*", "a*b*b"], "exclude": "*.tmp_*"}))
             .unwrap();

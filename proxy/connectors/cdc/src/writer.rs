@@ -1,8 +1,8 @@
 //! Writes the change events of one table.
 
-use eventbridge::event::Event;
-use eventbridge::event::message::PARTITION_KEY;
-use eventbridge::json::write_text;
+use events::event::Event;
+use events::event::message::PARTITION_KEY;
+use events::json::write_text;
 use remoting::clock;
 
 use crate::row::Row;

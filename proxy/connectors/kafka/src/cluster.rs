@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use connectors::{Address, Context, Finding, Parameter, Settings, ValueKind};
-use eventbridge::rule::{AuthKind, Invalid};
+use connector::{Address, Context, Finding, Parameter, Settings, ValueKind};
+use events::rule::{AuthKind, Invalid};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest, TopicName};

@@ -1,6 +1,6 @@
 //! The errors of the client, and the error codes of Kafka that it acts on.
 
-use connectors::{SinkError, SourceError};
+use connector::{SinkError, SourceError};
 use kafka_protocol::error::ResponseError;
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;

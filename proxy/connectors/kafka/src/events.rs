@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use eventbridge::event::message::PARTITION_KEY;
-use eventbridge::event::{ATTRIBUTE_BYTES_MAX, Event};
+use events::event::message::PARTITION_KEY;
+use events::event::{ATTRIBUTE_BYTES_MAX, Event};
 use serde_json::{Value, json};
 
 use crate::batch::{Header, Record};

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet};
+use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet};
 use kafka_protocol::error::ResponseError;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use ::events::event::Event;
+use ::events::rule::{Batch, Invalid};
 use bytes::Bytes;
-use connectors::{
+use connector::{
     CompiledTarget, Connector, Context, Delivery, Finding, Outgoing, Parameter, Receipt, Sink,
     SinkError, ValueKind,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::{Batch, Invalid};
 use futures_util::future::BoxFuture;
 use remoting::clock;
 

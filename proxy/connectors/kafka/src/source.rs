@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{
+use connector::{
     Commits, Context, Finding, Outlet, Parameter, Reading, Source, SourceConnector, SourceError,
     SourceSetup, ValueKind,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
+use events::event::Event;
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use parking_lot::Mutex;

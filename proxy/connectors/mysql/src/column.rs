@@ -4,7 +4,7 @@ use std::fmt::{self, LowerExp, Write};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use base64::Engine;
-use changes::{Envelope, Row, sql_type};
+use cdc::{Envelope, Row, sql_type};
 use serde::{Deserialize, Serialize};
 
 use crate::charset::Charset;

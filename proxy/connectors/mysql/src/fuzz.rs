@@ -1,6 +1,6 @@
 //! The entry points of the fuzz targets. Each function returns `None` or `false` unless the input was decoded.
 
-use changes::{Envelope, Row};
+use cdc::{Envelope, Row};
 
 use crate::binlog::cursor::Cursor;
 use crate::binlog::gtid::GtidSet;

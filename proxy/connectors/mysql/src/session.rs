@@ -5,10 +5,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{
-    Address, Context, Dialer, Parameter, Settings, SinkError, SourceError, ValueKind,
-};
-use eventbridge::rule::{AuthKind, Invalid};
+use connector::{Address, Context, Dialer, Parameter, Settings, SinkError, SourceError, ValueKind};
+use events::rule::{AuthKind, Invalid};
 use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use mysql_async::{ClientIdentity, Conn, OptsBuilder, Row, SslOpts, Value};

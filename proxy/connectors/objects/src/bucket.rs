@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::time::Duration;
 
-use connectors::{Dialer, Finding, SinkError};
-use eventbridge::rule::Auth;
+use connector::{Dialer, Finding, SinkError};
+use events::rule::Auth;
 use object_store::aws::AmazonS3Builder;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;

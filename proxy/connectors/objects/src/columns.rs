@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use columnar::{Column, Kind, Value, parse_decimal};
-use connectors::Settings;
-use eventbridge::json::{self, Json};
-use eventbridge::rule::Invalid;
+use connector::Settings;
+use events::json::{self, Json};
+use events::rule::Invalid;
 use jiff::tz::TimeZone;
+use parquet_writer::{Column, Kind, Value, parse_decimal};
 
 use crate::layout::{self, TIME_FORMS};
 
@@ -60,7 +60,7 @@ impl Columns {
         let invalid = |why| Invalid::new("config.columns", why);
         let list: Result<Vec<_>, _> = settings.list("columns").iter().map(|it| parse(it)).collect();
         let list = list.map_err(invalid)?;
-        columnar::check_columns(&list).map_err(invalid)?;
+        parquet_writer::check_columns(&list).map_err(invalid)?;
         Ok(Some(Self {
             indexes: list.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect(),
             list,
@@ -167,6 +167,6 @@ pub(crate) fn parse(text: &str) -> Result<Column, String> {
         return Err(format!("{text:?} has several columns; write them as a list"));
     }
     let column = Column::new(name.trim(), kind);
-    columnar::check_columns(std::slice::from_ref(&column))?;
+    parquet_writer::check_columns(std::slice::from_ref(&column))?;
     Ok(column)
 }

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use connectors::Finding;
+use connector::Finding;
 
 use crate::files::File;
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use connectors::{CompiledTarget, Delivery, Settings, SinkError};
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
+use connector::{CompiledTarget, Delivery, Settings, SinkError};
+use events::event::Event;
+use events::rule::Invalid;
 use jiff::Timestamp;
 use remoting::clock;
 use ring::digest;

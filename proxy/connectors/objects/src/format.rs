@@ -3,14 +3,14 @@
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
-use columnar::{Column, Kind, Value};
-use connectors::Settings;
-use eventbridge::event::Event;
-use eventbridge::json;
-use eventbridge::rule::Invalid;
+use connector::Settings;
+use events::event::Event;
+use events::json;
+use events::rule::Invalid;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
+use parquet_writer::{Column, Kind, Value};
 
 use crate::columns::{Cell, Columns};
 
@@ -93,19 +93,21 @@ impl Format {
                 out.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
             }
             Self::Parquet(columns) => {
-                let size = columnar::ROW_GROUP_BYTES;
-                let writer = columnar::Writer::new(&mut file, &self.columns(), size);
+                let size = parquet_writer::ROW_GROUP_BYTES;
+                let writer = parquet_writer::Writer::new(&mut file, &self.columns(), size);
                 let mut writer = writer.map_err(io::Error::other)?;
                 for record in records {
                     let pushed = match columns.as_ref().map(|it| it.row(&record.content)) {
                         Some(Ok(row)) => writer.push(&Vec::from_iter(row.iter().map(Cell::value))),
-                        Some(Err(reason)) => Err(columnar::Error::Invalid(reason)),
+                        Some(Err(reason)) => Err(parquet_writer::Error::Invalid(reason)),
                         None => push_event(&mut writer, record),
                     };
                     match pushed {
                         Ok(()) => {}
-                        Err(columnar::Error::Invalid(why)) => refusals.push((record.index, why)),
-                        Err(columnar::Error::Io(error)) => return Err(error),
+                        Err(parquet_writer::Error::Invalid(why)) => {
+                            refusals.push((record.index, why))
+                        }
+                        Err(parquet_writer::Error::Io(error)) => return Err(error),
                     }
                 }
                 writer.finish().map_err(io::Error::other)?;
@@ -137,9 +139,9 @@ fn write_lines(
 
 /// Adds a row of [`DEFAULT_COLUMNS`].
 fn push_event(
-    writer: &mut columnar::Writer<&mut Vec<u8>>,
+    writer: &mut parquet_writer::Writer<&mut Vec<u8>>,
     record: &Record<'_>,
-) -> Result<(), columnar::Error> {
+) -> Result<(), parquet_writer::Error> {
     let Record { event, content, .. } = record;
     let time = event.time.as_deref().and_then(|it| it.parse::<Timestamp>().ok());
     let attributes = object(event.attributes().filter(|(name, _)| match *name {

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use connectors::{CompiledTarget, Settings, SinkError};
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
-use eventbridge::transform::Segment;
+use connector::{CompiledTarget, Settings, SinkError};
+use events::event::Event;
+use events::rule::Invalid;
+use events::transform::Segment;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -141,7 +141,7 @@ pub(crate) fn zone_of(settings: &Settings) -> Result<TimeZone, Invalid> {
 
 /// Reads one of [`TIME_FORMS`]. A date or a time without an offset is in `zone`.
 pub(crate) fn parse_time(text: &str, zone: &TimeZone) -> Option<Timestamp> {
-    if let Ok(microseconds) = columnar::parse_decimal(text, 18, 3) {
+    if let Ok(microseconds) = parquet_writer::parse_decimal(text, 18, 3) {
         return Timestamp::from_microsecond(microseconds.try_into().ok()?).ok();
     }
     text.parse().ok().or_else(|| zone.to_timestamp(text.parse().ok()?).ok())

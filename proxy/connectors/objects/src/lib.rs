@@ -12,8 +12,8 @@ mod sink;
 mod tests;
 mod transport;
 
-use connectors::{Connector, Guarantee, Need, Parameter, Settings, ValueKind};
-use eventbridge::rule::{AuthKind, Batch, Invalid, Target};
+use connector::{Connector, Guarantee, Need, Parameter, Settings, ValueKind};
+use events::rule::{AuthKind, Batch, Invalid, Target};
 
 use crate::format::Format;
 use crate::location::Location;
@@ -79,7 +79,7 @@ const PARAMETERS: &[Parameter] = &[
     Parameter::new("body", "The record, in place of the event's data."),
     Parameter::setting(
         "columns",
-        ValueKind::List(columnar::COLUMNS_MAX),
+        ValueKind::List(parquet_writer::COLUMNS_MAX),
         "The columns of Parquet files, each as `NAME TYPE`. Without it, the files have the default columns.",
     )
     .checked(|text| columns::parse(text).map(drop))

@@ -1,7 +1,7 @@
 //! Parses the URL and the endpoint of a target.
 
-use connectors::Settings;
-use eventbridge::rule::Invalid;
+use connector::Settings;
+use events::rule::Invalid;
 use reqwest::Url;
 
 use crate::layout;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
-use eventbridge::rule::Invalid;
+use connector::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;

@@ -4,11 +4,11 @@ use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use columnar::Value as Cell;
-use connectors::{CompiledTarget, Delivery, Dialer, Place, SinkError};
-use eventbridge::address::Policy;
-use eventbridge::event::Event;
-use eventbridge::transform::Segment;
+use connector::{CompiledTarget, Delivery, Dialer, Place, SinkError};
+use events::address::Policy;
+use events::event::Event;
+use events::transform::Segment;
+use parquet_writer::Value as Cell;
 use serde_json::{Value, json};
 
 use super::*;

@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use connectors::{Dialer, SinkError, SourceError, Stream};
+use connector::{Dialer, SinkError, SourceError, Stream};
 use futures_util::FutureExt;
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,7 +1,7 @@
 //! The URL of a database.
 
-use connectors::{Address, Parameter, ValueKind};
-use eventbridge::rule::AuthKind;
+use connector::{Address, Parameter, ValueKind};
+use events::rule::AuthKind;
 
 pub(crate) const CREDENTIALS: &[AuthKind] =
     &[AuthKind::Basic, AuthKind::Certificate, AuthKind::None];
@@ -66,7 +66,7 @@ impl Endpoint {
 
     /// The URL without options, for the attribute `source` of events.
     pub(crate) fn uri(&self) -> String {
-        format!("postgres://{}/{}", self.address, connectors::percent_encode(self.database()))
+        format!("postgres://{}/{}", self.address, connector::percent_encode(self.database()))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use connectors::{Dialer, Stream};
+use connector::{Dialer, Stream};
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{
     ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,

@@ -1,6 +1,6 @@
 //! Classifies column types by the way in which their values are converted.
 
-use changes::sql_type;
+use cdc::sql_type;
 
 use crate::client::{Record, Result};
 

@@ -3,9 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use connectors::Chunk;
-use eventbridge::event::Event;
-use eventbridge::event::message::PARTITION_KEY;
+use connector::Chunk;
+use events::event::Event;
+use events::event::message::PARTITION_KEY;
 
 /// The size limit of a message body that a source reads.
 pub(crate) const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connectors::{
+use connector::{
     CompiledTarget, Delivery, Dialer, Finding, Outgoing, Parameter, Receipt, Sink, SinkError,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::{self, Batch};
+use events::event::Event;
+use events::rule::{self, Batch};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use remoting::clock;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use connectors::{Address, Context, Dialer, Finding, Settings, SinkError, SourceError};
-use eventbridge::rule::Invalid;
+use connector::{Address, Context, Dialer, Finding, Settings, SinkError, SourceError};
+use events::rule::Invalid;
 
 use crate::wire::Wire;
 
@@ -43,7 +43,7 @@ impl Server {
     pub(crate) fn uri(&self) -> String {
         let Address { scheme, path, .. } = &self.address;
         let slash = if path.is_empty() { "" } else { "/" };
-        format!("{scheme}://{}{slash}{}", self.address, connectors::percent_encode(path))
+        format!("{scheme}://{}{slash}{}", self.address, connector::percent_encode(path))
     }
 
     /// Removes secrets from an error that may quote the server.

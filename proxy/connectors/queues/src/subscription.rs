@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use connectors::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, SinkError};
-use eventbridge::event::Event;
+use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, SinkError};
+use events::event::Event;
 use remoting::clock;
 
 use crate::message::Message;

@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use connectors::{SinkError, Stream};
+use connector::{SinkError, Stream};
 use futures_util::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWrite};
 

@@ -7,11 +7,11 @@ mod service;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use connectors::{
+use connector::{
     Call, CompiledTarget, Connector, Context, Delivery, Dialer, Finding, Outgoing, Parameter,
     Receipt, Settings, Sink, SinkError, ValueKind,
 };
-use eventbridge::rule::{Auth, AuthKind, Invalid, Target};
+use events::rule::{Auth, AuthKind, Invalid, Target};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use remoting::clock;

@@ -1,10 +1,10 @@
 //! The target `clickhouse`, which inserts batches of JSON rows with a deduplication token.
 
-use connectors::{
+use connector::{
     Answer, Connector, Delivery, Finding, Guarantee, HTTP_CREDENTIALS, Outgoing, Parameter,
     Receipt, Settings, Sink, SinkError, ValueKind, percent_encode,
 };
-use eventbridge::rule::Batch;
+use events::rule::Batch;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
@@ -248,8 +248,8 @@ fn check_name(name: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use connectors::Place;
-    use eventbridge::event::Event;
+    use connector::Place;
+    use events::event::Event;
 
     use super::*;
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use connectors::{
+use connector::{
     Address, CompiledTarget, Connector, Context, Delivery, Dialer, Finding, Outgoing, Parameter,
     Receipt, Settings, Sink, SinkError, ValueKind, check_header_name, check_header_value,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::{Auth, AuthKind, Invalid};
+use events::event::Event;
+use events::rule::{Auth, AuthKind, Invalid};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use prost_reflect::DynamicMessage;

@@ -5,11 +5,11 @@ mod session;
 
 use std::sync::Arc;
 
-use connectors::{
+use connector::{
     Address, CompiledTarget, Connector, Context, Delivery, Dialer, Finding, Outgoing, Parameter,
     Receipt, Settings, Sink, SinkError, ValueKind,
 };
-use eventbridge::rule::{AuthKind, Invalid, Target};
+use events::rule::{AuthKind, Invalid, Target};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;

@@ -5,11 +5,11 @@ mod operation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use connectors::{
+use connector::{
     Connector, Delivery, Finding, HTTP_CREDENTIALS, Outgoing, Parameter, Receipt, Settings, Sink,
     SinkError, ValueKind,
 };
-use eventbridge::rule::{Batch, Invalid, Target};
+use events::rule::{Batch, Invalid, Target};
 use futures_util::future::BoxFuture;
 use remoting::clock;
 

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use connectors::{
+use connector::{
     Answer, CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Context, Finding, HTTP_CREDENTIALS, Outlet,
     Parameter, Reading, Settings, Source, SourceConnector, SourceError, SourceSetup, ValueKind,
     check_header_name, check_header_value, check_url,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
-use eventbridge::transform::path::Path;
+use events::event::Event;
+use events::rule::Invalid;
+use events::transform::path::Path;
 use futures_util::future::BoxFuture;
 use remoting::clock;
 

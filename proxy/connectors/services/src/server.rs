@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use connectors::{Answer, Call, CompiledTarget, Context, SinkError, check_url};
-use eventbridge::rule::Invalid;
+use connector::{Answer, Call, CompiledTarget, Context, SinkError, check_url};
+use events::rule::Invalid;
 
 use crate::text;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use connectors::{Delivery, Receipt, SinkError};
+use connector::{Delivery, Receipt, SinkError};
 use remoting::clock;
 
 /// Calls `write` for each event in order. After an error that is no refusal, the remaining events are not tried. Nor are
@@ -36,7 +36,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use eventbridge::event::Event;
+    use events::event::Event;
     use futures_util::FutureExt as _;
 
     use super::*;

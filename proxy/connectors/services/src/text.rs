@@ -1,10 +1,10 @@
 //! Prepares text from events and servers for requests and error messages.
 
-use connectors::{CompiledTarget, Dialer, SinkError};
-use eventbridge::event::Event;
-use eventbridge::json::{self, Value};
-use eventbridge::rule::Parameter;
-use eventbridge::transform::{Form, Segment};
+use connector::{CompiledTarget, Dialer, SinkError};
+use events::event::Event;
+use events::json::{self, Value};
+use events::rule::Parameter;
+use events::transform::{Form, Segment};
 use ring::digest::{SHA256, digest};
 
 /// An error message quotes at most this many bytes of a response.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use auth::Kind;
-use eventbridge::event::Event;
+use events::event::Event;
 use futures_util::future::BoxFuture;
 
 use crate::connector::{Connector, publish_permission};

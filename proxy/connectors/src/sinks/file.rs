@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use eventbridge::rule::{Invalid, check_name};
+use events::rule::{Invalid, check_name};
 use futures_util::future::BoxFuture;
 use tokio::io::AsyncWriteExt as _;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::{Credentials, Kind};
 use backend::{Backend, Entry, Failed};
-use eventbridge::rule::{Auth, AuthKind, Invalid, Target};
+use events::rule::{Auth, AuthKind, Invalid, Target};
 use futures_util::future::BoxFuture;
 use protocol::name;
 use protocol::properties::{self, name as property};

@@ -6,7 +6,7 @@ mod schema;
 
 use std::collections::BTreeMap;
 
-use eventbridge::rule::Invalid;
+use events::rule::Invalid;
 
 use crate::input::{Framing, NO_PREFIX, after_confluent_prefix};
 use schema::Schema;

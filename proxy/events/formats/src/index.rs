@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use eventbridge::event::Event;
+use events::event::Event;
 use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::properties::{self, name};
 use serde::de::IgnoredAny;

@@ -3,7 +3,7 @@
 use std::fmt::{Debug, Display, Write as _};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use eventbridge::json::write_text;
+use events::json::write_text;
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
 

@@ -9,7 +9,7 @@ mod wire;
 
 use std::collections::BTreeMap;
 
-use eventbridge::rule::Invalid;
+use events::rule::Invalid;
 
 use crate::input::{Damage, Framing, Input, NO_PREFIX, after_confluent_prefix, item};
 use model::Model;

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use eventbridge::event::Event;
+use events::event::Event;
 use formats::{Decoder, Format, Formats};
 use protocol::properties;
 use rand::prelude::*;
@@ -114,7 +114,7 @@ fn a_damaged_body_gives_an_error_or_valid_json() {
             let result = decoder.decode(&damaged);
             outcomes[usize::from(result.is_ok())] += 1;
             if let Ok(json) = result {
-                assert!(eventbridge::json::parse(json.as_bytes()).is_ok(), "{json}");
+                assert!(events::json::parse(json.as_bytes()).is_ok(), "{json}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Targets: the receivers of a rule's events, and their delivery settings. The crate `connectors` defines the types
+//! Targets: the receivers of a rule's events, and their delivery settings. The crate `connector` defines the types
 //! of targets and checks their parameters.
 
 use std::borrow::Cow;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use flow::{Definition, Plan};
+use flow_runner::{Flow, Runner};
 use parking_lot::Mutex;
-use runner::{Flow, Runner};
-use runtime::FlowRecords;
+use rules::FlowRecords;
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::warn;

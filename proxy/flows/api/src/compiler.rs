@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{CompiledTarget, Connector, SourceConnector};
-use eventbridge::rule::{Invalid, Rule, Target};
+use connector::{CompiledTarget, Connector, SourceConnector};
+use events::rule::{Invalid, Rule, Target};
 use flow::{Definition, DefinitionError, Plan};
 use remoting::blocking::spawn_blocking;
 use tokio::sync::{Semaphore, oneshot};
@@ -55,7 +55,7 @@ impl Compiler {
         }
         for (index, flow::Target { target, .. }) in plan.targets().iter().enumerate() {
             let checked = compile_target(self.connectors, plan.name(), target, None)
-                .and_then(|_| connectors::check_changes(self.connectors, target, None));
+                .and_then(|_| connector::check_changes(self.connectors, target, None));
             if let Err(invalid) = checked {
                 let Invalid { field, reason } = invalid.in_target(index);
                 return Err(definition.locate(&field, reason).into());

@@ -6,8 +6,8 @@ mod sources;
 
 use std::sync::Arc;
 
-use eventbridge::rule::Start;
-use runner::{Flow, Runner, Status};
+use events::rule::Start;
+use flow_runner::{Flow, Runner, Status};
 use tracing::warn;
 
 use crate::catalog::Catalog;

@@ -1,7 +1,7 @@
 //! The figures of flows for the history and the findings of the cluster.
 
+use flow_runner::Counts;
 use futures_util::{StreamExt as _, stream};
-use runner::Counts;
 use serde_json::{Value, json};
 
 use crate::routes::reports::{STATUSES_IN_FLIGHT, status};

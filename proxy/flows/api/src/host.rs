@@ -1,10 +1,10 @@
 //! Gives the runner access to buses, API destinations and the stored flows.
 
-use connectors::{CompiledTarget, SinkError, SourceConnector};
-use eventbridge::event::Event;
-use eventbridge::rule::Target;
+use connector::{CompiledTarget, SinkError, SourceConnector};
+use events::event::Event;
+use events::rule::Target;
+use flow_runner::{BusMessage, Flow, Host};
 use futures_util::future::BoxFuture;
-use runner::{BusMessage, Flow, Host};
 
 use crate::compiler::compile_target;
 use crate::record::{Record, Store};

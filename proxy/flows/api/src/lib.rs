@@ -15,9 +15,9 @@ mod service;
 mod settings;
 mod tracking;
 
+pub use flow_runner::DeadLetter;
 pub use metrics::METRICS;
 pub use routes::routes;
-pub use runner::DeadLetter;
 pub use service::Flows;
 pub use settings::{KEYS, Settings};
 pub use tracking::FlowTrace;

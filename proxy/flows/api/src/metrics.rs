@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use runner::{Counts, Metrics};
+use flow_runner::{Counts, Metrics};
 use telemetry::{Metric, Page, Unit};
 
 use crate::service::Flows;

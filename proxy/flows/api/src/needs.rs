@@ -6,7 +6,7 @@
 use api::Need;
 use auth::Action::{Create, Pub, Sub, Update};
 use auth::{Action, Kind};
-use connectors::Connector;
+use connector::Connector;
 use flow::{Definition, Node, Plan, SourceKind};
 use serde_json::{Value, json};
 
@@ -39,7 +39,7 @@ pub(crate) fn of_definition(table: &[Connector], definition: &Definition) -> Opt
         needs.extend(named(Kind::Connection, &step["call"]["connection"], USE));
     }
     for target in flow["targets"].as_array().into_iter().flatten() {
-        needs.extend(connectors::permissions(table, &as_in_rules(target))?);
+        needs.extend(connector::permissions(table, &as_in_rules(target))?);
     }
     Some(needs)
 }
@@ -98,14 +98,14 @@ fn of_plan(table: &[Connector], plan: &Plan) -> Option<Vec<Need>> {
     needs.extend(used.map(|name| (Kind::Connection, name.to_owned(), USE)));
     needs.extend(plan.uses_functions().then(|| (Kind::Function, plan.name().to_owned(), SAVE)));
     for target in plan.targets() {
-        needs.extend(connectors::permissions(table, &json!(target.target))?);
+        needs.extend(connector::permissions(table, &json!(target.target))?);
     }
     Some(needs)
 }
 
 #[cfg(test)]
 mod tests {
-    use connectors::CONNECTORS;
+    use connector::CONNECTORS;
 
     use super::*;
 

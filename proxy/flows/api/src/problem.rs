@@ -41,11 +41,11 @@ impl From<DefinitionError> for Problem {
     }
 }
 
-impl From<runner::Error> for Problem {
-    fn from(error: runner::Error) -> Self {
+impl From<flow_runner::Error> for Problem {
+    fn from(error: flow_runner::Error) -> Self {
         match error {
-            runner::Error::Invalid(message) => Self::bad(message),
-            runner::Error::Unavailable(message) => Self::unavailable(message),
+            flow_runner::Error::Invalid(message) => Self::bad(message),
+            flow_runner::Error::Unavailable(message) => Self::unavailable(message),
         }
     }
 }

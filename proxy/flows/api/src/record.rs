@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use flow::Plan;
+use flow_runner::Identity;
 use remoting::http::StatusCode;
-use runner::Identity;
-use runtime::Bridge;
+use rules::Bridge;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

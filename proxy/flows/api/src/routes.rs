@@ -10,11 +10,11 @@ use std::sync::{Arc, Weak};
 use api::Permission::On;
 use api::{Action, Answer, Call, DELETE, GET, Kind, Need, Permission, Route, Routes};
 use api::{SUBSCRIBE, Table, UPDATE};
-use connectors::Connector;
+use connector::Connector;
 use flow::Definition;
 use futures_util::future::BoxFuture;
 use remoting::http::{Method, Refused};
-use runtime::FlowApi;
+use rules::FlowApi;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 

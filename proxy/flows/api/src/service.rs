@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use flow_runner::Runner;
 use remoting::process::Shutdown;
-use runner::Runner;
-use runtime::Bridge;
+use rules::Bridge;
 
 use crate::catalog::Catalog;
 use crate::compiler::Compiler;
@@ -38,7 +38,8 @@ impl Flows {
             threads => threads,
         };
         let proxy_id = proxy_id.to_owned();
-        let of_runner = runner::Settings { proxy_id, threads, state_bytes_max, body_bytes_max };
+        let of_runner =
+            flow_runner::Settings { proxy_id, threads, state_bytes_max, body_bytes_max };
         let store = Store(bridge.clone());
         let host = Arc::new(store.clone());
         let runner = Runner::new(bridge.sink_context(), host, of_runner, shutdown.clone());

@@ -1,8 +1,8 @@
 //! The history of a stored message in flows, and their dead letters, for the message browser.
 
 use bytes::Bytes;
+use flow_runner::{DeadLetter, Error};
 use protocol::record::Record;
-use runner::{DeadLetter, Error};
 
 use crate::service::Flows;
 
@@ -27,7 +27,9 @@ impl Flows {
     pub fn names(&self) -> Vec<(String, String)> {
         let entries = self.catalog.entries();
         let compiled = entries.iter().filter_map(|(name, entry)| Some((name, entry.flow().ok()?)));
-        compiled.map(|(name, flow)| (name.clone(), runner::consumer_group(&flow.plan))).collect()
+        compiled
+            .map(|(name, flow)| (name.clone(), flow_runner::consumer_group(&flow.plan)))
+            .collect()
     }
 
     /// Traces a message that is stored on `broker`; `None` if the flow does not read its topic. `record` borrows from `body`.

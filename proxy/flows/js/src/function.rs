@@ -5,7 +5,7 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::engine::{Engine, Slot, Type, Value};
 use crate::error::{Error, ErrorKind, Failure, Thrown};

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use eventbridge::json::DEPTH_MAX;
+use events::json::DEPTH_MAX;
 
 use crate::engine::{Engine, Slot, Value};
 use crate::error::Thrown;

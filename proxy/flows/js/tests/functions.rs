@@ -3,8 +3,8 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use eventbridge::event::Event;
-use functions::{Error, ErrorKind, Function, Key, Kind, Limits, Probe, Script, TimerChange};
+use events::event::Event;
+use flow_js::{Error, ErrorKind, Function, Key, Kind, Limits, Probe, Script, TimerChange};
 
 fn event(data: impl AsRef<[u8]>) -> Event {
     Event { data: Some(data.as_ref().to_vec().into()), ..Event::new("1", "shop", "order") }

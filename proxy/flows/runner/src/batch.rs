@@ -1,7 +1,7 @@
 //! The exchange between the loop of a task and the code that processes its messages.
 
 use bytes::Bytes;
-use connectors::Chunk;
+use connector::Chunk;
 use remoting::clock;
 
 use crate::checkpoint::Work;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{CompiledTarget, Context, Finding};
-use eventbridge::rule::Target;
+use connector::{CompiledTarget, Context, Finding};
+use events::rule::Target;
 use flow::Plan;
 use futures_util::future::join_all;
 use worker::Queue;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keyed::Progress;
+use flow_state::Progress;
 use serde::{Deserialize, Serialize};
 
 use crate::report::Counts;

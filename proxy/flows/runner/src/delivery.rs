@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connectors::{CompiledTarget, Delivery, Guarantee, Sink, SinkError};
-use eventbridge::rule::Order;
+use connector::{CompiledTarget, Delivery, Guarantee, Sink, SinkError};
+use events::rule::Order;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -240,7 +240,7 @@ impl Deliverer {
         let (context, mut refusals) = (&self.instance.shared.context, Vec::new());
         let mut by_topic: BTreeMap<_, (Vec<&Parcel>, Vec<_>)> = BTreeMap::new();
         for parcel in parcels {
-            match connectors::topic_message(target, context, &parcel.delivery(1, None)) {
+            match connector::topic_message(target, context, &parcel.delivery(1, None)) {
                 Ok(message) => {
                     let key = message.group.unwrap_or_else(|| parcel.envelope.number.to_string());
                     let address = (message.nameservers.unwrap_or_default(), message.topic);

@@ -2,8 +2,8 @@
 
 use backend::Entry;
 use bytes::Bytes;
-use eventbridge::event::Event;
-use eventbridge::event::message::PLAIN;
+use events::event::Event;
+use events::event::message::PLAIN;
 use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use serde::{Deserialize, Serialize};
@@ -152,7 +152,7 @@ pub(crate) fn dead_letter(event: &Event, mut failure: Failure, body_bytes_max: u
     let Entry { properties: mut stored, mut body, .. } = message_of(event);
     if stored.len() + describe(&failure).len() + 2 * PROPERTIES_RESERVE > PROPERTIES_BYTES_MAX {
         // The attributes do not fit into properties, so the whole event becomes the body.
-        stored = properties::encode([("CE_contenttype", eventbridge::event::http::STRUCTURED)]);
+        stored = properties::encode([("CE_contenttype", events::event::http::STRUCTURED)]);
         body = event.to_json().into();
     }
     if body.len() > body_bytes_max {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Delivery, SinkError};
-use eventbridge::event::Event;
+use connector::{CompiledTarget, Delivery, SinkError};
+use events::event::Event;
 use flow::{Cause, Dead, Output};
 use protocol::properties::{self, name};
 
@@ -234,11 +234,11 @@ impl Emitter {
         let delivery = Delivery::new(event, "");
         let is_bus = target.connector.name == "bus";
         let (name, key, entry) = if is_bus {
-            let (bus, event) = connectors::bus_event(target, &delivery)?;
+            let (bus, event) = connector::bus_event(target, &delivery)?;
             let message = shared.host.bus_message(&bus, event).await?;
             (message.topic, message.key, message.entry)
         } else {
-            let message = connectors::topic_message(target, &shared.context, &delivery)?;
+            let message = connector::topic_message(target, &shared.context, &delivery)?;
             (message.topic, message.group, message.entry)
         };
         if [

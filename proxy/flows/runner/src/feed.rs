@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::Reading;
+use connector::Reading;
 use flow::OnGap;
+use flow_state::Lead;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
-use keyed::Lead;
 use remoting::clock;
 use tokio::sync::watch;
 use worker::offsets;
@@ -221,7 +221,7 @@ fn open_partition(task: &Task, work: &mut Work) -> Result<Option<Partition>, Str
     Ok(Some(Partition::open(outside.clone()?, reading)))
 }
 
-async fn next_chunks(partition: &mut Option<Partition>) -> Vec<connectors::Chunk> {
+async fn next_chunks(partition: &mut Option<Partition>) -> Vec<connector::Chunk> {
     match partition {
         Some(partition) => partition.next().await,
         None => Vec::new(),

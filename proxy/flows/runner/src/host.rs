@@ -3,9 +3,9 @@
 use std::fmt;
 
 use backend::Entry;
-use connectors::{CompiledTarget, SinkError, SourceConnector};
-use eventbridge::event::Event;
-use eventbridge::rule::{Start, Target};
+use connector::{CompiledTarget, SinkError, SourceConnector};
+use events::event::Event;
+use events::rule::{Start, Target};
 use flow::Plan;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
-use connectors::Context;
-use eventbridge::event::Event;
+use connector::Context;
+use events::event::Event;
 use flow::{Evaluation, Plan};
 use remoting::clock;
 use tokio::sync::oneshot;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{CompiledTarget, Guarantee};
+use connector::{CompiledTarget, Guarantee};
 use futures_util::future::join_all;
 use remoting::clock;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use backend::Entry;
 use bytes::Bytes;
-use eventbridge::rule;
+use events::rule;
 use protocol::properties::{self, name};
 use remoting::clock;
 

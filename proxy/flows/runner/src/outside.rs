@@ -4,9 +4,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Context, Source, SourceConnector, SourceError, SourceSetup, ValueKind};
-use eventbridge::event::Event;
-use eventbridge::rule::{Parameter, Start};
+use connector::{Context, Source, SourceConnector, SourceError, SourceSetup, ValueKind};
+use events::event::Event;
+use events::rule::{Parameter, Start};
 use flow::Plan;
 use futures_util::FutureExt as _;
 

@@ -1,9 +1,9 @@
 //! An event on its way to an outside target, and the encodings that carry it through a broker unchanged.
 
 use backend::Entry;
-use connectors::Delivery;
-use eventbridge::event::{Event, TRACEPARENT};
-use keyed::{Stamp, payload};
+use connector::Delivery;
+use events::event::{Event, TRACEPARENT};
+use flow_state::{Stamp, payload};
 use protocol::properties;
 
 use crate::draft::{self, Envelope};
@@ -40,8 +40,7 @@ impl Parcel {
 
     pub(crate) fn delivery<'p>(&'p self, attempt: u32, stream: Option<&'p str>) -> Delivery<'p> {
         let (event, version) = (&self.event, self.number());
-        let place =
-            stream.zip(version).map(|(stream, offset)| connectors::Place { stream, offset });
+        let place = stream.zip(version).map(|(stream, offset)| connector::Place { stream, offset });
         let traceparent = event.attribute(TRACEPARENT);
         Delivery {
             attempt,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use connectors::{Chunk, Intake, Outlet, Reading};
+use connector::{Chunk, Intake, Outlet, Reading};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use remoting::process::Shutdown;

@@ -1,7 +1,7 @@
 //! The code that turns the messages of a task into batches. Each kind of task has its own.
 
-use connectors::Guarantee;
-use eventbridge::rule;
+use connector::Guarantee;
+use events::rule;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::batch::{Cursor, Job, Outcome};

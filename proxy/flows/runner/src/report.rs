@@ -1,6 +1,6 @@
 //! The information that a runner gives about flows. The HTTP API returns these types as JSON.
 
-use eventbridge::event::Event;
+use events::event::Event;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use connectors::{Context, RequestPreview, SourceConnector};
-use eventbridge::event::Event;
-use eventbridge::rule::Connection;
-use eventbridge::rule::Start;
+use connector::{Context, RequestPreview, SourceConnector};
+use events::event::Event;
+use events::rule::Connection;
+use events::rule::Start;
 use flow::{Evaluation, Plan};
 use parking_lot::Mutex;
 use protocol::header::group::DeleteSubscriptionGroup;
@@ -309,7 +309,7 @@ impl Runner {
         events: &[Event],
     ) -> Result<Vec<RequestPreview>, Error> {
         let target = self.shared.host.compile_target(plan.name(), &plan.targets()[index].target);
-        Ok(connectors::preview(
+        Ok(connector::preview(
             &Arc::new(target.map_err(Error::Invalid)?),
             &self.shared.context,
             events,

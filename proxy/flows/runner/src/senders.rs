@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use keyed::{Progress, Watermarks};
+use flow_state::{Progress, Watermarks};
 
 use crate::batch::QueueEnd;
 use crate::checkpoint::Sender;

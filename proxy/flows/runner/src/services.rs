@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use connectors::{Call, SinkError};
+use connector::{Call, SinkError};
 use flow::{Request, Response};
 use remoting::clock;
 use tokio::runtime::Handle;

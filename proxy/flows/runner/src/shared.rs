@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Context};
-use eventbridge::event::Event;
-use eventbridge::rule::Target;
+use connector::{CompiledTarget, Context};
+use events::event::Event;
+use events::rule::Target;
 use flow::OnError;
 use parking_lot::Mutex;
 use protocol::properties::{self, name};
@@ -128,7 +128,7 @@ pub fn is_inside(target: &Target) -> bool {
 
 /// Whether a target has one of the types that all releases know.
 pub(crate) fn is_built_in(target: &Target) -> bool {
-    connectors::CONNECTORS.iter().any(|connector| connector.name == target.kind)
+    connector::CONNECTORS.iter().any(|connector| connector.name == target.kind)
 }
 
 /// The reason that a task shows when `onError: stop` keeps it from storing a dead letter.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BufMut as _};
-use keyed::Progress;
+use flow_state::Progress;
 
 use crate::checkpoint::Sender;
 use crate::draft::{self, Destination, Draft};

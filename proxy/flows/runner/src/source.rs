@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
-use connectors::Context;
-use eventbridge::event::Event;
-use eventbridge::filter::{Filter, Language};
-use eventbridge::rule::Start;
+use connector::Context;
+use events::event::Event;
+use events::filter::{Filter, Language};
+use events::rule::Start;
 use flow::{Plan, SourceKind};
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::pull::PullMessage;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use connectors::Chunk;
-use eventbridge::event::Event;
+use connector::Chunk;
+use events::event::Event;
 use flow::{Input, Output, Stage};
-use keyed::Progress;
+use flow_state::Progress;
 use parking_lot::Mutex;
 use remoting::clock;
 
@@ -337,7 +337,7 @@ impl Steps {
         {
             return self.emitter.target(index, &event, origin).await;
         }
-        let is_result = [keyed::TIMER_TYPE, keyed::FAILED_WINDOW_TYPE]
+        let is_result = [flow_state::TIMER_TYPE, flow_state::FAILED_WINDOW_TYPE]
             .contains(&event.kind.as_str())
             && matches!(failure.kind.as_str(), "state" | "window");
         if failure.truncated || failure.target.is_some() || is_result {

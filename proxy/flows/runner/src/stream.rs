@@ -4,8 +4,8 @@
 //! next write begins.
 
 use bytes::Bytes;
-use connectors::Guarantee;
-use eventbridge::rule;
+use connector::Guarantee;
+use events::rule;
 use remoting::clock;
 
 use crate::batch::{Cursor, Job, Outcome};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use functions::Probe;
+use flow_js::Probe;
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use remoting::process::Shutdown;

@@ -1,6 +1,6 @@
 //! The definition of the step `dedupe`.
 
-use keyed::{Origin, Stamp, payload};
+use flow_state::{Origin, Stamp, payload};
 
 use super::settings::{self, Key};
 use super::task::Task;
@@ -17,7 +17,7 @@ const DEFAULT_KEY: [&str; 2] = ["$.source", "$.id"];
 #[derive(Debug)]
 pub(super) struct Dedupe {
     key: Key,
-    rule: keyed::Dedupe,
+    rule: flow_state::Dedupe,
 }
 
 impl Dedupe {
@@ -28,7 +28,7 @@ impl Dedupe {
             Key { expression: Expression::List(paths.collect()), fingerprint: 0 }
         });
         let ttl_ms = field.optional("ttl", settings::period_ms)?.unwrap_or(DEFAULT_TTL_MS);
-        Ok(Self { key, rule: keyed::Dedupe { ttl_ms, ordered: settings::is_ordered(field)? } })
+        Ok(Self { key, rule: flow_state::Dedupe { ttl_ms, ordered: settings::is_ordered(field)? } })
     }
 }
 
@@ -56,6 +56,6 @@ impl StatefulStep for Dedupe {
 
     fn start(&self, flow: &str, step: usize) -> Result<Box<dyn Operator>, Failure> {
         let origin = Origin { flow: flow.to_owned(), step };
-        Ok(Box::new(Task::new(keyed::Task::dedupe(origin, self.rule), None)))
+        Ok(Box::new(Task::new(flow_state::Task::dedupe(origin, self.rule), None)))
     }
 }

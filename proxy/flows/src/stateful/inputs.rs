@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use eventbridge::event::Event;
-use keyed::payload::Sample;
+use events::event::Event;
+use flow_state::payload::Sample;
 
 use super::settings::{self, Key};
 use crate::error::Failure;
@@ -63,7 +63,7 @@ impl Inputs {
             match keys.as_deref() {
                 Some(["data", inner @ ..]) => data.push((inner.to_vec(), json)),
                 Some([attribute])
-                    if event.set(attribute, &keyed::value::unquoted(json)).is_ok() => {}
+                    if event.set(attribute, &flow_state::value::unquoted(json)).is_ok() => {}
                 _ => data.push((vec![name], json)),
             }
         }

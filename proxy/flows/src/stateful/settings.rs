@@ -24,7 +24,7 @@ impl Key {
                 .into_iter()
                 .try_for_each(|path| path.require(view).map(drop))?;
         }
-        keyed::value::key(&self.expression.require(view)?.json()).map_err(Failure::new)
+        flow_state::value::key(&self.expression.require(view)?.json()).map_err(Failure::new)
     }
 
     /// Like [`Self::of`], for a step in which the key identifies something.
@@ -63,7 +63,7 @@ pub(super) fn is_ordered(step: &Field<'_>) -> Checked<bool> {
 
 /// Hashes the description of the settings that give stored state its meaning.
 pub(super) fn fingerprint(description: &str) -> u64 {
-    let hash = keyed::hash(&[description.as_bytes()]);
+    let hash = flow_state::hash(&[description.as_bytes()]);
     (hash >> 64) as u64 ^ hash as u64
 }
 

@@ -1,8 +1,8 @@
 //! The definition of the step `state`, and the calls of its JavaScript functions.
 
-use eventbridge::event::Event;
-use functions::{Function, Kind, Limits, Script};
-use keyed::{Call, Handler, Origin, Outcome, Stamp, TimerChange, payload};
+use events::event::Event;
+use flow_js::{Function, Kind, Limits, Script};
+use flow_state::{Call, Handler, Origin, Outcome, Stamp, TimerChange, payload};
 
 use super::settings::{self, Key};
 use super::task::Task;
@@ -14,7 +14,7 @@ use crate::path::View;
 #[derive(Debug)]
 pub(super) struct State {
     key: Key,
-    rule: keyed::State,
+    rule: flow_state::State,
     script: Script,
 }
 
@@ -23,7 +23,7 @@ impl State {
         field.only(&["key", "order", "ttl", "js"])?;
         let key = Key::compile(&field.required("key")?)?;
         let ttl_ms = field.optional("ttl", settings::period_ms)?;
-        let rule = keyed::State { ttl_ms, ordered: settings::is_ordered(field)? };
+        let rule = flow_state::State { ttl_ms, ordered: settings::is_ordered(field)? };
         let js = field.required("js")?;
         let script = Script::compile(js.text()?, Kind::State, Limits::default())
             .map_err(|error| js.error_in_text(error.line, error.message))?;
@@ -56,7 +56,7 @@ impl StatefulStep for State {
     fn start(&self, flow: &str, step: usize) -> Result<Box<dyn Operator>, Failure> {
         let origin = Origin { flow: flow.to_owned(), step };
         let handler = Box::new(Functions(Function::new(&self.script)));
-        Ok(Box::new(Task::new(keyed::Task::state(origin, self.rule, handler), None)))
+        Ok(Box::new(Task::new(flow_state::Task::state(origin, self.rule, handler), None)))
     }
 }
 
@@ -64,7 +64,7 @@ impl StatefulStep for State {
 struct Functions(Function);
 
 impl Handler for Functions {
-    fn on_event(&mut self, event: &Event, call: Call<'_>) -> Result<Outcome, keyed::Error> {
+    fn on_event(&mut self, event: &Event, call: Call<'_>) -> Result<Outcome, flow_state::Error> {
         outcome(self.0.on_event(event, key(call)))
     }
 
@@ -73,22 +73,22 @@ impl Handler for Functions {
         name: &str,
         base: &Event,
         call: Call<'_>,
-    ) -> Result<Outcome, keyed::Error> {
+    ) -> Result<Outcome, flow_state::Error> {
         outcome(self.0.on_timer(name, base, key(call)))
     }
 }
 
-fn key(call: Call<'_>) -> functions::Key<'_> {
-    functions::Key { name: call.key, state: call.state, time_ms: call.time_ms }
+fn key(call: Call<'_>) -> flow_js::Key<'_> {
+    flow_js::Key { name: call.key, state: call.state, time_ms: call.time_ms }
 }
 
-fn outcome(result: Result<functions::Outcome, functions::Error>) -> Result<Outcome, keyed::Error> {
-    let functions::Outcome { events, state, timers } =
-        result.map_err(|error| keyed::Error::Code { message: error.message, line: error.line })?;
+fn outcome(result: Result<flow_js::Outcome, flow_js::Error>) -> Result<Outcome, flow_state::Error> {
+    let flow_js::Outcome { events, state, timers } = result
+        .map_err(|error| flow_state::Error::Code { message: error.message, line: error.line })?;
     let timers = timers.into_iter().map(|change| match change {
-        functions::TimerChange::Set { name, at_ms } => TimerChange::Set { name, at_ms },
-        functions::TimerChange::Clear { name } => TimerChange::Clear { name },
-        functions::TimerChange::ClearAll => TimerChange::ClearAll,
+        flow_js::TimerChange::Set { name, at_ms } => TimerChange::Set { name, at_ms },
+        flow_js::TimerChange::Clear { name } => TimerChange::Clear { name },
+        flow_js::TimerChange::ClearAll => TimerChange::ClearAll,
     });
     Ok(Outcome { events, state, timers: timers.collect() })
 }

@@ -1,8 +1,8 @@
-//! Presents a task of the crate `keyed` as the operator of a stage.
+//! Presents a task of the crate `flow-state` as the operator of a stage.
 
-use eventbridge::event::Event;
-use keyed::payload::{self, Sample};
-use keyed::{Error, Output, Stamp};
+use events::event::Event;
+use flow_state::payload::{self, Sample};
+use flow_state::{Error, Output, Stamp};
 
 use super::inputs::Inputs;
 use crate::error::Failure;
@@ -15,13 +15,13 @@ const PARTIAL_TYPE: &str = "ferromq.partial";
 
 #[derive(Debug)]
 pub(super) struct Task {
-    task: keyed::Task,
+    task: flow_state::Task,
     /// The values in the payloads of a window. The payloads of other steps are whole events.
     inputs: Option<Inputs>,
 }
 
 impl Task {
-    pub(super) fn new(task: keyed::Task, inputs: Option<Inputs>) -> Self {
+    pub(super) fn new(task: flow_state::Task, inputs: Option<Inputs>) -> Self {
         Self { task, inputs }
     }
 
@@ -57,7 +57,7 @@ impl Task {
 
 /// An event that keeps the bytes of a payload that cannot be decoded.
 fn unreadable(payload: Vec<u8>) -> Event {
-    let id = format!("{:032x}", keyed::hash(&[&payload]));
+    let id = format!("{:032x}", flow_state::hash(&[&payload]));
     let mut event = Event::new(id, PARTIAL_SOURCE, PARTIAL_TYPE);
     event.datacontenttype = Some("application/octet-stream".to_owned());
     event.data = Some(payload.into());

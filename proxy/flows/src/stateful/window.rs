@@ -1,12 +1,12 @@
 //! The definition of the step `window`.
 
-use jiff::tz::TimeZone;
-use keyed::payload::{self, Sample};
-use keyed::{
+use flow_state::payload::{self, Sample};
+use flow_state::{
     Aggregate, Content, FAILED_WINDOW_TYPE, FIELDS_MAX, Function, Grid, Origin, RESERVED_FIELDS,
     Select, Session, Shape, Stamp,
 };
-use query::{Database, ErrorKind, Limits, Query};
+use jiff::tz::TimeZone;
+use sqlite::{Database, ErrorKind, Limits, Query};
 
 use super::inputs::Inputs;
 use super::settings::{self, Key, period_ms};
@@ -39,7 +39,7 @@ const FUNCTIONS: [(&str, Function); 10] = [
 
 #[derive(Debug)]
 pub(super) struct Window {
-    rule: keyed::Window,
+    rule: flow_state::Window,
     inputs: Inputs,
     until: Option<Condition>,
     query: Option<Query>,
@@ -64,7 +64,8 @@ impl Window {
             }
             (None, None) => return Err(field.error("needs `fields`, or `columns` and `select`")),
         };
-        let rule = keyed::Window { shape, emit_ms: field.optional("emit", period_ms)?, content };
+        let rule =
+            flow_state::Window { shape, emit_ms: field.optional("emit", period_ms)?, content };
         Ok(Self { rule, inputs, until, query, fingerprint: fingerprint(field)? })
     }
 }
@@ -113,7 +114,7 @@ impl StatefulStep for Window {
         let origin = Origin { flow: flow.to_owned(), step };
         let select =
             self.query.as_ref().map(|it| Box::new(Sql(Database::new(it))) as Box<dyn Select>);
-        let task = keyed::Task::window(origin, self.rule.clone(), select);
+        let task = flow_state::Task::window(origin, self.rule.clone(), select);
         Ok(Box::new(Task::new(task, Some(self.inputs.clone()))))
     }
 }
@@ -122,9 +123,10 @@ impl StatefulStep for Window {
 struct Sql(Database);
 
 impl Select for Sql {
-    fn run(&mut self, rows: &[&str]) -> Result<Vec<String>, keyed::Error> {
+    fn run(&mut self, rows: &[&str]) -> Result<Vec<String>, flow_state::Error> {
         let results = self.0.run(rows);
-        results.map_err(|error| keyed::Error::Code { message: error.message, line: error.line })
+        results
+            .map_err(|error| flow_state::Error::Code { message: error.message, line: error.line })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The step `set`, which sets and removes attributes.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::error::Failure;
 use crate::expression::Expression;

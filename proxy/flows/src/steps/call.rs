@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use eventbridge::encoding::Place;
-use eventbridge::event::Event;
+use events::encoding::Place;
+use events::event::Event;
 
 use super::cache::Cache;
 use super::enrichment::{Enrichment, Fetched};

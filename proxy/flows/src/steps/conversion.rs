@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use eventbridge::json;
+use events::json;
 use regex::{Regex, RegexBuilder};
 use ring::digest;
 

@@ -1,8 +1,8 @@
 //! The step `edits`. It has the operations of a rule's edits and more, and it copies the bytes that it does not change.
 
-use eventbridge::event::{DataForm, Event};
-use eventbridge::json;
-use eventbridge::transform::edit::EDITS_MAX;
+use events::event::{DataForm, Event};
+use events::json;
+use events::transform::edit::EDITS_MAX;
 
 use super::attributes::{self, REQUIRED};
 use super::conversion::Conversion;

@@ -1,8 +1,8 @@
 //! The part that `lookup` and `call` share: where the fetched value goes, and what happens if there is none.
 
 use bytes::Bytes;
-use eventbridge::event::Event;
-use eventbridge::json;
+use events::event::Event;
+use events::json;
 
 use super::edits::Location;
 use crate::error::Failure;

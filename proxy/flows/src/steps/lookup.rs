@@ -1,6 +1,6 @@
 //! The step `lookup`, which adds the value of a key in a compacted topic.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use super::enrichment::{Enrichment, Fetched};
 use crate::error::Failure;

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 
 use csv::{ReaderBuilder, StringRecord};
 use encoding_rs::{Encoding, UTF_8};
-use eventbridge::event::Event;
-use eventbridge::json;
+use events::event::Event;
+use events::json;
 use regex::Regex;
 
 use super::conversion::compile_regex;

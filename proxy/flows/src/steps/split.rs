@@ -1,6 +1,6 @@
 //! The step `split`, which creates an event for each element of an array or each piece of a text.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::budget::Budget;
 use crate::error::Failure;

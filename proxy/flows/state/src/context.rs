@@ -1,6 +1,6 @@
 //! The environment in which a step processes one event or timer, and its outputs.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::error::Error;
 use crate::layout::{self, Due};

@@ -1,6 +1,6 @@
 //! The payload of a shuffle record: a format number, a stamp, and either a whole event or the values that a window uses.
 
-use eventbridge::event::Event;
+use events::event::Event;
 
 use crate::codec::{Reader, Writer};
 use crate::error::Error;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use eventbridge::event::Event;
-use eventbridge::json;
+use events::event::Event;
+use events::json;
 
 use crate::codec::{self, Reader, Writer};
 use crate::context::Context;

@@ -1,8 +1,8 @@
 //! Paths and edits work on bytes here and on a tree in rules. Both must give the same result on random JSON.
 
-use eventbridge::pattern::Dialect;
-use eventbridge::transform::Transform;
-use eventbridge::transform::edit::{Edit, Edits};
+use events::pattern::Dialect;
+use events::transform::Transform;
+use events::transform::edit::{Edit, Edits};
 use serde_json::{Value, json};
 
 use crate::support::{event, plan, run};

@@ -1,6 +1,6 @@
 //! `window`, `dedupe` and `state` in a plan: their definitions, and their stages with several queues and restarts.
 
-use eventbridge::event::Event;
+use events::event::Event;
 use flow::{Cause, Dead, Input, Output, Outputs, Plan, Stage, read_file, run_tests};
 
 use crate::support::{Mock, STORED_MS, compile, event, file, plan, ready, run, text, texts};

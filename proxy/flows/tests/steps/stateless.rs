@@ -1,6 +1,6 @@
 //! The results of the steps that need no state and no I/O.
 
-use eventbridge::event::Event;
+use events::event::Event;
 use flow::{Input, Output};
 
 use crate::support::{Mock, compile, count_yields, event, file, plan, ready, run, text, texts};

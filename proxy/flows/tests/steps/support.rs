@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use flow::{DefinitionError, Evaluation, Plan, Request, Response, Services};
 
 pub(crate) const STORED_MS: i64 = 1_800_000_000_000;

@@ -1,6 +1,6 @@
 //! The conditions, edits and parameters of targets.
 
-use eventbridge::pattern::Dialect;
+use events::pattern::Dialect;
 
 use crate::support::{compile, event, file, run, texts};
 

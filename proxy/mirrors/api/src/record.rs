@@ -8,7 +8,7 @@ use mirror::definition::Definition;
 use mirror::report::Phase;
 use mirror_runner::{Host, Identity, Mirror, Switch};
 use remoting::http::StatusCode;
-use runtime::Bridge;
+use rules::Bridge;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

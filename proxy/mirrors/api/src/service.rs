@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use mirror_runner::Runner;
 use remoting::http::Refused;
 use remoting::process::Shutdown;
-use runtime::{Bridge, MirrorApi, SavedMirror};
+use rules::{Bridge, MirrorApi, SavedMirror};
 use serde_json::{Value, json};
 use tracing::warn;
 

@@ -42,7 +42,7 @@ struct Sites {
 }
 
 pub(crate) async fn identity(
-    connectors: &Arc<connectors::Context>,
+    connectors: &Arc<connector::Context>,
     definition: &Definition,
     shutdown: &Shutdown,
 ) -> Result<Identity, Error> {
@@ -59,7 +59,7 @@ pub(crate) async fn identity(
 }
 
 pub(crate) async fn check(
-    connectors: &Arc<connectors::Context>,
+    connectors: &Arc<connector::Context>,
     definition: &Definition,
     shutdown: &Shutdown,
 ) -> Vec<Check> {
@@ -97,7 +97,7 @@ pub(crate) async fn check(
 
 impl Sites {
     fn new(
-        connectors: &Arc<connectors::Context>,
+        connectors: &Arc<connector::Context>,
         definition: &Definition,
         shutdown: &Shutdown,
     ) -> Self {

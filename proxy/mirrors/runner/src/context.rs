@@ -65,7 +65,7 @@ impl Topic {
 impl Context {
     /// Sends no request, so that it also works while a cluster is down.
     pub(crate) fn new(
-        connectors: &Arc<connectors::Context>,
+        connectors: &Arc<connector::Context>,
         mirror: Arc<Mirror>,
         counters: Arc<Counters>,
         shutdown: &Shutdown,

@@ -24,7 +24,7 @@ use crate::{
 /// Runs mirrors. Without mirrors it sends no request.
 #[derive(Debug)]
 pub struct Runner {
-    connectors: Arc<connectors::Context>,
+    connectors: Arc<connector::Context>,
     shared: Arc<Shared>,
     /// The current mirrors, by id.
     instances: Mutex<HashMap<String, Instance>>,
@@ -41,7 +41,7 @@ struct Instance {
 
 impl Runner {
     pub fn new(
-        connectors: Arc<connectors::Context>,
+        connectors: Arc<connector::Context>,
         host: Arc<dyn Host>,
         settings: Settings,
         shutdown: Shutdown,

@@ -40,7 +40,7 @@ const KIND_LIFETIME: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Site {
     side: Side,
-    connectors: Arc<connectors::Context>,
+    connectors: Arc<connector::Context>,
     shutdown: Shutdown,
     access: Mutex<Option<Arc<Access>>>,
     kinds: Mutex<HashMap<String, (BrokerKind, Instant)>>,
@@ -61,7 +61,7 @@ pub(crate) struct BrokerKind {
 impl Site {
     /// Sends no request. The connections close when the site is dropped.
     pub(crate) fn new(
-        connectors: &Arc<connectors::Context>,
+        connectors: &Arc<connector::Context>,
         side: &Side,
         shutdown: Shutdown,
     ) -> Self {

@@ -33,7 +33,7 @@ const DROPPED: [&str; 13] = [
 /// The topic for the copies of a new archive. The time separates it from a deleted archive with the same name, whose
 /// topic remains on a broker that was down.
 pub(crate) fn topic(archive: &str, now_ms: i64) -> String {
-    format!("{TOPIC_PREFIX}{}_{now_ms:X}", eventbridge::rule::topic_name(archive))
+    format!("{TOPIC_PREFIX}{}_{now_ms:X}", events::rule::topic_name(archive))
 }
 
 /// The compacted topic that records how far each queue of a broker group has been copied to `topic`. The name differs

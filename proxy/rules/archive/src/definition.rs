@@ -1,8 +1,8 @@
 //! The definition of an archive, its valid changes, and the events that it contains.
 
-use eventbridge::event::{Event, REPLAY};
-use eventbridge::pattern::{Dialect, Pattern};
-use eventbridge::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
+use events::event::{Event, REPLAY};
+use events::pattern::{Dialect, Pattern};
+use events::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

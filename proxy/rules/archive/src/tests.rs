@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use eventbridge::event::{Event, REPLAY};
-use eventbridge::pattern::Dialect;
+use events::event::{Event, REPLAY};
+use events::pattern::Dialect;
 use protocol::properties;
 use protocol::record::Record;
 use rand::rngs::StdRng;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use api::Effect;
-use eventbridge::event::{Event, RESOURCES};
-use eventbridge::json;
-use eventbridge::pattern::{Dialect, Pattern};
-use eventbridge::rule::{ACCOUNT, Bus, REGION, Rule, State, arn, rule_arn};
-use eventbridge::schedule::Missed;
+use events::event::{Event, RESOURCES};
+use events::json;
+use events::pattern::{Dialect, Pattern};
+use events::rule::{ACCOUNT, Bus, REGION, Rule, State, arn, rule_arn};
+use events::schedule::Missed;
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Value, json};
 

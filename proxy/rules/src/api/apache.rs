@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use api::Permission::SuperUser;
-use eventbridge::rule::{Bus, Parameter, Rule, State, Target, check_name};
+use events::rule::{Bus, Parameter, Rule, State, Target, check_name};
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
@@ -351,7 +351,7 @@ fn target_in(given: &Input) -> Result<Target, Failure> {
 }
 
 fn require_parameters(class: &str, kind: &str, config: &Map<String, Value>) -> Result<(), Failure> {
-    let connector = connectors::CONNECTORS.iter().find(|connector| connector.name == kind);
+    let connector = connector::CONNECTORS.iter().find(|connector| connector.name == kind);
     let mut parameters = connector.into_iter().flat_map(|connector| connector.parameters);
     let Some(missing) = parameters.find(|it| it.required && !config.contains_key(it.name)) else {
         return Ok(());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::Permission::{self, On};
 use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, READ, UPDATE};
-use eventbridge::rule::Bus;
+use events::rule::Bus;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Serialize;

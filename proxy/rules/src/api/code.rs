@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::Permission::On;
 use api::{Json, Kind, READ};
 use bindings::{Code, Language, TYPES_MAX};
-use eventbridge::event::Event;
+use events::event::Event;
 use http::StatusCode;
 use remoting::blocking::spawn_blocking;
 use remoting::http::{Method, Request};

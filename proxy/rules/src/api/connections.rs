@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use api::Permission::{self, On};
 use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, SAVE};
-use connectors::catalog::Catalog;
-use eventbridge::rule::{Connection, Destination};
+use connector::catalog::Catalog;
+use events::rule::{Connection, Destination};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Serialize;

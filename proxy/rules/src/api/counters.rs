@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use api::Permission::{AnyUser, SuperUser};
 use api::{Call, Json, Kind, LIST, ListQuery, Page};
-use connectors::CompiledTarget;
-use eventbridge::rule::{Rule, State};
+use connector::CompiledTarget;
+use events::rule::{Rule, State};
 use futures_util::{StreamExt as _, stream};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use api::{Call, Json, Permission, Route, Routes};
-use connectors::Connector;
+use connector::Connector;
 use remoting::clock;
 use remoting::http::{Method, Request};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -182,7 +182,7 @@ pub(super) fn body<T: serde::de::DeserializeOwned>(request: &Request) -> Result<
 }
 
 pub(super) fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
-    let exact = eventbridge::pattern::keep_exact(json);
+    let exact = events::pattern::keep_exact(json);
     // If parsing fails, parse the original body, so that the line number in the error is correct.
     let read = exact.and_then(|text| serde_json::from_str(&text).ok());
     read.map_or_else(|| serde_json::from_slice(json), Ok)

@@ -1,7 +1,7 @@
 //! The permissions that routes of the event bridge require.
 
 use api::{Action, Kind, Need, PUBLISH, Permission, READ, SAVE, SUBSCRIBE, UPDATE};
-use connectors::Connector;
+use connector::Connector;
 use remoting::http::Request;
 use serde_json::Value;
 
@@ -17,7 +17,7 @@ pub(super) const SAVE_WEBHOOK: Permission =
 /// A bus gives access to its topic, so saving a bus also requires reading and writing that topic.
 pub(super) fn save_bus() -> Permission {
     Permission::computed("Create or Update on Bus:{bus}, and Pub and Sub on its topic", |request| {
-        let default = || eventbridge::rule::topic_name(request.param("bus"));
+        let default = || events::rule::topic_name(request.param("bus"));
         let topic = read(request)?["topic"].as_str().map_or_else(default, str::to_owned);
         let of_topic = |any| (Kind::Topic, topic.clone(), any);
         Some(vec![on_bus(request, SAVE), of_topic(PUBLISH), of_topic(SUBSCRIBE)])
@@ -104,7 +104,7 @@ fn list(value: &Value) -> &[Value] {
 
 /// The permissions for writing to the targets, as their connectors define them.
 fn of_targets(table: &[Connector], targets: &[Value]) -> Option<Vec<Need>> {
-    let needs = targets.iter().map(|target| connectors::permissions(table, target));
+    let needs = targets.iter().map(|target| connector::permissions(table, target));
     Some(needs.collect::<Option<Vec<_>>>()?.concat())
 }
 
@@ -124,7 +124,7 @@ fn of_amazon(request: &Request) -> Option<Vec<Need>> {
     let body: Value = serde_json::from_slice(&request.body).ok()?;
     let bus = |entry: &Value| {
         let name = entry["EventBusName"].as_str().filter(|name| !name.is_empty());
-        let name = name.map_or(eventbridge::rule::DEFAULT_BUS, crate::api::amazon::input::last);
+        let name = name.map_or(events::rule::DEFAULT_BUS, crate::api::amazon::input::last);
         (Kind::Bus, name.to_owned(), PUBLISH)
     };
     Some(body["Entries"].as_array().map(|all| all.iter().map(bus).collect()).unwrap_or_default())
@@ -132,7 +132,7 @@ fn of_amazon(request: &Request) -> Option<Vec<Need>> {
 
 #[cfg(test)]
 mod tests {
-    use connectors::CONNECTORS;
+    use connector::CONNECTORS;
     use remoting::http::{HeaderMap, Method};
 
     use super::*;

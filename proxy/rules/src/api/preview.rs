@@ -6,10 +6,10 @@ use std::sync::Arc;
 use api::Permission::On;
 use api::{Call, Json, Kind, READ};
 use bytes::Bytes;
-use connectors::RequestPreview;
-use eventbridge::event::Event;
-use eventbridge::pattern::Explanation;
-use eventbridge::rule::Rule;
+use connector::RequestPreview;
+use events::event::Event;
+use events::pattern::Explanation;
+use events::rule::Rule;
 use protocol::record::Record;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -139,7 +139,7 @@ async fn preview(
         (None, Some(schedule)) if !rule.rule.sees_events() => {
             let at_ms = schedule.next(clock::now_ms());
             at_ms
-                .map(|at_ms| (eventbridge::schedule::event(&rule.rule, at_ms), None))
+                .map(|at_ms| (events::schedule::event(&rule.rule, at_ms), None))
                 .into_iter()
                 .collect()
         }
@@ -167,7 +167,7 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule,
     let stored = bridge.configuration.plan().rule(bus, &rule.rule.name);
     for (at, target) in rule.rule.targets.iter().enumerate() {
         let old = stored.iter().flat_map(|it| &it.rule.targets).find(|old| old.name == target.name);
-        connectors::check_changes(bridge.configuration.connectors, target, old)
+        connector::check_changes(bridge.configuration.connectors, target, old)
             .map_err(|invalid| invalid.in_target(at))?;
     }
     let mut destinations = BTreeMap::new();
@@ -219,7 +219,7 @@ fn evaluate(
     let (matched, mut shown): (Vec<&Event>, Vec<_>) =
         pairs.map(|((event, _), it)| (event, it)).unzip();
     for target in &rule.targets {
-        let requests = connectors::preview(target, &bridge.sink_context(), matched.iter().copied());
+        let requests = connector::preview(target, &bridge.sink_context(), matched.iter().copied());
         shown
             .iter_mut()
             .zip(requests)

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Kind, PUBLISH, Route};
-use eventbridge::event::{Event, EventError, TRACEPARENT, TRACESTATE, http as forms};
-use eventbridge::schema::Fault;
-use eventbridge::webhook;
+use events::event::{Event, EventError, TRACEPARENT, TRACESTATE, http as forms};
+use events::schema::Fault;
+use events::webhook;
 use remoting::http::{Method, Reply, Request, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;

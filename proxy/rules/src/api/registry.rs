@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Effect, Kind, UPDATE};
-use eventbridge::schema::{
+use events::schema::{
     Checker, Compatibility, Fault, Saving, Schema, Version, id, incompatibilities,
 };
 use remoting::http::{Method, Reply, Request, StatusCode};

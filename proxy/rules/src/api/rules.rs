@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Call, Caller, DELETE, Deleted, GET, Json, Kind, LIST, ListQuery, READ, UPDATE};
-use eventbridge::rule::{Progress, Replay, Rule, State, Target};
+use events::rule::{Progress, Replay, Rule, State, Target};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Deleted, Json, Kind, READ, UPDATE};
-use eventbridge::schema::infer::EVENTS_MAX;
-use eventbridge::schema::{Compatibility, Enforce, Saving, Schema, Version};
+use events::schema::infer::EVENTS_MAX;
+use events::schema::{Compatibility, Enforce, Saving, Schema, Version};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use api::Permission::{AnyUser, On};
 use api::{GET, Json, Kind};
-use eventbridge::filter::{Filter, Language};
-use eventbridge::pattern::{Dialect, Explanation, Pattern};
-use eventbridge::schedule::{Claim, Missed, Schedule, TIMES_MAX};
+use events::filter::{Filter, Language};
+use events::pattern::{Dialect, Explanation, Pattern};
+use events::schedule::{Claim, Missed, Schedule, TIMES_MAX};
 use remoting::clock;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::is_cross_origin;
-use eventbridge::webhook::{self, Context, Receipt, Scheme, Source};
+use events::webhook::{self, Context, Receipt, Scheme, Source};
 use futures_util::future::OptionFuture;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::Permission::On;
 use api::{Deleted, GET, Json, Kind, LIST, UPDATE};
-use eventbridge::webhook::{Rotation, Source};
+use events::webhook::{Rotation, Source};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -4,7 +4,7 @@ use archive::retention::{self, BrokerRetention};
 use archive::{Archive, HOUR_MS, Storage, copy};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
-use eventbridge::rule::{Bus, Progress};
+use events::rule::{Bus, Progress};
 use protocol::body::TopicConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
 use remoting::clock;

@@ -10,7 +10,7 @@ use archive::{CompiledArchive, copy};
 use backend::append::{AppendError, Condition, GroupEntry};
 use backend::{Failed, PullResult};
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use protocol::header::pull::PullMessage;
 use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record, sys_flag};

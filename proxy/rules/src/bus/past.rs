@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
-use eventbridge::event::Event;
-use eventbridge::schema::infer::Sample;
+use events::event::Event;
+use events::schema::infer::Sample;
 use http::StatusCode;
 use protocol::header::pull::PullMessage;
 use protocol::record::Record;

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::io::Write as _;
 
 use bytes::Bytes;
-use eventbridge::delivery::Fingerprint;
-use eventbridge::event::Event;
+use events::delivery::Fingerprint;
+use events::event::Event;
 use flate2::write::ZlibEncoder;
 use protocol::compression::{GZIP_MAGIC, decompress};
 use protocol::properties::{self, name};

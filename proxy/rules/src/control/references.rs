@@ -1,6 +1,6 @@
 //! Checks that targets and API destinations can use the connections that they refer to.
 
-use eventbridge::rule::{Connection, Destination, Invalid, Rule, Target};
+use events::rule::{Connection, Destination, Invalid, Rule, Target};
 use serde_json::json;
 
 use crate::plan::Configuration;
@@ -50,7 +50,7 @@ impl<'a> References<'a> {
         let target = serde_json::from_value(json!({"name": "any", "type": "http"}));
         let target =
             destination.complete(&target.map_err(|error| Problem::bad(error.to_string()))?);
-        connectors::check_changes(self.configuration.connectors, &target, None).map_err(
+        connector::check_changes(self.configuration.connectors, &target, None).map_err(
             |Invalid { field, reason }| Invalid::new(field.trim_start_matches("config."), reason),
         )?;
         Ok(self.check_target(&target)?)
@@ -75,7 +75,7 @@ impl<'a> References<'a> {
         let given = self.connections.iter().rfind(|connection| connection.name == *name).cloned();
         match given.or_else(|| self.configuration.connection(name).ok()) {
             Some(connection) => {
-                connectors::check_credentials(self.configuration.connectors, target, &connection)
+                connector::check_credentials(self.configuration.connectors, target, &connection)
             }
             None => Ok(()),
         }

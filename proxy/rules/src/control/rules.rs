@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use backend::Failed;
-use connectors::Connector;
-use eventbridge::rule::{Bus, Progress, Replay, Rule, Start, State};
+use connector::Connector;
+use events::rule::{Bus, Progress, Replay, Rule, Start, State};
 use remoting::clock;
 use worker::offsets;
 use worker::topics::{self, Queue};
@@ -248,7 +248,7 @@ impl Control {
 fn check(table: &'static [Connector], rule: &Rule) -> Result<(), Problem> {
     CompiledRule::new(table, rule.clone())?;
     let bytes = serde_json::to_vec(rule).map_or(0, |text| text.len());
-    let max = eventbridge::rule::RULE_BYTES_MAX;
+    let max = events::rule::RULE_BYTES_MAX;
     if bytes > max {
         return Err(Problem::bad(format!("the rule has {bytes} bytes; the limit is {max} bytes")));
     }
@@ -270,7 +270,7 @@ fn successor(
     after.own_position = own || after.state == State::Paused;
     for (at, target) in after.targets.iter_mut().enumerate() {
         let old = before.iter().flat_map(|rule| &rule.targets).find(|old| old.name == target.name);
-        connectors::check_changes(table, target, old).map_err(|invalid| invalid.in_target(at))?;
+        connector::check_changes(table, target, old).map_err(|invalid| invalid.in_target(at))?;
         target.update_own_position(old, Connector::find(table, &target.kind)?.batch);
     }
     after.scheduled_ms = 0;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use eventbridge::schema::{Fault, NotSaved, SCHEMAS_MAX, Saving, Schema, impact};
+use events::schema::{Fault, NotSaved, SCHEMAS_MAX, Saving, Schema, impact};
 use http::StatusCode;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use remoting::clock;

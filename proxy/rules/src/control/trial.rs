@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eventbridge::rule::{Bus, Connection, topic_name};
+use events::rule::{Bus, Connection, topic_name};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -106,7 +106,7 @@ impl Control {
         if let Some(before) = &before {
             after.keep_secrets(&mut before.clone());
         }
-        connectors::check_connection(&after)?;
+        connector::check_connection(&after)?;
         Ok(Trial { before, after })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
-use eventbridge::rule::State;
+use events::rule::State;
 use protocol::body::TimerList;
 use protocol::header::timer::ListTimers;
 use protocol::properties::{self, name as property};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use backend::Backend;
-use eventbridge::rule::{Bus, Parameter, Rule, Target};
+use events::rule::{Bus, Parameter, Rule, Target};
 use protocol::attributes::MESSAGE_TYPE;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};

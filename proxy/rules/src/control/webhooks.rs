@@ -1,6 +1,6 @@
 //! Reads and changes webhook sources. Each is one record `webhook/BUS/NAME`, a kind of key that older proxies ignore.
 
-use eventbridge::webhook::{Rotation, Source};
+use events::webhook::{Rotation, Source};
 use http::StatusCode;
 use remoting::clock;
 use serde_json::Value;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use connectors::{CompiledTarget, Receipt, SinkError};
-use eventbridge::delivery::{Admission, DeadReason, NextStep, postponement_ms};
-use eventbridge::rule::Order;
+use connector::{CompiledTarget, Receipt, SinkError};
+use events::delivery::{Admission, DeadReason, NextStep, postponement_ms};
+use events::rule::Order;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use remoting::clock;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
-use connectors::CompiledTarget;
-use eventbridge::delivery::Fingerprint;
-use eventbridge::event::Event;
+use connector::CompiledTarget;
+use events::delivery::Fingerprint;
+use events::event::Event;
 use protocol::header::pull::PullMessage;
 use protocol::properties;
 use protocol::record::Record;

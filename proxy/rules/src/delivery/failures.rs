@@ -1,6 +1,6 @@
 //! Decides whether a target counts as failing, from the attempts since its last success.
 
-use connectors::SinkError;
+use connector::SinkError;
 
 /// A target is failing after this many failed attempts, or if a retryable failure has lasted for this long.
 const ATTEMPTS_MIN: u32 = 3;

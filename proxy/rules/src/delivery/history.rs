@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use backend::{Backend, Entry, Failed};
-use connectors::{CompiledTarget, SinkError};
+use connector::{CompiledTarget, SinkError};
 use parking_lot::Mutex;
 use protocol::frame::Command;
 use protocol::header::query::QueryMessage;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Delivery};
-use eventbridge::delivery::{Fingerprint, delivery_id};
-use eventbridge::event::Event;
-use eventbridge::rule::Order;
+use connector::{CompiledTarget, Delivery};
+use events::delivery::{Fingerprint, delivery_id};
+use events::event::Event;
+use events::rule::Order;
 use remoting::clock;
 use worker::Progress;
 

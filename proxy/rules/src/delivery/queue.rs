@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use connectors::{CompiledTarget, Context, Receipt, Sink, SinkError};
-use eventbridge::delivery::{BatchCollector, CircuitBreaker, KeyedQueue, RateLimiter};
-use eventbridge::rule::Batch;
+use connector::{CompiledTarget, Context, Receipt, Sink, SinkError};
+use events::delivery::{BatchCollector, CircuitBreaker, KeyedQueue, RateLimiter};
+use events::rule::Batch;
 use parking_lot::{Mutex, RwLock};
 use remoting::clock;
 use tokio::sync::{Notify, Semaphore};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use connectors::{Services, SinkError};
-use eventbridge::event::Event;
-use eventbridge::rule::Connection;
+use connector::{Services, SinkError};
+use events::event::Event;
+use events::rule::Connection;
 use futures_util::future::BoxFuture;
 
 use crate::bus::Buses;

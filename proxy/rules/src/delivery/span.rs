@@ -1,7 +1,7 @@
 //! Continues the trace of an event through a delivery attempt.
 
-use connectors::{Receipt, SinkError};
-use eventbridge::event::{Event, TRACEPARENT};
+use connector::{Receipt, SinkError};
+use events::event::{Event, TRACEPARENT};
 use telemetry::trace::{Context, DeliverySpan, tracer};
 
 /// The part of an event's trace that belongs to one attempt.

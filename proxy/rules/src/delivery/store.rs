@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use backend::{Entry, Failed};
-use connectors::{CompiledTarget, SinkError};
-use eventbridge::delivery::DeadReason;
+use connector::{CompiledTarget, SinkError};
+use events::delivery::DeadReason;
 use protocol::properties::{self, name};
 use remoting::clock;
 use tracing::warn;

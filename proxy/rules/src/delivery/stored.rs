@@ -1,8 +1,8 @@
 //! The message format of stored retries and dead letters. The message holds the unchanged event, and additional
 //! properties describe the delivery.
 
-use connectors::CompiledTarget;
-use eventbridge::event::Event;
+use connector::CompiledTarget;
+use events::event::Event;
 use protocol::properties::{self, name};
 
 use crate::bus::stored::pack;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use archive::copy;
 use bytes::Bytes;
-use connectors::Delivery;
-use eventbridge::event::Event;
-use eventbridge::rule::Start;
+use connector::Delivery;
+use events::event::Event;
+use events::rule::Start;
 use protocol::properties;
 use protocol::record::Record;
 use remoting::process::Shutdown;

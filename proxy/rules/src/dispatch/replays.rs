@@ -1,8 +1,8 @@
 //! Finds the end of a replay, and the events that a replay of an archive includes.
 
 use archive::copy;
-use eventbridge::event::Event;
-use eventbridge::rule::{Progress, Replay};
+use events::event::Event;
+use events::rule::{Progress, Replay};
 use protocol::record::Record;
 use remoting::clock;
 use worker::{Queue, offsets};

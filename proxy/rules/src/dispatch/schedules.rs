@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Entry;
-use eventbridge::delivery::delivery_id;
-use eventbridge::schedule::{self, Claim, Turn};
+use events::delivery::delivery_id;
+use events::schedule::{self, Claim, Turn};
 use futures_util::{StreamExt as _, stream};
 use protocol::properties::{self, name};
 use remoting::clock;

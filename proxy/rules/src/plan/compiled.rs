@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Connector};
-use eventbridge::event::Event;
-use eventbridge::filter::{Filter, Language};
-use eventbridge::pattern::{Dialect, Explanation};
-use eventbridge::rule::{Destination, Invalid, Rule, State};
-use eventbridge::schedule::{self, Schedule};
-use eventbridge::schema::impact::Asks;
+use connector::{CompiledTarget, Connector};
+use events::event::Event;
+use events::filter::{Filter, Language};
+use events::pattern::{Dialect, Explanation};
+use events::rule::{Destination, Invalid, Rule, State};
+use events::schedule::{self, Schedule};
+use events::schema::impact::Asks;
 
 use crate::names::Reader;
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use archive::CompiledArchive;
 use backend::{Backend, Failed};
-use connectors::{CompiledTarget, Connector};
-use eventbridge::rule::{Bus, Connection, Destination, Progress, Replay};
+use connector::{CompiledTarget, Connector};
+use events::rule::{Bus, Connection, Destination, Progress, Replay};
 use http::StatusCode;
 use parking_lot::{RwLock, RwLockReadGuard};
 use remoting::clock;

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use eventbridge::event::Event;
-use eventbridge::schema::{Checker, ERROR_ATTRIBUTE, Enforce, Fault, Schema, Version, list};
+use events::event::Event;
+use events::schema::{Checker, ERROR_ATTRIBUTE, Enforce, Fault, Schema, Version, list};
 
 use crate::plan::keys::decode_part;
 

@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, ensure};
 use auth::{Seal, Secret};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use eventbridge::rule::Connection;
-use eventbridge::webhook::Source;
+use events::rule::Connection;
+use events::webhook::Source;
 use machine::atomic_file::write_secret;
 use serde_json::Value;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::{Backend, Failed, PullResult};
-use eventbridge::event::Event;
+use events::event::Event;
 use parking_lot::Mutex;
 use protocol::header::pull::PullMessage;
 use protocol::properties;

@@ -2,7 +2,7 @@
 
 use api::Caller;
 use remoting::http::StatusCode;
-use runtime::{ArchiveContents, Bridge};
+use rules::{ArchiveContents, Bridge};
 use sql::{Error, ErrorKind, Row, Rows, Scan};
 
 pub(crate) fn open(

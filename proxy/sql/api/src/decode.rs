@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use admin::message::each_message;
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use protocol::record::{Record, sys_flag};
-use runtime::tables::{self, DeliveryRecord};
+use rules::tables::{self, DeliveryRecord};
 use sql::{Content, Delivery, Error, Message, Meter, Order, Row, Rows, Scan, TableKind};
 
 use crate::requests::unavailable;

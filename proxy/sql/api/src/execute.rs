@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use remoting::clock;
 use remoting::http::StatusCode;
-use runtime::Bridge;
+use rules::Bridge;
 use sql::{ErrorKind, Meter, Options};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -42,7 +42,7 @@ pub(crate) fn keys(scan: &Scan) -> Option<Vec<String>> {
     let key = |value: &String| {
         let key = match scan.table {
             TableKind::Topic => value.as_str(),
-            TableKind::Deliveries => runtime::tables::history_key(value),
+            TableKind::Deliveries => rules::tables::history_key(value),
             TableKind::Bus | TableKind::Archive | TableKind::DeadLetters => first_word(value),
         };
         (!key.is_empty()).then(|| key.to_owned())

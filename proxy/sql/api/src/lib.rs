@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use api::Permission::AnyUser;
 use api::{Context, Routes, Table};
-use runtime::Bridge;
+use rules::Bridge;
 
 pub use crate::known::KnownBrokers;
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use api::{Caller, Kind, READ};
-use eventbridge::event::Event;
+use events::event::Event;
 use parking_lot::Mutex;
-use runtime::{ArchiveContents, Bridge, tables};
+use rules::{ArchiveContents, Bridge, tables};
 use sql::{Decoder, Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
 
 use crate::binary::Decoding;

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use eventbridge::json::{self, Json, Value};
+use events::json::{self, Json, Value};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use query::{Database, Error, ErrorKind, Limits, Query};
+use sqlite::{Database, Error, ErrorKind, Limits, Query};
 
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE (SELECT max(a) FROM events))";
 

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
-use eventbridge::rule::Auth;
+use events::rule::Auth;
 use serde_json::{Value, json};
 
 use super::change::Resource;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use admin::import::ImportPlan;
 use admin::setup::Kind;
 use anyhow::{Context as _, Result, bail, ensure};
-use eventbridge::json::{self, Json, Value};
+use events::json::{self, Json, Value};
 
 use crate::events::catalog::kinds::{DeclarationKind, KINDS, warn_of_unreadable};
 use crate::events::flows::exact::{self, cell, indented, items};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use admin::import::ImportPlan;
 use admin::setup::{Flow, Kind};
 use anyhow::{Context as _, Result};
-use eventbridge::json::Value;
+use events::json::Value;
 
 use crate::events::flows::exact::{self, cell, indented, items, member};
 use crate::events::flows::{flow_path, losses_of_deletion};

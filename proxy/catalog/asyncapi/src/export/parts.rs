@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use catalog::Channel;
 use catalog::declaration::State;
 use catalog::view::ChannelEntry;
-use eventbridge::schema::Compatibility;
+use events::schema::Compatibility;
 use serde_json::{Map, Value, json};
 
 use super::selection::Selection;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration, Declarations, TypeDeclaration};
 use catalog::view::TypeEntry;
-use eventbridge::schema::Checker;
+use events::schema::Checker;
 use serde_json::{Value, json};
 
 use super::reader::{Edge, Found, NewChannel, Reader};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use changes::{ENVELOPE, Envelope, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
-use connectors::{Context, Parameter, Settings, SourceSetup, ValueKind};
-use eventbridge::rule::Invalid;
+use cdc::{ENVELOPE, Envelope, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
+use connector::{Context, Parameter, Settings, SourceSetup, ValueKind};
+use events::rule::Invalid;
 
 use super::position::Selection;
 use crate::column::TableName;

@@ -1,6 +1,6 @@
 //! Finds the privileges and settings that a source lacks.
 
-use connectors::Finding;
+use connector::Finding;
 
 use super::capture::Capture;
 use super::facts::Facts;

@@ -1,8 +1,8 @@
 //! Turns the rows of one table into change events.
 
-use changes::{Envelope, Header, Op, Row, Writer};
-use connectors::percent_encode;
-use eventbridge::event::Event;
+use cdc::{Envelope, Header, Op, Row, Writer};
+use connector::percent_encode;
+use events::event::Event;
 
 use super::capture::Capture;
 use crate::column::{Column, TableName};
@@ -31,13 +31,13 @@ impl Converter {
         columns: Vec<Column>,
         key: &[usize],
     ) -> Self {
-        let describe = |(index, column): (usize, &Column)| changes::Column {
+        let describe = |(index, column): (usize, &Column)| cdc::Column {
             name: column.name.clone(),
             type_name: column.type_name.clone(),
             sql_type: column.sql_type(),
             is_key: key.contains(&index),
         };
-        let table = changes::Table {
+        let table = cdc::Table {
             kind: "mysql",
             connector: if is_mariadb { "mariadb" } else { "mysql" },
             flow: capture.flow.clone(),

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use connectors::Finding;
+use connector::Finding;
 use remoting::clock;
 
 use super::position::{Boundary, FileOffset};

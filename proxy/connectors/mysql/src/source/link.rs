@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use connectors::Dialer;
+use connector::Dialer;
 use futures_util::{FutureExt, StreamExt};
 use mysql_async::binlog::BinlogChecksumAlg;
 use mysql_async::binlog::events::Event;

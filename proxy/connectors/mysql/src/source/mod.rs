@@ -15,8 +15,8 @@ mod transaction;
 
 use std::convert::Infallible;
 
-use connectors::{Finding, Outlet, Reading, Source, SourceConnector, SourceError};
-use eventbridge::event::Event;
+use connector::{Finding, Outlet, Reading, Source, SourceConnector, SourceError};
+use events::event::Event;
 use futures_util::future::BoxFuture;
 
 use self::capture::Capture;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use connectors::{
+use connector::{
     CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, POSITION_BYTES_MAX, SourceError,
 };
-use eventbridge::event::Event;
+use events::event::Event;
 use remoting::clock;
 
 use super::convert::Record;

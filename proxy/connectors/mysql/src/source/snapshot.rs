@@ -1,8 +1,8 @@
 //! Copies the existing rows of tables in the order of their keys, with one short transaction for each page.
 
-use changes::{Header, Op};
-use connectors::SourceError;
-use eventbridge::event::Event;
+use cdc::{Header, Op};
+use connector::SourceError;
+use events::event::Event;
 use remoting::clock;
 
 use super::capture::Capture;

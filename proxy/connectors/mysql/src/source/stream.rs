@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 
-use changes::{Header, Op};
-use connectors::SourceError;
+use cdc::{Header, Op};
+use connector::SourceError;
 use remoting::clock;
 
 use super::capture::Capture;

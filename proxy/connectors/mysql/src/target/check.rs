@@ -1,7 +1,7 @@
 //! Finds the privileges and tables that a target lacks, without writing anything.
 
-use changes::Mode;
-use connectors::Finding;
+use cdc::Mode;
+use connector::Finding;
 
 use super::positions::Positions;
 use super::table::{Table, check_engine};

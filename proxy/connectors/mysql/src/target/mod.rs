@@ -7,9 +7,9 @@ mod table;
 mod value;
 mod write;
 
-use changes::{KEY, MODE, UNKNOWN_FIELDS};
-use connectors::{Connector, Guarantee, Parameter, ValueKind};
-use eventbridge::rule::Batch;
+use cdc::{KEY, MODE, UNKNOWN_FIELDS};
+use connector::{Connector, Guarantee, Parameter, ValueKind};
+use events::rule::Batch;
 
 use crate::session::{CREDENTIALS, TLS, parse_url};
 

@@ -1,6 +1,6 @@
 //! Stores how far each stream of deliveries is written, in the transaction that writes its rows.
 
-use connectors::Place;
+use connector::Place;
 
 use crate::column::TableName;
 use crate::session::{Failure, Session};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use changes::{KEY, MODE, Mode, Plan, UnknownFields};
-use connectors::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
-use eventbridge::rule::Invalid;
+use cdc::{KEY, MODE, Mode, Plan, UnknownFields};
+use connector::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use remoting::clock;

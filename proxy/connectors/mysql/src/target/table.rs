@@ -1,7 +1,7 @@
 //! The description of a target table.
 
-use changes::{Destination, Mode};
-use connectors::Finding;
+use cdc::{Destination, Mode};
+use connector::Finding;
 
 use crate::column::TableName;
 use crate::schema::{self, Definition};

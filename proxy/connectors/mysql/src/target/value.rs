@@ -1,7 +1,7 @@
 //! Converts the fields of events to the values that are bound to a statement.
 
-use changes::{Field, Value as Json, field, parse_row};
-use eventbridge::json;
+use cdc::{Field, Value as Json, field, parse_row};
+use events::json;
 use mysql_async::Value;
 
 use crate::schema::Definition;
@@ -79,7 +79,7 @@ fn integer(text: &str) -> Option<Value> {
 /// the column has bits.
 fn bits(column: &Definition, field: &Field<'_>, text: &str) -> Option<Value> {
     let may_be_binary =
-        field.envelope != Some(changes::Envelope::Canal) || text.len() == column.precision;
+        field.envelope != Some(cdc::Envelope::Canal) || text.len() == column.precision;
     match (&field.value, u64::from_str_radix(text, 2)) {
         (Json::Text(_), Ok(bits)) if may_be_binary => Some(Value::UInt(bits)),
         _ => integer(text).filter(|it| !matches!(it, Value::Int(..0))),

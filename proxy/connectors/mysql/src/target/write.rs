@@ -1,7 +1,7 @@
 //! Runs the planned statements of a batch with bound values, within the limits of the server.
 
-use changes::{Action, Field, Statement, UnknownFields};
-use connectors::SinkError;
+use cdc::{Action, Field, Statement, UnknownFields};
+use connector::SinkError;
 use mysql_async::Value;
 
 use super::table::Table;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use connectors::Finding;
+use connector::Finding;
 
 use super::config::{Config, Session};
 use crate::client::{Error, Record, Result};

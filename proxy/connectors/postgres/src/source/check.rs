@@ -1,6 +1,6 @@
 //! Reports the settings and rights that a source lacks.
 
-use connectors::Finding;
+use connector::Finding;
 
 use super::catalog::{self, Candidate};
 use super::config::{Config, Session};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use changes::{Envelope, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
-use connectors::{Context, Parameter, SourceSetup, ValueKind};
-use eventbridge::rule::Invalid;
+use cdc::{Envelope, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
+use connector::{Context, Parameter, SourceSetup, ValueKind};
+use events::rule::Invalid;
 
 use crate::client::{Client, Error, Result};
 use crate::endpoint::{Endpoint, URL};

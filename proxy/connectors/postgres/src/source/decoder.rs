@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use changes::{Header, Op, Row};
+use cdc::{Header, Op, Row};
 use remoting::clock;
 
 use super::config::{Config, Session};

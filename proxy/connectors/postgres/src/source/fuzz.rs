@@ -1,7 +1,7 @@
 //! The entry points of the fuzz targets. Each function returns whether the input was decoded.
 
 use bytes::BytesMut;
-use changes::{Envelope, Row};
+use cdc::{Envelope, Row};
 
 use super::pgoutput::{self, Cell, Output};
 use super::values::Converter;

@@ -17,9 +17,9 @@ mod values;
 
 use std::convert::Infallible;
 
-use changes::{ENVELOPE, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
-use connectors::{Finding, Outlet, Reading, Source, SourceConnector, SourceError};
-use eventbridge::event::Event;
+use cdc::{ENVELOPE, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
+use connector::{Finding, Outlet, Reading, Source, SourceConnector, SourceError};
+use events::event::Event;
 use futures_util::future::BoxFuture;
 
 use self::config::{Config, PUBLICATION};

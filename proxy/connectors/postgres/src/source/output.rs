@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use connectors::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Outlet};
-use eventbridge::event::Event;
+use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Outlet};
+use events::event::Event;
 
 use super::config::Config;
 use super::position::{Lsn, Position};

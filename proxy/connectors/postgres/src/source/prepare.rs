@@ -1,6 +1,6 @@
 //! Brings the publication, the slot and the position into agreement before a source reads.
 
-use connectors::Finding;
+use connector::Finding;
 
 use super::catalog::{self, Candidate};
 use super::check;

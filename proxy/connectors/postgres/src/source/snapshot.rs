@@ -1,7 +1,7 @@
 //! Reads the existing rows of tables in the order of their keys.
 
-use changes::{Header, Op, Row};
-use eventbridge::event::Event;
+use cdc::{Header, Op, Row};
+use events::event::Event;
 use remoting::clock;
 
 use super::catalog;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use changes::{Column, Writer};
+use cdc::{Column, Writer};
 
 use super::catalog::key_index;
 use super::config::{Config, Session};
@@ -93,7 +93,7 @@ impl Table {
                 Some(record.text(2)).filter(|it| is_key && !it.is_empty() && it != "pg_catalog"),
             );
         }
-        let table = changes::Table {
+        let table = cdc::Table {
             kind: "postgres",
             connector: "postgresql",
             flow: config.setup.flow.clone(),

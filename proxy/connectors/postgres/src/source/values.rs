@@ -1,6 +1,6 @@
 //! Converts values from PostgreSQL's text, in the formats that the session has set, to the JSON of change events.
 
-use changes::{Envelope, Row};
+use cdc::{Envelope, Row};
 
 use super::pgoutput::Cell;
 use crate::types::{Scalar, Type};

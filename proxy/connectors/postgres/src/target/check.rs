@@ -1,7 +1,7 @@
 //! Reports the tables, indexes and rights that a target lacks.
 
-use changes::Mode;
-use connectors::Finding;
+use cdc::Mode;
+use connector::Finding;
 
 use super::table::Table;
 use crate::client::{Client, Result};

@@ -7,9 +7,9 @@ mod table;
 mod values;
 mod writer;
 
-use changes::{KEY, MODE, UNKNOWN_FIELDS};
-use connectors::{Connector, Guarantee, Parameter};
-use eventbridge::rule::Batch;
+use cdc::{KEY, MODE, UNKNOWN_FIELDS};
+use connector::{Connector, Guarantee, Parameter};
+use events::rule::Batch;
 
 use crate::endpoint::{CREDENTIALS, URL};
 use crate::sql;

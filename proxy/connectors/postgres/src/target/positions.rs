@@ -1,6 +1,6 @@
 //! The table in which a target stores how far it has written each stream of a flow.
 
-use connectors::{Finding, Place};
+use connector::{Finding, Place};
 
 use crate::client::{Client, Result};
 use crate::sql::literal;

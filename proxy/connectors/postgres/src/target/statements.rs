@@ -1,8 +1,8 @@
 //! Writes planned statements as protocol messages, with all values as parameters or as the data of `COPY`.
 
 use bytes::{BufMut, BytesMut};
-use changes::{Action, Field, Statement, UnknownFields};
-use connectors::SinkError;
+use cdc::{Action, Field, Statement, UnknownFields};
+use connector::SinkError;
 use postgres_protocol::message::frontend;
 
 use super::table::{Column, Table};

@@ -1,6 +1,6 @@
 //! Reads the columns, the key and the constraints of a target's table from the catalog.
 
-use changes::Destination;
+use cdc::Destination;
 
 use crate::client::{Client, Error, Result};
 use crate::sql::{identifier, literal};

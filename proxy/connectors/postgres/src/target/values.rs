@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut, BytesMut};
-use changes::{Envelope, Field, Value};
-use eventbridge::json::{self, Json};
+use cdc::{Envelope, Field, Value};
+use events::json::{self, Json};
 
 use crate::types::{Scalar, Type};
 
@@ -131,7 +131,7 @@ fn fields_become_the_text_of_their_columns() {
         (3802, 1, r#"[[1],"a"]"#, r#"{"[1]","\"a\""}"#),
     ] {
         let data = format!(r#"{{"v":{value}}}"#);
-        let row = changes::parse_row(data.as_bytes()).unwrap();
+        let row = cdc::parse_row(data.as_bytes()).unwrap();
         assert_eq!(text(&row[0], Type::new(oid, arrays)).unwrap().as_deref(), Some(expected));
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use changes::{KEY, Mode, Plan, UnknownFields};
-use connectors::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
-use eventbridge::rule::Invalid;
+use cdc::{KEY, Mode, Plan, UnknownFields};
+use connector::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use postgres_protocol::message::frontend;
@@ -281,9 +281,9 @@ impl Sink for Writer {
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
         let (table, body) = self.resolve(delivery)?;
         let (action, checked) = match self.mode {
-            Mode::Insert => ("insert into", changes::parse_row(&body).map(drop)),
-            Mode::Upsert => ("upsert into", changes::parse_row(&body).map(drop)),
-            Mode::Cdc => ("apply to", changes::Change::parse(&body).map(drop)),
+            Mode::Insert => ("insert into", cdc::parse_row(&body).map(drop)),
+            Mode::Upsert => ("upsert into", cdc::parse_row(&body).map(drop)),
+            Mode::Cdc => ("apply to", cdc::Change::parse(&body).map(drop)),
         };
         checked.map_err(SinkError::refused)?;
         let head = format!("{action} {} at {}", table.quoted(), self.endpoint.uri());

@@ -1,7 +1,7 @@
 //! An AMQP connection with one channel.
 
 use bytes::BytesMut;
-use connectors::{Dialer, SinkError};
+use connector::{Dialer, SinkError};
 
 use super::frame::{self, Method, long, short};
 use crate::message::BODY_BYTES_MAX;

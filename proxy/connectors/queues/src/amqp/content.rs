@@ -3,8 +3,8 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
-use connectors::SinkError;
-use eventbridge::json;
+use connector::SinkError;
+use events::json;
 use remoting::clock;
 
 use crate::message::Message;

@@ -1,7 +1,7 @@
 //! The frames of AMQP 0-9-1 and the numbers of its methods.
 
 use bytes::Buf;
-use connectors::SinkError;
+use connector::SinkError;
 
 use crate::wire::{Fields, Wire, malformed};
 

@@ -6,8 +6,8 @@ mod frame;
 mod source;
 mod target;
 
-use connectors::{Connector, Parameter, SourceConnector, ValueKind};
-use eventbridge::rule::AuthKind;
+use connector::{Connector, Parameter, SourceConnector, ValueKind};
+use events::rule::AuthKind;
 
 use self::frame::check_short;
 pub use self::source::fuzz;

@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use connectors::{Context, Finding, Outlet, Reading, SinkError, Source, SourceError, SourceSetup};
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
+use connector::{Context, Finding, Outlet, Reading, SinkError, Source, SourceError, SourceSetup};
+use events::event::Event;
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 
 use super::client::{Client, Command, SCHEMES};
@@ -65,7 +65,7 @@ impl QueueSource {
             frame::CONSUME,
             &[&[0, 0], &short(&self.queue), &short(&self.consumer_tag), &[0], &long(&[])],
         );
-        let uri = format!("{}#{}", self.server.uri(), connectors::percent_encode(&self.queue));
+        let uri = format!("{}#{}", self.server.uri(), connector::percent_encode(&self.queue));
         Ok(Consumer { client, uri, prefix: random_id(), incomplete: HashSet::new() })
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
-use eventbridge::event::Event;
-use eventbridge::event::message::PARTITION_KEY;
-use eventbridge::rule::Invalid;
+use connector::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
+use events::event::Event;
+use events::event::message::PARTITION_KEY;
+use events::rule::Invalid;
 
 use super::client::{Client, SCHEMES};
 use super::content::read_properties;

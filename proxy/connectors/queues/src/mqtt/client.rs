@@ -1,6 +1,6 @@
 //! Opens an MQTT connection and keeps the limits that the server announces.
 
-use connectors::{Dialer, SinkError};
+use connector::{Dialer, SinkError};
 use rumqttc_v5::{
     ConnAckProperties, Connect, ConnectAuth, ConnectProperties, Disconnect, DisconnectReasonCode,
     Packet,

@@ -6,8 +6,8 @@ mod packet;
 mod source;
 mod target;
 
-use connectors::{Connector, Parameter, SourceConnector, ValueKind};
-use eventbridge::rule::AuthKind;
+use connector::{Connector, Parameter, SourceConnector, ValueKind};
+use events::rule::AuthKind;
 
 use crate::publisher::{BATCH, BODY};
 use crate::server::check_bare_url;

@@ -1,7 +1,7 @@
 //! Reads and writes packets with the codecs of `rumqttc`. Callers use the types of MQTT 5 for both versions.
 
 use bytes::BytesMut;
-use connectors::SinkError;
+use connector::SinkError;
 use rumqttc as v3;
 use rumqttc_v5 as v5;
 

@@ -3,11 +3,11 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use connectors::{
+use connector::{
     Chunk, Context, Finding, Outlet, Reading, SinkError, Source, SourceError, SourceSetup,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
+use events::event::Event;
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use remoting::clock;
 use rumqttc_v5::{

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use connectors::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
-use eventbridge::event::Event;
-use eventbridge::rule::{Invalid, Target};
+use connector::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
+use events::event::Event;
+use events::rule::{Invalid, Target};
 use rumqttc_v5::{Packet, Publish, PublishProperties, QoS};
 
 use super::client::{Client, SCHEMES, Session};

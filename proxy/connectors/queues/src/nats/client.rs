@@ -1,7 +1,7 @@
 //! A connection to one NATS server. It ignores the other servers that this one announces.
 
 use bytes::{Buf, Bytes};
-use connectors::{Dialer, SinkError};
+use connector::{Dialer, SinkError};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use connectors::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, Reading, SinkError};
-use eventbridge::event::Event;
+use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, Reading, SinkError};
+use events::event::Event;
 use remoting::clock;
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use connectors::SinkError;
-use eventbridge::rule::Auth;
+use connector::SinkError;
+use events::rule::Auth;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::Value;
 

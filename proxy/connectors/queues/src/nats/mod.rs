@@ -7,8 +7,8 @@ mod position;
 mod source;
 mod target;
 
-use connectors::{Connector, Parameter, SourceConnector, ValueKind};
-use eventbridge::rule::{AuthKind, Invalid};
+use connector::{Connector, Parameter, SourceConnector, ValueKind};
+use events::rule::{AuthKind, Invalid};
 
 use self::client::{check_filter, check_header_value, check_stream, check_subject};
 pub use self::jetstream::fuzz as fuzz_jetstream;
@@ -81,7 +81,7 @@ pub const TARGET: Connector = Connector {
         BODY,
         Parameter::new("header.NAME", "A header of the message.")
             .checked(check_header_value)
-            .name_checked(connectors::check_header_name),
+            .name_checked(connector::check_header_name),
         Parameter::setting(
             "jetstream",
             ValueKind::Boolean,

@@ -3,9 +3,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use connectors::{Context, Finding, Outlet, Reading, SinkError, Source, SourceError, SourceSetup};
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
+use connector::{Context, Finding, Outlet, Reading, SinkError, Source, SourceError, SourceSetup};
+use events::event::Event;
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use remoting::clock;
 
@@ -57,7 +57,7 @@ impl NatsSource {
     async fn reader<'s>(&'s self, stream: &'s str) -> Result<Reader<'s>, SinkError> {
         let mut client = Client::connect(&self.server, &self.server.dialer()?).await?;
         client.subscribe_to_replies();
-        let uri = format!("{}#{}", self.server.uri(), connectors::percent_encode(stream));
+        let uri = format!("{}#{}", self.server.uri(), connector::percent_encode(stream));
         Ok(Reader { client, stream, subject: self.subject.as_deref(), uri })
     }
 

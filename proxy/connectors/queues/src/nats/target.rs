@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
-use eventbridge::event::Event;
-use eventbridge::rule::Invalid;
+use connector::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
+use events::event::Event;
+use events::rule::Invalid;
 use serde_json::{Value, json};
 
 use super::client::{Client, NO_RESPONDERS, Received, SCHEMES, check_header_value, check_subject};

@@ -1,6 +1,6 @@
 //! A connection to Redis that sends pipelines and limits the size of replies.
 
-use connectors::{Dialer, SinkError};
+use connector::{Dialer, SinkError};
 use redis::{Cmd, Value, cmd};
 
 use crate::server::{self, Schemes, Server};

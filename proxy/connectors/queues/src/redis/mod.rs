@@ -5,8 +5,8 @@ mod position;
 mod source;
 mod target;
 
-use connectors::{Connector, Parameter, SourceConnector, ValueKind};
-use eventbridge::rule::AuthKind;
+use connector::{Connector, Parameter, SourceConnector, ValueKind};
+use events::rule::AuthKind;
 
 use crate::publisher::{BATCH, BODY};
 

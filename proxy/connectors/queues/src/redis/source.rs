@@ -3,13 +3,13 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use connectors::{
+use connector::{
     CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Context, Finding, Outlet, Reading, SinkError, Source,
     SourceError, SourceSetup,
 };
-use eventbridge::event::Event;
-use eventbridge::json;
-use eventbridge::rule::Invalid;
+use events::event::Event;
+use events::json;
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use redis::{Cmd, Value, cmd};
 use remoting::clock;
@@ -170,7 +170,7 @@ impl StreamSource {
     }
 
     fn message(&self, id: EntryId, mut fields: Vec<(Vec<u8>, Vec<u8>)>) -> Message {
-        let source = format!("{}#{}", self.uri, connectors::percent_encode(&self.stream));
+        let source = format!("{}#{}", self.uri, connector::percent_encode(&self.stream));
         let mut message =
             Message::new(id.to_string(), &source, "redis.entry", self.stream.as_bytes());
         message.event.time = time_ms(id).map(clock::rfc3339);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use changes::{Change, Field, Op};
-use connectors::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
-use eventbridge::event::Event;
-use eventbridge::rule::{Invalid, Target};
+use cdc::{Change, Field, Op};
+use connector::{CompiledTarget, Context, Dialer, Finding, Outgoing, Sink, SinkError};
+use events::event::Event;
+use events::rule::{Invalid, Target};
 use redis::{Arg, Cmd, Value, cmd};
 
 use super::client::{Client, SCHEMES, failure};
@@ -121,7 +121,7 @@ impl Writer {
         }
         let mut values = Vec::new();
         for column in &columns {
-            let value = changes::field(row, column).and_then(|field| field.value.text());
+            let value = cdc::field(row, column).and_then(|field| field.value.text());
             let value = value
                 .ok_or_else(|| format!("the row has no value in the key column `{column}`"))?;
             // Without escapes, the rows ("a:b", "c") and ("a", "b:c") would share a key.
@@ -171,11 +171,7 @@ impl Publisher for Writer {
                 commands.push(cmd("SET").arg(key).arg(&*body).arg(expiry).take());
             }
             "hash" => {
-                self.hash(
-                    &key,
-                    &changes::parse_row(&body).map_err(SinkError::refused)?,
-                    &mut commands,
-                );
+                self.hash(&key, &cdc::parse_row(&body).map_err(SinkError::refused)?, &mut commands);
             }
             _ => {
                 for change in Change::parse(&body).map_err(SinkError::refused)? {

@@ -1,7 +1,7 @@
 //! Builds the request for a chat message, in which text from the event is inert.
 
-use connectors::{CompiledTarget, Settings, SinkError};
-use eventbridge::event::Event;
+use connector::{CompiledTarget, Settings, SinkError};
+use events::event::Event;
 use serde_json::json;
 
 use super::service::Service;

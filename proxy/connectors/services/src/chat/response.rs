@@ -1,6 +1,6 @@
 //! Interprets the response of a chat service. All but Slack report errors in a response with the status 200.
 
-use connectors::{Answer, SinkError};
+use connector::{Answer, SinkError};
 use serde_json::Value;
 
 use super::service::Service;

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use connectors::percent_encode;
+use connector::percent_encode;
 use ring::hmac;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use connectors::{Address, Dialer, SinkError, Stream};
+use connector::{Address, Dialer, SinkError, Stream};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, Uri};
 use hyper_util::rt::TokioIo;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use connectors::{Settings, SinkError};
-use eventbridge::json::{self, Json, Value};
-use eventbridge::rule::Invalid;
+use connector::{Settings, SinkError};
+use events::json::{self, Json, Value};
+use events::rule::Invalid;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor};
 

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use changes::{Change, Field, Op, field, parse_row, row_to_json};
-use connectors::{CompiledTarget, Delivery, Settings, SinkError};
-use eventbridge::json::{self, Value};
+use cdc::{Change, Field, Op, field, parse_row, row_to_json};
+use connector::{CompiledTarget, Delivery, Settings, SinkError};
+use events::json::{self, Value};
 use serde_json::json;
 
 use crate::text;

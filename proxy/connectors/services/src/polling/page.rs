@@ -1,11 +1,11 @@
 //! Divides a response into items, and finds its cursor or the link to the next page.
 
 use bytes::Bytes;
-use connectors::{Answer, Settings};
-use eventbridge::event::Event;
-use eventbridge::json::{self, Json, Value};
-use eventbridge::rule::Invalid;
-use eventbridge::transform::path::Path;
+use connector::{Answer, Settings};
+use events::event::Event;
+use events::json::{self, Json, Value};
+use events::rule::Invalid;
+use events::transform::path::Path;
 use ring::digest::{Context, SHA256};
 
 use crate::text;

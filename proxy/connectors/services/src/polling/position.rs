@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use connectors::SourceError;
+use connector::SourceError;
 use http::HeaderMap;
 use http::header::{DATE, ETAG, LAST_MODIFIED};
 use serde::{Deserialize, Serialize};
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(poll(&mut position, &body), [8998, 8999]);
         assert!(poll(&mut position, &body).is_empty());
         position.pages.earlier = vec![0; PAGES_REMEMBERED];
-        assert!(position.text().len() + 10_000 < connectors::POSITION_BYTES_MAX);
+        assert!(position.text().len() + 10_000 < connector::POSITION_BYTES_MAX);
     }
 
     #[test]

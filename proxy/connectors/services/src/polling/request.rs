@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use connectors::{Answer, Call, Context, Settings, SourceError, SourceSetup};
-use eventbridge::rule::Invalid;
+use connector::{Answer, Call, Context, Settings, SourceError, SourceSetup};
+use events::rule::Invalid;
 use reqwest::Url;
 
 use super::position::Position;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use eventbridge::delivery::retry_after_ms;
-use eventbridge::rule::{AuthKind, Tls};
+use events::delivery::retry_after_ms;
+use events::rule::{AuthKind, Tls};
 use http::HeaderMap;
 use http::header::{RETRY_AFTER, USER_AGENT};
 use remoting::clock;

@@ -1,6 +1,6 @@
 //! Adds the parameters of a connection to an HTTP request.
 
-use eventbridge::rule::{HttpParameter, Invocation};
+use events::rule::{HttpParameter, Invocation};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;

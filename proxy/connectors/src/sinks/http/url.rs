@@ -1,7 +1,7 @@
 //! Builds the URL of a request. Values from an event are encoded for their position, so that an event cannot direct the
 //! request and its credentials to another resource.
 
-use eventbridge::transform::Segment;
+use events::transform::Segment;
 
 use crate::client::percent_encode;
 use crate::sink::SinkError;

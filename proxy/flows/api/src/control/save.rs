@@ -276,7 +276,7 @@ impl Control {
 
 /// Whether a plan has a target of this name outside the cluster. Only such a target has events that wait for it by name.
 fn delivers_to(plan: &Plan, name: &str) -> bool {
-    plan.targets().iter().any(|it| it.target.name == name && !runner::is_inside(&it.target))
+    plan.targets().iter().any(|it| it.target.name == name && !flow_runner::is_inside(&it.target))
 }
 
 /// Whether replacing `before` discards state. It is an error unless the request allows it.

@@ -1,8 +1,8 @@
 //! Decides whether a flow's positions still fit after its source has changed, and cleans up at outside servers.
 
-use connectors::SourceConnector;
+use connector::SourceConnector;
 use flow::{Definition, OutsideSource, Plan, Source};
-use runner::Flow;
+use flow_runner::Flow;
 
 use super::Control;
 use crate::problem::Problem;

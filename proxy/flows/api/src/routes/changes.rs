@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::{Call, Deleted, Json};
-use eventbridge::rule::Start;
+use events::rule::Start;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use api::{Call, Json};
-use connectors::RequestPreview;
-use eventbridge::event::Event;
-use eventbridge::rule::Connection;
+use connector::RequestPreview;
+use events::event::Event;
+use events::rule::Connection;
 use flow::{Dead, Evaluation, Plan};
+use flow_runner::{Check, Identity};
 use remoting::clock;
 use remoting::http::Request;
-use runner::{Check, Identity};
-use runtime::{CloudEvent, sample_event};
+use rules::{CloudEvent, sample_event};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use api::{Call, Json, Kind, LIST, Raw};
+use flow_runner::{Counts, DeadLetter, State, StepCounts, TargetCounts, TaskStatus};
 use futures_util::{StreamExt as _, stream};
-use runner::{Counts, DeadLetter, State, StepCounts, TargetCounts, TaskStatus};
-use runtime::CloudEvent;
+use rules::CloudEvent;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

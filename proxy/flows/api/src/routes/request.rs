@@ -1,6 +1,6 @@
 //! Parses the definitions in the bodies of requests.
 
-use eventbridge::rule::Connection;
+use events::rule::Connection;
 use flow::{Definition, Node, Value};
 use remoting::http::Request;
 use schemars::JsonSchema;
@@ -111,7 +111,7 @@ pub(super) fn connections(request: &Request) -> Result<Vec<Connection>, Problem>
     }
     for connection in &connections {
         let name = connection.name.escape_debug();
-        connectors::check_connection(connection)
+        connector::check_connection(connection)
             .map_err(|invalid| Problem::bad(format!("connection `{name}`: {invalid}")))?;
     }
     Ok(connections)

@@ -1,6 +1,6 @@
 //! Runs the first stage on the chunks of an outside source. A job ends only between two chunks.
 
-use connectors::{Chunk, POSITION_BYTES_MAX};
+use connector::{Chunk, POSITION_BYTES_MAX};
 use remoting::clock;
 
 use super::Steps;

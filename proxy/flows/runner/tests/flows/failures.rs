@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use flow_runner::State;
 use parking_lot::Mutex;
 use protocol::header::topic::CreateTopic;
-use runner::State;
 use serde_json::{Value, json};
 use worker::Queue;
 
@@ -184,14 +184,14 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out, keys: $.data.name}}
         .await;
     cluster.send("in", numbers(0..3)).await;
     proxy.wait_for_reason(&flow, "500").await;
-    let paused = proxy.run(runner::Flow { paused: true, revision: 2, ..(*flow).clone() });
+    let paused = proxy.run(flow_runner::Flow { paused: true, revision: 2, ..(*flow).clone() });
     create_compacted("names").await;
     let names = Queue { topic: "names".into(), broker: "broker-0".into(), id: 0 };
     for (key, name) in [("0", "\"old\""), ("0", "\"zero\""), ("1", "\"\""), ("2", "\"two\"")] {
         cluster.send_to(&names, &[entry(&[("KEYS", key)], name)]).await;
     }
     status.store(200, Ordering::Relaxed);
-    let flow = proxy.run(runner::Flow { paused: false, revision: 3, ..(*paused).clone() });
+    let flow = proxy.run(flow_runner::Flow { paused: false, revision: 3, ..(*paused).clone() });
     // A compacted topic refuses the message whose key is empty.
     let expected = [(0, "zero"), (2, "two")]
         .map(|(n, name)| json!({"n": n, "name": name, "called": format!("GET /{n} HTTP/1.1")}));

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use connectors::{
+use connector::{
     CONNECTORS, Chunk, CompiledTarget, Connector, Delivery, Finding, Guarantee, Outlet, Parameter,
     Reading, Receipt, Sink, SinkError, Source, SourceConnector, SourceError, ValueKind,
 };
-use eventbridge::event::Event;
-use eventbridge::rule::{AuthKind, Batch, Invalid};
+use events::event::Event;
+use events::rule::{AuthKind, Batch, Invalid};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;

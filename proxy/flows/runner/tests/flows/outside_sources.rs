@@ -1,6 +1,6 @@
 //! Flows that read another system.
 
-use runner::{Flow, State, Status};
+use flow_runner::{Flow, State, Status};
 use serde_json::{Value, json};
 use worker::offsets;
 
@@ -99,7 +99,7 @@ async fn a_chunk_is_committed_whole_and_acknowledged_only_then() {
         .log
         .get_mut("0")
         .unwrap()
-        .push(connectors::Chunk { rejected, ..Default::default() });
+        .push(connector::Chunk { rejected, ..Default::default() });
     let flow = proxy.change(&flow, &definition("whole", steps));
     wait_until("all is acknowledged", async || source.acknowledged("0") == 3).await;
     assert_eq!(cluster.read("out").await.len(), 30);

@@ -1,7 +1,7 @@
 //! Deliveries to sinks that report single failures, or that recognize repeated deliveries.
 
 use bytes::Bytes;
-use eventbridge::event::Event;
+use events::event::Event;
 use serde_json::json;
 
 use crate::cluster::{Cluster, wait_until};

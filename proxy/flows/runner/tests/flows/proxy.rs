@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use connectors::{CompiledTarget, Context, SinkError, SourceConnector};
-use eventbridge::address::Policy;
-use eventbridge::event::Event;
-use eventbridge::rule::{Connection, Target};
+use connector::{CompiledTarget, Context, SinkError, SourceConnector};
+use events::address::Policy;
+use events::event::Event;
+use events::rule::{Connection, Target};
 use flow::Plan;
+use flow_runner::{BusMessage, Flow, Host, Runner, Settings, State, Status};
 use futures_util::future::BoxFuture;
 use remoting::process::Shutdown;
-use runner::{BusMessage, Flow, Host, Runner, Settings, State, Status};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -158,7 +158,7 @@ impl Host for NoBuses {
     }
 }
 
-impl connectors::Services for NoBuses {
+impl connector::Services for NoBuses {
     fn connection(&self, name: &str) -> Result<Arc<Connection>, String> {
         Err(format!("no connection `{name}`"))
     }

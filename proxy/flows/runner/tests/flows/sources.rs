@@ -1,9 +1,9 @@
 //! Other clusters, start positions, and topics that change.
 
-use eventbridge::rule::Start;
+use events::rule::Start;
+use flow_runner::State;
 use protocol::header::topic::DeleteTopic;
 use remoting::clock;
-use runner::State;
 use serde_json::{Value, json};
 use worker::offsets;
 
@@ -48,7 +48,7 @@ targets:
         );
         let plan = crate::proxy::plan(&definition);
         let identity = proxy.runner.create(&plan).await.unwrap();
-        flows.push(runner::Flow { plan, identity, revision: 1, paused: false }.into());
+        flows.push(flow_runner::Flow { plan, identity, revision: 1, paused: false }.into());
     }
     proxy.runner.set_flows(flows);
     send(4..6).await;
@@ -87,12 +87,12 @@ targets: [{name: out, type: rocketmq, config: {topic: out}}]",
             it.state == State::Running && it.counts.read == 3
         })
         .await;
-    let paused = proxy.run(runner::Flow { paused: true, revision: 2, ..(*flow).clone() });
+    let paused = proxy.run(flow_runner::Flow { paused: true, revision: 2, ..(*flow).clone() });
     wait_until("the tasks have stopped", async || proxy.runner.metrics()[0].tasks == 0).await;
     cluster.backend.ask("broker-0", &DeleteTopic { topic: "in".into() }, Vec::new()).await.unwrap();
     cluster.create("in", 1).await;
     cluster.send("in", (3..8).map(|number| (0, json!(number)))).await;
-    proxy.run(runner::Flow { paused: false, revision: 3, ..(*paused).clone() });
+    proxy.run(flow_runner::Flow { paused: false, revision: 3, ..(*paused).clone() });
     assert_eq!(cluster.expect("out", 8).await, (0..8).map(Value::from).collect::<Vec<_>>());
 }
 
@@ -114,7 +114,7 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
     let identity = proxy.runner.create(&plan).await.unwrap();
     let identity = proxy.runner.reset(&plan, &identity, Some(Start::Earliest)).await.unwrap();
     let group = format!("FLOW_GROUP_{}_1", identity.id);
-    let flow = proxy.run(runner::Flow { plan, identity, revision: 2, paused: false });
+    let flow = proxy.run(flow_runner::Flow { plan, identity, revision: 2, paused: false });
     wait_until("the group has the position", async || {
         offsets::committed(&cluster.backend, &group, &queue).await.ok().flatten() == Some(3)
     })

@@ -1,7 +1,7 @@
 //! Watermarks through the shuffle, and the limit of state.
 
-use eventbridge::rule::Start;
-use runner::Flow;
+use events::rule::Start;
+use flow_runner::Flow;
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use runner::{State, Status};
+use flow_runner::{State, Status};
 use serde_json::{Value, json};
 use worker::offsets;
 

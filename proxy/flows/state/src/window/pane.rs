@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use eventbridge::json;
+use events::json;
 
 use super::aggregate::{Aggregate, Function, Partial};
 use crate::codec::{self, Reader, Writer};

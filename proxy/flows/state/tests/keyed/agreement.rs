@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use keyed::Function::{Avg, Collect, Count, CountDistinct, Distinct, First, Last, Max, Min, Sum};
-use keyed::payload::{self, Sample};
-use keyed::{
+use flow_state::Function::{
+    Avg, Collect, Count, CountDistinct, Distinct, First, Last, Max, Min, Sum,
+};
+use flow_state::payload::{self, Sample};
+use flow_state::{
     Dedupe, Error, Grid, Output, Progress, Session, Shape, Stamp, State, Task, Watermarks, Window,
 };
 use rand::rngs::StdRng;

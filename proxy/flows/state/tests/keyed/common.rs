@@ -1,8 +1,8 @@
 //! Builds tasks and feeds them.
 
-use eventbridge::event::Event;
-use keyed::payload::{self, Sample};
-use keyed::{
+use events::event::Event;
+use flow_state::payload::{self, Sample};
+use flow_state::{
     Aggregate, Call, Content, Error, Function, Grid, Handler, Origin, Outcome, Output, Shape,
     Stamp, Task, TimerChange, Window,
 };

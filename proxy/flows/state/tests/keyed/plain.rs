@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keyed::{Session, Stamp};
+use flow_state::{Session, Stamp};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Input {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use keyed::Function::{Collect, Count, Distinct, Last, Min, Sum};
-use keyed::payload::{self, Sample};
-use keyed::{Dedupe, Error, Output, Session, Shape, Stamp, State, Task};
+use flow_state::Function::{Collect, Count, Distinct, Last, Min, Sum};
+use flow_state::payload::{self, Sample};
+use flow_state::{Dedupe, Error, Output, Session, Shape, Stamp, State, Task};
 
 use crate::common::{Debounce, END, add, advance, data, event, origin, send, tumbling, window};
 

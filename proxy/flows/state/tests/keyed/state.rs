@@ -1,6 +1,6 @@
 //! `dedupe` and `state` in the order of arrival, expiry, and failing functions.
 
-use keyed::{Dedupe, Error, KEY_STATE_BYTES_MAX, Output, State, Task, payload};
+use flow_state::{Dedupe, Error, KEY_STATE_BYTES_MAX, Output, State, Task, payload};
 
 use crate::common::{Debounce, END, advance, data, error, event, origin, send, stamp};
 

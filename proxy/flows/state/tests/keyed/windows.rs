@@ -1,12 +1,12 @@
 //! Time zones, exact values, limits and failures of windows.
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
-use keyed::Function::{Collect, Count, Distinct, First, Last, Max, Min, Sum};
-use keyed::{
+use flow_state::Function::{Collect, Count, Distinct, First, Last, Max, Min, Sum};
+use flow_state::{
     Content, Error, Grid, KEY_STATE_BYTES_MAX, Output, Progress, Select, Shape, Task, Watermarks,
     Window,
 };
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde_json::Value;
 
 use crate::common::{END, add, advance, data, error, origin, text, tumbling, window};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use auth::Credentials;
 use backend::cluster::{Cluster, OtherCluster};
 use backend::{Backend, Failed};
-use connectors::clusters::address_check;
-use eventbridge::rule::{Auth, ClientCertificate};
+use connector::clusters::address_check;
+use events::rule::{Auth, ClientCertificate};
 use mirror::definition::Side;
 use parking_lot::Mutex;
 use protocol::frame::{Command, Encoding};
@@ -26,7 +26,7 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    pub(super) fn of(connectors: &connectors::Context, side: &Side) -> Result<Self, String> {
+    pub(super) fn of(connectors: &connector::Context, side: &Side) -> Result<Self, String> {
         let wrong = |name, kind| format!("the connection `{name}` must have the type `{kind}`");
         let signer = |name| match &connectors.services.connection(name)?.auth {
             Auth::Rocketmq { access_key, secret_key } => {
@@ -59,7 +59,7 @@ pub(super) struct Access {
 
 impl Access {
     pub(super) fn open(
-        connectors: &connectors::Context,
+        connectors: &connector::Context,
         side: &Side,
         secrets: Secrets,
         shutdown: &Shutdown,

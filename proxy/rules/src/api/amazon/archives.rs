@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use archive::{Archive, DAYS_MAX};
-use eventbridge::pattern::Dialect;
-use eventbridge::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
+use events::pattern::Dialect;
+use events::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eventbridge::rule::{
+use events::rule::{
     Auth, ClientIn, Connection, Destination, HIDDEN, HttpParameter, Invocation, Tls, arn,
 };
 use serde_json::{Value, json};

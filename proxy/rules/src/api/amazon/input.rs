@@ -1,6 +1,6 @@
 //! Parses requests to Amazon's API, and converts its pagination, timestamps and ARNs.
 
-use eventbridge::rule::DEFAULT_BUS;
+use events::rule::DEFAULT_BUS;
 use serde_json::{Map, Value, json};
 
 use crate::control::IfExists;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eventbridge::rule::{Bus, DEFAULT_BUS, Rule};
+use events::rule::{Bus, DEFAULT_BUS, Rule};
 use serde_json::{Value, json};
 
 use super::input::Input;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eventbridge::pattern::Dialect;
-use eventbridge::rule::{ACCOUNT, Parameter, REGION, Rule, Target, arn};
-use eventbridge::transform::{self, Form, Transform};
+use events::pattern::Dialect;
+use events::rule::{ACCOUNT, Parameter, REGION, Rule, Target, arn};
+use events::transform::{self, Form, Transform};
 use serde_json::{Value, json};
 
 use super::input::{Input, last};
@@ -53,7 +53,7 @@ fn check_input(given: &Input) -> Result<(), Problem> {
     if constant.iter().chain(&path).count() + usize::from(transformer.is_some()) > 1 {
         return bad("only one of `Input`, `InputPath` and `InputTransformer` is allowed");
     }
-    if constant.is_some_and(|text| eventbridge::json::parse(text.as_bytes()).is_err()) {
+    if constant.is_some_and(|text| events::json::parse(text.as_bytes()).is_err()) {
         return bad("`Input` must be valid JSON; put plain text in double quotes");
     }
     let Some(transformer) = transformer else { return Ok(()) };

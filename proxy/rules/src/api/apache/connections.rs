@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use eventbridge::rule::{Auth, ClientIn, Connection, Destination, Invocation, Tls, check_name};
+use events::rule::{Auth, ClientIn, Connection, Destination, Invocation, Tls, check_name};
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
 

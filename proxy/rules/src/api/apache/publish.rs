@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use eventbridge::event::{Event, EventError};
-use eventbridge::rule::DEFAULT_BUS;
+use events::event::{Event, EventError};
+use events::rule::DEFAULT_BUS;
 use remoting::http::{Reply, Request};
 use serde_json::{Value, json};
 

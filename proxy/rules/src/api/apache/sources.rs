@@ -71,7 +71,7 @@ pub(super) async fn serve_source(
         return Ok(page("eventSources", all.iter().map(source_out).collect(), input));
     }
     let name = input.need("eventSourceName").code("EventSourceNameInvalid")?;
-    eventbridge::rule::check_name("eventSourceName", name).code("EventSourceNameInvalid")?;
+    events::rule::check_name("eventSourceName", name).code("EventSourceNameInvalid")?;
     let record = key("source", &[bus, name]);
     let (known, revision) = bridge.configuration.get::<Source>(&record)?;
     let before = match (operation, known) {

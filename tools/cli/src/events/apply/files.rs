@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use eventbridge::json;
+use events::json;
 use serde_json::Value;
 
 use crate::events::flags::read_text;

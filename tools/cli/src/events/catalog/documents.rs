@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use asyncapi::{DOCUMENT_BYTES_MAX, FILES_MAX};
 use clap::{Args, ValueEnum};
-use exchange::{DOCUMENT_BYTES_MAX, FILES_MAX};
 use serde_json::{Value, json};
 
 use crate::events::apply::describe;
@@ -159,7 +159,7 @@ fn read(path: &Path) -> Result<(String, String, BTreeMap<String, String>)> {
     let name =
         path.file_name().filter(|it| *it != "-").unwrap_or_default().to_string_lossy().into_owned();
     let (document, mut files) = (load(path)?, BTreeMap::new());
-    let mut pending = exchange::referenced_files(&name, &document)?;
+    let mut pending = asyncapi::referenced_files(&name, &document)?;
     while let Some(next) = pending.pop_first() {
         let file = path.with_file_name(&next);
         // The proxy reports a missing file if the import needs it, with the place of the reference.
@@ -169,7 +169,7 @@ fn read(path: &Path) -> Result<(String, String, BTreeMap<String, String>)> {
         ensure!(files.len() < FILES_MAX, "a document can refer to {FILES_MAX} files; merge some");
         notice(&format!("reading {}", file.display()));
         let text = load(&file)?;
-        pending.extend(exchange::referenced_files(&next, &text)?);
+        pending.extend(asyncapi::referenced_files(&next, &text)?);
         files.insert(next, text);
     }
     Ok((name, document, files))

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use eventbridge::json::Json;
-use eventbridge::rule::HIDDEN;
+use events::json::Json;
+use events::rule::HIDDEN;
 use flow::{Definition, Plan, TEMPLATES};
 use serde_json::{Value, json};
 

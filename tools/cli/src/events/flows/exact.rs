@@ -1,7 +1,7 @@
 //! Responses whose numbers and field order must be kept, because they contain events, state or definitions.
 
 use anyhow::Result;
-use eventbridge::json::{self, Json, Value};
+use events::json::{self, Json, Value};
 
 use crate::events::print::say_lines;
 use crate::events::server::{JSON, Server};

@@ -1,7 +1,7 @@
 //! Prints saved flows with their tasks, dead letters and state.
 
 use anyhow::Result;
-use eventbridge::json::Json;
+use events::json::Json;
 use serde_json::Value;
 
 use super::exact::{self, cell, indented, items, member};

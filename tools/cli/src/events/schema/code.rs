@@ -145,7 +145,7 @@ impl<'a> Plan<'a> {
 }
 
 fn checksum(content: &[u8]) -> String {
-    eventbridge::schema::id(&String::from_utf8_lossy(content).into())
+    events::schema::id(&String::from_utf8_lossy(content).into())
 }
 
 /// Reads a file if it exists. Fails if the path could lead out of the folder.

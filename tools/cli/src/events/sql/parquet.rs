@@ -7,7 +7,7 @@ use std::io::{BufRead as _, BufReader, BufWriter, Seek as _, Write as _};
 
 use anyhow::{Context as _, Result, anyhow};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use columnar::{Kind, ROW_GROUP_BYTES, Value, Writer};
+use parquet_writer::{Kind, ROW_GROUP_BYTES, Value, Writer};
 use serde_json::value::RawValue;
 
 use super::destination::Destination;
@@ -79,7 +79,7 @@ pub(super) fn write(stream: Stream, columns: &[Column], out: &mut Destination) -
 
 struct ParquetFile<'a> {
     writer: Writer<&'a mut Destination>,
-    columns: Vec<columnar::Column>,
+    columns: Vec<parquet_writer::Column>,
 }
 
 impl<'a> ParquetFile<'a> {
@@ -93,7 +93,7 @@ impl<'a> ParquetFile<'a> {
                 Type::Bytes => Kind::Bytes,
                 Type::Any => seen.kind(),
             };
-            columnar::Column::new(&column.name, kind)
+            parquet_writer::Column::new(&column.name, kind)
         };
         let columns: Vec<_> = columns.iter().zip(seen).map(column).collect();
         Ok(Self { writer: Writer::new(out, &columns, ROW_GROUP_BYTES).map_err(cause)?, columns })
@@ -107,7 +107,7 @@ impl<'a> ParquetFile<'a> {
         };
         let bytes: Vec<Option<Vec<u8>>> = cells.iter().map(decode).collect();
         let mut values = Vec::with_capacity(cells.len());
-        for ((columnar::Column { name, kind }, cell), bytes) in
+        for ((parquet_writer::Column { name, kind }, cell), bytes) in
             self.columns.iter().zip(&cells).zip(&bytes)
         {
             let value = match (kind, cell) {
@@ -137,9 +137,9 @@ impl<'a> ParquetFile<'a> {
 }
 
 /// Exposes an I/O error, so that a closed pipe is recognized.
-fn cause(error: columnar::Error) -> anyhow::Error {
+fn cause(error: parquet_writer::Error) -> anyhow::Error {
     match error {
-        columnar::Error::Io(error) => error.into(),
+        parquet_writer::Error::Io(error) => error.into(),
         invalid => invalid.into(),
     }
 }

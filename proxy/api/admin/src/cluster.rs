@@ -1,0 +1,32 @@
+//! The routes for topics, groups, servers, clients and users.
+
+mod brokers;
+mod changes;
+mod clients;
+mod groups;
+mod lists;
+mod partial;
+mod search;
+mod servers;
+mod topics;
+mod types;
+mod users;
+mod visible;
+
+use std::sync::Arc;
+
+use api::{Context, Routes, Table};
+
+/// The routes of this module.
+pub fn routes(context: &Context) -> Table {
+    let mut routes = Routes::new(Arc::new(context.clone()));
+    topics::add_routes(&mut routes);
+    groups::add_routes(&mut routes);
+    changes::add_routes(&mut routes);
+    search::add_routes(&mut routes);
+    brokers::add_routes(&mut routes);
+    servers::add_routes(&mut routes);
+    clients::add_routes(&mut routes);
+    users::add_routes(&mut routes);
+    routes.into()
+}

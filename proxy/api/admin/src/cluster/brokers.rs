@@ -1,0 +1,189 @@
+//! The routes below `/v1/brokers`: broker groups, their settings, draining, and elections.
+
+use std::sync::Arc;
+
+use admin::replicas::BrokerGroup;
+use admin::settings::{BrokerSetting, SettingValue, is_secret};
+use api::Permission::On;
+use api::{
+    Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Missing, Page, Result, Routes, UPDATE,
+};
+use protocol::reply::ReplyCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::cluster::partial::{applied, missing};
+
+pub(crate) fn add_routes(routes: &mut Routes<Context>) {
+    let on = |actions| On(Kind::Cluster, actions);
+    routes.get("/v1/brokers", "List the broker groups with their replicas", on(LIST), list);
+    routes.get("/v1/brokers/{broker}", "Show a broker group", on(GET), show);
+    routes.get(
+        "/v1/brokers/{broker}/settings",
+        "List the settings of a broker group",
+        on(GET),
+        settings,
+    );
+    let summary = "Change a setting on all brokers of a group";
+    routes.put("/v1/brokers/{broker}/settings/{key}", summary, on(UPDATE), set).dry_run();
+    let summary = "Remove a broker group from the routes of producers";
+    routes.post("/v1/brokers/{broker}/drain", summary, on(UPDATE), drain).dry_run();
+    let summary = "Return a drained broker group to the routes of producers";
+    routes.post("/v1/brokers/{broker}/resume", summary, on(UPDATE), resume).dry_run();
+    let summary = "Make an in-sync replica the master of its group";
+    routes.post("/v1/brokers/{broker}/elect", summary, on(UPDATE), elect).dry_run();
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+struct SettingsQuery {
+    #[serde(flatten)]
+    list: ListQuery,
+    /// Only the settings in which another broker differs.
+    #[serde(default)]
+    differing: bool,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct NewSetting {
+    /// A string, a number or a Boolean.
+    value: Value,
+}
+
+/// A change of a broker setting. It lasts over restarts, and overrides the configuration file.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct SettingChange {
+    /// A dry run shows the old values. Only the change itself makes the brokers check the key and the value.
+    dry_run: bool,
+    key: String,
+    /// The old value on each broker of the group. Secrets are not shown.
+    before: Vec<SettingValue>,
+}
+
+/// The result of `drain` or `resume`.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct DrainChange {
+    dry_run: bool,
+    /// The other broker groups of the cluster that accept messages. If there are none, a drain stops all producers.
+    other_writable_brokers: Vec<String>,
+    /// The number of topics whose routes were changed. It is absent in a dry run.
+    topics: Option<i32>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ElectionRequest {
+    /// The address of the replica that becomes the master.
+    address: String,
+}
+
+/// The result of `elect`.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct Election {
+    dry_run: bool,
+    previous_master: Option<String>,
+    master: String,
+    /// The new epoch, or the current one in a dry run.
+    epoch: Option<i32>,
+}
+
+async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<BrokerGroup>>> {
+    let groups = context.admin()?.broker_groups().await?;
+    let mut silent = Vec::new();
+    for group in &groups {
+        let errors = group.replicas.iter().filter_map(|it| it.error.as_ref());
+        silent.extend(
+            errors.map(|error| Missing { broker: group.name.clone(), error: error.clone() }),
+        );
+    }
+    let page =
+        call.query.page(groups, |it| &it.name, &[("state", |it| (it.state as i32).into())])?;
+    Ok(Json(page.with_missing(silent)))
+}
+
+async fn show(context: Arc<Context>, call: Call) -> Result<Json<BrokerGroup>> {
+    let (name, groups) = (call.param("broker"), context.admin()?.broker_groups().await?);
+    groups
+        .into_iter()
+        .find(|it| it.name == name)
+        .map(Json)
+        .ok_or_else(|| Error::no_such("broker", name))
+}
+
+async fn settings(
+    context: Arc<Context>,
+    call: Call<SettingsQuery>,
+) -> Result<Json<Page<BrokerSetting>>> {
+    let (mut settings, silent) = context.admin()?.compare_settings(call.param("broker")).await?;
+    settings.retain(|it| !call.query.differing || !it.others.is_empty());
+    let page = call.query.list.page(settings, |it| &it.key, &[])?;
+    Ok(Json(page.with_missing(missing(silent))))
+}
+
+async fn set(context: Arc<Context>, call: Call<(), NewSetting>) -> Result<Json<SettingChange>> {
+    let (admin, broker, key) = (context.admin()?, call.param("broker"), call.param("key").trim());
+    // The broker makes this check for its own clients, but it sees only the proxy's credentials here.
+    if key == auth::MODE {
+        call.caller.require_signed()?;
+        call.caller.require_super()?;
+    }
+    let value = match &call.body.value {
+        Value::String(text) => text.clone(),
+        value @ (Value::Number(_) | Value::Bool(_)) => value.to_string(),
+        _ => {
+            let error = Error::invalid("`value` must be a string, a number or a Boolean");
+            return Err(error.code("invalidBody").with("field", "value"));
+        }
+    };
+    // This fails if a replica does not answer, which would otherwise keep the old value.
+    let mut before = admin.setting_values(broker, key).await?;
+    if is_secret(key) {
+        before.clear();
+    }
+    if !call.dry_run {
+        let outcome = admin.plan_broker_setting(broker, key, &value).await?.apply().await;
+        // A broker reports a key in its `configBlackList` as a missing permission.
+        if let Some(error) = outcome.errors.iter().find(|it| it.is(ReplyCode::NoPermission)) {
+            return Err(Error::invalid(error.to_string()));
+        }
+        applied(outcome)?;
+    }
+    Ok(Json(SettingChange { dry_run: call.dry_run, key: key.to_owned(), before }))
+}
+
+async fn drain(context: Arc<Context>, call: Call) -> Result<Json<DrainChange>> {
+    set_writable(&context, &call, false).await
+}
+
+async fn resume(context: Arc<Context>, call: Call) -> Result<Json<DrainChange>> {
+    set_writable(&context, &call, true).await
+}
+
+async fn set_writable(context: &Context, call: &Call, writable: bool) -> Result<Json<DrainChange>> {
+    let (name, groups) = (call.param("broker"), context.admin()?.broker_groups().await?);
+    let group =
+        groups.iter().find(|it| it.name == name).ok_or_else(|| Error::no_such("broker", name))?;
+    let others = groups.iter().filter(|it| it.name != name && it.cluster == group.cluster);
+    let other_writable_brokers =
+        others.filter(|it| it.is_writable()).map(|it| it.name.clone()).collect();
+    let mut topics = None;
+    if !call.dry_run {
+        let (outcome, count) =
+            context.admin()?.plan_broker_writable(name, writable).await?.apply().await;
+        applied(outcome)?;
+        topics = Some(count);
+    }
+    Ok(Json(DrainChange { dry_run: call.dry_run, other_writable_brokers, topics }))
+}
+
+async fn elect(context: Arc<Context>, call: Call<(), ElectionRequest>) -> Result<Json<Election>> {
+    let (dry_run, master) = (call.dry_run, call.body.address.clone());
+    let plan = context.admin()?.plan_election(call.param("broker"), &master).await?;
+    let previous_master = plan.master.clone();
+    let epoch = if dry_run { Some(plan.epoch) } else { plan.apply().await? };
+    Ok(Json(Election { dry_run, previous_master, master, epoch }))
+}

@@ -1,0 +1,313 @@
+//! The routes that change topics and groups. Each validates the whole change first, so that a dry run finds the same errors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin::Admin;
+use admin::cluster::{Cluster, Master, Outcome};
+use admin::figures::is_system_group;
+use admin::groups::GroupSpec;
+use admin::masters::{Answers, MissingBroker};
+use admin::reset::{OffsetMove, Target};
+use admin::topics::TopicSpec;
+use api::Permission::On;
+use api::{
+    Action, Call, Caller, Context, DELETE, Error, Json, Kind, LIST, Result, Routes, SAVE, UPDATE,
+};
+use protocol::attributes::{self, Attribute, CLEANUP_POLICY, MESSAGE_TYPE};
+use protocol::name;
+use protocol::reply::ReplyCode;
+
+use crate::cluster::types::{
+    GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted,
+};
+
+type Attributes = BTreeMap<String, String>;
+
+pub(crate) fn add_routes(routes: &mut Routes<Context>) {
+    let (topic, group) = ("/v1/topics/{topic}", "/v1/groups/{group}");
+    let pause = |context, call| enable(context, call, false);
+    let resume = |context, call| enable(context, call, true);
+    let update = || On(Kind::Group, UPDATE);
+    routes.put(topic, "Create or change a topic", On(Kind::Topic, SAVE), put_topic).dry_run();
+    routes
+        .delete(topic, "Delete a topic and its messages", On(Kind::Topic, DELETE), delete_topic)
+        .dry_run();
+    routes
+        .put(group, "Create or change a consumer group", On(Kind::Group, SAVE), put_group)
+        .dry_run();
+    routes
+        .delete(group, "Delete a group and its offsets", On(Kind::Group, DELETE), delete_group)
+        .dry_run();
+    routes
+        .post("/v1/groups/{group}/pause", "Stop delivering messages to a group", update(), pause)
+        .dry_run();
+    routes
+        .post(
+            "/v1/groups/{group}/resume",
+            "Resume delivering messages to a group",
+            update(),
+            resume,
+        )
+        .dry_run();
+    let summary = "Reset a group's offsets in a topic, which needs Update on the topic too";
+    routes.post("/v1/groups/{group}/reset", summary, update(), reset).dry_run();
+}
+
+async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<Json<Saved>> {
+    let (admin, topic, body) = (context.admin()?, call.param("topic"), &call.body);
+    name::check_topic(topic).map_err(|error| Error::invalid(error.to_string()))?;
+    check_topic_is_users(admin, topic).await?;
+    let ask = |cluster: Cluster, master: Master| async move {
+        Ok(cluster.topic_config(&master.address, topic).await?.map(|it| it.attributes))
+    };
+    let current = existing(admin.ask_masters(ask).await?)?;
+    let created = check_creation(&call.caller, Kind::Topic, topic, body.create_only, &current)?;
+    let mut wanted = body.attributes.clone();
+    wanted.extend(body.kind.map(|it| (MESSAGE_TYPE.to_owned(), it.attribute().to_owned())));
+    let is_compacted = current.values().any(admin::query::is_compacted);
+    if let Some(compacted) = body.compacted.filter(|it| *it != is_compacted) {
+        wanted.insert(
+            CLEANUP_POLICY.to_owned(),
+            if compacted { "COMPACTION" } else { "DELETE" }.to_owned(),
+        );
+    }
+    let attributes = edits(&attributes::TOPIC, &current, wanted)?;
+    let spec = TopicSpec {
+        name: topic.to_owned(),
+        queues: body.queues,
+        kind: None,
+        access: body.access,
+        attributes,
+        every_broker: false,
+    };
+    let mut plan = match created {
+        true => Box::pin(admin.plan_create_topic(&spec)).await?,
+        false => Box::pin(admin.plan_update_topic(&spec)).await?,
+    };
+    let mut warnings = std::mem::take(&mut plan.hidden);
+    if !warnings.is_empty() && !call.caller.may(Kind::Group, "", LIST) {
+        warnings = vec![format!("unread messages in {topic}")];
+    }
+    if !warnings.is_empty() && !body.force && !call.dry_run {
+        let hidden = warnings.join("; ");
+        let error = Error::conflict(format!(
+            "the change would hide {hidden}; set `force` to make it anyway"
+        ));
+        return Err(error.code("hidesMessages").with("warnings", warnings));
+    }
+    let moving = plan.moved_keys.action().map(|action| format!("the change would {action}"));
+    for (code, warning) in [("changesType", plan.retyped.take()), ("movesOrderKeys", moving)] {
+        let Some(warning) = warning else { continue };
+        if !body.force && !call.dry_run {
+            let error = Error::conflict(format!("{warning}; set `force` to make this change"));
+            return Err(error.code(code).with("warnings", vec![warning]));
+        }
+        warnings.push(warning);
+    }
+    let brokers = plan.brokers.iter().map(|it| it.master.name.clone()).collect();
+    if !call.dry_run {
+        finish(admin, plan.apply().await)?;
+    }
+    Ok(Json(Saved { name: topic.to_owned(), dry_run: call.dry_run, created, brokers, warnings }))
+}
+
+async fn delete_topic(context: Arc<Context>, call: Call) -> Result<Json<TopicDeleted>> {
+    let (admin, topic) = (context.admin()?, call.param("topic"));
+    let detail = Box::pin(admin.topic_detail(topic)).await?;
+    check_topic_is_users(admin, topic).await?;
+    require_all(detail.missing)?;
+    if !call.dry_run {
+        finish(admin, Box::pin(admin.plan_delete_topic(topic)).await?.apply().await)?;
+    }
+    let group_count = detail.group_list.len();
+    let groups = detail.group_list.into_iter().map(|it| it.name);
+    Ok(Json(TopicDeleted {
+        name: detail.row.name,
+        dry_run: call.dry_run,
+        messages: detail.row.messages.unwrap_or(0),
+        queues: detail.row.queues,
+        group_count,
+        groups: groups.filter(|name| call.caller.may(Kind::Group, name, LIST)).collect(),
+        brokers: detail.brokers.into_iter().map(|it| it.broker).collect(),
+    }))
+}
+
+async fn put_group(context: Arc<Context>, call: Call<(), GroupBody>) -> Result<Json<Saved>> {
+    let (admin, group) = (context.admin()?, call.param("group"));
+    let current = group_attributes(admin, group).await?;
+    check_creation(&call.caller, Kind::Group, group, call.body.create_only, &current)?;
+    save_group(admin, group, &current, &call.body, call.dry_run).await
+}
+
+async fn enable(context: Arc<Context>, call: Call, enabled: bool) -> Result<Json<Saved>> {
+    let (admin, group) = (context.admin()?, call.param("group"));
+    let current = group_attributes(admin, group).await?;
+    if current.is_empty() {
+        return Err(Error::no_such("group", group));
+    }
+    let body = GroupBody { enabled: Some(enabled), ..GroupBody::default() };
+    save_group(admin, group, &current, &body, call.dry_run).await
+}
+
+/// The attributes of a user's group on each broker that has it.
+async fn group_attributes(admin: &Admin, group: &str) -> Result<BTreeMap<String, Attributes>> {
+    name::check_group(group).map_err(|error| Error::invalid(error.to_string()))?;
+    check_group_is_users(group)?;
+    let ask = |cluster: Cluster, master: Master| async move {
+        Ok(cluster.group_if_any(&master.address, group).await?.map(|it| it.attributes))
+    };
+    existing(admin.ask_masters(ask).await?)
+}
+
+async fn save_group(
+    admin: &Admin,
+    group: &str,
+    current: &BTreeMap<String, Attributes>,
+    body: &GroupBody,
+    dry_run: bool,
+) -> Result<Json<Saved>> {
+    let GroupBody { retries, ordered, enabled, .. } = *body;
+    let attributes = edits(&attributes::GROUP, current, body.attributes.clone())?;
+    let (spec, created) = (
+        GroupSpec { name: group.to_owned(), retries, ordered, enabled, attributes },
+        current.is_empty(),
+    );
+    let plan = match created {
+        true => Box::pin(admin.plan_create_group(&spec)).await?,
+        false => Box::pin(admin.plan_update_group(&spec)).await?,
+    };
+    let brokers = plan.masters.iter().map(|it| it.name.clone()).collect();
+    if !dry_run {
+        finish(admin, plan.apply().await)?;
+    }
+    Ok(Json(Saved { name: spec.name, dry_run, created, brokers, warnings: Vec::new() }))
+}
+
+async fn delete_group(context: Arc<Context>, call: Call) -> Result<Json<GroupDeleted>> {
+    let (admin, group) = (context.admin()?, call.param("group"));
+    let detail = Box::pin(admin.group_detail(group)).await?;
+    check_group_is_users(group)?;
+    require_all(detail.missing)?;
+    if !call.dry_run {
+        finish(admin, Box::pin(admin.plan_delete_group(group)).await?.apply().await)?;
+    }
+    Ok(Json(GroupDeleted {
+        name: detail.row.name,
+        dry_run: call.dry_run,
+        members: detail.row.members.unwrap_or(0),
+        lag: detail.row.lag.lag.unwrap_or(0),
+        dead_letters: detail.row.dead_letters.unwrap_or(0),
+    }))
+}
+
+async fn reset(context: Arc<Context>, call: Call<(), ResetBody>) -> Result<Json<OffsetMove>> {
+    let (admin, group, body) = (context.admin()?, call.param("group"), &call.body);
+    call.caller.require(Kind::Topic, &body.topic, UPDATE)?;
+    check_group_is_users(group)?;
+    let target = match (body.to, body.time_ms, &body.offsets) {
+        (Some(QueueEnd::Start), None, None) => Target::Start,
+        (Some(QueueEnd::End), None, None) => Target::End,
+        (None, Some(time_ms), None) => Target::Time(time_ms),
+        (None, None, Some(offsets)) => Target::Offsets(offsets.clone()),
+        _ => {
+            return Err(Error::invalid(
+                "the body must have exactly one of `to`, `timeMs` and `offsets`",
+            ));
+        }
+    };
+    let plan = Box::pin(admin.plan_move_offsets(group, &body.topic, &target)).await?;
+    if call.dry_run {
+        return Ok(Json(plan.effect));
+    }
+    let result = plan.apply().await;
+    admin.invalidate_figures();
+    Ok(Json(result?))
+}
+
+/// Refuses a change while a broker is away, because that broker would keep the old state.
+fn require_all(missing: Vec<MissingBroker>) -> Result<()> {
+    let Some(missing) = missing.into_iter().next() else { return Ok(()) };
+    let broker = missing.broker.clone();
+    let message = format!("{}; nothing was changed", admin::Error::from(missing));
+    Err(Error::unavailable(message).with("broker", broker))
+}
+
+/// The attributes on each broker that has the topic or group.
+fn existing(answers: Answers<Option<Attributes>>) -> Result<BTreeMap<String, Attributes>> {
+    require_all(answers.missing)?;
+    Ok(answers.found.into_iter().filter_map(|(master, it)| Some((master.name, it?))).collect())
+}
+
+/// Returns whether the request creates the topic or group, which the permission `Update` does not allow.
+fn check_creation(
+    caller: &Caller,
+    kind: Kind,
+    name: &str,
+    create_only: bool,
+    current: &BTreeMap<String, Attributes>,
+) -> Result<bool> {
+    if current.is_empty() {
+        caller.require(kind, name, &[Action::Create])?;
+    } else if create_only {
+        let kind = if kind == Kind::Topic { "topic" } else { "group" };
+        return Err(admin::Error::AlreadyExists { kind, name: name.to_owned() }.into());
+    }
+    Ok(current.is_empty())
+}
+
+/// Validates attributes as a broker does. Those that change nothing are dropped, so that a request can be repeated.
+fn edits(
+    table: &[Attribute],
+    current: &BTreeMap<String, Attributes>,
+    mut wanted: Attributes,
+) -> Result<Vec<(String, String)>> {
+    wanted.retain(|name, value| match current.is_empty() {
+        true => !value.is_empty(),
+        false => current.values().any(|it| it.get(name).map_or("", String::as_str) != value),
+    });
+    let sign = |value: &str| if value.is_empty() { '-' } else { '+' };
+    let signed =
+        wanted.iter().map(|(name, value)| (format!("{}{name}", sign(value)), value.clone()));
+    attributes::alter(table, current.values().next(), &signed.collect()).map_err(|reason| {
+        let error = Error::invalid(format!("the attributes are invalid: {reason}"));
+        error.code("invalidBody").with("field", "attributes")
+    })?;
+    Ok(wanted.into_iter().collect())
+}
+
+/// Retry and dead-letter topics belong to a user's group, so they may be changed.
+async fn check_topic_is_users(admin: &Admin, topic: &str) -> Result<()> {
+    let is_of_group =
+        topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX);
+    if !is_of_group && admin::figures::is_system_topic(&admin.cluster().info().await?, topic) {
+        return Err(system_object("topic", topic));
+    }
+    Ok(())
+}
+
+fn check_group_is_users(group: &str) -> Result<()> {
+    if is_system_group(group) { Err(system_object("group", group)) } else { Ok(()) }
+}
+
+fn system_object(kind: &str, name: &str) -> Error {
+    let message = format!(
+        "the {kind} name `{name}` is reserved for the brokers, the event bridge or a flow; this API does not change such a {kind}"
+    );
+    Error::conflict(message).code("systemObject").with("kind", kind).with("name", name)
+}
+
+fn finish(admin: &Admin, outcome: Outcome) -> Result<()> {
+    admin.invalidate_figures();
+    let Some(error) = outcome.errors.into_iter().next() else { return Ok(()) };
+    // Brokers refuse a change that contradicts their state with this general code.
+    let mut error = match error.is(ReplyCode::SystemError) {
+        true => Error::conflict(error.to_string()),
+        false => Error::from(error),
+    };
+    if !outcome.changed.is_empty() {
+        error.message +=
+            &format!(". The change was made only on {}; repeat it", outcome.changed.join(", "));
+    }
+    Err(error)
+}

@@ -1,0 +1,143 @@
+//! One search for the names of topics, groups and brokers, and for the ids and keys of messages.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use admin::figures::{Figures, TopicRow};
+use api::{
+    Call, Caller, Context, Error, GET, Json, Kind, LIST, ListQuery, Permission, READ, Result,
+    Routes,
+};
+use protocol::name;
+
+use crate::cluster::lists::on_blocking_thread;
+use crate::cluster::types::{SearchQuery, SearchResults, SearchScope};
+use crate::cluster::visible;
+
+const LIMIT_DEFAULT: usize = 10;
+const LIMIT_MAX: usize = 100;
+const TEXT_BYTES_MAX: usize = 1024;
+
+pub(crate) fn add_routes(routes: &mut Routes<Context>) {
+    routes.get("/v1/search", "Find names, message ids and keys", Permission::AnyUser, search);
+}
+
+async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<SearchResults>> {
+    let (admin, Call { query, caller, .. }) = (context.admin()?, call);
+    let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
+    if !(1..=LIMIT_MAX).contains(&limit) {
+        let message = format!("the parameter `limit` must be from 1 to {LIMIT_MAX}");
+        return Err(Error::invalid_parameter("limit", message));
+    }
+    if query.q.len() > TEXT_BYTES_MAX {
+        let message = format!("the parameter `q` must have at most {TEXT_BYTES_MAX} bytes");
+        return Err(Error::invalid_parameter("q", message));
+    }
+    let text = query.q.trim();
+    let key = ["id:", "key:"].iter().find_map(|prefix| text.strip_prefix(prefix)).map(str::trim);
+    let has_names = query.only != Some(SearchScope::Messages) && key.is_none() && !text.is_empty();
+    let text = key.unwrap_or(text);
+    // A key cannot contain a space, because spaces separate the keys of a message.
+    let has_messages =
+        query.only != Some(SearchScope::Names) && !text.is_empty() && !text.contains(' ');
+    let figures = admin.figures().await?;
+    let (all, name, cluster) = (figures.clone(), text.to_owned(), context.cluster.clone());
+    let (mut results, topics) = on_blocking_thread(move || {
+        let results = has_names.then(|| names(&all, &caller, &cluster, name, limit));
+        Ok((results.unwrap_or_default(), has_messages.then(|| searched_topics(&all, &caller))))
+    })
+    .await?;
+    results.missing.clone_from(&figures.missing);
+    if let Some(topics) = topics {
+        let topics: Vec<_> =
+            topics.into_iter().map(|at| figures.topics[at].name.as_str()).collect();
+        let found = admin.match_messages(text, &topics, limit, &figures.missing).await?;
+        (results.messages, results.missing) = (found.messages, found.missing);
+        let skipped = topics.iter().rev().take(found.topics_not_searched);
+        let has_messages =
+            |name: &&&str| figures.topic(name).is_some_and(|it| it.messages != Some(0));
+        results.topics_not_searched = skipped.filter(has_messages).count();
+    }
+    Ok(Json(results))
+}
+
+fn names(
+    figures: &Figures,
+    caller: &Caller,
+    cluster: &str,
+    text: String,
+    limit: usize,
+) -> SearchResults {
+    let query = ListQuery { q: Some(text), ..ListQuery::default() };
+    let topics = figures.topics.iter().map(|it| (it.name.as_str(), it.system));
+    let topics = best(&query, topics, limit, &|name| caller.may(Kind::Topic, name, LIST));
+    let groups = figures.groups.iter().map(|it| (it.name.as_str(), it.system));
+    let groups = best(&query, groups, limit, &|name| caller.may(Kind::Group, name, LIST));
+    let brokers = figures.brokers.iter().map(|it| (it.as_str(), false));
+    let brokers = best(&query, brokers, limit, &|_| caller.may(Kind::Cluster, cluster, GET));
+    SearchResults {
+        topics: topics.iter().map(|at| figures.topics[*at].clone()).collect(),
+        groups: groups
+            .iter()
+            .map(|at| visible::group_row(caller, figures.groups[*at].clone()))
+            .collect(),
+        brokers: brokers.iter().map(|at| figures.brokers[*at].clone()).collect(),
+        ..SearchResults::default()
+    }
+}
+
+/// The indexes of the best names: the exact name, then user names before system names, then prefixes, then short names.
+fn best<'n>(
+    query: &ListQuery,
+    names: impl Iterator<Item = (&'n str, bool)>,
+    limit: usize,
+    is_visible: &dyn Fn(&str) -> bool,
+) -> Vec<usize> {
+    let text = query.q.as_deref().unwrap_or_default();
+    let found = names.enumerate().filter(|(_, (name, _))| query.matches(name) && is_visible(name));
+    let rank = |(at, (name, is_system)): (usize, (&str, bool))| {
+        let is_prefix = name.get(..text.len()).is_some_and(|it| it.eq_ignore_ascii_case(text));
+        (name.len() != text.len(), is_system, !is_prefix, name.len(), at)
+    };
+    let mut ranks: Vec<_> = found.map(rank).collect();
+    if ranks.len() > limit {
+        ranks.select_nth_unstable(limit);
+        ranks.truncate(limit);
+    }
+    ranks.sort_unstable();
+    ranks.into_iter().map(|(.., at)| at).collect()
+}
+
+/// The indexes of the topics whose messages are searched, the most recently written first.
+fn searched_topics(figures: &Figures, caller: &Caller) -> Vec<usize> {
+    let is_searched = |topic: &TopicRow| {
+        // The count may be a few seconds old, so empty topics are searched too, but last.
+        (!topic.system || topic.name.starts_with(name::DEAD_LETTER_PREFIX))
+            && caller.may(Kind::Topic, &topic.name, READ)
+    };
+    let mut topics: Vec<_> =
+        (0..figures.topics.len()).filter(|at| is_searched(&figures.topics[*at])).collect();
+    topics.sort_by_key(|at| {
+        let topic = &figures.topics[*at];
+        (topic.messages == Some(0), Reverse(topic.last_stored_ms))
+    });
+    topics
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exact_names_come_before_prefixes_and_system_names_last() {
+        let names = ["%DLQ%pay", "hidden-pay", "pay", "payments", "prepay", "Payout", "stock"];
+        let query = ListQuery { q: Some("PAY".into()), ..ListQuery::default() };
+        let found = |limit| {
+            let all = names.iter().map(|name| (*name, name.starts_with('%')));
+            let found = best(&query, all, limit, &|name| !name.starts_with("hidden"));
+            found.into_iter().map(|at| names[at]).collect::<Vec<_>>()
+        };
+        assert_eq!(found(10), ["pay", "Payout", "payments", "prepay", "%DLQ%pay"]);
+        assert_eq!(found(2), ["pay", "Payout"]);
+    }
+}

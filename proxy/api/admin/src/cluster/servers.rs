@@ -1,0 +1,81 @@
+//! The lists of nameservers, controllers and proxies.
+
+use std::sync::Arc;
+
+use admin::Admin;
+use admin::controllers::ControllerStatus;
+use admin::masters::QUERY_TIMEOUT;
+use api::Permission::On;
+use api::{Call, Context, Json, Kind, LIST, ListQuery, Page, Result, Routes};
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::cluster::partial::missing;
+
+pub(crate) fn add_routes(routes: &mut Routes<Context>) {
+    let list = || On(Kind::Cluster, LIST);
+    routes.get("/v1/nameservers", "List the nameservers", list(), nameservers);
+    routes.get("/v1/controllers", "List the controllers", list(), controllers);
+    routes.get("/v1/proxies", "List the proxies", list(), proxies);
+}
+
+/// A nameserver. If it does not answer, `error` is set.
+#[derive(Debug, Serialize, JsonSchema)]
+struct NameserverRow {
+    address: String,
+    /// The number of brokers that are registered with it.
+    brokers: Option<usize>,
+    topics: Option<usize>,
+    error: Option<String>,
+}
+
+/// A proxy that reports to the brokers. Stock proxies do not, and stock brokers keep no reports.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ProxyRow {
+    id: String,
+    name: String,
+    addresses: Vec<String>,
+    version: String,
+    started_ms: i64,
+    /// The number of its gRPC clients.
+    clients: usize,
+    /// Whether this proxy has answered the request.
+    current: bool,
+}
+
+async fn nameservers(
+    context: Arc<Context>,
+    call: Call<ListQuery>,
+) -> Result<Json<Page<NameserverRow>>> {
+    let admin = Admin::from(context.admin()?.cluster().with_timeout(QUERY_TIMEOUT));
+    let rows = admin.nameservers().await.into_iter().map(|it| NameserverRow {
+        address: it.address,
+        brokers: it.brokers,
+        topics: it.topics,
+        error: it.error.map(|error| error.to_string()),
+    });
+    call.query.page(rows.collect(), |it| &it.address, &[]).map(Json)
+}
+
+async fn controllers(
+    context: Arc<Context>,
+    call: Call<ListQuery>,
+) -> Result<Json<Page<ControllerStatus>>> {
+    let (rows, silent) = context.admin()?.controllers().await?;
+    let page = call.query.page(rows, |it| &it.address, &[])?;
+    Ok(Json(page.with_missing(missing(silent))))
+}
+
+async fn proxies(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<ProxyRow>>> {
+    let rows = context.admin()?.proxy_reports().await?.into_iter().map(|it| ProxyRow {
+        current: it.id == context.proxy_id,
+        id: it.id,
+        name: it.name,
+        addresses: it.addresses,
+        version: it.version,
+        started_ms: it.started_ms,
+        clients: it.client_count,
+    });
+    call.query.page(rows.collect(), |it| &it.id, &[("clients", |it| it.clients.into())]).map(Json)
+}

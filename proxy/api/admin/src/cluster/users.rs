@@ -1,0 +1,223 @@
+//! The routes below `/v1/users`: users, their policies, and the check of a permission.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use admin::policies::{PermissionDecision, StoredUser, UserAccount, UserPolicyEntry, UserSpec};
+use api::Permission::On;
+use api::{
+    Action, Call, Context, Error, GET, Json, Kind, ListQuery, Missing, Page, Result, Routes, UPDATE,
+};
+use auth::Secret;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::partial::{applied, missing};
+
+pub(crate) fn add_routes(routes: &mut Routes<Context>) {
+    // Brokers require the same permissions for their user requests.
+    let (get, update) = (|| On(Kind::Cluster, GET), || On(Kind::Cluster, UPDATE));
+    routes.get("/v1/users", "List the users", get(), list).always_signed();
+    routes.get("/v1/users/{user}", "Show a user with its policies", get(), show).always_signed();
+    routes
+        .put("/v1/users/{user}", "Create or change a user", update(), save)
+        .dry_run()
+        .always_signed();
+    routes.delete("/v1/users/{user}", "Delete a user", update(), delete).dry_run().always_signed();
+    routes
+        .get("/v1/users/{user}/policies", "List the policy entries of a user", get(), policies)
+        .always_signed();
+    let summary = "Replace the policy entries of a user";
+    routes
+        .put("/v1/users/{user}/policies", summary, update(), save_policies)
+        .dry_run()
+        .always_signed();
+    routes
+        .post("/v1/users/{user}/check", "Check whether a user has a permission", get(), check)
+        .reads()
+        .always_signed();
+}
+
+/// A user in the list of users.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct UserRow {
+    name: String,
+    super_user: bool,
+    enabled: bool,
+}
+
+/// A user. Its password is never returned.
+#[derive(Debug, Serialize, JsonSchema)]
+struct UserDetail {
+    #[serde(flatten)]
+    account: UserAccount,
+    /// The broker groups that lack the user, or store it differently.
+    differing: Vec<String>,
+    missing: Vec<Missing>,
+}
+
+/// The parts of a user to set. An omitted field keeps its value. A new user is enabled and has no permissions by default.
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct UserBody {
+    /// The secret key, of 3 to 1,024 bytes. A new user needs one.
+    password: Option<String>,
+    /// Only a super user may create, change or delete a super user.
+    super_user: Option<bool>,
+    enabled: Option<bool>,
+    /// Replaces all policy entries.
+    policies: Option<Vec<UserPolicyEntry>>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+struct SaveUserQuery {
+    /// Fails with 409 if the user exists.
+    #[serde(default)]
+    create: bool,
+}
+
+/// All policy entries of a user.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct UserPolicies {
+    policies: Vec<UserPolicyEntry>,
+}
+
+/// A change of a user.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct UserChange {
+    dry_run: bool,
+    /// It is absent for a new user.
+    before: Option<UserAccount>,
+    /// It is absent for a deleted user.
+    after: Option<UserAccount>,
+    /// Whether the user is the caller, who may lose access by the change.
+    is_caller: bool,
+    /// The broker groups that do not get the change. A request with such groups fails after it has changed the others.
+    missing: Vec<Missing>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PermissionQuestion {
+    /// One resource, such as `Topic:orders` or `Group:billing`.
+    resource: String,
+    /// `Pub`, `Sub`, `Create`, `Update`, `Delete`, `Get` or `List`.
+    action: String,
+    /// The address of the user's client. The default is the caller's address.
+    source_ip: Option<IpAddr>,
+}
+
+async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<UserRow>>> {
+    let (users, silent) = context.admin()?.user_summaries().await?;
+    let rows = users.into_iter().map(|it| UserRow {
+        name: it.name,
+        super_user: it.admin,
+        enabled: it.enabled,
+    });
+    let page = call.query.page(rows.collect(), |it| &it.name, &[])?;
+    Ok(Json(page.with_missing(missing(silent))))
+}
+
+async fn show(context: Arc<Context>, call: Call) -> Result<Json<UserDetail>> {
+    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let account = user.existing()?.clone();
+    Ok(Json(UserDetail { account, differing: user.differing(), missing: silent(&user) }))
+}
+
+async fn policies(context: Arc<Context>, call: Call) -> Result<Json<UserPolicies>> {
+    let user = context.admin()?.stored_user(call.param("user")).await?;
+    Ok(Json(UserPolicies { policies: user.existing()?.policies.clone() }))
+}
+
+async fn save(
+    context: Arc<Context>,
+    call: Call<SaveUserQuery, UserBody>,
+) -> Result<Json<UserChange>> {
+    let user = context.admin()?.stored_user(call.param("user")).await?;
+    if call.query.create && user.account().is_some() {
+        return Err(admin::Error::AlreadyExists { kind: "user", name: user.name }.into());
+    }
+    let UserBody { password, super_user, enabled, policies } = &call.body;
+    let password = password.as_deref().map(Secret::new);
+    let spec = UserSpec {
+        password,
+        super_user: *super_user,
+        enabled: *enabled,
+        policies: policies.clone(),
+        ..UserSpec::default()
+    };
+    change(&call.caller, call.dry_run, &user, Some(spec)).await
+}
+
+async fn save_policies(
+    context: Arc<Context>,
+    call: Call<(), UserPolicies>,
+) -> Result<Json<UserChange>> {
+    let user = context.admin()?.stored_user(call.param("user")).await?;
+    user.existing()?;
+    let spec = UserSpec { policies: Some(call.body.policies), ..UserSpec::default() };
+    change(&call.caller, call.dry_run, &user, Some(spec)).await
+}
+
+async fn delete(context: Arc<Context>, call: Call) -> Result<Json<UserChange>> {
+    let user = context.admin()?.stored_user(call.param("user")).await?;
+    user.existing()?;
+    change(&call.caller, call.dry_run, &user, None).await
+}
+
+/// Saves the user, or deletes it if there is no `spec`.
+async fn change(
+    caller: &api::Caller,
+    dry_run: bool,
+    user: &StoredUser,
+    spec: Option<UserSpec>,
+) -> Result<Json<UserChange>> {
+    let after = spec.as_ref().map(|spec| user.changed(spec)).transpose()?;
+    // Brokers make this check for their own clients, but they see only the proxy's credentials here.
+    let copies = user.copies.iter().filter_map(|(_, account)| account.as_ref());
+    if copies.chain(&after).any(|it| it.super_user) {
+        caller.require_super()?;
+    }
+    if !dry_run {
+        let outcome = match &spec {
+            Some(spec) => user.save(spec).await,
+            None => user.delete().await,
+        };
+        applied(outcome)?;
+    }
+    let (before, is_caller) = (user.account().cloned(), caller.name() == Some(user.name.as_str()));
+    Ok(Json(UserChange { dry_run, before, after, is_caller, missing: silent(user) }))
+}
+
+async fn check(
+    context: Arc<Context>,
+    call: Call<(), PermissionQuestion>,
+) -> Result<Json<PermissionDecision>> {
+    let invalid = |field: &str, message: String| {
+        Error::invalid(message).code("invalidBody").with("field", field)
+    };
+    let PermissionQuestion { resource, action, source_ip } = &call.body;
+    let named = auth::single_resource(resource).ok_or_else(|| {
+        invalid(
+            "resource",
+            format!("`resource` must name one resource, such as Topic:orders, not `{resource}`"),
+        )
+    })?;
+    let action = Action::named(action).filter(|it| *it != Action::All).ok_or_else(|| {
+        invalid(
+            "action",
+            format!(
+                "`action` must be Pub, Sub, Create, Update, Delete, Get or List, not `{action}`"
+            ),
+        )
+    })?;
+    let user = context.admin()?.stored_user(call.param("user")).await?;
+    Ok(Json(user.existing()?.decide(named, action, source_ip.unwrap_or(call.caller.source()))))
+}
+
+fn silent(user: &StoredUser) -> Vec<Missing> {
+    missing(user.missing.clone())
+}

@@ -1,0 +1,117 @@
+//! Selects the findings that a caller may see, and gives each an action.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use admin::doctor::{self, Checkup, FindingCode as Code, flow_finding, mirror_finding};
+use api::{Call, Caller, GET, Json, Kind};
+use serde_json::Value;
+
+use crate::history::state::{self, State};
+use crate::history::types::{Action, Finding, Findings, Place, Severity};
+
+const LISTED_MAX: usize = 1000;
+
+pub(crate) async fn list(state: Arc<State>, call: Call) -> api::Result<Json<Findings>> {
+    let (checkup, flows, mirrors) = tokio::join!(state.checkup(), state.flows(), state.mirrors());
+    let flows = flows.unwrap_or_default();
+    Ok(Json(visible(&state, &call.caller, &*checkup?, &flows, &mirrors, LISTED_MAX)))
+}
+
+pub(crate) fn visible(
+    state: &State,
+    caller: &Caller,
+    (checkup, checked_at): &(Checkup, i64),
+    flows: &[Value],
+    mirrors: &[Value],
+    limit: usize,
+) -> Findings {
+    let of_flows: Vec<_> = flows.iter().filter_map(flow_finding).collect();
+    let of_mirrors: Vec<_> = mirrors.iter().filter_map(mirror_finding).collect();
+    let all = checkup.findings.iter().chain(&of_flows).chain(&of_mirrors);
+    let shown = all.filter(|it| may_see(caller, &state.context.cluster, it) && !is_expected(it));
+    let (passed, mut found): (Vec<_>, Vec<_>) =
+        shown.partition(|it| it.severity == doctor::Severity::Ok);
+    found.sort_by_key(|it| std::cmp::Reverse(it.severity));
+    Findings {
+        total: found.len(),
+        items: found.into_iter().take(limit).map(describe).collect(),
+        passed: passed.len(),
+        checked_at: *checked_at,
+        missing: state::missing(&checkup.missing),
+    }
+}
+
+fn may_see(caller: &Caller, cluster: &str, finding: &doctor::Finding) -> bool {
+    let may = |kind, name: &str| caller.may(kind, name, GET);
+    if finding.name("topic").is_some_and(|topic| !may(Kind::Topic, topic)) {
+        return false;
+    }
+    if let Some(mirror) = finding.name("mirror") {
+        return may(Kind::Mirror, mirror);
+    }
+    match ["group", "flow", "bus", "rule"].map(|key| finding.name(key)) {
+        [Some(group), ..] => may(Kind::Group, group),
+        [_, Some(flow), ..] => may(Kind::Flow, flow),
+        [_, _, Some(bus), Some(rule)] => may(Kind::Rule, &format!("{bus}/{rule}")),
+        [_, _, Some(bus), None] => may(Kind::Bus, bus),
+        _ => may(Kind::Cluster, cluster),
+    }
+}
+
+/// A broker that only its own machine can reach is a development broker, for which the default flush mode is right.
+fn is_expected(finding: &doctor::Finding) -> bool {
+    let address = finding.name("address").and_then(|it| it.parse::<SocketAddr>().ok());
+    finding.code == Code::UnflushedWithoutReplica && address.is_some_and(|it| it.ip().is_loopback())
+}
+
+fn describe(finding: &doctor::Finding) -> Finding {
+    let is_problem = finding.severity == doctor::Severity::Problem;
+    Finding {
+        code: finding.code,
+        severity: if is_problem { Severity::Problem } else { Severity::Warning },
+        subject: finding.subject.clone(),
+        values: finding.values.clone(),
+        evidence: finding.message.clone(),
+        advice: finding.advice.clone(),
+        action: action(finding),
+    }
+}
+
+fn action(finding: &doctor::Finding) -> Action {
+    let (open, key, command) = match finding.code {
+        Code::GroupDeadLetters => (Place::GroupDeadLetters, "group", "group dead"),
+        Code::SubscriptionsDiffer => (Place::Group, "group", "group members"),
+        Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "event dead --bus"),
+        Code::TargetFailing => {
+            let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());
+            let command = format!("ferromq rule show {} --bus {}", quoted(rule), quoted(bus));
+            return Action { open: Place::Rule, name: format!("{bus}/{rule}"), command };
+        }
+        Code::FlowDeadLetters => (Place::FlowDeadLetters, "flow", "flow dead"),
+        Code::FlowPaused => (Place::Flow, "flow", "flow resume"),
+        Code::MirrorPaused => (Place::Mirror, "mirror", "mirror resume"),
+        Code::BrokerDrained => (Place::Broker, "broker", "broker resume"),
+        _ if finding.name("group").is_some() => (Place::Group, "group", "group lag"),
+        _ if finding.name("flow").is_some() => (Place::Flow, "flow", "flow show"),
+        _ if finding.name("mirror").is_some() => (Place::Mirror, "mirror", "mirror show"),
+        _ if finding.name("broker").is_some() => (Place::Broker, "broker", "broker show"),
+        _ => {
+            return Action {
+                open: Place::Cluster,
+                name: String::new(),
+                command: "ferromq doctor".to_owned(),
+            };
+        }
+    };
+    let name = finding.name(key).unwrap_or_default();
+    Action { open, name: name.to_owned(), command: format!("ferromq {command} {}", quoted(name)) }
+}
+
+/// Quotes a name for a POSIX shell if it needs that.
+fn quoted(name: &str) -> String {
+    if name.chars().all(|it| it.is_ascii_alphanumeric() || "_-.%".contains(it)) {
+        return name.to_owned();
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
+}

@@ -1,0 +1,63 @@
+//! The routes that search, follow, export, import and trace messages, and those for dead letters.
+
+mod archives;
+mod browse;
+mod dead_letters;
+mod filter;
+mod import;
+mod path;
+mod pending;
+mod state;
+mod tail;
+mod trace;
+mod types;
+mod view;
+
+use std::sync::Arc;
+
+use ::rules::Bridge;
+use api::Permission::{AnyUser, On};
+use api::{Context, Kind, PUBLISH, READ, Routes, SUBSCRIBE, Table, UPDATE};
+use flow_api::Flows;
+
+use crate::messages::state::{State, message_permission};
+use crate::messages::types::messages::NewMessage;
+
+/// The routes of this module. Without the event bridge, traces and lists of dead letters cover only consumer groups.
+pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>, flows: Option<Arc<Flows>>) -> Table {
+    let state = Arc::new(State::new(context.clone(), bridge, flows));
+    message_routes(state.clone()).merge(dead_letter_routes(state)).merge(pending::routes(context))
+}
+
+#[rustfmt::skip]
+fn message_routes(state: Arc<State>) -> Table {
+    let (mut routes, read) = (Routes::new(state), || On(Kind::Topic, READ));
+    routes.get("/v1/topics/{topic}/messages", "Search the messages of a topic, newest first", read(), browse::search);
+    routes.post("/v1/topics/{topic}/messages", "Send or import messages", On(Kind::Topic, PUBLISH), import::import)
+        .accepts::<Vec<NewMessage>>()
+        .raw_body("application/x-ndjson", import::BYTES_MAX)
+        .dry_run();
+    routes.get("/v1/topics/{topic}/messages/{id}", "Show a message", message_permission(), browse::show);
+    routes.get("/v1/topics/{topic}/messages/{id}/body", "Download the body of a message", message_permission(), browse::body);
+    routes.get("/v1/topics/{topic}/messages/{id}/trace", "Trace a message through groups, rules and flows", message_permission(), trace::trace);
+    routes.get("/v1/topics/{topic}/tail", "Follow the new messages of a topic", read(), tail::tail);
+    routes.get("/v1/topics/{topic}/export", "Export the messages of a topic", read(), browse::export);
+    routes.get("/v1/archives/{archive}/messages", "Search the messages of an archive, newest first", archives::permission(), archives::search)
+        .id("searchArchive");
+    routes.get("/v1/archives/{archive}/messages/{id}", "Show a message of an archive", archives::permission(), archives::show)
+        .id("getArchivedMessage");
+    routes.into()
+}
+
+#[rustfmt::skip]
+fn dead_letter_routes(state: Arc<State>) -> Table {
+    use dead_letters::{flows, groups, rules, sources};
+    let mut routes = Routes::new(state);
+    routes.get("/v1/dead-letters", "List the groups, rule targets and flows that have dead letters", AnyUser, sources);
+    routes.get("/v1/dead-letters/rules/{bus}/{rule}", "List the pending dead letters of a rule", On(Kind::Bus, READ), rules::list);
+    routes.get("/v1/dead-letters/flows/{flow}", "List the pending dead letters of a flow", On(Kind::Flow, SUBSCRIBE), flows::list);
+    routes.get("/v1/groups/{group}/dead-letters", "List the pending dead letters of a group", On(Kind::Group, READ), groups::list);
+    routes.post("/v1/groups/{group}/redrive", "Deliver dead letters to their group again", On(Kind::Group, UPDATE), groups::redrive).dry_run();
+    routes.post("/v1/groups/{group}/purge-dead-letters", "Discard dead letters of a group", On(Kind::Group, UPDATE), groups::purge).dry_run();
+    routes.into()
+}

@@ -1,0 +1,193 @@
+//! The handlers that search, show and export stored messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin::ErrorKind;
+use admin::locate::{Located, PATIENCE};
+use admin::scan::{self, Cursor, Scan, Scope, Select};
+use api::{Call, Download, Error, Json, Lines, Result};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::record::Record;
+use remoting::blocking::spawn_blocking;
+
+use crate::messages::filter::Filter;
+use crate::messages::state::State;
+use crate::messages::types::messages::{Message, MessagePage, MessageQuery, Stop};
+use crate::messages::view::{self, View};
+
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+const SEARCH_BYTES_MAX: usize = 256 << 20;
+/// The decoded bodies that an export holds at a time.
+const DECODED_BYTES_MAX: usize = 8 << 20;
+
+/// The checked parameters that searches, tails and exports share.
+pub(crate) fn parse(call: &Call<MessageQuery>) -> Result<(Scope, Filter, Option<Cursor>)> {
+    let MessageQuery { q, from_ms, to_ms, broker, queue, offset, after, .. } = call.query.clone();
+    let filter = Filter::parse(q.as_deref().unwrap_or_default());
+    let filter = filter.map_err(|reason| Error::invalid_parameter("q", reason))?;
+    if offset.is_some_and(|offset| offset < 0 || queue.is_none()) {
+        let reason =
+            "the parameter `offset` must not be negative, and requires the parameter `queue`";
+        return Err(Error::invalid_parameter("offset", reason));
+    }
+    if to_ms.is_some() && from_ms > to_ms {
+        return Err(Error::invalid_parameter("fromMs", "`fromMs` must not be later than `toMs`"));
+    }
+    let after = after.filter(|it| !it.is_empty()).map(|it| it.parse::<Cursor>()).transpose();
+    let after = after.map_err(|error| Error::invalid_parameter("after", error.to_string()))?;
+    let (topic, broker) = (call.param("topic").to_owned(), broker.filter(|it| !it.is_empty()));
+    Ok((Scope { topic, broker, queue, from_ms, to_ms, is_archive: false }, filter, after))
+}
+
+pub(crate) async fn search(
+    state: Arc<State>,
+    call: Call<MessageQuery>,
+) -> Result<Json<MessagePage>> {
+    let (admin, (scope, filter, after)) = (state.context.admin()?, parse(&call)?);
+    let (view, limit) =
+        (View::with_fields(call.query.fields.as_deref())?, view::limit(call.query.limit)?);
+    let view = view.decoding(state.formats(&scope.topic, &call.caller).await);
+    let mut key = filter.key().map(str::to_owned);
+    if let Some((id, is_explicit)) = filter.id() {
+        match admin.locate_message(&scope.topic, id).await {
+            // Several copies can have this id, and the index finds all of them.
+            Ok(it) if it.message.topic == scope.topic && it.message.unique_id() == Some(id) => {
+                key = Some(id.to_owned());
+            }
+            Ok(located) => return Ok(Json(page_of_one(Some(&located), &filter, &view))),
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
+            Err(_) if is_explicit => {
+                admin.cluster().route(&scope.topic).await?;
+                return Ok(Json(page_of_one(None, &filter, &view)));
+            }
+            Err(_) => {}
+        }
+    }
+    let select = move |broker: &str, record: &Record<'_>| view.select(&filter, broker, record);
+    scan_page(&state, new_scan(scope, call.query.offset, key, after, limit), Arc::new(select)).await
+}
+
+pub(crate) fn new_scan(
+    scope: Scope,
+    last_offset: Option<i64>,
+    key: Option<String>,
+    after: Option<Cursor>,
+    limit: usize,
+) -> Scan {
+    Scan {
+        scope,
+        last_offset,
+        key,
+        after,
+        since: None,
+        limit,
+        time_max: SEARCH_TIME_MAX,
+        bytes_max: SEARCH_BYTES_MAX,
+        patience: PATIENCE,
+    }
+}
+
+pub(crate) async fn scan_page(
+    state: &State,
+    scan: Scan,
+    select: Arc<Select<Message>>,
+) -> Result<Json<MessagePage>> {
+    let _slot = state.searches.take().await?;
+    let found = state.context.admin()?.scan::<Message>(&scan, select).await?;
+    Ok(Json(MessagePage {
+        items: found.items,
+        next: found.next.map(|cursor| cursor.to_string()),
+        newest: Some(found.newest.to_string()),
+        total: found.total,
+        scanned: found.total - found.remaining,
+        reached_ms: found.reached_ms,
+        stopped: match found.stop {
+            scan::Stop::End => Stop::End,
+            scan::Stop::Limit => Stop::Limit,
+            scan::Stop::Time => Stop::Time,
+            scan::Stop::Bytes => Stop::Bytes,
+        },
+        missing: view::missing(found.missing),
+    }))
+}
+
+/// The result of a search for an id that names at most one message.
+fn page_of_one(located: Option<&Located>, filter: &Filter, view: &View) -> MessagePage {
+    let matches = |it: &&Located| view.matches(filter, it);
+    let total = i64::from(located.is_some());
+    MessagePage {
+        items: Vec::from_iter(located.filter(matches).map(|it| view.of_located(it))),
+        next: None,
+        newest: None,
+        total,
+        scanned: total,
+        reached_ms: None,
+        stopped: Stop::End,
+        missing: Vec::new(),
+    }
+}
+
+pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>> {
+    let located = state.message(&call).await?;
+    let view = View::WHOLE.decoding(state.formats(call.param("topic"), &call.caller).await);
+    let shown = spawn_blocking(move || view.of_located(&located)).await;
+    shown.map(Json).map_err(|error| Error::unavailable(error.to_string()))
+}
+
+pub(crate) async fn body(state: Arc<State>, call: Call) -> Result<Download> {
+    let message = state.message(&call).await?.message;
+    Ok(Download::new(format!("{}.bin", message.id()), message.body))
+}
+
+pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Result<Lines<Message>> {
+    let (scope, filter, after) = parse(&call)?;
+    if after.is_some() {
+        let reason = "an export has no cursor; continue it with `broker`, `queue` and `offset`";
+        return Err(Error::invalid_parameter("after", reason));
+    }
+    let view = View::WHOLE.decoding(state.formats(&scope.topic, &call.caller).await);
+    let (file_name, selection) = (format!("{}.jsonl", scope.topic), Arc::new((view, filter)));
+    let slot = state.transfers.take().await?;
+    let export = state.context.admin()?.export_messages(scope, call.query.offset).await?;
+    let batches = stream::try_unfold((export, None, slot), move |(mut export, rest, slot)| {
+        let selection = selection.clone();
+        async move {
+            let batch = if rest.is_some() { rest } else { export.next_batch().await? };
+            let Some((broker, mut messages)) = batch else { return Ok(None) };
+            let select = move || {
+                let selected = select_some(&selection.0, &selection.1, &broker, &mut messages);
+                (selected, (!messages.is_empty()).then_some((broker, messages)))
+            };
+            let selected = spawn_blocking(select).await;
+            let (selected, rest) =
+                selected.map_err(|error| Error::unavailable(error.to_string()))?;
+            Ok::<_, Error>(Some((stream::iter(selected), (export, rest, slot))))
+        }
+    });
+    let messages = batches.try_flatten().take(call.query.limit.unwrap_or(usize::MAX));
+    Ok(Lines::new(messages).saved_as(file_name))
+}
+
+/// Takes messages from the start of a batch until their decoded bodies have the size of [`DECODED_BYTES_MAX`].
+fn select_some(
+    view: &View,
+    filter: &Filter,
+    broker: &str,
+    batch: &mut Vec<admin::message::Message>,
+) -> Vec<Result<Message>> {
+    let (mut selected, mut bytes) = (Vec::new(), 0);
+    batch.retain(|message| {
+        if bytes >= DECODED_BYTES_MAX {
+            return true;
+        }
+        if let Some(it) =
+            view.select(filter, broker, &message.record(&message.encoded_properties()))
+        {
+            bytes += it.decoded.as_ref().and_then(|it| it.json.as_ref()).map_or(0, String::len);
+            selected.push(Ok(it));
+        }
+        false
+    });
+    selected
+}

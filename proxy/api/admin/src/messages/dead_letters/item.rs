@@ -1,0 +1,60 @@
+//! The parts that the dead letters of rules and flows have in common.
+
+use std::collections::BTreeMap;
+
+use events::event::Event;
+
+use crate::messages::types::dead_letters::{DeadLetterItem, DeadLetterQuery, DeadLetterReason};
+use crate::messages::view::{self, PREVIEW_BYTES};
+
+/// The number of reasons that a source lists.
+const REASONS_MAX: usize = 5;
+
+/// The sources of one kind, and warnings about those that could not be read.
+pub(super) type Sources =
+    (Vec<crate::messages::types::dead_letters::DeadLetterSource>, Vec<String>);
+
+pub(super) fn of_event(position: String, died_ms: i64, event: &Event) -> DeadLetterItem {
+    let data: &[u8] = event.data.as_ref().map_or(&[], |data| data);
+    let (body, body_base64) = view::body(data, PREVIEW_BYTES);
+    DeadLetterItem {
+        position,
+        id: event.id.clone(),
+        topic: None,
+        died_ms,
+        attempts: None,
+        reason: None,
+        stage: None,
+        tag: Some(event.kind.clone()),
+        keys: view::keys(event.attribute("keys")),
+        size: data.len(),
+        truncated: data.len() > PREVIEW_BYTES,
+        body,
+        body_base64,
+    }
+}
+
+pub(super) fn most_frequent(counts: BTreeMap<String, i64>) -> Vec<DeadLetterReason> {
+    let mut reasons: Vec<_> =
+        counts.into_iter().map(|(reason, count)| DeadLetterReason { reason, count }).collect();
+    reasons.sort_by_key(|it| -it.count);
+    reasons.truncate(REASONS_MAX);
+    reasons
+}
+
+pub(super) fn is_in_period(query: &DeadLetterQuery, died_ms: i64) -> bool {
+    (query.from_ms.unwrap_or(i64::MIN)..=query.to_ms.unwrap_or(i64::MAX)).contains(&died_ms)
+}
+
+pub(super) fn invalid_cursor() -> api::Error {
+    api::Error::invalid_parameter(
+        "after",
+        "the parameter `after` must be the value of `next` in the previous page",
+    )
+}
+
+pub(super) fn bridge_is_off() -> api::Error {
+    api::Error::unsupported(
+        "this proxy runs no rules or flows, because its event bridge is switched off",
+    )
+}

@@ -1,0 +1,194 @@
+//! Converts stored messages to the form in which the API returns them.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+use admin::locate::{Located, Position, is_held};
+use api::{Error, Result};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use formats::{Decoded, TopicFormats};
+use protocol::name::TRANSACTION_HALF_TOPIC;
+use protocol::properties::{self, name};
+use protocol::record::Record;
+
+use crate::messages::filter::Filter;
+use crate::messages::path::{Path, document};
+use crate::messages::types::messages::{DecodedBody, Held, Message};
+
+/// The part of a body or a field that a list includes.
+pub(crate) const PREVIEW_BYTES: usize = 512;
+const FIELDS_MAX: usize = 16;
+
+/// The parts of a message that an answer includes.
+#[derive(Debug, Clone)]
+pub(crate) struct View {
+    body_bytes_max: usize,
+    fields: Vec<(String, Path)>,
+    formats: Option<TopicFormats>,
+}
+
+impl View {
+    pub(crate) const WHOLE: Self =
+        Self { body_bytes_max: usize::MAX, fields: Vec::new(), formats: None };
+    pub(crate) const PREVIEW: Self =
+        Self { body_bytes_max: PREVIEW_BYTES, fields: Vec::new(), formats: None };
+
+    /// A preview with the values at these paths, which are separated by commas.
+    pub(crate) fn with_fields(paths: Option<&str>) -> Result<Self> {
+        let invalid = |reason: String| Error::invalid_parameter("fields", reason);
+        let (mut view, mut text) = (Self::PREVIEW, paths.unwrap_or_default().trim());
+        while !text.is_empty() {
+            let (path, rest) = Path::read(text).map_err(invalid)?;
+            view.fields.push((text[..text.len() - rest.len()].to_owned(), path));
+            text = rest.trim_start_matches([',', ' ']);
+            if view.fields.len() > FIELDS_MAX {
+                return Err(invalid(format!(
+                    "the parameter `fields` has more than {FIELDS_MAX} paths"
+                )));
+            }
+        }
+        Ok(view)
+    }
+
+    /// Makes the view decode Protobuf and Avro bodies.
+    pub(crate) fn decoding(self, formats: Option<TopicFormats>) -> Self {
+        Self { formats, ..self }
+    }
+
+    /// The message, if it matches. The filter sees a decoded body instead of the stored one.
+    pub(crate) fn select(
+        &self,
+        filter: &Filter,
+        broker: &str,
+        record: &Record<'_>,
+    ) -> Option<Message> {
+        let decoded = LazyCell::new(|| self.decode(record));
+        let body =
+            if filter.reads_body() { readable(record, decoded.as_ref()) } else { record.body };
+        let is_match = filter.matches(broker, &Record { body, ..record.clone() }, false);
+        is_match.then(|| self.of(broker, record, decoded.as_ref()))
+    }
+
+    /// Whether a message that has the id in the filter also matches its other terms.
+    pub(crate) fn matches(&self, filter: &Filter, Located { broker, message }: &Located) -> bool {
+        let properties = message.encoded_properties();
+        let record = message.record(&properties);
+        let decoded = self.decode(&record);
+        let body = readable(&record, decoded.as_ref());
+        filter.matches(&broker.name, &Record { body, ..record.clone() }, true)
+    }
+
+    fn decode(&self, record: &Record<'_>) -> Option<Decoded> {
+        self.formats.as_ref()?.decode_message(record.properties, record.body)
+    }
+
+    pub(crate) fn of_located(&self, Located { broker, message }: &Located) -> Message {
+        let properties = message.encoded_properties();
+        let record = message.record(&properties);
+        let mut view = self.of(&broker.name, &record, self.decode(&record).as_ref());
+        if is_held(&message.topic)
+            && let Some(topic) = message.property(name::REAL_TOPIC)
+        {
+            let is_half = message.topic == TRANSACTION_HALF_TOPIC;
+            view.held = Some(if is_half { Held::Transaction } else { Held::Delayed });
+            view.queue =
+                message.property(name::REAL_QUEUE_ID).and_then(|it| it.parse().ok()).unwrap_or(0);
+            (view.topic, view.offset, view.position) = (topic.to_owned(), -1, message.offset_id());
+        }
+        view
+    }
+
+    /// The body of `record` must be decompressed.
+    fn of(&self, broker: &str, record: &Record<'_>, decoded: Option<&Decoded>) -> Message {
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        let pairs = properties::pairs(record.properties);
+        let properties: BTreeMap<_, _> =
+            pairs.map(|(name, value)| (text(name), text(value))).collect();
+        let offset_id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
+        let (queue, offset) = (record.queue_id, record.queue_offset);
+        let (body, body_base64) = body(record.body, self.body_bytes_max);
+        Message {
+            topic: record.topic.to_owned(),
+            broker: broker.to_owned(),
+            queue,
+            offset,
+            id: properties.get(name::UNIQ_KEY).unwrap_or(&offset_id).clone(),
+            offset_id,
+            position: Position { broker, queue, offset }.to_string(),
+            stored_ms: record.store_timestamp,
+            born_ms: record.born_timestamp,
+            born_host: record.born_host.to_string(),
+            reconsume_times: record.reconsume_times,
+            tag: properties.get(name::TAGS).cloned(),
+            keys: keys(properties.get(name::KEYS).map(String::as_str)),
+            properties,
+            size: record.body.len(),
+            truncated: record.body.len() > self.body_bytes_max,
+            body,
+            body_base64,
+            decoded: decoded.map(|Decoded { format, json }| DecodedBody {
+                format: *format,
+                json: json.as_ref().ok().map(|it| start(it, self.body_bytes_max).to_owned()),
+                truncated: json.as_ref().is_ok_and(|it| it.len() > self.body_bytes_max),
+                error: json.as_ref().err().cloned(),
+            }),
+            fields: self.fields(readable(record, decoded)),
+            held: None,
+        }
+    }
+
+    fn fields(&self, body: &[u8]) -> BTreeMap<String, String> {
+        let mut fields = BTreeMap::new();
+        let Some(document) = self.fields.first().and_then(|_| document(body)) else {
+            return fields;
+        };
+        for (name, path) in &self.fields {
+            let mut values = Vec::new();
+            for value in path.find(&document).into_iter().take(PREVIEW_BYTES) {
+                let mut text = String::new();
+                value.value.write(&mut text);
+                values.push(text);
+            }
+            let text = match &values[..] {
+                [] => continue,
+                [one] => one.clone(),
+                several => format!("[{}]", several.join(",")),
+            };
+            fields.insert(name.clone(), start(&text, PREVIEW_BYTES).to_owned());
+        }
+        fields
+    }
+}
+
+/// The decoded body, or else the stored one.
+fn readable<'a>(record: &Record<'a>, decoded: Option<&'a Decoded>) -> &'a [u8] {
+    decoded.and_then(|it| it.json.as_ref().ok()).map_or(record.body, |json| json.as_bytes())
+}
+
+pub(crate) fn keys(keys: Option<&str>) -> Vec<String> {
+    keys.unwrap_or_default().split(' ').filter(|key| !key.is_empty()).map(str::to_owned).collect()
+}
+
+/// The first bytes of a body: as text if the whole body is UTF-8, and otherwise as Base64.
+pub(crate) fn body(body: &[u8], bytes_max: usize) -> (Option<String>, Option<String>) {
+    match std::str::from_utf8(body) {
+        Ok(text) => (Some(start(text, bytes_max).to_owned()), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(&body[..body.len().min(bytes_max)]))),
+    }
+}
+
+fn start(text: &str, bytes_max: usize) -> &str {
+    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+pub(crate) fn missing(missing: admin::scan::Missing) -> Vec<api::Missing> {
+    missing
+        .into_iter()
+        .map(|(broker, error)| api::Missing { broker, error: error.to_string() })
+        .collect()
+}
+
+/// The validated `limit` of a list.
+pub(crate) fn limit(limit: Option<usize>) -> Result<usize> {
+    api::ListQuery { limit, ..Default::default() }.limit()
+}
