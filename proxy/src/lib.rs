@@ -15,6 +15,7 @@ pub mod half_messages;
 mod http;
 pub mod listener;
 pub mod lite;
+pub mod local;
 mod members;
 pub mod message;
 pub mod metrics;

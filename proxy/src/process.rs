@@ -8,7 +8,6 @@ use anyhow::Context as _;
 use auth::{Asks, Credentials};
 use backend::Backend;
 use backend::cluster::Cluster;
-use backend::local::Local;
 use flow_api::Flows;
 use futures_util::FutureExt as _;
 use mirror_api::Mirrors;
@@ -92,8 +91,8 @@ pub fn start_local(
 ) -> anyhow::Result<Running> {
     let (sender, notices) = mpsc::channel(NOTICES_MAX);
     let calls = Shutdown::new();
-    let (local, mut asked) = Local::new(work.broker.clone(), calls.clone());
-    let proxy = Proxy::new(config, Backend::Local(local), shutdown.clone());
+    let (backend, mut asked) = crate::local::backend(work.broker.clone(), calls.clone());
+    let proxy = Proxy::new(config, backend, shutdown.clone());
     if proxy.config.access.authenticates && proxy.backend.asks() == Asks::Nothing {
         warn!(
             "clients are not authenticated, because the broker in this process has authentication disabled; set auth.enabled=true for it"

@@ -6,8 +6,10 @@
 mod common;
 
 mod access;
+mod append;
 mod brokers;
 mod client_metrics;
+mod custom_sink;
 mod lite;
 mod receipts;
 mod rpcs;

@@ -47,9 +47,6 @@ pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(1);
 /// The limit for the records of a batch, unless three times `maxMessageSize` is more. They are larger than the request,
 /// because each has a header and the properties that the broker adds.
 const STORED_BYTES_MAX: usize = 12 << 20;
-/// A FerroMQ field in the response to a batch whose messages went to different queues: the queue offset of each message,
-/// separated by commas. The other fields describe the first message.
-pub const QUEUE_OFFSETS: &str = "queueOffsets";
 
 /// The sends of one connection that enter the log together.
 #[derive(Debug)]
@@ -676,7 +673,7 @@ impl Answer {
             sink.put("msgId", ids.as_bytes());
             sink.put("queueOffset", digits.format(self.first.queue_offset).as_bytes());
             if let Some(offsets) = &offsets {
-                sink.put(QUEUE_OFFSETS, offsets.as_bytes());
+                sink.put(protocol::header::send::QUEUE_OFFSETS, offsets.as_bytes());
             }
             if key.0 < key.1 {
                 sink.put("transactionId", &keys[key.0..key.1]);

@@ -32,6 +32,43 @@ fn every_crate_uses_what_the_table_allows_and_the_table_knows_every_crate() {
 }
 
 #[test]
+fn a_top_level_folder_uses_only_the_folders_before_it() {
+    let order = [
+        "protocol",
+        "store",
+        "nameserver",
+        "broker",
+        "client",
+        "proxy",
+        "tools",
+        "integration-tests",
+    ];
+    let metadata = metadata();
+    let root = metadata["workspace_root"].as_str().unwrap();
+    let rank = |path: &Value| {
+        let folder = path.as_str().unwrap().strip_prefix(root).unwrap().split('/').nth(1).unwrap();
+        order.iter().position(|it| *it == folder).expect("the folder is in the list")
+    };
+    for package in ours(&metadata) {
+        for used in package["dependencies"].as_array().unwrap() {
+            if used["path"].is_string() && used["kind"] != "dev" {
+                let is_allowed = rank(&used["path"]) <= rank(&package["manifest_path"]);
+                assert!(is_allowed, "{} uses {}", package["name"], used["name"]);
+            }
+        }
+    }
+}
+
+#[test]
+fn an_edit_of_the_broker_rebuilds_only_the_proxy_and_the_program() {
+    let metadata = metadata();
+    let names = ours(&metadata).into_iter().map(|package| package["name"].as_str().unwrap());
+    let users: BTreeSet<&str> =
+        names.filter(|name| reached(&metadata, name).contains("broker")).collect();
+    assert_eq!(users, BTreeSet::from(["ferromq", "proxy"]));
+}
+
+#[test]
 fn protocol_and_store_know_no_tokio() {
     let metadata = metadata();
     for name in ["protocol", "store"] {
@@ -80,15 +117,19 @@ fn metadata() -> Value {
     serde_json::from_str(&cargo(&command)).unwrap()
 }
 
-/// Crates of ours that each crate of ours names in its Cargo.toml, for whatever purpose.
-fn uses(metadata: &Value) -> Uses {
+fn ours(metadata: &Value) -> Vec<&Value> {
     let members: BTreeSet<&str> = texts(&metadata["workspace_members"]);
-    let ours: Vec<&Value> = metadata["packages"]
+    metadata["packages"]
         .as_array()
         .unwrap()
         .iter()
         .filter(|package| members.contains(package["id"].as_str().unwrap()))
-        .collect();
+        .collect()
+}
+
+/// Crates of ours that each crate of ours names in its Cargo.toml, for whatever purpose.
+fn uses(metadata: &Value) -> Uses {
+    let ours = ours(metadata);
     let name = |value: &Value| value["name"].as_str().unwrap().to_owned();
     let names: BTreeSet<String> = ours.iter().map(|package| name(package)).collect();
     let used = |package: &&Value| {

@@ -3,6 +3,10 @@
 use crate::fields::{FieldError, Fields, Header, Sink, Value};
 use crate::header;
 
+/// A FerroMQ field in the response to a batch whose messages went to different queues: the queue offset of each message,
+/// separated by commas. The other fields describe the first message.
+pub const QUEUE_OFFSETS: &str = "queueOffsets";
+
 /// One message (or batch) to store. Codes 10 and 324 send these fields under their long names, 310,
 /// 320 and 325 under one letter each. Read by hand and borrowed, because every message passes here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! Encodes sends, pops and pulls as commands, and interprets their responses.
 
-use broker::produce::send::QUEUE_OFFSETS;
 use bytes::Bytes;
 use protocol::body::catalog::CLIENT_FIELD;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
@@ -9,7 +8,7 @@ use protocol::frame::{Command, Encoding};
 use protocol::header::lite::PopLiteMessageReply;
 use protocol::header::pop::{AckMessage, PopMessageReply};
 use protocol::header::pull::PullMessageReply;
-use protocol::header::send::{Send, SendMessageReply};
+use protocol::header::send::{QUEUE_OFFSETS, Send, SendMessageReply};
 use protocol::id;
 use protocol::json::{self, Dialect};
 use protocol::message::BatchEntry;

@@ -55,7 +55,7 @@ impl Backend {
     pub async fn route(&self, topic: &str) -> Result<Option<Arc<Route>>, Failed> {
         match self {
             Self::Cluster(cluster) => cluster.route(topic).await,
-            Self::Local(local) => Ok(local.route(topic)),
+            Self::Local(local) => Ok(local.broker.route(topic)),
         }
     }
 
@@ -63,7 +63,7 @@ impl Backend {
     pub async fn topic(&self, topic: &str) -> Result<Option<Arc<TopicConfig>>, Failed> {
         match self {
             Self::Cluster(cluster) => cluster.topic(topic).await,
-            Self::Local(local) => Ok(local.topic(topic)),
+            Self::Local(local) => Ok(local.broker.topic(topic)),
         }
     }
 
@@ -71,7 +71,7 @@ impl Backend {
     pub async fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
         match self {
             Self::Cluster(cluster) => cluster.group(group).await,
-            Self::Local(local) => local.group(group),
+            Self::Local(local) => local.broker.group(group),
         }
     }
 
@@ -327,7 +327,7 @@ impl Backend {
     pub fn asks(&self) -> Asks {
         match self {
             Self::Cluster(cluster) => cluster.asks(),
-            Self::Local(local) => local.asks(),
+            Self::Local(local) => local.broker.asks(),
         }
     }
 
@@ -335,7 +335,7 @@ impl Backend {
     pub fn is_permissive(&self) -> bool {
         let mode = match self {
             Self::Cluster(cluster) => cluster.mode(),
-            Self::Local(local) => local.mode(),
+            Self::Local(local) => local.broker.mode(),
         };
         mode == Mode::Permissive
     }
@@ -344,7 +344,7 @@ impl Backend {
     pub fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
         match self {
             Self::Cluster(_) => Ok(()),
-            Self::Local(local) => local.count_sent(user, messages, bytes),
+            Self::Local(local) => local.broker.count_sent(user, messages, bytes),
         }
     }
 
@@ -356,7 +356,7 @@ impl Backend {
     ) -> Result<T, Failed> {
         match self {
             Self::Cluster(cluster) => Ok(question(&*cluster.user(name).await?)),
-            Self::Local(local) => Ok(question(&local.access())),
+            Self::Local(local) => Ok(question(&local.broker.access())),
         }
     }
 

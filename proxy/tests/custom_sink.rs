@@ -1,13 +1,10 @@
 //! A sink that is defined outside the built-in connectors receives events through the unchanged runtime.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use backend::Backend;
-use backend::local::Local;
 use connector::{CompiledTarget, Connector, Delivery, Parameter, Receipt, Sink, SinkError};
 use events::rule::Batch;
 use futures_util::future::BoxFuture;
@@ -106,7 +103,7 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         keys.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec(),
     );
     let process = broker::process::start(config.unwrap(), shutdown.clone()).await.unwrap();
-    let (local, _requests) = Local::new(process.broker, shutdown.clone());
+    let (local, _requests) = proxy::local::backend(process.broker, shutdown.clone());
     let settings = Settings {
         connectors,
         sources: &[],
@@ -115,8 +112,7 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         body_bytes_max: 1024,
         local_address: [127, 0, 0, 1].into(),
     };
-    let bridge =
-        Bridge::new(Arc::new(Backend::Local(local)), "test", shutdown, settings, Vault::default());
+    let bridge = Bridge::new(Arc::new(local), "test", shutdown, settings, Vault::default());
     tokio::spawn(bridge.clone().run());
     let gate = api::Gate::new(Box::new(api::NoUsers), api::Settings::default()).unwrap();
     api::Service::new(rules::routes(&bridge), gate).router(api::Port::Plain)

@@ -1,5 +1,4 @@
 //! The conditional group append against a real broker, in this process and over the network.
-#![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +6,6 @@ use std::time::Duration;
 use backend::append::CopyEntry;
 use backend::append::{AppendError, Condition, GROUP_BYTES_MAX, GROUP_MESSAGES_MAX, GroupEntry};
 use backend::cluster::Cluster;
-use backend::local::Local;
 use backend::{Backend, Entry, Failed, PullResult, SendRequest};
 use protocol::header::pull::PullMessage;
 use protocol::header::topic::CreateTopic;
@@ -48,7 +46,7 @@ impl Server {
         let settings = settings.iter().chain(more).map(|it| (it.0.to_owned(), it.1.to_owned()));
         let config = broker::config::Config::new(settings).unwrap();
         let broker = Box::pin(broker::process::start(config, shutdown.clone())).await.unwrap();
-        let local = Backend::Local(Local::new(broker.broker.clone(), shutdown.clone()).0);
+        let local = proxy::local::backend(broker.broker.clone(), shutdown.clone()).0;
         let cluster = Cluster::new(vec![nameserver], shutdown.clone(), |_, _| ());
         let cluster = Backend::Cluster(Arc::new(cluster));
         let attributes = Some("+cleanup.policy=COMPACTION".to_owned());

@@ -1,0 +1,199 @@
+//! Connects `backend` to a broker in this process.
+
+use std::sync::Arc;
+
+use auth::{Access, Asks, Mode};
+use backend::handle::{Handle, Retry};
+use backend::local::{Local, LocalBroker, failed};
+use backend::route::{Holder, Route};
+use backend::{Backend, Failed, PoppedMessages, refused};
+use broker::access::quotas;
+use broker::broker::Broker;
+use broker::pop::{self, ack, take};
+use broker::state::pops::ledger::{Run, Runs};
+use futures_util::future::BoxFuture;
+use parking_lot::RwLockReadGuard;
+use protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use protocol::frame::Command;
+use protocol::header::pop::PopMessage;
+use protocol::perm;
+use protocol::reply::{Refusal, ReplyCode};
+use remoting::in_process::InProcess;
+use remoting::pool::Pool;
+use remoting::process::Shutdown;
+use tokio::sync::mpsc;
+
+/// Connects to `broker` until `shutdown`. The receiver yields the requests that the broker sends to the proxy.
+pub fn backend(
+    broker: Arc<Broker>,
+    shutdown: Shutdown,
+) -> (Backend, mpsc::Receiver<Command<'static>>) {
+    let (local, requests) = Local::new(Box::new(Direct(broker)), shutdown);
+    (Backend::Local(local), requests)
+}
+
+struct Direct(Arc<Broker>);
+
+impl LocalBroker for Direct {
+    fn connect(&self, shutdown: Shutdown) -> (InProcess, mpsc::Receiver<Command<'static>>) {
+        InProcess::open(&self.0, shutdown)
+    }
+
+    fn name(&self) -> String {
+        self.0.config.load().name.clone()
+    }
+
+    fn address(&self) -> String {
+        self.0.store_host.to_string()
+    }
+
+    fn nameservers(&self) -> Vec<String> {
+        self.0.config.load().nameservers.clone()
+    }
+
+    fn pool(&self) -> &Pool {
+        &self.0.pool
+    }
+
+    fn asks(&self) -> Asks {
+        let config = self.0.config.load();
+        Asks::of(config.authenticates, config.authorizes)
+    }
+
+    fn mode(&self) -> Mode {
+        self.0.config.load().mode
+    }
+
+    fn access(&self) -> RwLockReadGuard<'_, Access> {
+        self.0.state.users.access()
+    }
+
+    fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
+        quotas::user_sends(&self.0, user, messages, bytes).map_err(failed)
+    }
+
+    fn route(&self, topic: &str) -> Option<Arc<Route>> {
+        let config = &self.0.state.topics.get(topic)?.config;
+        let ours = self.0.config.load();
+        let holder = Holder {
+            broker: ours.name.clone(),
+            cluster: ours.cluster.clone(),
+            address: self.0.store_host.to_string(),
+            read_queues: config.read_queue_nums.max(0),
+            write_queues: config.write_queue_nums.max(0),
+            readable: config.perm & ours.permission & perm::READ != 0,
+            writable: config.perm & ours.permission & perm::WRITE != 0,
+        };
+        Some(Arc::new(Route::of(vec![holder])))
+    }
+
+    fn topic(&self, topic: &str) -> Option<Arc<TopicConfig>> {
+        self.0.state.topics.get(topic).map(|topic| Arc::new(topic.config.clone()))
+    }
+
+    fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
+        self.0.group(group).map_err(failed)
+    }
+
+    fn pop<'a>(
+        &'a self,
+        request: &'a PopMessage,
+        gone: &'a Shutdown,
+    ) -> BoxFuture<'a, Result<PoppedMessages, Refusal>> {
+        Box::pin(async move {
+            let reply = take::Pop::check(&self.0, request)?.serve_until(gone).await?;
+            match reply.code {
+                ReplyCode::Success => {
+                    Ok(PoppedMessages { header: reply.header, records: reply.slices })
+                }
+                code => Err(Refusal::new(code, "")),
+            }
+        })
+    }
+
+    fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>> {
+        let mut outcomes = vec![Ok(()); handles.len()];
+        for (delivery, indexes) in deliveries(handles) {
+            let acknowledge = |indexes: &[usize]| {
+                let messages = runs(indexes.iter().map(|index| handles[*index].offset).collect());
+                let ack = ack::Ack { messages, ..ack::Ack::of(&delivery, group, topic, 0) };
+                match ack::ack(&self.0, &ack).map_err(failed)? {
+                    0 if !ack.messages.is_empty() => Ok(()),
+                    _ => {
+                        let remark = "the receipt handle is outdated: the message has been redelivered, or was never delivered";
+                        Err(refused(ReplyCode::NoMessage, remark))
+                    }
+                }
+            };
+            // Acknowledgements can be repeated, and single ones show which handles are stale.
+            if acknowledge(&indexes).is_err() {
+                for index in indexes {
+                    outcomes[index] = acknowledge(&[index]);
+                }
+            }
+        }
+        match ack::keep(&self.0) {
+            Ok(()) => outcomes,
+            Err(refusal) => vec![Err(failed(refusal)); handles.len()],
+        }
+    }
+}
+
+/// Groups receipt handles by the pop and the queue that they came from, because the broker records one acknowledgement
+/// per group. Each group comes with the indexes of its handles.
+fn deliveries(handles: &[Handle<'_>]) -> Vec<(pop::handle::Handle, Vec<usize>)> {
+    let mut found: Vec<(pop::handle::Handle, Vec<usize>)> = Vec::new();
+    for (index, handle) in handles.iter().enumerate() {
+        let delivery = pop::handle::Handle {
+            popped_ms: handle.pop_time_ms,
+            revive_queue: handle.revive_queue_id,
+            retry: handle.retry != Retry::No,
+            queue_id: handle.queue_id,
+            offset: None,
+        };
+        match found.iter_mut().find(|(other, _)| *other == delivery) {
+            Some((_, indexes)) => indexes.push(index),
+            None => found.push((delivery, vec![index])),
+        }
+    }
+    found
+}
+
+/// Converts the offsets of one queue to the bit sets in which the broker tracks popped messages.
+fn runs(mut offsets: Vec<i64>) -> Runs {
+    // An offset outside this range cannot belong to a popped message.
+    offsets.retain(|offset| (0..i64::MAX - 64).contains(offset));
+    offsets.sort_unstable();
+    let mut runs = Runs::new();
+    for offset in offsets {
+        match runs.last_mut() {
+            Some(run) if offset - run.first < 64 => run.bits |= 1 << (offset - run.first),
+            _ => runs.push(Run { first: offset, bits: 1 }),
+        }
+    }
+    runs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_that_were_taken_together_are_acknowledged_together() {
+        let texts = [
+            "10 5 60000 3 0 b 2 75",
+            "10 5 60000 3 0 b 2 10",
+            "10 6 60000 3 0 b 2 11",
+            "10 5 60000 3 0 b 2 73",
+            "10 5 60000 3 1 b 2 12",
+            "10 5 60000 3 0 b 2 9223372036854775807",
+        ];
+        let handles: Vec<_> = texts.iter().map(|text| Handle::parse(text).unwrap()).collect();
+        let indexes: Vec<_> =
+            deliveries(&handles).into_iter().map(|(_, indexes)| indexes).collect();
+        assert_eq!(indexes, [vec![0, 1, 3, 5], vec![2], vec![4]]);
+        let runs = runs(indexes[0].iter().map(|index| handles[*index].offset).collect());
+        let expected = [Run { first: 10, bits: 1 | 1 << 63 }, Run { first: 75, bits: 1 }];
+        assert_eq!(runs.as_slice(), expected);
+    }
+}
