@@ -1,9 +1,9 @@
 //! The topics of an archive, and the properties of a copy. Clusters store these names, so they must not change.
 
-use protocol::flows::fit;
-use protocol::name::TOPIC_BYTES_MAX;
-use protocol::properties::{self, NAME_END, VALUE_END, name};
-use protocol::record::Record;
+use crate::flows::fit;
+use crate::name::TOPIC_BYTES_MAX;
+use crate::properties::{self, NAME_END, VALUE_END, name};
+use crate::record::Record;
 
 const TOPIC_PREFIX: &str = "EVENTBRIDGE_ARCHIVE_";
 const CHECKPOINT_PREFIX: &str = "EVENTBRIDGE_ARCHIVED_";
@@ -32,8 +32,8 @@ const DROPPED: [&str; 13] = [
 
 /// The topic for the copies of a new archive. The time separates it from a deleted archive with the same name, whose
 /// topic remains on a broker that was down.
-pub(crate) fn topic(archive: &str, now_ms: i64) -> String {
-    format!("{TOPIC_PREFIX}{}_{now_ms:X}", events::rule::topic_name(archive))
+pub fn topic(archive: &str, now_ms: i64) -> String {
+    format!("{TOPIC_PREFIX}{}_{now_ms:X}", fit(archive.to_owned(), TOPIC_BYTES_MAX))
 }
 
 /// The compacted topic that records how far each queue of a broker group has been copied to `topic`. The name differs
@@ -63,9 +63,9 @@ pub fn properties(original: &Record<'_>) -> Vec<u8> {
             }
         }
     }
-    // The id of such an event is its place in the log, and the copy has another place.
+    // An event without a unique id is identified by its log position, and the copy has another position.
     if !properties::contains(&copied, name::UNIQ_KEY) {
-        let id = protocol::id::encode_offset_id(original.store_host, original.physical_offset);
+        let id = crate::id::encode_offset_id(original.store_host, original.physical_offset);
         properties::append(&mut copied, name::UNIQ_KEY, id.as_bytes());
     }
     mark(&mut copied, original);

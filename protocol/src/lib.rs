@@ -1,9 +1,11 @@
 #![doc = include_str!("../README.md")]
 
 pub mod append;
+pub mod archives;
 pub mod attributes;
 pub mod body;
 pub mod copies;
+pub mod deliveries;
 pub mod fields;
 pub mod flows;
 pub mod frame;

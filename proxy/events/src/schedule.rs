@@ -5,13 +5,13 @@
 
 mod cron;
 
+use protocol::deliveries::delivery_id;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::delivery::delivery_id;
 use crate::event::Event;
 use crate::pattern::Dialect;
 use crate::rule::{ACCOUNT, REGION, Rule, rule_arn};

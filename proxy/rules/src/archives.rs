@@ -4,14 +4,18 @@ pub(crate) mod brokers;
 pub(crate) mod changes;
 pub(crate) mod checkpoint;
 pub(crate) mod copier;
+pub(crate) mod definition;
+mod retention;
 pub(crate) mod status;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
 use api::{Action, Caller, Kind, LIST, READ};
-use archive::{Archive, CompiledArchive};
 use remoting::clock;
 
+use self::definition::{Archive, CompiledArchive};
 use crate::bridge::Bridge;
 
 /// The events that an archive has at one time.

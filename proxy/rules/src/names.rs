@@ -83,7 +83,7 @@ impl Reader {
         if text.len() <= protocol::name::GROUP_BYTES_MAX {
             return text;
         }
-        let hash = events::delivery::delivery_id(&text, "", 0, "", "");
+        let hash = protocol::deliveries::delivery_id(&text, "", 0, "", "");
         format!("{}{hash}", &text[..protocol::name::GROUP_BYTES_MAX - hash.len()])
     }
 }

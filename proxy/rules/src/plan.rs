@@ -12,7 +12,6 @@ pub(crate) use configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use archive::{Archive, CompiledArchive};
 use connector::{CompiledTarget, Connector};
 use events::event::{Event, REPLAY};
 use events::filter::{Filter, Language};
@@ -23,6 +22,7 @@ use events::schema::Schema;
 use serde_json::Value;
 use tracing::warn;
 
+use crate::archives::definition::{Archive, CompiledArchive};
 use crate::names::{CONFIG, RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
 use crate::plan::keys::{ARCHIVE, CLAIM, decode_part};

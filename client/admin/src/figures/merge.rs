@@ -41,7 +41,7 @@ pub fn is_system_topic(info: &ClusterInfo, topic: &str) -> bool {
     is_internal(info, topic)
         || protocol::flows::is_of_flows(topic)
         || protocol::mirrors::is_of_mirrors(topic)
-        || archive::copy::is_of_archives(topic)
+        || protocol::archives::is_of_archives(topic)
         || PREFIXES.iter().any(|prefix| topic.starts_with(prefix))
 }
 

@@ -91,7 +91,7 @@ impl Mover {
         }
         let text = |name| properties::get_str(record.properties, name).unwrap_or_default();
         let group =
-            events::delivery::redriven_group(text("EB_BUS"), text("EB_RULE"), text("EB_TARGET"));
+            protocol::deliveries::redriven_group(text("EB_BUS"), text("EB_RULE"), text("EB_TARGET"));
         if !known.contains_key(&group) {
             let request = QueryConsumerOffset {
                 consumer_group: group.clone(),

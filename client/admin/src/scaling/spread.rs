@@ -54,7 +54,7 @@ impl Spread {
             it.static_topics.extend(all.topic_queue_mapping_detail_map.into_keys());
             for (topic, config) in all.topic_config_table {
                 // Mirrors and archives create their own topics on the brokers that need them.
-                if super::mirrors::has_state(&topic) || archive::copy::is_of_archives(&topic) {
+                if super::mirrors::has_state(&topic) || protocol::archives::is_of_archives(&topic) {
                     continue;
                 }
                 // Proxies read the rules from one broker, even if that broker could not compact their topic.

@@ -199,7 +199,7 @@ fn sift<T>(
             return ControlFlow::Continue(());
         }
         let store_timestamp = if scope.is_archive {
-            archive::copy::stored_ms(record)
+            protocol::archives::stored_ms(record)
         } else {
             record.store_timestamp
         };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::Json;
 use api::Permission::SuperUser;
-use archive::Archive;
 use events::rule::{Bus, Connection, Destination, Rule};
 use events::schema::{Saving, Schema};
 use events::webhook::Source;
@@ -14,6 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::archives::definition::Archive;
 use super::handler::{Answer, Rows, body, is_dry_run};
 use crate::archives::changes::{self, Effect};
 use crate::bridge::{Bridge, SavedDeclaration, SavedMirror};

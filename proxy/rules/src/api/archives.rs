@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use api::{Call, DELETE, Deleted, Json, Kind, Permission, READ, SUBSCRIBE, UPDATE};
-use archive::Archive;
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
+use crate::archives::definition::Archive;
 use super::handler::{Answer, Named, Rows, is_dry_run, named};
 use crate::archives::changes::{self, Effect};
 use crate::archives::is_visible;

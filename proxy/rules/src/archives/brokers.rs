@@ -1,7 +1,6 @@
 //! The topics of archives on each broker, and their retention.
 
-use archive::retention::{self, ATTRIBUTE, BrokerRetention};
-use archive::{Archive, copy};
+use protocol::archives as copy;
 use backend::{Backend, Failed};
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
@@ -11,6 +10,9 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use protocol::{java_properties, json};
 use worker::Queue;
+
+use super::definition::Archive;
+use super::retention::{self, ATTRIBUTE, BrokerRetention};
 
 /// The configuration of a topic on one broker; `None` if the broker lacks the topic.
 pub(super) async fn config(

@@ -1,7 +1,6 @@
 //! Saves and deletes archives, and finds the events that a change would drop.
 
-use archive::retention::{self, BrokerRetention};
-use archive::{Archive, HOUR_MS, Storage, copy};
+use protocol::archives;
 use backend::append::AppendError;
 use backend::{Backend, Failed};
 use events::rule::{Bus, Progress};
@@ -13,6 +12,8 @@ use serde::Serialize;
 use serde_json::Value;
 use worker::topics;
 
+use super::retention::{self, BrokerRetention};
+use super::definition::{Archive, HOUR_MS, Storage};
 use super::{brokers, status};
 use crate::bus::Buses;
 use crate::control::trial::Trial;
@@ -333,7 +334,7 @@ async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<(),
     let brokers = backend.brokers().await?;
     // Without the checkpoints, a task that is still running can store nothing more.
     for broker in &brokers {
-        topics::delete(backend, &[broker], &copy::checkpoint_topic(topic, broker)).await?;
+        topics::delete(backend, &[broker], &archives::checkpoint_topic(topic, broker)).await?;
     }
     topics::delete(backend, &brokers, topic).await?;
     for broker in &brokers {

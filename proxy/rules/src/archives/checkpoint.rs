@@ -1,6 +1,6 @@
 //! The record of how far one queue of a bus has been copied. It is stored atomically with the copies.
 
-use archive::copy;
+use protocol::archives as copy;
 use backend::append::AppendError;
 use backend::{Backend, Failed};
 use http::StatusCode;

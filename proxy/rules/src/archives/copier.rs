@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use archive::{CompiledArchive, copy};
+use protocol::archives as copy;
 use backend::append::{AppendError, Condition, GroupEntry};
 use backend::{Failed, PullResult};
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use remoting::process::Shutdown;
 use tracing::{debug, warn};
 use worker::{Queue, first_replaced, offsets, topics, unpack};
 
+use super::definition::CompiledArchive;
 use super::brokers;
 use super::checkpoint::{self, Checkpoint};
 use crate::bus::Buses;

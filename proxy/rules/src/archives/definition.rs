@@ -1,5 +1,6 @@
 //! The definition of an archive, its valid changes, and the events that it contains.
 
+use protocol::archives;
 use events::event::{Event, REPLAY};
 use events::pattern::{Dialect, Pattern};
 use events::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
@@ -7,10 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{HOUR_MS, copy};
-
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 /// The longest retention, which is a hundred years.
-pub const DAYS_MAX: i64 = 36_500;
+pub(crate) const DAYS_MAX: i64 = 36_500;
 
 /// An archive keeps events of a bus for its own retention time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -108,7 +108,7 @@ impl Archive {
         self.copy_topic = match before.filter(|before| before.retention_days > 0) {
             Some(before) => before.copy_topic.clone(),
             None => (self.retention_days > 0 && self.pattern.is_some())
-                .then(|| copy::topic(&self.name, now_ms)),
+                .then(|| archives::topic(&self.name, now_ms)),
         };
         Ok(self)
     }
@@ -145,7 +145,7 @@ impl CompiledArchive {
         Ok(Self { pattern: archive.parse_pattern()?, archive })
     }
 
-    /// Whether an event of the bus belongs in the archive. A replay can publish an event again, which must not double it.
+    /// Whether an event of the bus belongs in the archive. An event that a replay has published again does not.
     pub fn selects(&self, event: &Event) -> bool {
         event.attribute(REPLAY).is_none()
             && self.pattern.as_ref().is_none_or(|it| it.matches(event))

@@ -1,6 +1,5 @@
 //! Counts the events of an archive, and those that it has yet to copy.
 
-use archive::{Archive, Storage};
 use backend::{Backend, Failed};
 use protocol::header::topic::GetTopicSize;
 use remoting::clock;
@@ -8,6 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use worker::{Queue, offsets};
 
+use super::definition::{Archive, Storage};
 use super::{brokers, checkpoint};
 use crate::bus::{Buses, search};
 use crate::problem::Problem;

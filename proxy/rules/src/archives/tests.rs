@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
-use protocol::properties;
+use protocol::{archives, properties};
 use protocol::record::Record;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::retention::{self, BrokerRetention};
-use crate::{Archive, CompiledArchive, HOUR_MS, Search, Storage, copy};
+use super::retention::{self, BrokerRetention};
+use super::definition::{Archive, CompiledArchive, HOUR_MS, Storage};
 
 const DAY_MS: i64 = 24 * HOUR_MS;
 
@@ -80,10 +80,10 @@ fn the_storage_is_chosen_with_the_first_retention() {
     let longest =
         Archive { name: "x.".repeat(32), ..archive(paid) }.succeeding(None, i64::MAX).unwrap();
     let topic = longest.copy_topic.unwrap();
-    let checkpoints = copy::checkpoint_topic(&topic, &"北京".repeat(40));
-    assert_ne!(checkpoints, copy::checkpoint_topic(&topic, "broker-b"));
+    let checkpoints = archives::checkpoint_topic(&topic, &"北京".repeat(40));
+    assert_ne!(checkpoints, archives::checkpoint_topic(&topic, "broker-b"));
     assert!(protocol::name::check_topic(&checkpoints).is_ok());
-    assert!(copy::is_of_archives(&checkpoints) && !copy::has_copies(&checkpoints));
+    assert!(archives::is_of_archives(&checkpoints) && !archives::has_copies(&checkpoints));
 }
 
 #[test]
@@ -119,35 +119,14 @@ fn a_copy_has_the_origin_of_its_message_and_is_not_delayed_again() {
     let given = [("TAGS", "a"), ("DELAY", "3"), ("TRAN_MSG", "true"), ("EB_STORED_MS", "1")];
     let given = [&properties::encode(given)[..], b"bytes\x01\xff\x02"].concat();
     let original = record("orders", &given, 500, 7);
-    assert_eq!((copy::stored_ms(&original), copy::original_topic(&original)), (500, None));
-    let (topic, copied) = (copy::topic("audit", 1), copy::properties(&original));
+    assert_eq!((archives::stored_ms(&original), archives::original_topic(&original)), (500, None));
+    let (topic, copied) = (archives::topic("audit", 1), archives::properties(&original));
     let names: Vec<_> =
         properties::pairs(&copied).map(|it| str::from_utf8(it.0).unwrap()).collect();
     assert_eq!(names, ["TAGS", "UNIQ_KEY", "EB_STORED_MS", "EB_OFFSET", "EB_TOPIC"]);
     let stored = record(&topic, &copied, 900, 0);
-    let origin = (copy::stored_ms(&stored), copy::offset(&stored), copy::original_topic(&stored));
+    let origin = (archives::stored_ms(&stored), archives::offset(&stored), archives::original_topic(&stored));
     assert_eq!(origin, (500, 7, Some("orders")));
-}
-
-#[test]
-fn a_search_agrees_with_a_scan_and_reads_few_messages() {
-    let mut random = seeded();
-    for _ in 0..2000 {
-        let mut times: Vec<i64> =
-            (0..random.random_range(0..500)).map(|_| random.random_range(0..300)).collect();
-        times.sort_unstable();
-        let (at_ms, expired) =
-            (random.random_range(-5..305), random.random_range(0..=times.len() / 4));
-        let (mut search, mut reads) = (Search::new(at_ms, 1000..1000 + times.len() as i64), 0);
-        while let Some(offset) = search.probe() {
-            let index = offset as usize - 1000;
-            search.observe((index >= expired).then_some(times[index]));
-            reads += 1;
-        }
-        let expected = times.partition_point(|ms| *ms < at_ms).max(expired);
-        assert_eq!(search.offset(), 1000 + expected as i64);
-        assert!(reads <= if expected == 0 { 1 } else { 13 }, "{reads} reads");
-    }
 }
 
 #[test]

@@ -48,7 +48,7 @@ pub(crate) fn read_event(
         properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
     }
     // The source of a plain message is its topic.
-    let topic = archive::copy::original_topic(record).unwrap_or(topic);
+    let topic = protocol::archives::original_topic(record).unwrap_or(topic);
     let mut event = Event::from_message(topic, &stored, body).map_err(|error| error.to_string())?;
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)

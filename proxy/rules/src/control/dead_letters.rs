@@ -176,5 +176,5 @@ impl Redrive<'_> {
 /// The consumer group whose offset records which dead letters of a target have been redriven.
 pub(crate) fn redriven(delivery: &StoredDelivery) -> String {
     let StoredDelivery { bus, rule, target, .. } = delivery;
-    events::delivery::redriven_group(bus, rule, target)
+    protocol::deliveries::redriven_group(bus, rule, target)
 }

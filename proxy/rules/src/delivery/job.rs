@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use connector::{CompiledTarget, Delivery};
-use events::delivery::{Fingerprint, delivery_id};
+use events::delivery::Fingerprint;
+use protocol::deliveries::delivery_id;
 use events::event::Event;
 use events::rule::Order;
 use remoting::clock;

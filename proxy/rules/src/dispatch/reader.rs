@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use archive::copy;
+use protocol::archives;
 use bytes::Bytes;
 use connector::Delivery;
 use events::event::Event;
@@ -143,7 +143,7 @@ impl Router<'_> {
                 fingerprint,
                 has_own_reader,
             );
-            job.version = Some(Delivery::version_of(copy::stored_ms(record), copy::offset(record)));
+            job.version = Some(Delivery::version_of(archives::stored_ms(record), archives::offset(record)));
             let queue = self.deliveries.queues.get_or_create(&target);
             self.only_queue = (has_own_reader && job.replay.is_none()).then(|| queue.clone());
             queue.submit_new(self.deliveries, job);

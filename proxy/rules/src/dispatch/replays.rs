@@ -1,6 +1,6 @@
 //! Finds the end of a replay, and the events that a replay of an archive includes.
 
-use archive::copy;
+use protocol::archives;
 use events::event::Event;
 use events::rule::{Progress, Replay};
 use protocol::record::Record;
@@ -22,7 +22,7 @@ pub(super) fn includes(plan: &Plan, reader: &Reader, record: &Record<'_>, event:
     };
     plan.archives.get(name).is_some_and(|compiled| {
         let from_ms = compiled.archive.oldest_ms(clock::now_ms()).max(*from_ms);
-        (from_ms..*until_ms).contains(&copy::stored_ms(record)) && compiled.includes(|| Some(event))
+        (from_ms..*until_ms).contains(&archives::stored_ms(record)) && compiled.includes(|| Some(event))
     })
 }
 
@@ -32,7 +32,7 @@ pub(super) fn includes(plan: &Plan, reader: &Reader, record: &Record<'_>, event:
 /// replay is not complete, and its reader is started again.
 pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue) -> Option<i64> {
     let until_ms = buses.configuration.replay(bus, name).ok()?.until_ms;
-    if !copy::has_copies(&queue.topic) {
+    if !archives::has_copies(&queue.topic) {
         return Some(until_ms);
     }
     let end = search::offset_at(&buses.backend, queue, until_ms).await.ok()?;
@@ -57,7 +57,7 @@ pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
 async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool, Problem> {
     let Buses { backend, configuration, .. } = buses;
     let topic = configuration.plan().replay_topic(replay);
-    let queues = match topic.filter(|topic| copy::has_copies(topic)) {
+    let queues = match topic.filter(|topic| archives::has_copies(topic)) {
         None => buses.queues(&replay.bus).await?,
         Some(topic) => {
             for queue in brokers::queues(backend, configuration.bus(&replay.bus)?.topic()).await? {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Entry;
-use events::delivery::delivery_id;
+use protocol::deliveries::delivery_id;
 use events::schedule::{self, Claim, Turn};
 use futures_util::{StreamExt as _, stream};
 use protocol::properties::{self, name};

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use archive::CompiledArchive;
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector};
 use events::rule::{Bus, Connection, Destination, Progress, Replay};
@@ -19,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tracing::debug;
 use worker::{ConfigStore, PutError};
 
+use crate::archives::definition::CompiledArchive;
 use crate::names::CONFIG;
 use crate::plan::Plan;
 use crate::plan::compiled::CompiledRule;

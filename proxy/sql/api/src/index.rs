@@ -66,7 +66,7 @@ pub(crate) fn find(
     let is_id = matches!(scan.lookup, Some((Lookup::Id, _))) && scan.table != TableKind::Deliveries;
     for of_broker in queues.chunk_by(|a, b| a.broker == b.broker) {
         // The index of an archive has the times of the copies, which can be much later.
-        let has_copies = archive::copy::has_copies(&of_broker[0].place.queue.topic);
+        let has_copies = protocol::archives::has_copies(&of_broker[0].place.queue.topic);
         for key in keys {
             let query = QueryMessage {
                 topic: of_broker[0].place.queue.topic.clone(),
@@ -103,7 +103,7 @@ pub(crate) fn find(
                     return;
                 };
                 let (broker, offsets) = (queue.broker.clone(), queue.offsets.clone());
-                let (stored_ms, queue) = (archive::copy::stored_ms(record), record.queue_id);
+                let (stored_ms, queue) = (protocol::archives::stored_ms(record), record.queue_id);
                 let order = (stored_ms, broker.clone(), queue, record.queue_offset);
                 found.insert(order, Stored { broker, queue, offsets, stored_ms, bytes });
             })?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use admin::scan::Scope;
 use api::{Call, Error, Json, Permission, Result};
-use archive::copy;
+use protocol::archives;
 use bytes::Bytes;
 use protocol::record::{Record, sys_flag};
 use remoting::blocking::spawn_blocking;
@@ -33,7 +33,7 @@ fn contains(contents: &ArchiveContents, record: &Record<'_>) -> bool {
         tables::event(&Record { body: &body, sys_flag, ..record.clone() }, &body)
     };
     record.topic == contents.topic
-        && copy::stored_ms(record) >= contents.oldest_ms
+        && archives::stored_ms(record) >= contents.oldest_ms
         && contents.compiled.includes(event)
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>>
     if !contains(&contents, &record) {
         return Err(missing());
     }
-    let stored_ms = copy::stored_ms(&record);
+    let stored_ms = archives::stored_ms(&record);
     let view = View::WHOLE.decoding(state.formats(&contents.bus_topic, &call.caller).await);
     let shown = spawn_blocking(move || view.of_located(&located)).await;
     let shown = shown.map_err(|error| Error::unavailable(error.to_string()))?;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use archive::{Archive, DAYS_MAX};
 use events::pattern::Dialect;
 use events::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::archives::definition::{Archive, DAYS_MAX};
 use super::input::{Input, if_exists, last, milliseconds, page, seconds};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;

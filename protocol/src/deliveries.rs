@@ -1,0 +1,26 @@
+//! The ids of the deliveries of rules, and the group names that are derived from them.
+
+/// Computes the id of a delivery. It is the same for every attempt and on every proxy.
+pub fn delivery_id(bus: &str, queue: &str, offset: i64, rule: &str, target: &str) -> String {
+    let offset = offset.to_string();
+    let parts = [bus, queue, &offset, rule, target];
+    let reversed = [target, rule, &offset, queue, bus];
+    format!("{:016x}{:016x}", hash(&parts), hash(&reversed))
+}
+
+/// The consumer group whose offsets record which dead letters of a target have been redriven.
+pub fn redriven_group(bus: &str, rule: &str, target: &str) -> String {
+    format!("EVENTBRIDGE%%REDRIVEN%{}", delivery_id(bus, "", 0, rule, target))
+}
+
+/// FNV-1a over the parts, with a separator after each. Receivers store delivery ids, so this function must never change.
+pub fn hash(parts: &[&str]) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let mut hash = 0xcbf2_9ce4_8422_2325;
+    for part in parts {
+        hash = part.bytes().fold(hash, step);
+        hash = step(hash, 0xff);
+    }
+    // The low bits of FNV depend on only a few input bits, so the high bits are mixed in.
+    hash ^ hash >> 29
+}
