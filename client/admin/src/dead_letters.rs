@@ -22,8 +22,7 @@ use crate::error::Error;
 use crate::handle::{Admin, Partial};
 use crate::locate::{Located, PATIENCE, Position, brokers_of};
 use crate::message::Message;
-use crate::pull::Pull;
-use crate::scan::Missing;
+use crate::scan::{Direction, Missing, Reader};
 
 /// The most ids that one selection may contain.
 pub const IDS_MAX: usize = 1000;
@@ -401,19 +400,17 @@ async fn read(
     limit: usize,
 ) -> Result<Vec<Located>, Error> {
     let queue = MessageQueue::new(name::dead_letter_topic(group), broker.name.as_str(), queue);
-    let queue = BrokerQueue { queue, address: broker.address.clone() };
+    let source = cluster.source(&BrokerQueue { queue, address: broker.address.clone() });
     let (mut letters, mut bytes) = (Vec::new(), 0);
     for range in ranges {
-        let mut offset = range.start;
-        while offset < range.end && letters.len() < limit && bytes < PAGE_BYTES_MAX {
-            let messages = (range.end - offset).min((limit - letters.len()) as i64) as i32;
-            let pulled = cluster.pull(&queue, offset, Pull { messages, ..Pull::default() }).await?;
-            offset = if pulled.next > offset { pulled.next } else { range.end };
-            for message in pulled.messages.into_iter().filter(|it| range.contains(&it.queue_offset))
-            {
-                bytes += message.body.len();
-                letters.push(Located { broker: broker.clone(), message });
-            }
+        let mut messages =
+            Reader::new(source.clone(), range.clone(), Direction::Forward.into()).messages();
+        while letters.len() < limit
+            && bytes < PAGE_BYTES_MAX
+            && let Some(message) = messages.next().await?
+        {
+            bytes += message.body.len();
+            letters.push(Located { broker: broker.clone(), message });
         }
     }
     Ok(letters)

@@ -1,10 +1,17 @@
 //! Searches a topic from its newest message backwards, merging all queues. A search commits no offset.
+//!
+//! Other crates build their own searches on its [`Reader`] and on [`offset_at`].
 
-mod copies;
 mod cursor;
 mod export;
+mod index;
 mod lane;
 mod range;
+mod reader;
+mod source;
+#[cfg(test)]
+mod tests;
+mod time;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,10 +22,14 @@ use remoting::clock;
 
 pub use self::cursor::Cursor;
 pub use self::export::Export;
+pub use self::index::KeyPage;
 pub use self::lane::Select;
 use self::lane::{Age, Lane, Shared};
-pub use self::range::{Missing, Scope};
-use self::range::{QueueRange, ranges};
+use self::range::ranges;
+pub use self::range::{Missing, QueueRange, Scope};
+pub use self::reader::{Chunk, Direction, Messages, ReadOptions, Reader};
+pub use self::source::{Batch, Response, Source, StoredRecord};
+pub use self::time::offset_at;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::query::is_compacted;
@@ -93,7 +104,7 @@ impl Admin {
                 limit: scan.limit.max(1),
                 select: select.clone(),
             };
-            let lanes = lanes(&queues, key.is_some(), scan.after.as_ref());
+            let lanes = lanes(&shared, &queues, scan.after.as_ref());
             let (items, missing) = (Vec::new(), missing.clone());
             let mut search = Search { shared: Arc::new(shared), lanes, items, missing };
             let stop = tokio::time::timeout_at(deadline, search.run(scan.bytes_max)).await;
@@ -107,14 +118,14 @@ impl Admin {
     /// Applies `last_offset` and `since` to the ranges, and returns the cursor of their ends.
     async fn narrow(&self, scan: &Scan, queues: &mut [QueueRange]) -> Result<Cursor, Error> {
         let mut newest = scan.since.as_ref().map(|(it, _)| it.clone()).unwrap_or_default();
-        for QueueRange { queue, offsets, .. } in queues {
-            let (broker, id) = (&queue.queue.broker_name, queue.queue.queue_id);
+        for QueueRange { place, broker, offsets, .. } in queues {
+            let id = place.queue.queue_id;
             newest.set(broker, id, offsets.end);
             let start = match &scan.since {
                 Some((cursor, since_ms)) => match cursor.get(broker, id) {
                     // The topic was created again, or a failover has removed messages.
                     Some(offset) if offset <= offsets.end => offset,
-                    _ => self.cluster.offset_at(&queue.address, &queue.queue, *since_ms).await?,
+                    _ => self.cluster.offset_at(&place.address, &place.queue, *since_ms).await?,
                 },
                 None => 0,
             };
@@ -132,32 +143,32 @@ impl Admin {
             return cursor.is_of_index.then_some(key);
         }
         // The index of a compacted topic has replaced values, and lacks those that outlived their log file.
-        let config = self.cluster.topic_config(&queues.first()?.queue.address, &scan.scope.topic);
+        let config = self.cluster.topic_config(&queues.first()?.place.address, &scan.scope.topic);
         let config = config.await.ok().flatten()?;
         (!is_compacted(&config.attributes)).then_some(key)
     }
 }
 
 fn lanes<T: Send + 'static>(
+    shared: &Shared<T>,
     queues: &[QueueRange],
-    is_of_index: bool,
     after: Option<&Cursor>,
 ) -> Vec<Lane<T>> {
-    let after = after.filter(|cursor| cursor.is_of_index == is_of_index);
-    let mut lanes: Vec<Lane<T>> = Vec::new();
-    for QueueRange { queue, offsets, last_ms } in queues {
-        let (mut queue, mut unread, mut last_ms) = (queue.clone(), offsets.clone(), *last_ms);
-        if is_of_index {
-            if lanes.last().is_some_and(|lane| lane.queue.address == queue.address) {
-                continue;
-            }
-            (queue.queue.queue_id, unread, last_ms) = (0, 0..i64::MAX, None);
+    let mut queues = queues.to_vec();
+    if shared.key.is_some() {
+        queues.dedup_by(|a, b| a.place.address == b.place.address);
+        for queue in &mut queues {
+            (queue.place.queue.queue_id, queue.offsets, queue.last_ms) = (0, 0..i64::MAX, None);
         }
-        let place = after.and_then(|it| it.get(&queue.queue.broker_name, queue.queue.queue_id));
-        unread.end = unread.end.min(place.unwrap_or(i64::MAX)).max(unread.start);
-        lanes.push(Lane::new(queue, unread, last_ms));
     }
-    lanes
+    let after = after.filter(|cursor| cursor.is_of_index == shared.key.is_some());
+    let lane = |mut queue: QueueRange| {
+        let place = after.and_then(|it| it.get(&queue.broker, queue.place.queue.queue_id));
+        let offsets = &mut queue.offsets;
+        offsets.end = offsets.end.min(place.unwrap_or(i64::MAX)).max(offsets.start);
+        Lane::new(&shared.cluster, queue)
+    };
+    queues.into_iter().map(lane).collect()
 }
 
 struct Search<T> {
@@ -168,7 +179,8 @@ struct Search<T> {
 }
 
 fn is_open<T>(lane: &Lane<T>, missing: &Missing) -> bool {
-    !lane.unread.is_empty() && missing.iter().all(|(name, _)| *name != lane.queue.queue.broker_name)
+    !lane.reader.unread.is_empty()
+        && missing.iter().all(|(name, _)| *name != lane.queue.queue.broker_name)
 }
 
 impl<T: Send + 'static> Search<T> {
@@ -236,7 +248,7 @@ impl<T: Send + 'static> Search<T> {
         let mut remaining = 0;
         for lane in &self.lanes {
             next.set(&lane.queue.queue.broker_name, lane.queue.queue.queue_id, lane.place());
-            remaining += if is_of_index { 0 } else { lane.place() - lane.unread.start };
+            remaining += if is_of_index { 0 } else { lane.place() - lane.reader.unread.start };
         }
         let held = self.lanes.iter().filter_map(|lane| lane.matches.front()).map(|it| it.age);
         let reached = held.chain(self.frontier()).max();

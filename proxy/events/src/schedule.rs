@@ -5,10 +5,10 @@
 
 mod cron;
 
-use protocol::deliveries::delivery_id;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
+use protocol::deliveries::delivery_id;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

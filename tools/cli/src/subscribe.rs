@@ -8,6 +8,7 @@ mod pipe;
 use std::collections::HashSet;
 use std::future::Future;
 use std::io::Write;
+use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use admin::Admin;
 use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::message::Message;
 use admin::pull::{Pull, PullResult};
+use admin::scan::{Direction, Messages, ReadOptions, Reader};
 use anyhow::{Context as _, Result, bail, ensure};
 use clap_complete::engine::ArgValueCompleter;
 use futures_util::StreamExt as _;
@@ -291,33 +293,18 @@ async fn last_messages<'r>(
     args: &Args,
 ) -> Result<Vec<(Message, &'r Reading)>> {
     let mut found: Vec<(Message, &Reading)> = Vec::new();
-    let keep_last = |found: &mut Vec<(Message, &Reading)>| {
-        found.sort_by_key(|(message, _)| (message.store_timestamp, message.physical_offset));
-        found.drain(..found.len().saturating_sub(args.last));
-    };
     for reading in readings.iter().filter(|it| it.end > 0 && args.last > 0) {
         let start = start_of(cluster, reading.broker_queue.clone(), Some(From::Start)).await?.next;
-        // A filter or compaction leaves gaps, so ever larger parts of the queue are read, from its end backwards.
-        let (mut end, mut size) = (reading.end, i64::try_from(args.last).unwrap_or(i64::MAX));
-        let mut matches = 0;
-        while end > start && matches < args.last {
-            let from = end.saturating_sub(size).max(start);
-            let mut offset = from;
-            while offset < end {
-                let PullResult { mut messages, next, .. } =
-                    cluster.pull(&reading.broker_queue, offset, wanted(args)).await?;
-                messages.retain(|it| (from..end).contains(&it.queue_offset));
-                matches += messages.len();
-                found.extend(messages.into_iter().map(|message| (message, reading)));
-                if found.len() / 2 > args.last {
-                    keep_last(&mut found);
-                }
-                offset = if next > offset { next } else { end };
-            }
-            (end, size) = (from, size.saturating_mul(2));
+        let mut messages =
+            matching(cluster, reading, start..reading.end, Direction::Backward, args);
+        for _ in 0..args.last {
+            let Some(message) = messages.next().await? else { break };
+            found.push((message, reading));
         }
+        // The messages of a stored batch differ only in their queue offsets.
+        found.sort_by_key(|(it, _)| (it.store_timestamp, it.physical_offset, it.queue_offset));
+        found.drain(..found.len().saturating_sub(args.last));
     }
-    keep_last(&mut found);
     Ok(found)
 }
 
@@ -327,20 +314,27 @@ async fn read_to_end(
     args: &Args,
     printer: &mut Printer<'_>,
 ) -> Result<()> {
-    for mut reading in readings {
-        while reading.next < reading.end && printer.left > 0 {
-            let PullResult { messages, next, .. } =
-                cluster.pull(&reading.broker_queue, reading.next, wanted(args)).await?;
-            for message in messages.iter().filter(|it| it.queue_offset < reading.end) {
-                printer.print(message, &reading)?;
-            }
-            if next <= reading.next {
-                break;
-            }
-            reading.next = next;
+    for reading in &readings {
+        let mut messages =
+            matching(cluster, reading, reading.next..reading.end, Direction::Forward, args);
+        while printer.left > 0
+            && let Some(message) = messages.next().await?
+        {
+            printer.print(&message, reading)?;
         }
     }
     Ok(())
+}
+
+fn matching(
+    cluster: &Cluster,
+    reading: &Reading,
+    offsets: Range<i64>,
+    direction: Direction,
+    args: &Args,
+) -> Messages {
+    let options = ReadOptions { tags: args.tags.as_str().into(), ..direction.into() };
+    Reader::new(cluster.source(&reading.broker_queue), offsets, options).messages()
 }
 
 type Pulled = (Reading, Result<PullResult, admin::Error>);

@@ -90,8 +90,11 @@ impl Mover {
             return Ok(false);
         }
         let text = |name| properties::get_str(record.properties, name).unwrap_or_default();
-        let group =
-            protocol::deliveries::redriven_group(text("EB_BUS"), text("EB_RULE"), text("EB_TARGET"));
+        let group = protocol::deliveries::redriven_group(
+            text("EB_BUS"),
+            text("EB_RULE"),
+            text("EB_TARGET"),
+        );
         if !known.contains_key(&group) {
             let request = QueryConsumerOffset {
                 consumer_group: group.clone(),

@@ -224,8 +224,9 @@ impl RetirePlan {
 
     async fn dependents(&self, source: &Group) -> Result<Dependents, Error> {
         let mut all = source.dependents().await?;
-        all.unconsumed
-            .retain(|it| !self.options.skip_unconsumed && !protocol::archives::has_copies(&it.topic));
+        all.unconsumed.retain(|it| {
+            !self.options.skip_unconsumed && !protocol::archives::has_copies(&it.topic)
+        });
         // The groups of ended replays remain, and never read the rest of an archive.
         all.unread.retain(|it| it.active || !protocol::archives::has_copies(&it.topic));
         if all.unread.iter().any(|it| !it.active && it.group.starts_with("EVENTBRIDGE%")) {

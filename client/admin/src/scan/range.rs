@@ -1,14 +1,15 @@
-//! Determines the offsets of each queue that a search or an export covers.
+//! Determines the offsets of each queue that a search, an export or a query covers.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::body::TopicOffset;
 use protocol::header::offset::GetMinOffset;
 use protocol::perm;
 
+use super::time::offset_at;
 use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::error::Error;
 
@@ -29,19 +30,78 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Brokers find only approximate offsets for a time, so each message is checked again.
-    pub(super) fn includes(&self, stored_ms: i64) -> bool {
-        (self.from_ms.unwrap_or(i64::MIN)..=self.to_ms.unwrap_or(i64::MAX)).contains(&stored_ms)
+    pub(super) fn stored_ms(&self) -> RangeInclusive<i64> {
+        self.from_ms.unwrap_or(i64::MIN)..=self.to_ms.unwrap_or(i64::MAX)
     }
 }
 
-/// The offsets of one queue within a [`Scope`].
+/// Some offsets of one queue.
 #[derive(Debug, Clone)]
-pub(super) struct QueueRange {
-    pub(super) queue: BrokerQueue,
-    pub(super) offsets: Range<i64>,
+pub struct QueueRange {
+    pub place: BrokerQueue,
+    /// The name of the broker group.
+    pub broker: Arc<str>,
+    pub offsets: Range<i64>,
     /// The store time of the queue's last message.
-    pub(super) last_ms: Option<i64>,
+    pub last_ms: Option<i64>,
+}
+
+impl QueueRange {
+    /// Narrows the offsets to some store times. With `by_originals`, a copy in an archive has the time of its original.
+    /// Brokers find only approximate offsets for a time, so the caller must check each message again.
+    pub async fn within(
+        mut self,
+        cluster: &Cluster,
+        stored_ms: RangeInclusive<i64>,
+        by_originals: bool,
+    ) -> Result<Self, Error> {
+        let source = &*cluster.source(&self.place);
+        let find = |offsets, at_ms: i64| match by_originals {
+            true => offset_at(source, offsets, at_ms),
+            false => source.offset_at(at_ms.max(0)),
+        };
+        let ((from_ms, to_ms), Range { mut start, mut end }) =
+            (stored_ms.into_inner(), self.offsets);
+        if start < end && from_ms > 0 {
+            start = find(start..end, from_ms).await?.max(start);
+        }
+        if start < end && to_ms < self.last_ms.unwrap_or(i64::MAX) {
+            end = find(start..end, to_ms + 1).await?.min(end);
+        }
+        self.offsets = start.min(end)..end;
+        Ok(self)
+    }
+}
+
+impl Cluster {
+    /// The current offsets of some queues, which must belong to one topic and one broker.
+    pub async fn queue_ranges(&self, places: &[BrokerQueue]) -> Result<Vec<QueueRange>, Error> {
+        let Some(BrokerQueue { queue: first, address }) = places.first() else {
+            return Ok(Vec::new());
+        };
+        let stats = self.topic_stats_at(address, &first.topic).await?.offset_table;
+        let (broker, mut ranges) = (Arc::<str>::from(&*first.broker_name), Vec::new());
+        for place in places {
+            let stats = stats.get(&place.queue);
+            let (start, end) = match stats {
+                Some(stats) => (stats.min_offset, stats.max_offset),
+                // Some stock brokers list only the writable queues.
+                None => {
+                    let min =
+                        GetMinOffset { topic: first.topic.clone(), queue_id: place.queue.queue_id };
+                    let start = self.ask(address, &min).await?.0.offset;
+                    (start, self.offset_at(address, &place.queue, -1).await?)
+                }
+            };
+            ranges.push(QueueRange {
+                place: place.clone(),
+                broker: broker.clone(),
+                offsets: start.max(0)..end.max(0),
+                last_ms: stats.map(|it| it.last_update_timestamp).filter(|ms| *ms > 0),
+            });
+        }
+        Ok(ranges)
+    }
 }
 
 /// The names of the brokers that could not be read, with their errors.
@@ -92,41 +152,9 @@ async fn of_broker(
     scope: &Scope,
     queues: &[BrokerQueue],
 ) -> Result<Vec<QueueRange>, Error> {
-    let stats = cluster.topic_stats_at(&queues[0].address, &scope.topic).await?.offset_table;
     let mut requests = Vec::new();
-    for queue in queues {
-        requests.push(of_queue(cluster, scope, queue, stats.get(&queue.queue)));
+    for range in cluster.queue_ranges(queues).await? {
+        requests.push(range.within(cluster, scope.stored_ms(), scope.is_archive));
     }
     stream::iter(requests).buffered(REQUESTS_IN_FLIGHT).try_collect().await
-}
-
-async fn of_queue(
-    cluster: &Cluster,
-    scope: &Scope,
-    queue: &BrokerQueue,
-    stats: Option<&TopicOffset>,
-) -> Result<QueueRange, Error> {
-    let offset_at = |time_ms: i64| cluster.offset_at(&queue.address, &queue.queue, time_ms);
-    let (mut start, mut end) = match stats {
-        Some(stats) => (stats.min_offset.max(0), stats.max_offset.max(0)),
-        // Some stock brokers list only the writable queues.
-        None => {
-            let min = GetMinOffset { topic: scope.topic.clone(), queue_id: queue.queue.queue_id };
-            (cluster.ask(&queue.address, &min).await?.0.offset.max(0), offset_at(-1).await?)
-        }
-    };
-    let last_ms = stats.map(|it| it.last_update_timestamp).filter(|ms| *ms > 0);
-    let narrow = |offsets: Range<i64>, time_ms: i64| async move {
-        match scope.is_archive {
-            true => cluster.original_offset_at(queue, offsets, time_ms).await,
-            false => offset_at(time_ms).await,
-        }
-    };
-    if let Some(from_ms) = scope.from_ms.filter(|ms| *ms > 0 && start < end) {
-        start = narrow(start..end, from_ms).await?.max(start);
-    }
-    if let Some(to_ms) = scope.to_ms.filter(|ms| start < end && last_ms.is_none_or(|it| *ms < it)) {
-        end = narrow(start..end, to_ms.saturating_add(1).max(0)).await?.min(end);
-    }
-    Ok(QueueRange { queue: queue.clone(), offsets: start.min(end)..end, last_ms })
 }

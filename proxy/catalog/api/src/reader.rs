@@ -1,12 +1,11 @@
 //! Reads the newest messages of one type from the brokers.
 
 use std::cmp::Reverse;
-use std::ops::Range;
 use std::time::Duration;
 
 use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::message::Message;
-use admin::pull::Pull;
+use admin::scan::{Direction, ReadOptions, Reader};
 use api::{Error, Result};
 use bytes::Bytes;
 use catalog::consumer::PLAIN_TYPE;
@@ -22,11 +21,8 @@ use crate::state::{Catalogs, blocking};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const QUEUES_MAX: usize = 16;
-/// The offsets of one queue that are searched, and those in one step of the search.
+/// The offsets of one queue that are searched.
 const OFFSETS_MAX: i64 = 65_536;
-const FIRST_SPAN_MAX: i64 = 256;
-const SPAN_MAX: i64 = 16_384;
-const PULL_MESSAGES_MAX: i64 = 1024;
 /// A sample ends when its messages have this size.
 const BYTES_MAX: usize = 32 << 20;
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
@@ -151,57 +147,30 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Reads backwards from `end` in steps, which grow while they find few messages.
+    /// Adds up to `count` messages from the offsets before `end`.
     async fn queue(
         &mut self,
         place: &BrokerQueue,
-        mut end: i64,
+        end: i64,
         tags: &str,
         count: usize,
     ) -> Result<()> {
-        let (enough, mut first) = (self.found.len() + count, (end - OFFSETS_MAX).max(0));
+        let options = ReadOptions {
+            tags: tags.into(),
+            offsets_max: OFFSETS_MAX,
+            ..Direction::Backward.into()
+        };
+        let mut messages = Reader::new(self.cluster.source(place), 0..end, options).messages();
+        let enough = self.found.len() + count;
         // The queues share the remaining bytes.
         let bytes_max = self.bytes + BYTES_MAX.saturating_sub(self.bytes) / 2;
-        let mut span = FIRST_SPAN_MAX.min(count as i64);
-        let span_max = if tags == "*" { PULL_MESSAGES_MAX } else { SPAN_MAX };
-        while end > first && self.found.len() < enough && self.bytes < bytes_max {
-            let (start, before) = (first.max(end - span), self.found.len());
-            first = first.max(self.read(place, start..end, tags, bytes_max).await?);
-            let is_sparse = (self.found.len() - before) * 4 < span as usize;
-            (end, span) = (start, if is_sparse { span_max.min(span * 4) } else { span });
+        while self.found.len() < enough
+            && self.bytes < bytes_max
+            && let Some(message) = messages.next().await?
+        {
+            self.add(&place.queue.broker_name, message);
         }
         Ok(())
-    }
-
-    /// Returns the first offset that the queue still has.
-    async fn read(
-        &mut self,
-        place: &BrokerQueue,
-        offsets: Range<i64>,
-        tags: &str,
-        bytes_max: usize,
-    ) -> Result<i64> {
-        let (mut offset, mut min) = (offsets.start, 0);
-        while offset < offsets.end && self.bytes < bytes_max {
-            let messages = (offsets.end - offset).min(PULL_MESSAGES_MAX) as i32;
-            let pulled = Box::pin(self.cluster.pull(
-                place,
-                offset,
-                Pull { tags, messages, ..Pull::default() },
-            ))
-            .await?;
-            min = pulled.min;
-            for message in
-                pulled.messages.into_iter().filter(|it| offsets.contains(&it.queue_offset))
-            {
-                self.add(&place.queue.broker_name, message);
-            }
-            if pulled.next <= offset {
-                break;
-            }
-            offset = pulled.next;
-        }
-        Ok(min)
     }
 
     fn add(&mut self, broker: &str, mut message: Message) {

@@ -13,9 +13,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::archives::definition::Archive;
 use super::handler::{Answer, Rows, body, is_dry_run};
 use crate::archives::changes::{self, Effect};
+use crate::archives::definition::Archive;
 use crate::bridge::{Bridge, SavedDeclaration, SavedMirror};
 use crate::control::IfExists;
 use crate::control::references::References;

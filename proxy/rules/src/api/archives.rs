@@ -8,9 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
-use crate::archives::definition::Archive;
 use super::handler::{Answer, Named, Rows, is_dry_run, named};
 use crate::archives::changes::{self, Effect};
+use crate::archives::definition::Archive;
 use crate::archives::is_visible;
 use crate::archives::status::{self, ArchiveStatus};
 use crate::bridge::Bridge;

@@ -1,9 +1,9 @@
 //! Saves and deletes archives, and finds the events that a change would drop.
 
-use protocol::archives;
 use backend::append::AppendError;
 use backend::{Backend, Failed};
 use events::rule::{Bus, Progress};
+use protocol::archives;
 use protocol::body::TopicConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
 use remoting::clock;
@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::Value;
 use worker::topics;
 
-use super::retention::{self, BrokerRetention};
 use super::definition::{Archive, HOUR_MS, Storage};
+use super::retention::{self, BrokerRetention};
 use super::{brokers, status};
 use crate::bus::Buses;
 use crate::control::trial::Trial;

@@ -1,9 +1,9 @@
 //! The record of how far one queue of a bus has been copied. It is stored atomically with the copies.
 
-use protocol::archives as copy;
 use backend::append::AppendError;
 use backend::{Backend, Failed};
 use http::StatusCode;
+use protocol::archives as copy;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde::{Deserialize, Serialize};

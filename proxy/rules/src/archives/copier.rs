@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use protocol::archives as copy;
 use backend::append::{AppendError, Condition, GroupEntry};
 use backend::{Failed, PullResult};
 use bytes::Bytes;
 use events::event::Event;
+use protocol::archives as copy;
 use protocol::header::pull::PullMessage;
 use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record, sys_flag};
@@ -20,9 +20,9 @@ use remoting::process::Shutdown;
 use tracing::{debug, warn};
 use worker::{Queue, first_replaced, offsets, topics, unpack};
 
-use super::definition::CompiledArchive;
 use super::brokers;
 use super::checkpoint::{self, Checkpoint};
+use super::definition::CompiledArchive;
 use crate::bus::Buses;
 use crate::bus::stored::{pack, read_event};
 use crate::names::{GROUP, Reader};

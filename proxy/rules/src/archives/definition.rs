@@ -1,9 +1,9 @@
 //! The definition of an archive, its valid changes, and the events that it contains.
 
-use protocol::archives;
 use events::event::{Event, REPLAY};
 use events::pattern::{Dialect, Pattern};
 use events::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
+use protocol::archives;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

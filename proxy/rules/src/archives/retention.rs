@@ -59,6 +59,10 @@ pub(crate) fn attribute(attributes: &BTreeMap<String, String>) -> Option<i64> {
 
 /// The attribute that a bus would have without archives. They have needed `managed` hours so far, and `recorded` was
 /// the previous result of this function. Any other `current` value is an operator's choice.
-pub(crate) fn own(current: Option<i64>, managed: Option<i64>, recorded: Option<i64>) -> Option<i64> {
+pub(crate) fn own(
+    current: Option<i64>,
+    managed: Option<i64>,
+    recorded: Option<i64>,
+) -> Option<i64> {
     if managed.is_some() && current == managed { recorded } else { current }
 }

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
-use protocol::{archives, properties};
 use protocol::record::Record;
+use protocol::{archives, properties};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::retention::{self, BrokerRetention};
 use super::definition::{Archive, CompiledArchive, HOUR_MS, Storage};
+use super::retention::{self, BrokerRetention};
 
 const DAY_MS: i64 = 24 * HOUR_MS;
 
@@ -125,7 +125,11 @@ fn a_copy_has_the_origin_of_its_message_and_is_not_delayed_again() {
         properties::pairs(&copied).map(|it| str::from_utf8(it.0).unwrap()).collect();
     assert_eq!(names, ["TAGS", "UNIQ_KEY", "EB_STORED_MS", "EB_OFFSET", "EB_TOPIC"]);
     let stored = record(&topic, &copied, 900, 0);
-    let origin = (archives::stored_ms(&stored), archives::offset(&stored), archives::original_topic(&stored));
+    let origin = (
+        archives::stored_ms(&stored),
+        archives::offset(&stored),
+        archives::original_topic(&stored),
+    );
     assert_eq!(origin, (500, 7, Some("orders")));
 }
 

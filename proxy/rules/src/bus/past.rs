@@ -1,16 +1,16 @@
 //! Reads the stored events of a bus: listings, event types, dry runs of rules, and schema inference.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::{Duration, Instant};
 
-use backend::{Backend, Failed, PullResult};
+use admin::scan::Direction;
+use backend::{Backend, Failed};
 use bytes::Bytes;
 use events::event::Event;
 use events::schema::infer::Sample;
 use http::StatusCode;
-use protocol::header::pull::PullMessage;
 use protocol::record::Record;
 use remoting::clock;
 use schemars::JsonSchema;
@@ -19,20 +19,15 @@ use serde_json::Value;
 use worker::offsets;
 use worker::topics::{self, Queue};
 
-use crate::bus::Buses;
 use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
-use crate::names::GROUP;
+use crate::bus::{Buses, search};
 use crate::plan::compiled::CompiledRule;
 use crate::problem::Problem;
 
 /// One scan stops after this many messages or after this time.
 const SCANNED_MAX: u64 = 2_000_000;
 const SCAN_TIME_MAX: Duration = Duration::from_secs(30);
-/// Messages fetched by one pull.
-pub(crate) const BATCH: i32 = 32;
-/// The maximum number of messages in one step of a backward scan.
-const STEP_MAX: i64 = 50_000;
 /// Maximum number of (source, type) pairs in one listing.
 const TYPES_MAX: usize = 10_000;
 
@@ -91,6 +86,22 @@ pub(crate) struct TypeStats {
     pub(crate) last_ms: i64,
 }
 
+/// Receives a record with its queue and with the buffer that contains it.
+type Visitor<'a> = dyn FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()> + Send + 'a;
+
+/// The direction of a scan, and the time and the number of messages that it has left.
+struct Scan {
+    direction: Direction,
+    deadline: Instant,
+    messages: u64,
+}
+
+impl Scan {
+    fn new(direction: Direction, messages: u64) -> Self {
+        Self { direction, deadline: clock::instant() + SCAN_TIME_MAX, messages }
+    }
+}
+
 impl StoredEvent {
     pub(crate) fn new(record: &Record<'_>, broker: &str, event: &Event) -> Self {
         Self {
@@ -109,7 +120,7 @@ impl Buses {
         &self,
         queues: &[Queue],
         range: TimeRange,
-        each: impl FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()>,
+        each: impl FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()> + Send,
     ) -> Result<bool, Problem> {
         self.scan_from(queues, &BTreeMap::new(), range, each).await
     }
@@ -120,43 +131,59 @@ impl Buses {
         queues: &[Queue],
         offsets: &BTreeMap<Queue, i64>,
         range: TimeRange,
-        mut each: impl FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()>,
+        mut each: impl FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()> + Send,
     ) -> Result<bool, Problem> {
-        let started = clock::instant();
-        let mut seen = 0u64;
+        let mut scan = Scan::new(Direction::Forward, SCANNED_MAX);
         for queue in queues {
-            let mut next = match offsets.get(queue) {
-                Some(offset) => *offset,
-                None => offsets::at_time(&self.backend, queue, range.from_ms).await?,
-            };
-            'queue: loop {
-                if seen >= SCANNED_MAX || started.elapsed() >= SCAN_TIME_MAX {
-                    return Ok(false);
-                }
-                let request = PullMessage::everything(GROUP, &queue.topic, queue.id, next, BATCH);
-                let backend = &self.backend;
-                match topics::pull(backend, &queue.broker, request, Duration::ZERO).await? {
-                    PullResult::Found { records, next_offset } => {
-                        next = next_offset;
-                        let mut rest = records;
-                        while let Ok((record, bytes)) = Record::decode(&rest) {
-                            if record.store_timestamp >= range.until_ms {
-                                break 'queue;
-                            }
-                            seen += 1;
-                            let early = record.store_timestamp < range.from_ms;
-                            if !early && each(queue, &record, &rest).is_break() {
-                                return Ok(true);
-                            }
-                            rest = rest.slice(bytes..);
-                        }
-                    }
-                    PullResult::Moved { next_offset } if next_offset > next => next = next_offset,
-                    PullResult::Nothing { .. } | PullResult::Moved { .. } => break 'queue,
-                }
+            let start = offsets.get(queue).copied();
+            if let Break(is_complete) =
+                self.scan_queue(queue, start, range, &mut scan, &mut each).await?
+            {
+                return Ok(is_complete);
             }
         }
         Ok(true)
+    }
+
+    /// Breaks with true if `each` has stopped the scan, and with false if a limit has.
+    async fn scan_queue(
+        &self,
+        queue: &Queue,
+        start: Option<i64>,
+        TimeRange { from_ms, until_ms }: TimeRange,
+        scan: &mut Scan,
+        each: &mut Visitor<'_>,
+    ) -> Result<ControlFlow<bool>, Failed> {
+        let start = match start {
+            Some(offset) => offset,
+            None => offsets::at_time(&self.backend, queue, from_ms).await?,
+        };
+        let mut end = offsets::max(&self.backend, queue).await?;
+        if scan.direction == Direction::Backward {
+            // A stock broker can return the offset of the last earlier message.
+            end = end.min(offsets::at_time(&self.backend, queue, until_ms).await? + 1);
+        }
+        let mut reader = search::reader(&self.backend, queue, start..end, scan.direction);
+        while let Some(chunk) = reader.next_chunk().await.map_err(search::failed)? {
+            for stored in chunk.records.iter().filter(|it| chunk.offsets.contains(&it.offset)) {
+                let record = stored.record();
+                if record.store_timestamp >= until_ms && scan.direction == Direction::Forward {
+                    return Ok(Continue(()));
+                }
+                if scan.messages == 0 {
+                    return Ok(Break(false));
+                }
+                scan.messages -= 1;
+                let is_wanted = (from_ms..until_ms).contains(&record.store_timestamp);
+                if is_wanted && each(queue, &record, stored.bytes()).is_break() {
+                    return Ok(Break(true));
+                }
+            }
+            if clock::instant() >= scan.deadline {
+                return Ok(Break(false));
+            }
+        }
+        Ok(Continue(()))
     }
 
     /// The queues of a bus; none if its topic does not exist yet.
@@ -165,66 +192,34 @@ impl Buses {
     }
 
     /// Converts the oldest or the newest records that `pick` accepts, in the order of their store times.
-    pub(crate) async fn select<T>(
+    pub(crate) async fn select<T: Send>(
         &self,
         queues: &[Queue],
-        selection: Selection,
-        pick: impl Fn(&Queue, &Record<'_>, &Bytes) -> Option<T>,
+        Selection { range, limit, newest_first }: Selection,
+        pick: impl Fn(&Queue, &Record<'_>, &Bytes) -> Option<T> + Sync,
     ) -> Result<Vec<T>, Problem> {
-        let (mut all, started) = (Vec::new(), clock::instant());
+        let (mut all, mut backward) = (Vec::new(), Scan::new(Direction::Backward, u64::MAX));
         for queue in queues {
-            let timed = |record: &Record<'_>, records: &Bytes| {
-                Some((record.store_timestamp, pick(queue, record, records)?))
+            let enough = all.len() + limit;
+            let mut add = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
+                all.extend(pick(queue, record, records).map(|it| (record.store_timestamp, it)));
+                if all.len() < enough { Continue(()) } else { Break(()) }
             };
-            if selection.newest_first {
-                all.extend(self.newest_of(queue, selection, started, timed).await?);
-                all.sort_by_key(|(stored_ms, _): &(i64, T)| Reverse(*stored_ms));
-            } else {
-                let enough = all.len() + selection.limit;
-                self.scan(std::slice::from_ref(queue), selection.range, |_, record, records| {
-                    all.extend(timed(record, records));
-                    if all.len() < enough { Continue(()) } else { Break(()) }
-                })
-                .await?;
+            if !newest_first {
+                self.scan(std::slice::from_ref(queue), range, add).await?;
                 all.sort_by_key(|(stored_ms, _)| *stored_ms);
-            }
-            all.truncate(selection.limit);
-        }
-        Ok(all.into_iter().map(|(_, found)| found).collect())
-    }
-
-    /// Reads a queue backwards in growing steps, and returns the newest accepted records first.
-    async fn newest_of<T>(
-        &self,
-        queue: &Queue,
-        Selection { range, limit, .. }: Selection,
-        started: Instant,
-        pick: impl Fn(&Record<'_>, &Bytes) -> Option<T>,
-    ) -> Result<Vec<T>, Problem> {
-        let first = offsets::at_time(&self.backend, queue, range.from_ms).await?;
-        let mut start = offsets::at_time(&self.backend, queue, range.until_ms).await?;
-        let (mut found, mut end, mut step) = (Vec::new(), i64::MAX, limit as i64);
-        while found.len() < limit && end > first {
-            if started.elapsed() >= SCAN_TIME_MAX {
+            } else if self.scan_queue(queue, None, range, &mut backward, &mut add).await?
+                == Break(false)
+            {
                 let message =
                     "the search for the newest events took too long; choose a shorter time range";
                 return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, message));
+            } else {
+                all.sort_by_key(|(stored_ms, _)| Reverse(*stored_ms));
             }
-            start = (start - step).max(first);
-            let (offsets, mut part) = ([(queue.clone(), start)].into(), VecDeque::new());
-            self.scan_from(std::slice::from_ref(queue), &offsets, range, |_, record, records| {
-                if record.queue_offset >= end {
-                    return Break(());
-                }
-                part.extend(pick(record, records));
-                part.drain(..part.len().saturating_sub(limit));
-                Continue(())
-            })
-            .await?;
-            found.extend(part.into_iter().rev());
-            (end, step) = (start, (step * 4).min(STEP_MAX));
+            all.truncate(limit);
         }
-        Ok(found)
+        Ok(all.into_iter().map(|(_, found)| found).collect())
     }
 
     /// The events of a bus, optionally filtered by type and source.

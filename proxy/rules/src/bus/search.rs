@@ -1,56 +1,83 @@
-//! Finds the offset for a store time in the queue of a bus or an archive.
+//! Lets the reader and the search by time of `admin::scan` work on the backend.
 
+use std::ops::{Deref, Range};
+use std::sync::Arc;
 use std::time::Duration;
 
-use archive::{Search, copy};
-use backend::{Backend, Failed, PullResult, refused};
+use admin::scan::{self, Batch, Direction, Reader, Response, Source};
+use backend::{Backend, Failed, PullResult};
+use bytes::Bytes;
+use protocol::body::MessageQueue;
 use protocol::header::pull::PullMessage;
-use protocol::reply::ReplyCode;
 use worker::offsets;
 use worker::topics::{self, Queue};
 
 use crate::names::GROUP;
 
-/// The offset of the first message that was stored at or after `at_ms`. For a copy, the time of the original counts.
+/// The offset from which messages were stored at or after `at_ms`. For a copy, the time of the original counts.
 pub(crate) async fn offset_at(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64, Failed> {
-    let start = offsets::at_time(backend, queue, at_ms).await?;
-    if !copy::has_copies(&queue.topic) {
-        return Ok(start);
-    }
-    let mut search = Search::new(at_ms, start..offsets::max(backend, queue).await?);
-    while let Some(offset) = search.probe() {
-        search.observe(times(backend, queue, offset).await?.map(|it| it.original_ms));
-    }
-    Ok(search.offset())
+    let offsets = 0..offsets::max(backend, queue).await?;
+    scan::offset_at(&source(backend, queue), offsets, at_ms).await.map_err(failed)
 }
 
-/// The store times of a message and of its original.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Times {
-    pub(crate) stored_ms: i64,
-    original_ms: i64,
-}
-
-/// Reads the times of the message at an offset; `None` if it has expired.
-pub(crate) async fn times(
-    backend: &Backend,
+pub(crate) fn reader(
+    backend: &Arc<Backend>,
     queue: &Queue,
-    offset: i64,
-) -> Result<Option<Times>, Failed> {
-    let request = PullMessage::everything(GROUP, &queue.topic, queue.id, offset, 1);
-    match topics::pull(backend, &queue.broker, request, Duration::ZERO).await? {
-        PullResult::Found { records, .. } => Ok(topics::decode(&records)
-            .next()
-            .map(|it| Times { stored_ms: it.store_timestamp, original_ms: copy::stored_ms(&it) })),
-        PullResult::Nothing { next_offset } | PullResult::Moved { next_offset }
-            if next_offset > offset =>
-        {
-            Ok(None)
-        }
-        _ => {
-            let remark =
-                format!("offset {offset} of the queue {} is not readable yet", queue.text());
-            Err(refused(ReplyCode::SystemBusy, remark))
-        }
+    offsets: Range<i64>,
+    direction: Direction,
+) -> Reader {
+    Reader::new(Arc::new(source(backend.clone(), queue)), offsets, direction.into())
+}
+
+/// Converts the error of a reader back to that of the backend.
+pub(crate) fn failed(error: admin::Error) -> Failed {
+    match error {
+        admin::Error::Call(error) => Failed::Call(error),
+        admin::Error::Refused { code, remark, .. } => Failed::Refused { code, remark },
+        admin::Error::Unreadable { reason, .. } => Failed::Unreadable(reason),
+        error => Failed::Unreadable(error.to_string()),
+    }
+}
+
+fn source<B>(backend: B, queue: &Queue) -> BackendQueue<B> {
+    let name = MessageQueue::new(&queue.topic, &queue.broker, queue.id);
+    BackendQueue { backend, queue: queue.clone(), name }
+}
+
+/// A reader owns its backend, and a search borrows it.
+struct BackendQueue<B> {
+    backend: B,
+    queue: Queue,
+    name: MessageQueue,
+}
+
+impl<B: Deref<Target = Backend> + Send + Sync> Source for BackendQueue<B> {
+    fn queue(&self) -> &MessageQueue {
+        &self.name
+    }
+
+    fn pull<'a>(&'a self, offset: i64, messages: i32, tags: &'a str) -> Response<'a, Batch> {
+        Box::pin(async move {
+            let Queue { topic, broker, id } = &self.queue;
+            let mut request = PullMessage::everything(GROUP, topic, *id, offset, messages);
+            request.subscription = Some(tags.to_owned());
+            let pulled = topics::pull(&self.backend, broker, request, Duration::ZERO).await;
+            let (records, next, is_deleted) =
+                match pulled.map_err(|it| admin::Error::of(broker, 0, it))? {
+                    PullResult::Found { records, next_offset } => (records, next_offset, false),
+                    PullResult::Nothing { next_offset } => (Bytes::new(), next_offset, false),
+                    PullResult::Moved { next_offset } => {
+                        (Bytes::new(), next_offset, next_offset > offset)
+                    }
+                };
+            Ok(Batch { records, next, is_deleted })
+        })
+    }
+
+    fn offset_at(&self, at_ms: i64) -> Response<'_, i64> {
+        Box::pin(async move {
+            let found = offsets::at_time(&self.backend, &self.queue, at_ms).await;
+            found.map_err(|failed| admin::Error::of(&self.queue.broker, 0, failed))
+        })
     }
 }

@@ -14,13 +14,16 @@ use worker::offsets;
 use worker::topics::{self, Queue};
 
 use crate::bus::Buses;
-use crate::bus::past::{BATCH, Selection, queues_of};
+use crate::bus::past::{Selection, queues_of};
 use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
 use crate::delivery::stored::{STATUS, StoredDelivery, WHY};
 use crate::names::{GROUP, QUEUES, RETRY_TOPIC, dead_letter_topic};
 use crate::problem::Problem;
 use backend::{Entry, Failed, PullResult};
+
+/// The number of dead letters that one step of a redrive reads.
+const BATCH: i32 = 32;
 
 /// An event that could not be delivered to a target.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -114,7 +117,11 @@ impl Redrive<'_> {
                     count += self.send(&records).await?;
                     next_offset
                 }
-                PullResult::Moved { next_offset } if next_offset > next => next_offset,
+                PullResult::Nothing { next_offset } | PullResult::Moved { next_offset }
+                    if next_offset > next =>
+                {
+                    next_offset
+                }
                 PullResult::Nothing { .. } | PullResult::Moved { .. } => break,
             };
         }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use connector::{CompiledTarget, Delivery};
 use events::delivery::Fingerprint;
-use protocol::deliveries::delivery_id;
 use events::event::Event;
 use events::rule::Order;
+use protocol::deliveries::delivery_id;
 use remoting::clock;
 use worker::Progress;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use protocol::archives;
 use bytes::Bytes;
 use connector::Delivery;
 use events::event::Event;
 use events::rule::Start;
+use protocol::archives;
 use protocol::properties;
 use protocol::record::Record;
 use remoting::process::Shutdown;
@@ -143,7 +143,8 @@ impl Router<'_> {
                 fingerprint,
                 has_own_reader,
             );
-            job.version = Some(Delivery::version_of(archives::stored_ms(record), archives::offset(record)));
+            job.version =
+                Some(Delivery::version_of(archives::stored_ms(record), archives::offset(record)));
             let queue = self.deliveries.queues.get_or_create(&target);
             self.only_queue = (has_own_reader && job.replay.is_none()).then(|| queue.clone());
             queue.submit_new(self.deliveries, job);

@@ -1,8 +1,9 @@
 //! Finds the end of a replay, and the events that a replay of an archive includes.
 
-use protocol::archives;
+use admin::scan::Direction;
 use events::event::Event;
 use events::rule::{Progress, Replay};
+use protocol::archives;
 use protocol::record::Record;
 use remoting::clock;
 use worker::{Queue, offsets};
@@ -22,7 +23,8 @@ pub(super) fn includes(plan: &Plan, reader: &Reader, record: &Record<'_>, event:
     };
     plan.archives.get(name).is_some_and(|compiled| {
         let from_ms = compiled.archive.oldest_ms(clock::now_ms()).max(*from_ms);
-        (from_ms..*until_ms).contains(&archives::stored_ms(record)) && compiled.includes(|| Some(event))
+        (from_ms..*until_ms).contains(&archives::stored_ms(record))
+            && compiled.includes(|| Some(event))
     })
 }
 
@@ -36,9 +38,10 @@ pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue
         return Some(until_ms);
     }
     let end = search::offset_at(&buses.backend, queue, until_ms).await.ok()?;
-    let last =
-        if end > 0 { search::times(&buses.backend, queue, end - 1).await.ok()? } else { None };
-    Some(last.map_or(0, |last| last.stored_ms + 1))
+    let start = offsets::min(&buses.backend, queue).await.ok()?;
+    let mut earlier = search::reader(&buses.backend, queue, start..end, Direction::Backward);
+    let records = earlier.next_records().await.ok()?;
+    Some(records.first().map_or(0, |last| last.record().store_timestamp + 1))
 }
 
 /// Marks a replay as finished if all its queues have been replayed. Each reader calls this at the end of its queue.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Entry;
-use protocol::deliveries::delivery_id;
 use events::schedule::{self, Claim, Turn};
 use futures_util::{StreamExt as _, stream};
+use protocol::deliveries::delivery_id;
 use protocol::properties::{self, name};
 use remoting::clock;
 use remoting::process::Shutdown;

@@ -163,7 +163,9 @@ impl OfQueue {
                     topics::decode(&records).for_each(|record| self.add(&record));
                     self.next = next_offset;
                 }
-                PullResult::Moved { next_offset } if next_offset > self.next => {
+                PullResult::Nothing { next_offset } | PullResult::Moved { next_offset }
+                    if next_offset > self.next =>
+                {
                     self.next = next_offset
                 }
                 PullResult::Nothing { .. } | PullResult::Moved { .. } => break,

@@ -4,6 +4,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use admin::message::each_message;
+use admin::scan::{QueueRange, StoredRecord};
 use bytes::Bytes;
 use events::event::Event;
 use protocol::record::{Record, sys_flag};
@@ -12,35 +13,24 @@ use sql::{Content, Delivery, Error, Message, Meter, Order, Row, Rows, Scan, Tabl
 
 use crate::requests::unavailable;
 
-/// One stored record, which holds a message or a batch.
+/// A stored record with its queue.
 #[derive(Debug)]
 pub(crate) struct Stored {
-    pub(crate) broker: Arc<str>,
-    pub(crate) queue: i32,
+    broker: Arc<str>,
+    queue: i32,
     /// The offsets that are wanted. A batch can have others too.
-    pub(crate) offsets: Range<i64>,
-    pub(crate) stored_ms: i64,
-    pub(crate) bytes: Bytes,
+    offsets: Range<i64>,
+    pub(crate) record: StoredRecord,
+}
+
+impl Stored {
+    pub(crate) fn new(queue: &QueueRange, offsets: Range<i64>, record: StoredRecord) -> Self {
+        Self { broker: queue.broker.clone(), queue: queue.place.queue.queue_id, offsets, record }
+    }
 }
 
 pub(crate) trait Records {
     fn next(&mut self) -> Result<Option<Stored>, Error>;
-}
-
-/// Calls `each` with every record of a broker's reply, and with its bytes.
-pub(crate) fn split(
-    broker: &str,
-    reply: &Bytes,
-    mut each: impl FnMut(&Record<'_>, Bytes),
-) -> Result<(), Error> {
-    let mut at = 0;
-    while at < reply.len() {
-        let (record, length) =
-            Record::decode(&reply[at..]).map_err(|it| unavailable(broker, it))?;
-        each(&record, reply.slice(at..at + length));
-        at += length;
-    }
-    Ok(())
 }
 
 /// Decodes one record at a time, because a small compressed record can expand a thousandfold.
@@ -72,7 +62,7 @@ impl<R: Records + 'static> DecodedRows<R> {
 impl<R> DecodedRows<R> {
     fn decode(&mut self, stored: &Stored) -> Result<(), Error> {
         let (mut plain_bytes, mut unreadable) = (0, 0);
-        let decoded = each_message(&stored.bytes, &mut |record, _| {
+        let decoded = each_message(stored.record.bytes(), &mut |record, _| {
             plain_bytes += record.body.len();
             let mut part = 0;
             let add = |content: Option<Content>| {
@@ -84,14 +74,14 @@ impl<R> DecodedRows<R> {
                         queue: stored.queue,
                         offset: record.queue_offset,
                         part,
-                        stored_ms: stored.stored_ms,
+                        stored_ms: stored.record.stored_ms,
                         content: content.unwrap_or(Content::Unreadable),
                     });
                 }
                 part += 1;
             };
             if stored.offsets.contains(&record.queue_offset) {
-                contents(&self.scan, record, &stored.bytes, add);
+                contents(&self.scan, record, stored.record.bytes(), add);
             }
             ControlFlow::Continue(())
         });
@@ -99,7 +89,7 @@ impl<R> DecodedRows<R> {
         if self.scan.order != Order::Descending {
             self.rows.reverse();
         }
-        let expansion = plain_bytes.saturating_sub(stored.bytes.len()) as u64;
+        let expansion = plain_bytes.saturating_sub(stored.record.bytes().len()) as u64;
         if expansion + unreadable > 0 {
             self.meter.count(|totals| {
                 totals.bytes += expansion;

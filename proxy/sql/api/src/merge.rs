@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
+use admin::scan::{Direction, QueueRange, ReadOptions};
 use sql::{Error, ErrorKind, Order};
 
 use crate::decode::{Records, Stored};
-use crate::lane::{Lane, Reading};
+use crate::lane::Lane;
 use crate::requests::Requests;
-use crate::snapshot::Queue;
 
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 const CHUNK_BYTES_MIN: usize = 4 << 10;
@@ -20,25 +20,25 @@ const LANES_AHEAD: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Sequence {
-    reading: Reading,
     lanes: VecDeque<Lane>,
 }
 
 impl Sequence {
-    pub(crate) fn new(requests: Arc<Requests>, queues: Vec<Queue>, tags: Arc<str>) -> Self {
-        let reading = Reading { requests, tags, is_backwards: false, chunk_bytes: CHUNK_BYTES_MAX };
-        Self { reading, lanes: queues.into_iter().map(Lane::new).collect() }
+    pub(crate) fn new(requests: &Arc<Requests>, queues: Vec<QueueRange>, tags: Arc<str>) -> Self {
+        let options =
+            ReadOptions { tags, chunk_bytes: CHUNK_BYTES_MAX, ..Direction::Forward.into() };
+        Self { lanes: queues.into_iter().map(|it| Lane::new(requests, it, &options)).collect() }
     }
 }
 
 impl Records for Sequence {
     fn next(&mut self) -> Result<Option<Stored>, Error> {
         while let Some(lane) = self.lanes.front_mut() {
-            if lane.peek(&self.reading)?.is_some() {
+            if lane.peek()?.is_some() {
                 return Ok(lane.pop());
             }
             self.lanes.pop_front();
-            self.lanes.iter_mut().take(LANES_AHEAD).for_each(|lane| lane.prefetch(&self.reading));
+            self.lanes.iter_mut().take(LANES_AHEAD).for_each(Lane::prefetch);
         }
         Ok(None)
     }
@@ -46,7 +46,7 @@ impl Records for Sequence {
 
 #[derive(Debug)]
 pub(crate) struct Merge {
-    reading: Reading,
+    is_backward: bool,
     lanes: Vec<Lane>,
     /// The lanes that have a record, by its time. Backwards, the times are negated.
     heads: BinaryHeap<Reverse<(i64, usize)>>,
@@ -57,27 +57,29 @@ pub(crate) struct Merge {
 
 impl Merge {
     pub(crate) fn new(
-        requests: Arc<Requests>,
-        queues: Vec<Queue>,
+        requests: &Arc<Requests>,
+        queues: Vec<QueueRange>,
         tags: Arc<str>,
         order: Order,
     ) -> Self {
         let chunk_bytes =
             (MERGE_BYTES / queues.len().max(1)).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
-        let reading =
-            Reading { requests, tags, is_backwards: order == Order::Descending, chunk_bytes };
-        let mut lanes: Vec<Lane> = queues.into_iter().map(Lane::new).collect();
-        lanes.iter_mut().for_each(|lane| lane.prefetch(&reading));
+        let is_backward = order == Order::Descending;
+        let direction = if is_backward { Direction::Backward } else { Direction::Forward };
+        let options = ReadOptions { tags, chunk_bytes, ..direction.into() };
+        let mut lanes =
+            Vec::from_iter(queues.into_iter().map(|it| Lane::new(requests, it, &options)));
+        lanes.iter_mut().for_each(Lane::prefetch);
         let unknown = (0..lanes.len()).rev().collect();
-        Self { reading, lanes, heads: BinaryHeap::new(), unknown, previous: i64::MIN }
+        Self { is_backward, lanes, heads: BinaryHeap::new(), unknown, previous: i64::MIN }
     }
 }
 
 impl Records for Merge {
     fn next(&mut self) -> Result<Option<Stored>, Error> {
         while let Some(index) = self.unknown.pop() {
-            let Some(ms) = self.lanes[index].peek(&self.reading)? else { continue };
-            let time = if self.reading.is_backwards { ms.saturating_neg() } else { ms };
+            let Some(ms) = self.lanes[index].peek()? else { continue };
+            let time = if self.is_backward { ms.saturating_neg() } else { ms };
             self.heads.push(Reverse((time, index)));
         }
         let Some(Reverse((time, index))) = self.heads.pop() else { return Ok(None) };

@@ -6,52 +6,50 @@
 use std::ops::ControlFlow;
 
 use admin::message::each_message;
-use admin::pull::Pull;
+use admin::scan::{Direction, QueueRange, Reader};
 use bytes::Bytes;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 use sql::{Error, TableKind};
 
-use crate::decode::{self, split};
+use crate::decode;
 use crate::index::first_word;
 use crate::requests::{IN_FLIGHT_MAX, Requests, unavailable};
-use crate::snapshot::Queue;
 
 const QUEUES_MAX: usize = 64;
-const MESSAGES: i32 = 4;
+const MESSAGES: usize = 4;
 
 pub(crate) fn is_indexed(
     requests: &Requests,
-    queues: &[Queue],
+    queues: &[QueueRange],
     table: TableKind,
 ) -> Result<bool, Error> {
-    let queues: Vec<&Queue> = queues.iter().filter(|queue| !queue.offsets.is_empty()).collect();
+    let queues: Vec<&QueueRange> =
+        queues.iter().filter(|queue| !queue.offsets.is_empty()).collect();
     let Some(first) = queues.first().map(|queue| (*queue).clone()) else { return Ok(true) };
     let is_compacted = requests.start(move |cluster| async move {
         let config = cluster.topic_config(&first.place.address, &first.place.queue.topic).await;
         let config = config.map_err(|error| unavailable(&first.broker, error))?;
         Ok(config.is_some_and(|config| admin::query::is_compacted(&config.attributes)))
     });
-    let newest = |queue: &&Queue| {
+    let newest = |queue: &&QueueRange| {
         let queue = (*queue).clone();
         requests.start(move |cluster| async move {
-            let from = queue.offsets.start.max(queue.offsets.end - i64::from(MESSAGES));
-            let options = Pull { messages: MESSAGES, ..Pull::default() };
-            let pulled = cluster.pull_records(&queue.place, from, options).await;
-            let (_, reply) = pulled.map_err(|error| unavailable(&queue.broker, error))?;
-            Ok((queue.broker, Bytes::from(reply.body.into_owned())))
+            let source = cluster.source(&queue.place);
+            let mut reader = Reader::new(source, queue.offsets, Direction::Backward.into());
+            reader.next_records().await.map_err(|error| unavailable(&queue.broker, error))
         })
     };
     let sample: Vec<_> =
         queues.iter().copied().step_by(queues.len().div_ceil(QUEUES_MAX)).collect();
     let mut is_indexed = true;
     for some in sample.chunks(IN_FLIGHT_MAX) {
-        for (broker, reply) in requests.wait_all(some.iter().map(newest))? {
-            split(&broker, &reply, |record, bytes| {
-                is_indexed &= record.sys_flag & sys_flag::INNER_BATCH == 0
+        for records in requests.wait_all(some.iter().map(newest))? {
+            is_indexed &= records.iter().take(MESSAGES).all(|stored| {
+                stored.record().sys_flag & sys_flag::INNER_BATCH == 0
                     && (!matches!(table, TableKind::Bus | TableKind::Archive)
-                        || are_events_indexed(&bytes));
-            })?;
+                        || are_events_indexed(stored.bytes()))
+            });
         }
     }
     // The index of a compacted topic has replaced messages, and lacks those whose log files are deleted.

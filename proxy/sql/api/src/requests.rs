@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Requests {
     pub(crate) meter: Arc<Meter>,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     runtime: Handle,
     in_flight: Arc<Semaphore>,
 }

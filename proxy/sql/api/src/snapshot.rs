@@ -1,12 +1,11 @@
 //! The queues of a topic and their offsets at the start of a query.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
-use admin::cluster::{BrokerQueue, Cluster, TIMEOUT, queues};
+use admin::cluster::{Cluster, TIMEOUT, queues};
+use admin::scan::QueueRange;
 use futures_util::future::join_all;
-use protocol::header::offset::GetMinOffset;
 use protocol::perm;
 use remoting::clock;
 use sql::{Error, ErrorKind, Scan};
@@ -18,22 +17,13 @@ use crate::requests::{Requests, unavailable};
 pub(crate) struct Snapshot {
     pub(crate) topic: String,
     /// They are sorted by broker and number.
-    pub(crate) queues: Vec<Queue>,
+    pub(crate) queues: Vec<QueueRange>,
     /// The broker groups that may have messages of the topic and cannot be read, with the reasons.
     missing: BTreeMap<String, String>,
     /// No broker has the topic, and none is missing.
     pub(crate) is_absent: bool,
     /// The queues of a static topic can have segments on several brokers.
     pub(crate) is_static: bool,
-}
-
-#[derive(Debug, Clone)]
-pub(crate) struct Queue {
-    pub(crate) place: Arc<BrokerQueue>,
-    pub(crate) broker: Arc<str>,
-    pub(crate) offsets: Range<i64>,
-    /// The store time of the last message.
-    last_ms: Option<i64>,
 }
 
 impl Snapshot {
@@ -73,7 +63,7 @@ impl Snapshot {
         let brokers: Vec<_> = places.chunk_by(|a, b| a.address == b.address).collect();
         let mut requests = Vec::new();
         for places in &brokers {
-            requests.push(of_broker(&cluster, places));
+            requests.push(cluster.queue_ranges(places));
         }
         let mut queues = Vec::new();
         for (answer, places) in join_all(requests).await.into_iter().zip(&brokers) {
@@ -90,7 +80,7 @@ impl Snapshot {
     }
 
     /// The queues and offsets that a scan selects, apart from its times. Fails if it needs a missing broker.
-    pub(crate) fn select(&self, scan: &Scan) -> Result<Vec<Queue>, Error> {
+    pub(crate) fn select(&self, scan: &Scan) -> Result<Vec<QueueRange>, Error> {
         let wants = |broker: &str| scan.brokers.as_ref().is_none_or(|it| it.contains(broker));
         if let Some((broker, reason)) = self.missing.iter().find(|(broker, _)| wants(broker)) {
             return Err(unavailable(broker, reason));
@@ -100,7 +90,7 @@ impl Snapshot {
             wants(&queue.broker) && scan.queues.as_ref().is_none_or(|it| it.contains(&id))
         });
         let (start, end) = (*scan.offsets.start(), scan.offsets.end().saturating_add(1));
-        let narrowed = |queue: &Queue| Queue {
+        let narrowed = |queue: &QueueRange| QueueRange {
             offsets: queue.offsets.start.max(start)..queue.offsets.end.min(end),
             ..queue.clone()
         };
@@ -108,59 +98,22 @@ impl Snapshot {
     }
 }
 
-async fn of_broker(cluster: &Cluster, places: &[BrokerQueue]) -> Result<Vec<Queue>, admin::Error> {
-    let BrokerQueue { queue: first, address } = &places[0];
-    let stats = cluster.topic_stats_at(address, &first.topic).await?.offset_table;
-    let (broker, mut queues) = (Arc::<str>::from(&*first.broker_name), Vec::new());
-    for place in places {
-        let stats = stats.get(&place.queue);
-        let (start, end) = match stats {
-            Some(stats) => (stats.min_offset, stats.max_offset),
-            // Some stock brokers list only the writable queues.
-            None => {
-                let min =
-                    GetMinOffset { topic: first.topic.clone(), queue_id: place.queue.queue_id };
-                let start = cluster.ask(address, &min).await?.0.offset;
-                (start, cluster.offset_at(address, &place.queue, -1).await?)
-            }
-        };
-        queues.push(Queue {
-            place: Arc::new(place.clone()),
-            broker: broker.clone(),
-            offsets: start.max(0)..end.max(0),
-            last_ms: stats.map(|it| it.last_update_timestamp).filter(|ms| *ms > 0),
-        });
-    }
-    Ok(queues)
-}
-
 /// Narrows the offsets of queues to the times of a scan, and drops the empty ones.
 pub(crate) fn within_times(
     requests: &Requests,
-    mut queues: Vec<Queue>,
+    mut queues: Vec<QueueRange>,
     scan: &Scan,
-) -> Result<Vec<Queue>, Error> {
+) -> Result<Vec<QueueRange>, Error> {
     let (from_ms, to_ms) = (*scan.stored_ms.start(), *scan.stored_ms.end());
     queues.retain(|queue| !queue.offsets.is_empty());
     if from_ms <= 0 && to_ms == i64::MAX {
         return Ok(queues);
     }
-    let narrow = |mut queue: Queue| {
+    let narrow = |queue: QueueRange| {
         requests.start(move |cluster| async move {
-            let (place, failed) = (&queue.place, |error| unavailable(&queue.broker, error));
-            let Range { mut start, mut end } = queue.offsets.clone();
-            if from_ms > 0 {
-                start =
-                    cluster.original_offset_at(place, start..end, from_ms).await.map_err(failed)?;
-            }
-            if start < end && to_ms < queue.last_ms.unwrap_or(i64::MAX) {
-                end = cluster
-                    .original_offset_at(place, start..end, to_ms + 1)
-                    .await
-                    .map_err(failed)?;
-            }
-            queue.offsets = start..end;
-            Ok(queue)
+            let broker = queue.broker.clone();
+            let narrowed = queue.within(&cluster, from_ms..=to_ms, true).await;
+            narrowed.map_err(|error| unavailable(&broker, error))
         })
     };
     let mut queues = requests.wait_all(queues.into_iter().map(narrow))?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use admin::scan::QueueRange;
 use api::{Caller, Kind, READ};
 use events::event::Event;
 use parking_lot::Mutex;
@@ -14,7 +15,7 @@ use crate::decode::DecodedRows;
 use crate::known::KnownBrokers;
 use crate::merge::{Merge, Sequence};
 use crate::requests::Requests;
-use crate::snapshot::{Queue, Snapshot, within_times};
+use crate::snapshot::{Snapshot, within_times};
 use crate::{archives, index, probe};
 
 /// The most topics that one query reads.
@@ -84,10 +85,9 @@ impl ClusterSource {
         if !queues.is_empty() {
             meter.count_scan(scan)?;
         }
-        let length = |queue: &Queue| queue.offsets.end.abs_diff(queue.offsets.start);
+        let length = |queue: &QueueRange| queue.offsets.end.abs_diff(queue.offsets.start);
         meter.count(|totals| totals.total += queues.iter().map(length).sum::<u64>());
         let tags = tags.filter(|_| is_indexed).map_or_else(|| "*".into(), Arc::from);
-        let requests = requests.clone();
         Ok(match scan.order {
             Order::Any => DecodedRows::boxed(Sequence::new(requests, queues, tags), scan, meter),
             order => DecodedRows::boxed(Merge::new(requests, queues, tags, order), scan, meter),

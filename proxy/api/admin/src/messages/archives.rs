@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use admin::scan::Scope;
 use api::{Call, Error, Json, Permission, Result};
-use protocol::archives;
 use bytes::Bytes;
+use protocol::archives;
 use protocol::record::{Record, sys_flag};
 use remoting::blocking::spawn_blocking;
 use rules::{ArchiveContents, tables};

@@ -7,8 +7,8 @@ use events::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::archives::definition::{Archive, DAYS_MAX};
 use super::input::{Input, if_exists, last, milliseconds, page, seconds};
+use crate::archives::definition::{Archive, DAYS_MAX};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;
 use crate::plan::keys::replay_details;
