@@ -56,7 +56,7 @@ pub enum EventError {
     #[error("the attribute `{name}` {what}")]
     Attribute { name: String, what: &'static str },
     #[error("the event is {0}")]
-    Json(#[from] crate::json::JsonError),
+    Json(#[from] json::JsonError),
     #[error("a CloudEvent in JSON must be an object, not {0}")]
     NotAnObject(&'static str),
     #[error("a batch of CloudEvents must be an array of objects, not {0}")]

@@ -2,13 +2,11 @@
 
 pub mod address;
 pub mod cesql;
-mod decimal;
 pub mod delivery;
 pub mod encoding;
 pub mod event;
 pub mod filter;
 mod hash;
-pub mod json;
 pub mod matcher;
 pub mod pattern;
 pub mod rule;
@@ -17,3 +15,5 @@ pub mod schema;
 pub mod transform;
 mod view;
 pub mod webhook;
+
+pub use ::json;

@@ -15,8 +15,9 @@ pub use explain::{Explanation, Finding};
 pub use parse::{PATTERN_BYTES_MAX, PatternError, REGEX_BYTES_MAX, REGEXES_MAX};
 pub use tree::COMBINATIONS_MAX;
 
+use json::{Json, JsonError, Value};
+
 use crate::event::Event;
-use crate::json::{self, Json, JsonError, Value};
 use crate::view;
 use expr::Expr;
 use tree::{Term, Tree};

@@ -290,7 +290,7 @@ fn write_sorted(value: &Value, out: &mut String) {
             members.sort_unstable_by_key(|(key, _)| *key);
             for (at, (key, value)) in members.iter().enumerate() {
                 out.push(if at == 0 { '{' } else { ',' });
-                crate::json::write_text(key, out);
+                json::write_text(key, out);
                 out.push(':');
                 write_sorted(value, out);
             }

@@ -1,24 +1,23 @@
 //! Transforms an event for a target: the whole event, a part of it, a constant, or a template with values from the event.
 
 pub mod edit;
-pub mod path;
 mod template;
 mod webhook;
 
 use std::collections::BTreeMap;
 
+use json::path::{Path, PathError};
+use json::{Json, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::{Place, UnfitValue};
 use crate::event::Event;
-use crate::json::{Json, Value};
 use crate::pattern::Dialect;
 use crate::view;
-use path::Path;
 use template::Template;
 
-pub use path::{FOUND_MAX, PATH_BYTES_MAX};
+pub use json::path;
 pub use template::{OUTPUT_BYTES_MAX, TEMPLATE_BYTES_MAX, VARIABLES_MAX, undefined_aws_variable};
 
 /// A parameter of a target as users write it: `{"form": "JSONPATH", "value": "$.data.id"}`.
@@ -95,8 +94,8 @@ pub struct Context<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TransformError {
-    #[error("invalid path `{path}` at character {at}: {what}")]
-    Path { path: String, at: usize, what: &'static str },
+    #[error("{0}")]
+    Path(#[from] PathError),
     #[error("invalid template at line {line}, column {column}: {what}")]
     Template { line: usize, column: usize, what: String },
     #[error(
@@ -153,7 +152,7 @@ impl Transform {
 
     /// The same for every event.
     pub fn constant(text: &str) -> Self {
-        let is_json = crate::json::parse(text.as_bytes()).is_ok();
+        let is_json = json::parse(text.as_bytes()).is_ok();
         let output = Output { text: text.into(), is_json };
         Self { dialect: Dialect::Ferro, body: Body::Constant(output) }
     }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 
+use json::{Json, Member, Value};
+
 use crate::event::{DataForm, Event, REPLAY, RESOURCES};
-use crate::json::{self, Json, Member, Value};
 
 /// Keys below this depth are not split at their dots, which bounds the recursion.
 const NESTING_MAX: usize = json::DEPTH_MAX;

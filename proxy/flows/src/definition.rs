@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
-use events::json;
+use json::node::{Node, Value};
+use json::yaml::{self, Dialect};
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::error::DefinitionError;
 use crate::field::Field;
-use crate::node::{Node, Value};
-use crate::yaml;
 
 /// The size of one flow as compact JSON.
 pub const DEFINITION_BYTES_MAX: usize = 256 * 1024;
@@ -89,7 +88,7 @@ pub fn read_file(text: &str) -> Result<Vec<Definition>, DefinitionError> {
             let line_at = |at| breaks.partition_point(|known| *known < at) as u32 + 1;
             vec![Node::from_parsed(&json, &line_at)?]
         }
-        Err(_) => yaml::read(text)?,
+        Err(_) => yaml::read(text, Dialect::Strict)?,
     };
     let (mut definitions, mut names) = (Vec::new(), HashSet::new());
     for document in documents.iter().filter(|document| document.value != Value::Null) {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use json::node::ReadError;
 use serde::Serialize;
 
 /// A mistake in the definition of a flow.
@@ -31,6 +32,12 @@ impl DefinitionError {
 
     pub(crate) fn in_flow(self, name: &str) -> Self {
         Self { flow: Some(name.to_owned()), ..self }
+    }
+}
+
+impl From<ReadError> for DefinitionError {
+    fn from(error: ReadError) -> Self {
+        Self::new("", error.line, error.reason)
     }
 }
 

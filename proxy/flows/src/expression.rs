@@ -3,14 +3,13 @@
 use std::borrow::Cow;
 
 use events::encoding::{Draft, Kind, Place};
-use events::json;
+use json::node::{Node, Value};
+use json::{quoted, scan};
 
 use crate::budget::check_length;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::node::{Node, Value};
-use crate::path::{Found, Path, View, quoted};
-use crate::scan;
+use crate::path::{Found, Path, View};
 
 #[derive(Debug, Clone)]
 pub(crate) enum Expression {

@@ -2,8 +2,9 @@
 
 use std::ops::RangeInclusive;
 
+use json::node::{Node, Value};
+
 use crate::error::DefinitionError;
-use crate::node::{Node, Value};
 
 pub(crate) type Checked<T> = Result<T, DefinitionError>;
 

@@ -1,6 +1,6 @@
 //! Finds the step at which a dead letter continues if the steps have changed since it was written.
 
-use crate::node::Node;
+use json::node::Node;
 
 /// The kind of each step of a flow, with a hash of its settings. Dead letters store it as text.
 #[derive(Debug, Default)]

@@ -6,13 +6,12 @@ use std::cell::OnceCell;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use events::event::{DataForm, Event};
-use events::json;
-use events::transform::path::{self as syntax, Selector, Step};
+use json::path::{self as syntax, Selector, Step};
+use json::scan::{self, Member};
 
 use crate::budget::check_length;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::scan::{self, Member};
 
 /// The number of values that a path with wildcards can select.
 const SELECTED_MAX: usize = 100_000;
@@ -86,7 +85,7 @@ impl Found<'_> {
     pub(crate) fn json(&self) -> Cow<'_, str> {
         match self {
             Self::Json(json) => Cow::Borrowed(json),
-            Self::Text(text) => quoted(text).into(),
+            Self::Text(text) => json::quoted(text).into(),
         }
     }
 
@@ -104,13 +103,6 @@ impl Found<'_> {
     pub(crate) fn is_string(&self) -> bool {
         !matches!(self, Self::Json(json) if !json.starts_with('"'))
     }
-}
-
-/// Writes text as a JSON string.
-pub(crate) fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    json::write_text(text, &mut out);
-    out
 }
 
 /// The failure of a step that needs a field of data that is not JSON.
@@ -139,7 +131,7 @@ impl Path {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let syntax = syntax::Path::parse(text).map_err(|error| error.to_string())?;
         if let [first, _, ..] = syntax.steps()
-            && let Some(name) = key_of(first).filter(|name| *name != "data")
+            && let Some(name) = first.key().filter(|name| *name != "data")
         {
             return Err(format!(
                 "`$.{name}` is an attribute, which has no fields; for a field of the data, write `$.data{}`",
@@ -161,7 +153,7 @@ impl Path {
     /// Returns `None` if the value is absent. A path that can select several values always returns an array.
     pub(crate) fn find<'e>(&self, view: &View<'e>) -> Result<Option<Found<'e>>, Failure> {
         let steps = self.syntax.steps();
-        let rest = match steps.first().and_then(key_of) {
+        let rest = match steps.first().and_then(Step::key) {
             Some("data") => &steps[1..],
             Some(name) => return Ok(view.attribute(name)),
             None if steps.is_empty() => return Ok(Some(Found::Json(view.event.to_json().into()))),
@@ -169,7 +161,7 @@ impl Path {
         };
         match view.data() {
             DataForm::Json(json) if self.is_singular => {
-                let found = match rest.first().and_then(key_of) {
+                let found = match rest.first().and_then(Step::key) {
                     Some(key) => view.member(json, key).and_then(|it| descend(it, &rest[1..])),
                     None => descend(json, rest),
                 };
@@ -214,13 +206,6 @@ impl Path {
         }
         out.push(']');
         Ok(Some(Found::Json(out.into())))
-    }
-}
-
-fn key_of(step: &Step) -> Option<&str> {
-    match &step.selectors[..] {
-        [Selector::Key(key)] if !step.deep => Some(key),
-        _ => None,
     }
 }
 

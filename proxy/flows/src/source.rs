@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use events::filter::{Filter, Language};
 use events::rule::{self, Start};
+use json::node::Value;
 use protocol::name;
 
 use crate::definition::Definition;
 use crate::field::{Checked, Field};
-use crate::node::Value;
 use crate::time;
 
 const NAMES_MAX: usize = 16;

@@ -12,6 +12,7 @@ mod split;
 
 use events::event::Event;
 use flow_js::{Function, Kind, Limits, Script};
+use json::node::Value;
 
 pub(crate) use edits::Edits;
 
@@ -20,7 +21,6 @@ use crate::condition::Condition;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field, listed};
-use crate::node::Value;
 use crate::operator::StatefulStep;
 use crate::path::View;
 use crate::services::Services;

@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use events::json;
 use events::pattern::Dialect;
 use events::rule::{self, Parameter};
 use events::transform::{self, Form};
+use json::node::Value;
+use json::scan;
 use serde::Deserialize as _;
 
 use crate::condition::Condition;
 use crate::error::DefinitionError;
 use crate::expression::{Expression, Part, escaped_constant};
 use crate::field::{Checked, Field};
-use crate::node::Value;
 use crate::path::Path;
-use crate::scan;
 use crate::source::{Source, SourceKind};
 use crate::steps::Edits;
 

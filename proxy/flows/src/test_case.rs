@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use events::event::Event;
+use json::node::{Node, Value};
 
 use crate::field::{Checked, Field};
-use crate::node::{Node, Value};
 use crate::target::Target;
 
 const TESTS_MAX: usize = 100;

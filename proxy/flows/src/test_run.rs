@@ -7,10 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use events::event::{DataForm, Event};
+use json::node::{Node, Value};
+use json::number::LongDecimal;
 
 use crate::evaluator::{Evaluation, evaluate};
-use crate::node::{Node, Value};
-use crate::number::Decimal;
 use crate::output::Dead;
 use crate::plan::Plan;
 use crate::services::{Request, Response, Services};
@@ -174,7 +174,7 @@ fn value_of(event: &Event, name: &str) -> Option<Node> {
 fn is_same(left: &Node, right: &Node) -> bool {
     match (&left.value, &right.value) {
         (Value::Number(a), Value::Number(b)) => {
-            a == b || Decimal::parse(a).is_some_and(|a| Some(a) == Decimal::parse(b))
+            a == b || LongDecimal::parse(a).is_some_and(|a| Some(a) == LongDecimal::parse(b))
         }
         (Value::List(a), Value::List(b)) => {
             a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same(a, b))

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
+use json::number::{self, LongDecimal};
 
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::number::{self, Decimal};
 use crate::path::{Path, View};
 
 /// The powers of ten that convert each unit to milliseconds.
@@ -71,7 +71,7 @@ impl EventTime {
         } else if let Some(ms) = parse(text) {
             return Some(ms);
         } else if number::is_json(text) {
-            return Decimal::parse(text)?.truncated(self.unit_shift)?.parse().ok();
+            return LongDecimal::parse(text)?.truncated(self.unit_shift)?.parse().ok();
         } else {
             text.parse().ok()?
         };

@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use events::json::plain_end;
+use json::plain_end;
+use json::scan::{next_token, tokens, value_end};
 use serde::de::IgnoredAny;
 
 use crate::row::Value;
@@ -21,9 +22,17 @@ enum Step {
 
 /// Whether SQLite can read the text as standard JSON.
 pub(crate) fn is_json(text: &str) -> bool {
+    let mut depth = 0;
+    let is_shallow = |token| {
+        match token {
+            "{" | "[" => depth += 1,
+            "}" | "]" => depth -= 1,
+            _ => {}
+        }
+        depth <= DEPTH_MAX
+    };
     serde_json::from_str::<IgnoredAny>(text).is_ok()
-        && (text.len() <= 2 * DEPTH_MAX
-            || skip(text.as_bytes(), space(text.as_bytes(), 0)).1 <= DEPTH_MAX)
+        && (text.len() <= 2 * DEPTH_MAX || tokens(text).all(is_shallow))
 }
 
 impl Path {
@@ -57,15 +66,16 @@ impl Path {
 
     /// The value in a document that [`is_json`] accepts.
     pub(crate) fn extract<'a>(&self, json: &'a [u8]) -> Value<'a> {
-        let start = self.0.iter().try_fold(space(json, 0), |at, step| child(json, at, step));
+        let start = self.0.iter().try_fold(next_token(json, 0), |at, step| child(json, at, step));
         let Some(start) = start else { return Value::Null };
-        let text = std::str::from_utf8(&json[start..skip(json, start).0]).unwrap_or_default();
+        let bytes = json.get(start..value_end(json, start)).unwrap_or_default();
+        let text = std::str::from_utf8(bytes).unwrap_or_default();
         match text.as_bytes().first() {
             None | Some(b'n') => Value::Null,
             Some(b't') => Value::Integer(1),
             Some(b'f') => Value::Integer(0),
             Some(b'"') => Value::Text(unquoted(text)),
-            Some(b'{' | b'[') => Value::Text(minified(text).into()),
+            Some(b'{' | b'[') => Value::Text(json::compact(text).into()),
             Some(_) => {
                 let real = |_| text.parse().map_or(Value::Null, Value::Real);
                 text.parse().map_or_else(real, Value::Integer)
@@ -74,22 +84,20 @@ impl Path {
     }
 }
 
-/// The start of a member or an element of the value at `at`. Of equal keys, the first counts.
+/// The start of a member or an element of the value at `at`. Of equal keys, the first counts. The end of the found
+/// value is not needed, so that a path reads each byte once.
 fn child(json: &[u8], mut at: usize, step: &Step) -> Option<usize> {
     if !matches!((json.get(at)?, step), (b'{', Step::Key(_)) | (b'[', Step::Index(_))) {
         return None;
     }
+    at = next_token(json, at + 1);
     let mut index = 0;
-    loop {
-        at = space(json, at + 1);
-        if matches!(json.get(at)?, b'}' | b']') {
-            return None;
-        }
+    while !matches!(json.get(at)?, b'}' | b']') {
         let is_found = match step {
             Step::Index(wanted) => *wanted == index,
             Step::Key(wanted) => {
-                let key = &json[at..string_end(json, at)];
-                at = space(json, space(json, at + key.len()) + 1);
+                let key = &json[at..value_end(json, at)];
+                at = next_token(json, at + key.len());
                 match plain_end(key, 1) + 1 == key.len() {
                     true => key[1..key.len() - 1] == *wanted.as_bytes(),
                     false => unquoted(&String::from_utf8_lossy(key)) == wanted.as_str(),
@@ -99,46 +107,9 @@ fn child(json: &[u8], mut at: usize, step: &Step) -> Option<usize> {
         if is_found {
             return Some(at);
         }
-        (at, index) = (space(json, skip(json, at).0), index + 1);
-        if json.get(at) != Some(&b',') {
-            return None;
-        }
+        (at, index) = (next_token(json, value_end(json, at)), index + 1);
     }
-}
-
-/// The end and the depth of the value at `at`.
-fn skip(json: &[u8], mut at: usize) -> (usize, usize) {
-    let (mut depth, mut deepest) = (0, 0);
-    while let Some(byte) = json.get(at) {
-        match byte {
-            b'"' => at = string_end(json, at) - 1,
-            b'{' | b'[' => (depth, deepest) = (depth + 1, deepest.max(depth + 1)),
-            b'}' | b']' | b',' | b' ' | b'\n' | b'\r' | b'\t' if depth == 0 => break,
-            b'}' | b']' => depth -= 1,
-            _ => {}
-        }
-        at += 1;
-    }
-    (at, deepest)
-}
-
-/// The position after the closing quote of the string at `at`.
-fn string_end(json: &[u8], mut at: usize) -> usize {
-    loop {
-        at = plain_end(json, at + 1);
-        match json.get(at) {
-            Some(b'"') => return at + 1,
-            Some(_) => at += 1,
-            None => return json.len(),
-        }
-    }
-}
-
-fn space(json: &[u8], mut at: usize) -> usize {
-    while matches!(json.get(at), Some(b' ' | b'\n' | b'\r' | b'\t')) {
-        at += 1;
-    }
-    at
+    None
 }
 
 /// A string with an unpaired surrogate has no UTF-8 form, and keeps its escapes.
@@ -146,14 +117,4 @@ fn unquoted(string: &str) -> Cow<'_, str> {
     let inner = &string[1..string.len() - 1];
     let unescaped = inner.contains('\\').then(|| serde_json::from_str::<String>(string).ok());
     unescaped.flatten().map_or(Cow::Borrowed(inner), Cow::Owned)
-}
-
-fn minified(text: &str) -> String {
-    let (json, mut at, mut out) = (text.as_bytes(), 0, String::with_capacity(text.len()));
-    while at < json.len() {
-        let end = if json[at] == b'"' { string_end(json, at) } else { at + 1 };
-        out.push_str(&text[at..end]);
-        at = space(json, end);
-    }
-    out
 }

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use flow::Node;
+use json::node::{self, Node};
+use json::yaml::{self, Dialect};
 use serde_json::{Map, Value};
 
 use crate::error::{Budget, Error, Result};
@@ -16,10 +17,10 @@ pub(crate) fn parse(name: &str, text: &str, budget: &Budget) -> Result<Value> {
     let text = text.trim_start_matches('\u{feff}');
     let nodes = match text.trim_start().starts_with('{') {
         true => Node::from_json(text).map(|it| vec![it]),
-        false => flow::read_yaml(text),
+        false => yaml::read(text, Dialect::Strict),
     };
     let mut nodes = nodes.map_err(|error| Error::new(&name, error.to_string()))?;
-    nodes.retain(|it| it.value != flow::Value::Null);
+    nodes.retain(|it| it.value != node::Value::Null);
     let [node] = &nodes[..] else {
         let reason = format!("the file must contain one document, but has {}", nodes.len());
         return Err(Error::new(&name, reason));
@@ -35,12 +36,12 @@ pub(crate) fn exact(json: &str) -> Option<Value> {
 
 fn node_bytes(node: &Node) -> usize {
     match &node.value {
-        flow::Value::Map(members) => {
+        node::Value::Map(members) => {
             let members = members.iter().map(|(key, it)| key.len() + node_bytes(it));
             OBJECT_BYTES + members.sum::<usize>()
         }
-        flow::Value::List(items) => VALUE_BYTES + items.iter().map(node_bytes).sum::<usize>(),
-        flow::Value::Text(text) | flow::Value::Number(text) => VALUE_BYTES + text.len(),
+        node::Value::List(items) => VALUE_BYTES + items.iter().map(node_bytes).sum::<usize>(),
+        node::Value::Text(text) | node::Value::Number(text) => VALUE_BYTES + text.len(),
         _ => VALUE_BYTES,
     }
 }
@@ -59,10 +60,7 @@ pub(crate) fn bytes(value: &Value) -> usize {
 /// The digits of a number that is kept as text.
 pub(crate) fn digits(value: &Value) -> Option<&str> {
     let members = value.as_object().filter(|it| it.len() == 1)?;
-    let text = members.get("$number")?.as_str()?;
-    let is_number = text.starts_with(|it: char| it == '-' || it.is_ascii_digit())
-        && events::json::parse(text.as_bytes()).is_ok();
-    is_number.then_some(text)
+    members.get("$number")?.as_str().filter(|text| json::number::is_json(text))
 }
 
 /// A copy with ordinary numbers, as stored schemas have them.

@@ -1,14 +1,14 @@
-//! Numbers compared as they were written: 300 = 3.0e2, and no digit is lost.
+//! Compares numbers by their exact values, without allocation: 300 equals 3.0e2.
 
 use std::cmp::Ordering;
 
-/// Digits that a pattern's number may have.
-pub(crate) const DIGITS_MAX: u32 = 38;
+/// The limit of significant digits for a number in a pattern.
+const DIGITS_MAX: u32 = 38;
 const EXPONENT_MAX: i64 = 1_000_000;
 
 /// A JSON number: `0.mantissa × 10^point`, the mantissa with 38 digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct Decimal {
+pub struct Decimal {
     negative: bool,
     point: i32,
     mantissa: u128,
@@ -18,8 +18,8 @@ pub(crate) struct Decimal {
 }
 
 impl Decimal {
-    /// Reads what a JSON reader took for a number.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// Reads a number in JSON's syntax.
+    pub fn parse(text: &str) -> Option<Self> {
         let (negative, text) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),
             None => (false, text),
@@ -59,8 +59,9 @@ impl Decimal {
         Some(Self { negative, point, mantissa, more })
     }
 
-    /// Bytes that are the same for equal numbers alone.
-    pub(crate) fn key(&self) -> [u8; 21] {
+    /// A key that two numbers share only if they are equal.
+    #[inline]
+    pub fn key(&self) -> [u8; 21] {
         let mut key = [0; 21];
         key[..16].copy_from_slice(&self.mantissa.to_le_bytes());
         key[16..20].copy_from_slice(&self.point.to_le_bytes());
@@ -68,14 +69,14 @@ impl Decimal {
         key
     }
 
-    /// Whether nothing stands behind the point but zeros.
-    pub(crate) fn is_whole(&self) -> bool {
+    /// Whether the number has no fraction.
+    pub fn is_whole(&self) -> bool {
         let Ok(digits) = u32::try_from(self.point.max(0)) else { return true };
         digits >= DIGITS_MAX || self.mantissa.is_multiple_of(10_u128.pow(DIGITS_MAX - digits))
     }
 
     /// Whether every digit was kept and the exponent is within bounds.
-    pub(crate) fn is_exact(&self) -> bool {
+    pub fn is_exact(&self) -> bool {
         !self.more && i64::from(self.point.abs()) < EXPONENT_MAX
     }
 }
@@ -90,12 +91,13 @@ fn exponent(text: &str) -> Option<i64> {
     for byte in digits.bytes() {
         exponent = exponent.saturating_mul(10).saturating_add(i64::from(byte.checked_sub(b'0')?));
     }
-    // Far outside of what counts, and far from where adding to it would overflow.
+    // This bound is far above `EXPONENT_MAX`, and later additions cannot overflow.
     let exponent = exponent.min(i64::from(i32::MAX));
     Some(if negative { -exponent } else { exponent })
 }
 
 impl Ord for Decimal {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let size = |number: &Self| {
             let point = if number.mantissa == 0 { i32::MIN } else { number.point };
@@ -111,6 +113,7 @@ impl Ord for Decimal {
 }
 
 impl PartialOrd for Decimal {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }

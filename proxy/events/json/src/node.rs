@@ -1,14 +1,13 @@
-//! The tree of a definition. It keeps the order of keys, every digit of numbers, and the line of each value.
+//! An owned tree of a JSON or YAML document. It keeps the order of keys, every digit of numbers, and the line of each value.
 
 use std::collections::HashSet;
 use std::fmt;
 
-use events::json::{self, Json};
 use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::error::DefinitionError;
-use crate::number;
+use crate::print::write_text;
+use crate::{Json, number};
 
 /// With serde, a number that `serde_json` would alter is written as `{"$number": "DIGITS"}`.
 const NUMBER_KEY: &str = "$number";
@@ -32,8 +31,24 @@ pub enum Value {
     Map(Vec<(String, Node)>),
 }
 
+/// A mistake in a document.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{}{reason}", if *line == 0 { String::new() } else { format!("line {line}: ") })]
+pub struct ReadError {
+    /// Counted from 1, and 0 if the line is unknown.
+    pub line: u32,
+    pub reason: String,
+}
+
+impl ReadError {
+    pub(crate) fn new(line: u32, reason: impl ToString) -> Self {
+        Self { line, reason: reason.to_string() }
+    }
+}
+
 impl Value {
-    pub(crate) fn kind(&self) -> &'static str {
+    /// The word for this kind of value in messages.
+    pub fn kind(&self) -> &'static str {
         match self {
             Self::Null => "empty",
             Self::Bool(_) => "a boolean",
@@ -45,7 +60,7 @@ impl Value {
     }
 
     /// Creates a mapping, or the number that it encodes. The error is the second entry of a duplicate key.
-    pub(crate) fn from_entries(entries: Vec<(String, Node)>) -> Result<Self, DefinitionError> {
+    pub(crate) fn from_entries(entries: Vec<(String, Node)>) -> Result<Self, ReadError> {
         if let [(key, node)] = &entries[..]
             && key == NUMBER_KEY
             && let Some(digits) = node.as_str().filter(|text| number::is_json(text))
@@ -55,33 +70,30 @@ impl Value {
         let mut keys = HashSet::new();
         if let Some((key, node)) = entries.iter().find(|(key, _)| !keys.insert(key)) {
             let reason = format!("the key `{}` appears twice", key.escape_debug());
-            return Err(DefinitionError::new("", node.line, reason));
+            return Err(ReadError::new(node.line, reason));
         }
         Ok(Self::Map(entries))
     }
 }
 
 impl Node {
-    pub fn from_json(text: &str) -> Result<Self, DefinitionError> {
-        let json = json::parse(text.as_bytes()).map_err(|why| DefinitionError::new("", 0, why))?;
+    pub fn from_json(text: &str) -> Result<Self, ReadError> {
+        let json = crate::parse(text.as_bytes()).map_err(|why| ReadError::new(0, why))?;
         Self::from_parsed(&json, &|_| 0)
     }
 
     /// `line_at` returns the line of a position in the document.
-    pub(crate) fn from_parsed(
-        json: &Json<'_>,
-        line_at: &dyn Fn(usize) -> u32,
-    ) -> Result<Self, DefinitionError> {
+    pub fn from_parsed(json: &Json<'_>, line_at: &dyn Fn(usize) -> u32) -> Result<Self, ReadError> {
         let value = match &json.value {
-            json::Value::Null => Value::Null,
-            json::Value::Bool(truth) => Value::Bool(*truth),
-            json::Value::Number(number) => Value::Number((*number).to_owned()),
-            json::Value::Text(text) => Value::Text(text.to_string()),
-            json::Value::Array(items) => {
+            crate::Value::Null => Value::Null,
+            crate::Value::Bool(truth) => Value::Bool(*truth),
+            crate::Value::Number(number) => Value::Number((*number).to_owned()),
+            crate::Value::Text(text) => Value::Text(text.to_string()),
+            crate::Value::Array(items) => {
                 let items = items.iter().map(|item| Self::from_parsed(item, line_at));
                 Value::List(items.collect::<Result<_, _>>()?)
             }
-            json::Value::Object(members) => {
+            crate::Value::Object(members) => {
                 let mut entries = Vec::with_capacity(members.len());
                 for member in members {
                     let node = Self::from_parsed(&member.value, line_at)?;
@@ -117,12 +129,11 @@ impl Node {
         serde_json::to_value(self).unwrap_or_default()
     }
 
-    /// A hash that does not depend on the order of keys. Stored state depends on it, so it must never change.
-    pub fn fingerprint(&self) -> u64 {
-        let mut text = String::new();
-        self.write(true, &mut text);
-        let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-        digest.as_ref().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+    /// Like [`Self::to_json`], with sorted keys. Stored hashes depend on this text, so it must never change.
+    pub fn to_sorted_json(&self) -> String {
+        let mut out = String::new();
+        self.write(true, &mut out);
+        out
     }
 
     fn write(&self, sort_keys: bool, out: &mut String) {
@@ -130,7 +141,7 @@ impl Node {
             Value::Null => out.push_str("null"),
             Value::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
             Value::Number(number) => out.push_str(number),
-            Value::Text(text) => json::write_text(text, out),
+            Value::Text(text) => write_text(text, out),
             Value::List(items) => {
                 out.push('[');
                 for (index, item) in items.iter().enumerate() {
@@ -147,7 +158,7 @@ impl Node {
                 out.push('{');
                 for (index, (key, node)) in entries.into_iter().enumerate() {
                     out.push_str(if index > 0 { "," } else { "" });
-                    json::write_text(key, out);
+                    write_text(key, out);
                     out.push(':');
                     node.write(sort_keys, out);
                 }

@@ -1,15 +1,15 @@
 //! Decimal numbers as text, of any length.
 
 /// Whether the text is a number in JSON's syntax.
-pub(crate) fn is_json(text: &str) -> bool {
+pub fn is_json(text: &str) -> bool {
     let is_digit = |c: char| c.is_ascii_digit();
     text.starts_with(|c| c == '-' || is_digit(c))
         && text.ends_with(is_digit)
-        && events::json::parse(text.as_bytes()).is_ok()
+        && crate::check(text).is_ok()
 }
 
 /// Converts a number as people write it, such as `+5`, `007` or `.5`, to JSON's syntax. All digits are kept.
-pub(crate) fn to_json(text: &str) -> Option<String> {
+pub fn to_json(text: &str) -> Option<String> {
     let sign = if text.starts_with('-') { "-" } else { "" };
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.') {
@@ -22,18 +22,18 @@ pub(crate) fn to_json(text: &str) -> Option<String> {
 
 /// The value of a JSON number: `digits × 10^exponent`. Equal numbers have equal fields.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Decimal {
+pub struct LongDecimal {
     is_negative: bool,
     /// Without leading and trailing zeros, and therefore empty for zero.
     digits: String,
     exponent: i64,
 }
 
-impl Decimal {
+impl LongDecimal {
     /// The most digits that [`Self::truncated`] writes, which bounds the result for a number such as `1e999999`.
     const INTEGER_DIGITS_MAX: i64 = 1000;
 
-    pub(crate) fn parse(json: &str) -> Option<Self> {
+    pub fn parse(json: &str) -> Option<Self> {
         let (mantissa, exponent) = json.split_once(['e', 'E']).unwrap_or((json, "0"));
         let unsigned = mantissa.trim_start_matches('-');
         let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
@@ -48,12 +48,12 @@ impl Decimal {
         Some(Self { is_negative: mantissa.starts_with('-'), digits, exponent })
     }
 
-    pub(crate) fn is_integer(&self) -> bool {
+    pub fn is_integer(&self) -> bool {
         self.exponent >= 0
     }
 
     /// The integer part of the number times `10^shift`.
-    pub(crate) fn truncated(&self, shift: i64) -> Option<String> {
+    pub fn truncated(&self, shift: i64) -> Option<String> {
         let length = self.digits.len() as i64 + self.exponent + shift;
         if length <= 0 || self.digits.is_empty() {
             return Some("0".to_owned());

@@ -1,13 +1,14 @@
-//! Paths into an event: JSONPath as in RFC 9535, without filters.
+//! Finds values by JSONPath, as in RFC 9535 but without filters.
+
+mod read;
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
-use super::TransformError;
-use crate::json::{self, Json, Value};
+use crate::parse::{Json, Value};
 
-pub const PATH_BYTES_MAX: usize = 1024;
-/// Values that one path may find.
-pub const FOUND_MAX: usize = 10_000;
+/// The number of values that one path can find.
+const FOUND_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Path {
@@ -17,7 +18,7 @@ pub struct Path {
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Step {
-    /// `..`: here and everywhere below.
+    /// Whether the step is `..`, which applies to a value and to all values below it.
     pub deep: bool,
     pub selectors: Vec<Selector>,
 }
@@ -25,7 +26,7 @@ pub struct Step {
 #[derive(Debug, Clone, PartialEq)]
 pub enum Selector {
     Key(Box<str>),
-    /// From the end if it is negative.
+    /// A negative index counts from the end.
     Index(i64),
     Slice {
         start: Option<i64>,
@@ -35,67 +36,58 @@ pub enum Selector {
     All,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid path `{path}` at character {at}: {what}")]
+pub struct PathError {
+    pub path: String,
+    /// Counted from 1.
+    pub at: usize,
+    pub what: &'static str,
+}
+
 impl Path {
-    pub fn parse(text: &str) -> Result<Self, TransformError> {
-        let error = |at: usize, what: &'static str| TransformError::Path {
-            path: text.into(),
-            at: text[..json::boundary(text, at)].chars().count() + 1,
-            what,
-        };
-        if text.len() > PATH_BYTES_MAX {
-            return Err(error(0, "a path can be at most 1024 bytes long"));
-        }
-        let mut reader = Reader { text, at: 1 };
-        if !text.starts_with('$') {
-            return Err(error(0, "a path must begin with `$`"));
-        }
-        let mut steps = Vec::new();
-        while reader.at < text.len() {
-            steps.push(reader.step().map_err(|what| error(reader.at, what))?);
-        }
-        // Each more would multiply the time by the size of the event.
-        if steps.iter().filter(|step| step.deep).count() > 1 {
-            return Err(error(0, "a path can contain `..` only once"));
-        }
-        Ok(Self { text: text.into(), steps })
+    pub fn parse(text: &str) -> Result<Self, PathError> {
+        Ok(Self { text: text.into(), steps: read::steps(text, false)?.0 })
     }
 
+    /// Reads the path at the start of a search, and returns the rest of the text. There, a name after a dot may
+    /// contain any character that does not end the path, as in `$.@type`.
+    pub fn parse_prefix(text: &str) -> Result<(Self, &str), PathError> {
+        let (steps, end) = read::steps(text, true)?;
+        Ok((Self { text: text[..end].into(), steps }, &text[end..]))
+    }
+
+    #[inline]
     pub fn steps(&self) -> &[Step] {
         &self.steps
     }
 
+    #[inline]
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The keys, if the path is made of them alone.
+    /// The keys of a path that consists only of keys.
     pub fn keys(&self) -> Option<Vec<&str>> {
-        let key = |step| match step {
-            &Step { deep: false, ref selectors } => match &selectors[..] {
-                [Selector::Key(key)] => Some(&**key),
-                _ => None,
-            },
-            _ => None,
-        };
-        self.steps.iter().map(key).collect()
+        self.steps.iter().map(Step::key).collect()
     }
 
-    /// The keys on the way to what it finds, whichever elements of arrays it takes. None if it looks everywhere.
-    pub(crate) fn fields(&self) -> Option<Vec<&str>> {
+    /// The keys of the path without its indexes and slices. Returns `None` if the path can select any field.
+    pub fn fields(&self) -> Option<Vec<&str>> {
         let mut keys = Vec::new();
         for step in &self.steps {
             match &step.selectors[..] {
                 _ if step.deep => return None,
                 [Selector::Key(key)] => keys.push(&**key),
                 [Selector::Index(_) | Selector::Slice { .. }] => {}
-                // Of an object it may take any field.
+                // These selectors can take any field of an object.
                 _ => return None,
             }
         }
         Some(keys)
     }
 
-    /// Whether it can find one value at the most.
+    /// Whether the path can find at most one value.
     pub fn is_singular(&self) -> bool {
         self.steps.iter().all(|step| {
             let one = matches!(step.selectors[..], [Selector::Key(_) | Selector::Index(_)]);
@@ -103,75 +95,115 @@ impl Path {
         })
     }
 
-    /// The value at the path. A path that may find several gives them as an array, even if it is one or none.
+    /// The value at the path. A path that can select several values always returns an array.
     pub fn find<'j, 'a>(&self, root: &'j Json<'a>) -> Option<Cow<'j, Json<'a>>> {
-        let mut found = vec![root];
-        for step in &self.steps {
-            let mut next = Vec::new();
-            for json in found {
-                step.select(json, &mut next);
-            }
-            found = next;
-        }
+        let found = self.select(root, FOUND_MAX, false);
         if self.is_singular() {
             return found.first().map(|json| Cow::Borrowed(*json));
         }
         let items = found.into_iter().cloned().collect();
         Some(Cow::Owned(Json { at: 0, end: 0, value: Value::Array(items) }))
     }
+
+    /// The values that a search compares. As in event patterns, a key applies to each element of an array, and to each
+    /// of several equal keys.
+    pub fn search<'j, 'a>(&self, root: &'j Json<'a>) -> Vec<&'j Json<'a>> {
+        // A document has fewer values than bytes, so the limit affects only paths that select values repeatedly.
+        self.select(root, FOUND_MAX.max(root.end), true)
+    }
+
+    fn select<'j, 'a>(
+        &self,
+        root: &'j Json<'a>,
+        limit: usize,
+        is_search: bool,
+    ) -> Vec<&'j Json<'a>> {
+        let mut selection = Selection { values: vec![root], limit, is_search };
+        for step in &self.steps {
+            for json in std::mem::take(&mut selection.values) {
+                selection.step(json, step);
+            }
+            // Without this, steps such as `[0,0]` would multiply the time of a search.
+            if is_search && step.selectors.len() > 1 {
+                let mut seen = HashSet::new();
+                selection.values.retain(|json| seen.insert(json.at));
+            }
+        }
+        selection.values
+    }
 }
 
 impl Step {
-    fn select<'j, 'a>(&self, json: &'j Json<'a>, found: &mut Vec<&'j Json<'a>>) {
-        for selector in &self.selectors {
-            selector.select(json, found);
-        }
-        if self.deep {
-            match &json.value {
-                Value::Array(items) => items.iter().for_each(|item| self.select(item, found)),
-                Value::Object(members) => {
-                    members.iter().for_each(|member| self.select(&member.value, found));
-                }
-                _ => {}
-            }
+    /// The key, if the step consists only of one key.
+    #[inline]
+    pub fn key(&self) -> Option<&str> {
+        match &self.selectors[..] {
+            [Selector::Key(key)] if !self.deep => Some(key),
+            _ => None,
         }
     }
 }
 
-impl Selector {
-    fn select<'j, 'a>(&self, json: &'j Json<'a>, found: &mut Vec<&'j Json<'a>>) {
-        let room = FOUND_MAX.saturating_sub(found.len());
-        match (self, &json.value) {
-            (Self::Key(key), Value::Object(members)) => {
-                // The last one counts, as for most readers of JSON.
-                let member = members.iter().rfind(|member| *member.key == **key);
-                found.extend(member.map(|member| &member.value).into_iter().take(room));
+struct Selection<'j, 'a> {
+    values: Vec<&'j Json<'a>>,
+    limit: usize,
+    is_search: bool,
+}
+
+impl<'j, 'a> Selection<'j, 'a> {
+    fn step(&mut self, json: &'j Json<'a>, step: &Step) {
+        for selector in &step.selectors {
+            self.select(json, selector, step.deep);
+        }
+        if step.deep {
+            children(json).for_each(|child| self.step(child, step));
+        }
+    }
+
+    fn select(&mut self, json: &'j Json<'a>, selector: &Selector, is_deep: bool) {
+        match (selector, &json.value) {
+            (Selector::Key(key), Value::Object(members)) if self.is_search => {
+                self.add(members.iter().filter(|it| *it.key == **key).map(|it| &it.value));
             }
-            (Self::All, Value::Object(members)) => {
-                found.extend(members.iter().map(|member| &member.value).take(room));
+            // A deep step visits the elements anyway.
+            (Selector::Key(_), Value::Array(items)) if self.is_search && !is_deep => {
+                items.iter().for_each(|item| self.select(item, selector, false));
             }
-            (Self::All, Value::Array(items)) => found.extend(items.iter().take(room)),
-            (Self::Index(index), Value::Array(items)) => {
-                let item = position(*index, items.len()).and_then(|at| items.get(at));
-                found.extend(item.into_iter().take(room));
+            (Selector::Key(key), _) => self.add(json.get(key)),
+            (Selector::All, _) => self.add(children(json)),
+            (Selector::Index(index), Value::Array(items)) => {
+                self.add(position(*index, items.len()).and_then(|at| items.get(at)));
             }
-            (Self::Slice { start, end, step }, Value::Array(items)) => {
-                found.extend(
-                    slice(*start, *end, *step, items.len()).map(|at| &items[at]).take(room),
-                );
+            (Selector::Slice { start, end, step }, Value::Array(items)) => {
+                self.add(slice(*start, *end, *step, items.len()).map(|at| &items[at]));
             }
             _ => {}
         }
     }
+
+    fn add(&mut self, values: impl IntoIterator<Item = &'j Json<'a>>) {
+        let room = self.limit - self.values.len();
+        self.values.extend(values.into_iter().take(room));
+    }
+}
+
+fn children<'j, 'a>(json: &'j Json<'a>) -> impl Iterator<Item = &'j Json<'a>> {
+    let (items, members) = match &json.value {
+        Value::Array(items) => (&items[..], &[][..]),
+        Value::Object(members) => (&[][..], &members[..]),
+        _ => Default::default(),
+    };
+    items.iter().chain(members.iter().map(|member| &member.value))
 }
 
 /// The element that an index names. A negative index counts from the end.
+#[inline]
 pub fn position(index: i64, length: usize) -> Option<usize> {
     let length = i64::try_from(length).ok()?;
     usize::try_from(if index < 0 { index.checked_add(length)? } else { index }).ok()
 }
 
-/// The places a slice names, by the rules of RFC 9535, 2.3.4.2.2.
+/// The indexes that a slice selects, by the rules of RFC 9535, 2.3.4.2.2.
 pub fn slice(
     start: Option<i64>,
     end: Option<i64>,
@@ -195,128 +227,4 @@ pub fn slice(
         at = at.saturating_add(step);
         usize::try_from(here).ok()
     })
-}
-
-struct Reader<'a> {
-    text: &'a str,
-    at: usize,
-}
-
-type Read<T> = Result<T, &'static str>;
-
-impl Reader<'_> {
-    fn eat(&mut self, wanted: &str) -> bool {
-        let found = self.text[self.at..].starts_with(wanted);
-        self.at += if found { wanted.len() } else { 0 };
-        found
-    }
-
-    fn space(&mut self) {
-        while self.eat(" ") {}
-    }
-
-    fn step(&mut self) -> Read<Step> {
-        let deep = self.eat("..");
-        if self.eat("[") {
-            return Ok(Step { deep, selectors: self.selectors()? });
-        }
-        if !deep && !self.eat(".") {
-            return Err("`.name` or `[…]` is expected here");
-        }
-        if self.eat("*") {
-            return Ok(Step { deep, selectors: vec![Selector::All] });
-        }
-        // Dashes are let through, for Amazon's `$.detail-type`.
-        let rest = &self.text[self.at..];
-        let end =
-            rest.find(|c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_' && c != '-');
-        let name = &rest[..end.unwrap_or(rest.len())];
-        if name.is_empty() {
-            return Err("a name is expected here; write a name with special characters as ['a b']");
-        }
-        self.at += name.len();
-        Ok(Step { deep, selectors: vec![Selector::Key(name.into())] })
-    }
-
-    fn selectors(&mut self) -> Read<Vec<Selector>> {
-        let mut selectors = Vec::new();
-        loop {
-            self.space();
-            selectors.push(self.selector()?);
-            self.space();
-            if self.eat("]") {
-                return Ok(selectors);
-            }
-            if !self.eat(",") {
-                return Err("`,` or `]` is expected here");
-            }
-        }
-    }
-
-    fn selector(&mut self) -> Read<Selector> {
-        if self.eat("*") {
-            return Ok(Selector::All);
-        }
-        for quote in ['\'', '"'] {
-            if self.text[self.at..].starts_with(quote) {
-                self.at += 1;
-                return self.quoted(quote);
-            }
-        }
-        if self.eat("?") {
-            return Err(
-                "filter expressions are not supported; select events with the rule's pattern",
-            );
-        }
-        let start = self.number()?;
-        self.space();
-        if !self.eat(":") {
-            return start
-                .map(Selector::Index)
-                .ok_or("a name in quotes, a number or `*` is expected here");
-        }
-        self.space();
-        let end = self.number()?;
-        self.space();
-        let step = if self.eat(":") {
-            self.space();
-            self.number()?
-        } else {
-            None
-        };
-        Ok(Selector::Slice { start, end, step: step.unwrap_or(1) })
-    }
-
-    fn number(&mut self) -> Read<Option<i64>> {
-        let rest = &self.text[self.at..];
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '-').unwrap_or(rest.len());
-        if end == 0 {
-            return Ok(None);
-        }
-        let number = rest[..end].parse().map_err(|_| "expected a whole number")?;
-        self.at += end;
-        Ok(Some(number))
-    }
-
-    fn quoted(&mut self, quote: char) -> Read<Selector> {
-        let (mut name, mut chars) = (String::new(), self.text[self.at..].char_indices());
-        while let Some((at, c)) = chars.next() {
-            match c {
-                _ if c == quote => {
-                    self.at += at + 1;
-                    return Ok(Selector::Key(name.into()));
-                }
-                '\\' => match chars.next() {
-                    Some((_, escaped @ ('\\' | '\'' | '"' | '/'))) => name.push(escaped),
-                    _ => {
-                        return Err(
-                            "only quotes, slashes and backslashes can be escaped in a name",
-                        );
-                    }
-                },
-                _ => name.push(c),
-            }
-        }
-        Err("the name has no closing quote")
-    }
 }

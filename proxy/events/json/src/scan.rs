@@ -2,26 +2,28 @@
 
 use std::borrow::Cow;
 
-use events::json::{plain_end, unescape};
+use crate::lexer::{plain_end, unescape};
 
 /// A member of an object.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Member<'a> {
+pub struct Member<'a> {
     /// The key as it is written, with its quotes.
-    pub(crate) raw_key: &'a str,
+    pub raw_key: &'a str,
     has_escapes: bool,
-    pub(crate) value: &'a str,
+    pub value: &'a str,
 }
 
 impl Member<'_> {
-    pub(crate) fn has_key(&self, key: &str) -> bool {
+    #[inline]
+    pub fn has_key(&self, key: &str) -> bool {
         let inner = &self.raw_key[1..self.raw_key.len() - 1];
         if self.has_escapes { unescape(inner) == key } else { inner == key }
     }
 }
 
 /// The members of an object. Any other value has none.
-pub(crate) fn members(json: &str) -> impl Iterator<Item = Member<'_>> {
+#[inline]
+pub fn members(json: &str) -> impl Iterator<Item = Member<'_>> {
     let bytes = json.as_bytes();
     let mut at = if json.starts_with('{') { 1 } else { json.len() };
     std::iter::from_fn(move || {
@@ -40,7 +42,8 @@ pub(crate) fn members(json: &str) -> impl Iterator<Item = Member<'_>> {
 }
 
 /// The elements of an array. Any other value has none.
-pub(crate) fn elements(json: &str) -> impl Iterator<Item = &str> {
+#[inline]
+pub fn elements(json: &str) -> impl Iterator<Item = &str> {
     let bytes = json.as_bytes();
     let mut at = if json.starts_with('[') { 1 } else { json.len() };
     std::iter::from_fn(move || {
@@ -54,26 +57,46 @@ pub(crate) fn elements(json: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The text of a JSON string. Returns `None` for any other value.
-pub(crate) fn string(json: &str) -> Option<Cow<'_, str>> {
+#[inline]
+pub fn string(json: &str) -> Option<Cow<'_, str>> {
     let inner = json.strip_prefix('"')?.strip_suffix('"')?;
     Some(if inner.contains('\\') { unescape(inner) } else { Cow::Borrowed(inner) })
 }
 
 /// Writes the comma before a member or an element, unless it is the first of its object or array.
-pub(crate) fn separate(out: &mut String) {
+#[inline]
+pub fn separate(out: &mut String) {
     if !out.ends_with(['{', '[']) {
         out.push(',');
     }
 }
 
+/// The strings, literals, brackets, commas and colons of a text.
+#[inline]
+pub fn tokens(json: &str) -> impl Iterator<Item = &str> {
+    let mut rest = json;
+    std::iter::from_fn(move || {
+        rest = rest.trim_ascii_start();
+        let end = match rest.as_bytes().first()? {
+            b'{' | b'}' | b'[' | b']' | b',' | b':' => 1,
+            _ => value_end(rest.as_bytes(), 0),
+        };
+        let token;
+        (token, rest) = rest.split_at_checked(end)?;
+        Some(token)
+    })
+}
+
 /// Skips white space, commas and colons.
-fn next_token(bytes: &[u8], mut at: usize) -> usize {
+#[inline]
+pub fn next_token(bytes: &[u8], mut at: usize) -> usize {
     while matches!(bytes.get(at), Some(b',' | b':' | b' ' | b'\n' | b'\r' | b'\t')) {
         at += 1;
     }
     at
 }
 
+#[inline]
 fn string_end(bytes: &[u8], start: usize) -> usize {
     let mut at = plain_end(bytes, start + 1);
     while bytes.get(at) == Some(&b'\\') {
@@ -82,7 +105,8 @@ fn string_end(bytes: &[u8], start: usize) -> usize {
     at + 1
 }
 
-fn value_end(bytes: &[u8], start: usize) -> usize {
+/// The position after the value or the key that begins at `start`.
+pub fn value_end(bytes: &[u8], start: usize) -> usize {
     let mut at = start + 1;
     match bytes.get(start) {
         Some(b'"') => return string_end(bytes, start),

@@ -1,67 +1,70 @@
 //! Reads YAML into nodes. It uses the parser's events, because serde would round long numbers and lose the lines.
 
+mod scalar;
+mod write;
+
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
+use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 
-use crate::error::DefinitionError;
-use crate::field::Checked;
-use crate::node::{Node, Value};
-use crate::number;
+use crate::node::{Node, ReadError, Value};
+
+pub use scalar::Dialect;
+pub use write::{portable, write};
 
 const DEPTH_MAX: usize = 64;
 /// The memory of all nodes, including the copies that anchors and aliases make.
 const TREE_BYTES_MAX: usize = 128 << 20;
 
-/// Adds the usual cause to the text of a syntax error in a list or a mapping that is written on one line.
-pub fn with_quoting_hint(mut error: String) -> String {
-    if error.contains("expected ','") {
-        error.push_str("; inside `{…}` and `[…]`, put a value with brackets or commas in quotes");
-    }
-    error
-}
+type Checked<T> = Result<T, ReadError>;
 
-/// Reads all documents of a text.
-pub fn read(text: &str) -> Result<Vec<Node>, DefinitionError> {
-    let mut reader =
-        Reader { parser: Parser::new_from_str(text), anchors: HashMap::new(), bytes: 0 };
+/// Reads all documents of a text. An error never quotes a value, because it may be a secret.
+pub fn read(text: &str, dialect: Dialect) -> Result<Vec<Node>, ReadError> {
+    let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let mut reader = Reader { parser, dialect, anchors: HashMap::new(), bytes: 0 };
     let mut documents = Vec::new();
-    while let Some((node, _)) = reader.node(0)? {
-        documents.push(node);
+    while let Some(item) = reader.item(0)? {
+        documents.push(item.node);
     }
     Ok(documents)
 }
 
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    anchors: HashMap<usize, Anchor>,
+    dialect: Dialect,
+    anchors: HashMap<usize, Anchor<'a>>,
     bytes: usize,
 }
 
-struct Anchor {
+#[derive(Clone)]
+struct Item<'a> {
     node: Node,
+    /// The number of levels below the node.
     height: usize,
+    /// The text of a scalar without quotes.
+    plain: Option<Cow<'a, str>>,
+}
+
+struct Anchor<'a> {
+    item: Item<'a>,
     bytes: usize,
 }
 
-impl Reader<'_> {
-    /// Reads the next node and the number of levels below it. Returns `None` at the end of a collection or the text.
-    fn node(&mut self, depth: usize) -> Checked<Option<(Node, usize)>> {
+impl<'a> Reader<'a> {
+    /// Returns `None` at the end of a collection or the text.
+    fn item(&mut self, depth: usize) -> Checked<Option<Item<'a>>> {
         loop {
             let Some(next) = self.parser.next_event() else { return Ok(None) };
-            let (event, span) = next.map_err(|error| {
-                let reason =
-                    with_quoting_hint(format!("the file is not valid YAML: {}", error.info()));
-                DefinitionError::new("", error.marker().line() as u32, reason)
-            })?;
-            let (mut line, bytes_before) = (span.start.line() as u32, self.bytes);
-            if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
-                // The tag is not quoted, because it may be a password.
+            let (event, span) = next.map_err(|error| syntax_error(&error))?;
+            let (mut line, bytes_before, mut plain) = (span.start.line() as u32, self.bytes, None);
+            if self.dialect == Dialect::Strict
+                && event.tag().is_some_and(|tag| !tag.is_yaml_core_schema())
+            {
                 let reason =
                     "YAML tags are not supported; put a value that begins with `!` in quotes";
-                return Err(DefinitionError::new("", line, reason));
+                return Err(ReadError::new(line, reason));
             }
-            let is_string = event.tag().is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
             let (value, height) = match &event {
                 Event::Scalar { value, style, .. } => {
                     self.charge(value.len(), depth, line)?;
@@ -70,8 +73,9 @@ impl Reader<'_> {
                         let empty_lines = value.len() - value.trim_start_matches('\n').len();
                         line = line.saturating_sub(empty_lines as u32);
                     }
-                    let is_plain = matches!(style, ScalarStyle::Plain { .. }) && !is_string;
-                    (if is_plain { plain(value) } else { Value::Text(value.to_string()) }, 0)
+                    plain = matches!(style, ScalarStyle::Plain { .. }).then(|| value.clone());
+                    let value = scalar::read(value, plain.is_some(), event.tag(), self.dialect);
+                    (value.map_err(|reason| ReadError::new(line, reason))?, 0)
                 }
                 Event::SequenceStart { .. } => self.list(depth, line)?,
                 Event::MappingStart { .. } => self.mapping(depth, line)?,
@@ -81,22 +85,22 @@ impl Reader<'_> {
                 }
                 _ => continue,
             };
-            let node = Node { value, line };
+            let item = Item { node: Node { value, line }, height, plain };
             if let Some(id) = event.anchor_id() {
                 let bytes = self.bytes - bytes_before;
                 self.charge(bytes, depth, line)?;
-                self.anchors.insert(id, Anchor { node: node.clone(), height, bytes });
+                self.anchors.insert(id, Anchor { item: item.clone(), bytes });
             }
-            return Ok(Some((node, height)));
+            return Ok(Some(item));
         }
     }
 
     fn list(&mut self, depth: usize, line: u32) -> Checked<(Value, usize)> {
         self.charge(0, depth, line)?;
         let (mut items, mut height) = (Vec::new(), 0);
-        while let Some((item, below)) = self.node(depth + 1)? {
-            height = height.max(below + 1);
-            items.push(item);
+        while let Some(item) = self.item(depth + 1)? {
+            height = height.max(item.height + 1);
+            items.push(item.node);
         }
         Ok((Value::List(items), height))
     }
@@ -104,21 +108,24 @@ impl Reader<'_> {
     fn mapping(&mut self, depth: usize, line: u32) -> Checked<(Value, usize)> {
         self.charge(0, depth, line)?;
         let (mut entries, mut merged, mut height) = (Vec::new(), Vec::new(), 0);
-        while let Some((key, _)) = self.node(depth + 1)? {
-            let Some((mut node, below)) = self.node(depth + 1)? else { break };
+        while let Some(Item { node: key, plain, .. }) = self.item(depth + 1)? {
+            let Some(Item { mut node, height: below, .. }) = self.item(depth + 1)? else { break };
             height = height.max(below + 1);
             if matches!(node.value, Value::Null | Value::List(_) | Value::Map(_)) {
                 node.line = key.line;
             }
-            match key.value {
-                Value::Text(name) if name == "<<" => merge(node, &mut merged)?,
-                Value::Text(name) => entries.push((name, node)),
-                Value::List(_) | Value::Map(_) => {
+            match (key.value, plain) {
+                (_, Some(name)) if name == "<<" => merge(node, &mut merged)?,
+                (Value::Text(name), _) => entries.push((name, node)),
+                (Value::List(_) | Value::Map(_), _) => {
                     let reason =
                         "a key must be a string; put a value that contains `${…}` in quotes";
-                    return Err(DefinitionError::new("", key.line, reason));
+                    return Err(ReadError::new(key.line, reason));
                 }
-                _ => entries.push((key.to_json(), node)),
+                (_, Some(name)) if self.dialect == Dialect::Lenient => {
+                    entries.push((name.into(), node))
+                }
+                (other, _) => entries.push((Node::from(other).to_json(), node)),
             }
         }
         if !merged.is_empty() {
@@ -128,12 +135,12 @@ impl Reader<'_> {
         Ok((Value::from_entries(entries)?, height))
     }
 
-    fn alias(&mut self, id: usize, depth: usize, line: u32) -> Checked<Option<(Node, usize)>> {
-        let Some(&Anchor { height, bytes, .. }) = self.anchors.get(&id) else {
-            return Err(DefinitionError::new("", line, "an alias cannot be inside its own anchor"));
+    fn alias(&mut self, id: usize, depth: usize, line: u32) -> Checked<Option<Item<'a>>> {
+        let Some(&Anchor { item: Item { height, .. }, bytes }) = self.anchors.get(&id) else {
+            return Err(ReadError::new(line, "an alias cannot be inside its own anchor"));
         };
         self.charge(bytes, depth + height, line)?;
-        Ok(self.anchors.get(&id).map(|anchor| (anchor.node.clone(), height)))
+        Ok(self.anchors.get(&id).map(|anchor| anchor.item.clone()))
     }
 
     fn charge(&mut self, bytes: usize, depth: usize, line: u32) -> Checked<()> {
@@ -146,32 +153,29 @@ impl Reader<'_> {
         } else {
             return Ok(());
         };
-        Err(DefinitionError::new("", line, reason))
+        Err(ReadError::new(line, reason))
     }
+}
+
+fn syntax_error(error: &ScanError) -> ReadError {
+    let (line, column) = (error.marker().line() as u32, error.marker().col() + 1);
+    let mut reason = format!("the file is not valid YAML at column {column}: {}", error.info());
+    if reason.contains("expected ','") {
+        reason.push_str("; inside `{…}` and `[…]`, put a value with brackets or commas in quotes");
+    }
+    ReadError::new(line, reason)
 }
 
 /// Collects the entries that a merge key (`<<`) refers to.
 fn merge(node: Node, merged: &mut Vec<(String, Node)>) -> Checked<()> {
     match node.value {
+        Value::Null => {}
         Value::Map(entries) => merged.extend(entries),
         Value::List(items) => items.into_iter().try_for_each(|item| merge(item, merged))?,
-        _ => return Err(DefinitionError::new("", node.line, "`<<` must refer to a mapping")),
+        _ => return Err(ReadError::new(node.line, "`<<` must refer to a mapping")),
     }
     Ok(())
 }
 
-/// Interprets a scalar without quotes. The country code `NO` and the postcode `01067` stay strings.
-fn plain(text: &str) -> Value {
-    match text {
-        "" | "~" | "null" | "Null" | "NULL" => return Value::Null,
-        "true" | "True" | "TRUE" => return Value::Bool(true),
-        "false" | "False" | "FALSE" => return Value::Bool(false),
-        _ => {}
-    }
-    let unsigned = text.trim_start_matches(['-', '+']).as_bytes();
-    let number = match unsigned {
-        [b'0', b'0'..=b'9', ..] => None,
-        _ => number::to_json(text),
-    };
-    number.map_or_else(|| Value::Text(text.to_owned()), Value::Number)
-}
+#[cfg(test)]
+mod tests;

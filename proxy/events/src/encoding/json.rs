@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use super::piece::{Kind, Piece, open_quote, sample};
-use crate::json;
 
 /// Whether the literal text begins with an object, an array or a string.
 pub(super) fn begins(pieces: &[Piece<'_>]) -> bool {

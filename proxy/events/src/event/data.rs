@@ -6,8 +6,6 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 
-use crate::json;
-
 /// Bytes, looked through once: whoever asks whether they are JSON asks for all others.
 #[derive(Clone, Default)]
 pub struct Data {

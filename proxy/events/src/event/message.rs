@@ -7,7 +7,6 @@ use bytes::Bytes;
 use protocol::properties::{self, name as property};
 
 use super::{DataForm, Event, EventError, RESOURCES, TRACEPARENT, TRACESTATE, http, legacy, wrong};
-use crate::json;
 
 const PREFIX: &str = "CE_";
 const CONTENT_TYPE: &str = "CE_contenttype";

@@ -3,10 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use json::{Json, Value};
 
 use super::data::{Data, Shape};
 use super::{Event, EventError, legacy, wrong};
-use crate::json::{self, Json, Value};
 
 impl Event {
     /// Reads `application/cloudevents+json`.

@@ -4,10 +4,10 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
 
+use json::decimal::Decimal;
 use smallvec::SmallVec;
 
 use super::scan::Leaf;
-use crate::decimal::Decimal;
 use crate::hash::{self, AsIsBuild};
 use crate::pattern::fold::folded;
 use crate::pattern::predicate::{

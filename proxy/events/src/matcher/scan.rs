@@ -3,12 +3,12 @@
 
 use std::borrow::Cow;
 
+use json::decimal::Decimal;
+use json::{Json, Value};
 use smallvec::SmallVec;
 
 use super::paths::{Paths, ROOT};
-use crate::decimal::Decimal;
 use crate::event::{DataForm, Event};
-use crate::json::{self, Json, Value};
 use crate::pattern::Dialect;
 use crate::pattern::predicate::Scalar;
 use crate::view;

@@ -2,12 +2,12 @@
 
 use std::cell::OnceCell;
 
+use json::Json;
 use smallvec::SmallVec;
 
 use super::index;
 use super::scan::{ArrayElement, Leaf, Leaves};
 use crate::event::Event;
-use crate::json::Json;
 use crate::pattern::Dialect;
 use crate::pattern::predicate::Scalar;
 use crate::pattern::tree::{Term, Tree};

@@ -3,16 +3,16 @@
 
 use std::collections::HashSet;
 
-use crate::decimal::Decimal;
-use crate::json::{self, Json, Value};
+use json::decimal::Decimal;
+use json::{Json, Value};
 
 /// The document with each such `pattern` as a string, at its top and in its `rules` and `archives`; none if there is no such pattern.
 pub fn keep_exact(document: &[u8]) -> Option<String> {
     let top = json::parse(document).ok()?;
-    let mut patterns: Vec<&Json<'_>> = member(&top, "pattern").into_iter().collect();
+    let mut patterns: Vec<&Json<'_>> = top.get("pattern").into_iter().collect();
     for list in ["rules", "archives"] {
-        if let Some(Json { value: Value::Array(entries), .. }) = member(&top, list) {
-            patterns.extend(entries.iter().filter_map(|entry| member(entry, "pattern")));
+        if let Some(Json { value: Value::Array(entries), .. }) = top.get(list) {
+            patterns.extend(entries.iter().filter_map(|entry| entry.get("pattern")));
         }
     }
     patterns.retain(|pattern| !survives(pattern));
@@ -28,11 +28,6 @@ pub fn keep_exact(document: &[u8]) -> Option<String> {
         done = pattern.end;
     }
     Some(out + &text[done..])
-}
-
-fn member<'j, 'a>(object: &'j Json<'a>, key: &str) -> Option<&'j Json<'a>> {
-    let Value::Object(members) = &object.value else { return None };
-    members.iter().rfind(|member| member.key == key).map(|member| &member.value)
 }
 
 fn survives(json: &Json<'_>) -> bool {

@@ -1,14 +1,14 @@
 //! Explains why an event matches a pattern or not: each predicate with the values that it tested.
 
+use json::decimal::Decimal;
+use json::{Json, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Pattern;
 use super::expr::{Expr, Field};
 use super::tree::{Term, Tree};
-use crate::decimal::Decimal;
 use crate::event::{DataForm, Event};
-use crate::json::{self, Json, Value};
 
 /// Values shown for one predicate.
 const SEEN_MAX: usize = 10;

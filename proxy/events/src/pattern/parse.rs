@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use json::decimal::Decimal;
+use json::{Json, Member, Value};
+
 use super::Dialect;
 use super::expr::{Expr, Field};
 use super::fold::folded;
 use super::predicate::{Anchor, Predicate, Relation, Wildcard, address, parse_network};
 use super::tree::{self, COMBINATIONS_MAX, Term};
-use crate::decimal::Decimal;
-use crate::json::{self, Json, Member, Value};
 
 pub const PATTERN_BYTES_MAX: usize = 64 * 1024;
 /// The maximum size of one regular expression, and the maximum number of them in a pattern.

@@ -2,10 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::fold::{fold, has_suffix_aws, strip_prefix_aws};
-use crate::decimal::Decimal;
-use crate::json::Value;
 use ipnet::IpNet;
+use json::Value;
+use json::decimal::Decimal;
+
+use super::fold::{fold, has_suffix_aws, strip_prefix_aws};
 
 /// A value that is neither array nor object.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -6,9 +6,10 @@
 
 use std::sync::Arc;
 
+use json::{Json, Value};
+
 use super::expr::{Expr, Field};
 use super::predicate::{Predicate, Scalar};
-use crate::json::{Json, Value};
 
 /// The maximum number of combinations into which the `$or` branches of one pattern may expand.
 pub const COMBINATIONS_MAX: usize = 1000;

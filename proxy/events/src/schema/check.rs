@@ -96,14 +96,14 @@ pub(super) fn push_key(path: &mut String, key: &str) {
         path.push_str(key);
     } else {
         path.push('[');
-        crate::json::write_text(key, path);
+        json::write_text(key, path);
         path.push(']');
     }
 }
 
 fn shortened(mut text: String) -> String {
     if text.len() > FAULT_BYTES_MAX {
-        text.truncate(crate::json::boundary(&text, FAULT_BYTES_MAX));
+        text.truncate(json::boundary(&text, FAULT_BYTES_MAX));
         text.push('…');
     }
     text

@@ -5,13 +5,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use json::decimal::Decimal;
 use serde_json::{Map, Value, json};
 use validator::Validator;
 
 use super::check::push_key;
 use super::document::{Document, is_remark};
 use super::{Compatibility, FAULTS_MAX, Fault};
-use crate::decimal::Decimal;
 
 /// Pairs of parts that one comparison looks at.
 const STEPS_MAX: usize = 20_000;
@@ -572,7 +572,7 @@ fn brief(value: &Value) -> String {
     const BYTES_MAX: usize = 80;
     let mut text = value.to_string();
     if text.len() > BYTES_MAX {
-        text.truncate(crate::json::boundary(&text, BYTES_MAX));
+        text.truncate(json::boundary(&text, BYTES_MAX));
         text.push('…');
     }
     text

@@ -2,13 +2,13 @@
 
 use std::cell::Cell;
 
+use json::decimal::Decimal;
 use serde_json::{Map, Value};
 
 use super::Fault;
 use super::check::push_key;
 use super::document::Document;
 use super::work::{elements, reference};
-use crate::decimal::Decimal;
 use crate::event::Event;
 use crate::filter::Filter;
 use crate::pattern::Pattern;

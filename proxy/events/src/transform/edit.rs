@@ -1,14 +1,15 @@
-//! Fields of an event inserted, changed, removed, renamed and masked before a target gets it.
+//! The edits of a rule's target: they insert, update, delete, rename and mask the fields of an event.
 
 use std::borrow::Cow;
 
+use json::edit::{self, Change, Convert, mask};
+use json::path::Path;
+use json::scan;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::TransformError;
-use super::path::Path;
+use super::{OUTPUT_BYTES_MAX, TransformError};
 use crate::event::{DataForm, Event};
-use crate::json::{self, Json, Member, Value};
 
 pub const EDITS_MAX: usize = 100;
 
@@ -43,9 +44,18 @@ pub enum Edit {
     },
 }
 
-/// Changes in their order.
+/// Validated edits, in their order.
 #[derive(Debug, Clone)]
-pub struct Edits(Vec<(Vec<Box<str>>, Edit)>);
+pub struct Edits(Vec<Compiled>);
+
+#[derive(Debug, Clone)]
+struct Compiled {
+    edit: Edit,
+    /// The attribute or `data`, followed by the keys of a field.
+    keys: Vec<String>,
+    /// The value to insert or update, as JSON.
+    value: String,
+}
 
 impl Edits {
     pub fn parse(edits: &[Edit]) -> Result<Self, TransformError> {
@@ -81,7 +91,12 @@ impl Edits {
                 }
                 _ => {}
             }
-            read.push((keys.into_iter().map(Into::into).collect(), edit.clone()));
+            let value = match edit {
+                Edit::Insert { value, .. } | Edit::Update { value, .. } => value.to_string(),
+                _ => String::new(),
+            };
+            let keys = keys.into_iter().map(Into::into).collect();
+            read.push(Compiled { edit: edit.clone(), keys, value });
         }
         Ok(Self(read))
     }
@@ -92,15 +107,56 @@ impl Edits {
             return Ok(Cow::Borrowed(event));
         }
         let mut changed = event.clone();
-        for (keys, edit) in self.0.iter().filter(|(keys, _)| *keys[0] != *"data") {
+        for Compiled { edit, keys, .. } in self.0.iter().filter(|it| it.keys[0] != "data") {
             attribute(&mut changed, &keys[0], edit)?;
         }
-        let on_data: Vec<_> = self.0.iter().filter(|(keys, _)| *keys[0] == *"data").collect();
-        if !on_data.is_empty() {
-            data(event, &mut changed, &on_data)?;
-        }
+        self.change_data(event, &mut changed)?;
         changed.check()?;
         Ok(Cow::Owned(changed))
+    }
+
+    /// Data that is not JSON can only be changed as a whole.
+    fn change_data(&self, event: &Event, changed: &mut Event) -> Result<(), TransformError> {
+        let mut edits = self.0.iter().filter(|it| it.keys[0] == "data").peekable();
+        let Some(first) = edits.peek() else { return Ok(()) };
+        let form = event.data_form();
+        let was_json = matches!(form, DataForm::Json(_) | DataForm::None);
+        // A field that should be masked or deleted must not pass because the data is malformed.
+        if !was_json && first.keys.len() > 1 {
+            let path = first.edit.path().into();
+            return Err(TransformError::Edit { path, what: "the data is not JSON" });
+        }
+        // The empty string stands for absent data.
+        let mut data = match form {
+            DataForm::Json(text) => json::compact(text),
+            DataForm::Text(text) => json::quoted(text),
+            DataForm::Bytes(_) | DataForm::None => String::new(),
+        };
+        let (bytes_max, mut next) = (data.len() + OUTPUT_BYTES_MAX, String::new());
+        for Compiled { edit, keys, value } in edits {
+            let change = match edit {
+                Edit::Delete { .. } if keys.len() == 1 => {
+                    data.clear();
+                    continue;
+                }
+                Edit::Insert { .. } => Change::Insert(value),
+                _ if data.is_empty() => continue,
+                Edit::Update { .. } => Change::Update(value),
+                Edit::Delete { .. } => Change::Delete,
+                Edit::Rename { to, .. } => Change::Rename(to),
+                Edit::Mask { keep, .. } => Change::Convert(&Mask { keep: *keep }),
+            };
+            let old = if data.is_empty() { "{}" } else { &data };
+            edit::apply(old, &keys[1..], change, bytes_max, &mut next)
+                .map_err(|_| TransformError::TooLong)?;
+            std::mem::swap(&mut data, &mut next);
+        }
+        if !was_json && !data.is_empty() && !data.starts_with('"') {
+            changed.datacontenttype = Some("application/json".into());
+        }
+        let text = if event.says_json() { None } else { scan::string(&data).map(Cow::into_owned) };
+        changed.data = (!data.is_empty()).then(|| text.unwrap_or(data).into());
+        Ok(())
     }
 }
 
@@ -131,7 +187,7 @@ fn attribute(event: &mut Event, name: &str, edit: &Edit) -> Result<(), Transform
         }
         Edit::Mask { keep, .. } => {
             if let Some(old) = old {
-                event.set(name, &masked(&old, *keep))?;
+                event.set(name, &mask(&old, *keep))?;
             }
         }
     }
@@ -142,119 +198,14 @@ fn plain(value: &serde_json::Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Reads the data once for all changes. Data that is no JSON can only be set or removed as a whole.
-fn data(
-    event: &Event,
-    changed: &mut Event,
-    edits: &[&(Vec<Box<str>>, Edit)],
-) -> Result<(), TransformError> {
-    // What was to be masked or removed must not pass because the data is malformed.
-    if matches!(event.data_form(), DataForm::Text(_) | DataForm::Bytes(_))
-        && let Some((_, edit)) = edits.first().filter(|(keys, _)| keys.len() > 1)
-    {
-        return Err(TransformError::Edit {
-            path: edit.path().into(),
-            what: "the data is not JSON",
-        });
-    }
-    // Constants of the changes, kept as text for as long as the tree borrows from them.
-    let constants: Vec<String> = edits
-        .iter()
-        .map(|(_, edit)| match edit {
-            Edit::Insert { value, .. } | Edit::Update { value, .. } => value.to_string(),
-            _ => String::new(),
-        })
-        .collect();
-    let whole = |value| Json { at: 0, end: 0, value };
-    let root = match event.data_form() {
-        DataForm::Json(text) => json::parse(text.as_bytes()).ok(),
-        DataForm::Text(text) => Some(whole(Value::Text(text.into()))),
-        DataForm::Bytes(_) | DataForm::None => None,
-    };
-    let members = root.map(|value| Member { at: 0, key: "data".into(), value });
-    let mut top = whole(Value::Object(members.into_iter().collect()));
-    for ((keys, edit), constant) in edits.iter().zip(&constants) {
-        let constant = json::parse(constant.as_bytes()).ok();
-        field(&mut top, keys, edit, constant.as_ref());
-    }
-    let Value::Object(members) = &top.value else { return Ok(()) };
-    changed.data = members.first().map(|data| match (&data.value.value, event.says_json()) {
-        (Value::Text(text), false) => text.to_string().into(),
-        _ => data.value.to_text().into(),
-    });
-    let was_json = matches!(event.data_form(), DataForm::Json(_) | DataForm::None);
-    if !was_json && members.first().is_some_and(|data| !matches!(data.value.value, Value::Text(_)))
-    {
-        changed.datacontenttype = Some("application/json".into());
-    }
-    Ok(())
+#[derive(Debug)]
+struct Mask {
+    keep: usize,
 }
 
-fn field<'a>(json: &mut Json<'a>, keys: &[Box<str>], edit: &'a Edit, constant: Option<&Json<'a>>) {
-    let members = match &mut json.value {
-        Value::Array(items) => {
-            return items.iter_mut().for_each(|item| field(item, keys, edit, constant));
-        }
-        Value::Object(members) => members,
-        _ => return,
-    };
-    let Some((key, rest)) = keys.split_first() else { return };
-    let at = members.iter().position(|member| *member.key == **key);
-    if !rest.is_empty() {
-        let inserts = matches!(edit, Edit::Insert { .. });
-        let at = at.or_else(|| {
-            // Objects on the way to a new field are made.
-            inserts.then(|| {
-                let value = Json { at: 0, end: 0, value: Value::Object(Vec::new()) };
-                members.push(Member { at: 0, key: key.to_string().into(), value });
-                members.len() - 1
-            })
-        });
-        if let Some(at) = at {
-            field(&mut members[at].value, rest, edit, constant);
-        }
-        return;
+impl Convert for Mask {
+    fn write(&self, scalar: &str, out: &mut String) -> Result<(), String> {
+        json::write_text(&mask(scan::string(scalar).as_deref().unwrap_or(scalar), self.keep), out);
+        Ok(())
     }
-    match (edit, at, constant) {
-        (Edit::Insert { .. } | Edit::Update { .. }, Some(at), Some(value)) => {
-            members[at].value = value.clone();
-        }
-        (Edit::Insert { .. }, None, Some(value)) => {
-            members.push(Member { at: 0, key: key.to_string().into(), value: value.clone() });
-        }
-        (Edit::Delete { .. }, Some(_), _) => members.retain(|member| *member.key != **key),
-        (Edit::Rename { to, .. }, Some(at), _) => {
-            let mut member = members.remove(at);
-            member.key = to.as_str().into();
-            members.retain(|other| other.key != member.key);
-            members.insert(at.min(members.len()), member);
-        }
-        (Edit::Mask { keep, .. }, Some(_), _) => {
-            let named = members.iter_mut().filter(|member| *member.key == **key);
-            named.for_each(|member| mask(&mut member.value, *keep));
-        }
-        _ => {}
-    }
-}
-
-/// Everything at or below a field.
-fn mask(json: &mut Json<'_>, keep: usize) {
-    match &mut json.value {
-        Value::Null => {}
-        Value::Array(items) => items.iter_mut().for_each(|item| mask(item, keep)),
-        Value::Object(members) => members.iter_mut().for_each(|m| mask(&mut m.value, keep)),
-        Value::Text(text) => *text = masked(text, keep).into(),
-        value @ (Value::Bool(_) | Value::Number(_)) => {
-            let mut text = String::new();
-            value.write(&mut text);
-            *value = Value::Text(masked(&text, keep).into());
-        }
-    }
-}
-
-fn masked(text: &str, keep: usize) -> String {
-    let length = text.chars().count();
-    // Who asks to see the end of a short text would see all of it.
-    let hidden = if length > keep { length - keep } else { length };
-    text.chars().enumerate().map(|(at, c)| if at < hidden { '*' } else { c }).collect()
 }

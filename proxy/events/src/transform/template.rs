@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::path::Path;
+use json::path::Path;
+use json::{Json, Value};
+
 use super::{Context, Output, TransformError};
 use crate::encoding::{Draft, Kind, Place};
 use crate::event::Event;
-use crate::json::{self, Json, Value};
 use crate::pattern::Dialect;
 use crate::view;
 

@@ -37,7 +37,7 @@ fn paths_find_what_they_name() {
     assert_eq!(missing, Err(TransformError::Missing("$.data.nothing".into())));
     for (path, at) in [("data", 1), ("$.a[", 5), ("$.a b", 4), ("$[?@.a]", 4), ("$..a..b", 1)] {
         match Transform::path(path, Dialect::Ferro) {
-            Err(TransformError::Path { at: seen, .. }) => assert_eq!(seen, at, "{path}"),
+            Err(TransformError::Path(error)) => assert_eq!(error.at, at, "{path}"),
             other => panic!("{path}: {other:?}"),
         }
     }
@@ -149,6 +149,37 @@ fn fields_are_inserted_changed_removed_renamed_and_masked() {
     assert_eq!(changed.attribute("region"), Some("north"));
     for path in ["$.id", "$", "$.data[0]", "$.subject.x"] {
         assert!(Edits::parse(&[Edit::Delete { path: path.into() }]).is_err(), "{path}");
+    }
+}
+
+#[test]
+fn edits_handle_duplicate_keys_text_and_absent_data() {
+    let mask = r#"{"op":"mask","path":"$.data.a.b"}"#;
+    let [mask_all, delete_all] =
+        ["mask", "delete"].map(|op| format!(r#"{{"op":"{op}","path":"$.data"}}"#));
+    let insert = r#"{"op":"insert","path":"$.data.a","value":1}"#;
+    let (json, text) = ("application/json", "text/plain");
+    for (before, edits, after) in [
+        (
+            (json, Some(r#"{"a":{"b":12},"a":{"b":"x"}}"#)),
+            mask,
+            (json, Some(r#"{"a":{"b":"**"},"a":{"b":"*"}}"#)),
+        ),
+        ((json, Some(" {\"c\": [1.10,\n 2]}\n")), mask, (json, Some(r#"{"c":[1.10,2]}"#))),
+        ((json, Some("[true,null]")), &mask_all, (json, Some(r#"["****",null]"#))),
+        ((json, Some("1")), &delete_all, (json, None)),
+        ((json, None), mask, (json, None)),
+        ((json, None), insert, (json, Some(r#"{"a":1}"#))),
+        ((text, Some("a\"b")), &mask_all, (text, Some("***"))),
+        ((text, Some("a")), &format!("{delete_all},{insert}"), (json, Some(r#"{"a":1}"#))),
+    ] {
+        let [before, after] = [before, after].map(|(content_type, data)| Event {
+            datacontenttype: Some(content_type.to_owned()),
+            data: data.map(|it| it.to_owned().into()),
+            ..event()
+        });
+        let parsed: Vec<Edit> = serde_json::from_str(&format!("[{edits}]")).unwrap();
+        assert_eq!(*Edits::parse(&parsed).unwrap().apply(&before).unwrap(), after, "{edits}");
     }
 }
 

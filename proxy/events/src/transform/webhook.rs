@@ -1,7 +1,8 @@
 //! Recovers the exact bytes of a JSON body from a webhook event, so that a target can verify the sender's signature.
 
+use json::Value;
+
 use crate::event::{DataForm, Event};
-use crate::json::{self, Value};
 
 /// The keys of the path `$.data.Body`.
 pub(super) const BODY_PATH: [&str; 2] = ["data", "Body"];

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 
 use memchr::memmem;
 
-use crate::json;
-
 /// A larger form is stored only as the body, because its fields would double the size of the event.
 const FORM_BYTES_MAX: usize = 1024 * 1024;
 const FIELDS_MAX: usize = 10_000;

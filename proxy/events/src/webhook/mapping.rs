@@ -1,11 +1,12 @@
 //! Computes the type and the id of an event from a request.
 
+use json::{Json, Value};
+
 use super::form::{Form, PAYLOAD};
 use super::request::Request;
 use super::signature::{hex, sha256};
 use super::source::{Scheme, Source};
 use super::template::{self, Part};
-use crate::json::{self, Json, Value};
 
 /// A longer type is not used, and a longer id is replaced with its hash.
 const VALUE_BYTES_MAX: usize = 256;
@@ -128,9 +129,8 @@ impl Values<'_> {
 fn scalar<'j>(mut json: &'j Json<'_>, path: &str) -> Option<&'j str> {
     for key in path.split('.') {
         json = match &json.value {
-            Value::Object(members) => &members.iter().rfind(|member| member.key == key)?.value,
             Value::Array(items) => items.get(key.parse::<usize>().ok()?)?,
-            _ => return None,
+            _ => json.get(key)?,
         };
     }
     match &json.value {

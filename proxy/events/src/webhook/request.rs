@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use super::form::Form;
 use super::outcome::Rejection;
 use crate::event::Event;
-use crate::json;
 
 /// A header whose name has one of these words carries a credential, as `X-Gitlab-Token` does.
 const SECRET_WORDS: [&str; 13] = [

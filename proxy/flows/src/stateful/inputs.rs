@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use events::event::Event;
 use flow_state::payload::Sample;
+use json::quoted;
 
 use super::settings::{self, Key};
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
-use crate::path::{Found, View, quoted};
+use crate::path::{Found, View};
 
 #[derive(Debug, Clone)]
 pub(super) struct Inputs {
@@ -32,14 +33,15 @@ impl Inputs {
 
     /// Adds a value and returns its index.
     pub(super) fn add(&mut self, name: &str, field: &Field<'_>) -> Checked<usize> {
-        let (expression, fingerprint) = (settings::value(field)?, field.node.fingerprint());
+        let (expression, fingerprint) =
+            (settings::value(field)?, settings::fingerprint_of(field.node));
         self.values.push(Input { name: name.to_owned(), expression, fingerprint });
         Ok(self.values.len() - 1)
     }
 
     /// Like [`Self::add`], but reuses an equal value, so that several aggregates of one path send it once.
     pub(super) fn share(&mut self, name: &str, field: &Field<'_>) -> Checked<usize> {
-        let fingerprint = field.node.fingerprint();
+        let fingerprint = settings::fingerprint_of(field.node);
         let index = self.values.iter().position(|input| input.fingerprint == fingerprint);
         index.map_or_else(|| self.add(name, field), Ok)
     }

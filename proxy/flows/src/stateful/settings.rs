@@ -14,7 +14,7 @@ pub(super) struct Key {
 
 impl Key {
     pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
-        Ok(Self { expression: value(field)?, fingerprint: field.node.fingerprint() })
+        Ok(Self { expression: value(field)?, fingerprint: fingerprint_of(field.node) })
     }
 
     /// The key of an event. Every path in it must have a value, because unrelated events would otherwise share a key.
@@ -59,6 +59,12 @@ pub(super) fn period_ms(field: &Field<'_>) -> Checked<i64> {
 pub(super) fn is_ordered(step: &Field<'_>) -> Checked<bool> {
     let order = step.optional("order", |it| it.choice(&[("arrival", false), ("time", true)]))?;
     Ok(order.unwrap_or(false))
+}
+
+/// A hash of a setting that does not depend on the order of keys. Stored state depends on it, so it must never change.
+pub(super) fn fingerprint_of(node: &json::node::Node) -> u64 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, node.to_sorted_json().as_bytes());
+    digest.as_ref().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
 /// Hashes the description of the settings that give stored state its meaning.

@@ -234,7 +234,8 @@ fn fingerprint(field: &Field<'_>) -> Checked<u64> {
         description += &format!(" {}", field.optional(setting, period_ms)?.unwrap_or(0));
     }
     for setting in ["key", "timeZone", "until", "count", "fields", "columns"] {
-        description += &format!(" {}", field.get(setting).map_or(0, |it| it.node.fingerprint()));
+        description +=
+            &format!(" {}", field.get(setting).map_or(0, |it| settings::fingerprint_of(it.node)));
     }
     // The order of columns is the order of values in stored rows.
     for (name, _) in field.optional("columns", Field::entries)?.unwrap_or_default() {

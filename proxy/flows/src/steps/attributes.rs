@@ -1,12 +1,12 @@
 //! The step `set`, which sets and removes attributes.
 
 use events::event::Event;
+use json::scan;
 
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::path::{Found, View};
-use crate::scan;
 
 const ATTRIBUTES_MAX: usize = 100;
 /// The attributes that every event has.

@@ -2,15 +2,14 @@
 
 use std::fmt::Write as _;
 
-use events::json;
+use json::edit::{Convert, mask};
+use json::number::{self, LongDecimal};
+use json::scan;
 use regex::{Regex, RegexBuilder};
 use ring::digest;
 
 use crate::budget::{OUTPUT_BYTES_MAX, check_length};
-use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::number::{self, Decimal};
-use crate::scan;
 
 const REGEX_BYTES_MAX: usize = 4096;
 const COMPILED_REGEX_BYTES_MAX: usize = 2 << 20;
@@ -67,33 +66,10 @@ impl Conversion {
             _ => return Ok(None),
         }))
     }
+}
 
-    /// Writes a JSON value with every string, number and boolean in it converted. `null` stays `null`.
-    pub(super) fn write(&self, json: &str, out: &mut String) -> Result<(), Failure> {
-        if json.starts_with('[') {
-            out.push('[');
-            for element in scan::elements(json) {
-                scan::separate(out);
-                self.write(element, out)?;
-            }
-            out.push(']');
-        } else if json.starts_with('{') {
-            out.push('{');
-            for member in scan::members(json) {
-                scan::separate(out);
-                out.extend([member.raw_key, ":"]);
-                self.write(member.value, out)?;
-            }
-            out.push('}');
-        } else if json == "null" {
-            out.push_str(json);
-        } else {
-            self.write_scalar(json, out)?;
-        }
-        check_length(out)
-    }
-
-    fn write_scalar(&self, json: &str, out: &mut String) -> Result<(), Failure> {
+impl Convert for Conversion {
+    fn write(&self, json: &str, out: &mut String) -> Result<(), String> {
         let string = scan::string(json);
         let text = string.as_deref().unwrap_or(json);
         match self {
@@ -153,30 +129,23 @@ fn replacement(field: &Field<'_>, regex: &Regex) -> Checked<String> {
     field.string()
 }
 
-fn replace(regex: &Regex, with: &str, text: &str) -> Result<String, Failure> {
+fn replace(regex: &Regex, with: &str, text: &str) -> Result<String, String> {
     let (mut out, mut done) = (String::with_capacity(text.len()), 0);
     let references = with.matches('$').count();
     for captures in regex.captures_iter(text) {
         let Some(whole) = captures.get(0) else { continue };
         if whole.len().saturating_mul(references) > 16 * OUTPUT_BYTES_MAX {
-            return Err(Failure::new("the replacement repeats a long match too often"));
+            return Err("the replacement repeats a long match too often".to_owned());
         }
         out.push_str(&text[done..whole.start()]);
         captures.expand(with, &mut out);
         done = whole.end();
-        check_length(&out)?;
+        check_length(&out).map_err(|failure| failure.reason)?;
     }
     Ok(out + &text[done..])
 }
 
-/// A text of at most `keep` characters is hidden completely, because its end would be all of it.
-fn mask(text: &str, keep: usize) -> String {
-    let length = text.chars().count();
-    let hidden = if length > keep { length - keep } else { length };
-    text.chars().enumerate().map(|(index, c)| if index < hidden { '*' } else { c }).collect()
-}
-
-fn cast(text: &str, to: Type, out: &mut String) -> Result<(), Failure> {
+fn cast(text: &str, to: Type, out: &mut String) -> Result<(), String> {
     let trimmed = text.trim();
     let (result, wanted) = match to {
         Type::String => {
@@ -187,8 +156,8 @@ fn cast(text: &str, to: Type, out: &mut String) -> Result<(), Failure> {
         _ if trimmed.is_empty() => (Some("null".to_owned()), ""),
         Type::Number => (number::to_json(trimmed), "a number"),
         Type::Integer => {
-            let decimal = number::to_json(trimmed).and_then(|json| Decimal::parse(&json));
-            (decimal.filter(Decimal::is_integer).and_then(|it| it.truncated(0)), "an integer")
+            let decimal = number::to_json(trimmed).and_then(|json| LongDecimal::parse(&json));
+            (decimal.filter(LongDecimal::is_integer).and_then(|it| it.truncated(0)), "an integer")
         }
         Type::Boolean => {
             let truth = match trimmed.to_ascii_lowercase().as_str() {
@@ -200,6 +169,6 @@ fn cast(text: &str, to: Type, out: &mut String) -> Result<(), Failure> {
         }
     };
     let shown = || text.chars().take(64).collect::<String>();
-    out.push_str(&result.ok_or_else(|| Failure::new(format!("{:?} is not {wanted}", shown())))?);
+    out.push_str(&result.ok_or_else(|| format!("{:?} is not {wanted}", shown()))?);
     Ok(())
 }

@@ -1,17 +1,18 @@
-//! The step `edits`. It has the operations of a rule's edits and more, and it copies the bytes that it does not change.
+//! The step `edits`. It has the operations of a rule's edits and more.
 
 use events::event::{DataForm, Event};
-use events::json;
 use events::transform::edit::EDITS_MAX;
+use json::edit::{self, Change, Convert};
+use json::scan;
 
 use super::attributes::{self, REQUIRED};
 use super::conversion::Conversion;
-use crate::budget::check_length;
+use crate::budget::OUTPUT_BYTES_MAX;
+use crate::data;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::path::{Found, Path, View, not_json};
-use crate::{data, scan};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Edits(Vec<Edit>);
@@ -29,16 +30,6 @@ enum Operation {
     Delete,
     Rename(String),
     Convert(Conversion),
-}
-
-/// An operation whose value is computed.
-#[derive(Debug, Clone, Copy)]
-enum Change<'a> {
-    Insert(&'a str),
-    Update(&'a str),
-    Delete,
-    Rename(&'a str),
-    Convert(&'a Conversion),
 }
 
 /// A path of keys that names an attribute, the data, or a field of the data.
@@ -227,10 +218,8 @@ impl Location {
         Ok(())
     }
 
-    fn convert(&self, conversion: &Conversion, json: &str) -> Result<String, Failure> {
-        let mut out = String::with_capacity(json.len());
-        conversion.write(json, &mut out).map_err(|failure| self.name_in(&failure))?;
-        Ok(out)
+    fn convert(&self, conversion: &dyn Convert, json: &str) -> Result<String, Failure> {
+        Ok(self.edit(json, Change::Convert(conversion))?.unwrap_or_default())
     }
 
     /// Returns the new data, or `None` if the change applies to no field.
@@ -245,79 +234,13 @@ impl Location {
             // A field that should be masked or deleted must not pass because the data is malformed.
             DataForm::Text(_) | DataForm::Bytes(_) => return Err(not_json(&self.text, view.event)),
         };
-        let mut writer =
-            Writer { change, out: String::with_capacity(json.len() + 64), is_changed: false };
-        writer.value(json, &self.fields).map_err(|failure| self.name_in(&failure))?;
-        Ok(writer.is_changed.then_some(writer.out))
+        self.edit(json, change)
     }
 
-    fn name_in(&self, failure: &Failure) -> Failure {
-        Failure::new(format!("`{}`: {}", self.text, failure.reason))
-    }
-}
-
-/// Copies JSON and applies a change on the way.
-struct Writer<'a> {
-    change: Change<'a>,
-    out: String,
-    is_changed: bool,
-}
-
-impl Writer<'_> {
-    fn value(&mut self, json: &str, keys: &[String]) -> Result<(), Failure> {
-        match (keys.split_first(), self.change) {
-            (None, Change::Insert(value) | Change::Update(value)) => self.out.push_str(value),
-            (None, Change::Convert(conversion)) => conversion.write(json, &mut self.out)?,
-            (Some((key, rest)), _) if json.starts_with('{') => self.object(json, key, rest)?,
-            (Some(_), _) if json.starts_with('[') => {
-                self.out.push('[');
-                for element in scan::elements(json) {
-                    scan::separate(&mut self.out);
-                    self.value(element, keys)?;
-                }
-                self.out.push(']');
-            }
-            _ => self.out.push_str(json),
-        }
-        self.is_changed |= keys.is_empty();
-        check_length(&self.out)
-    }
-
-    /// If the object has the key several times, the change applies to each of them.
-    fn object(&mut self, json: &str, key: &str, rest: &[String]) -> Result<(), Failure> {
-        let change = rest.is_empty().then_some(self.change);
-        let new_key = match change {
-            Some(Change::Rename(to)) if scan::members(json).any(|it| it.has_key(key)) => Some(to),
-            _ => None,
-        };
-        let mut is_found = false;
-        self.out.push('{');
-        for member in scan::members(json) {
-            if !member.has_key(key) {
-                if !new_key.is_some_and(|to| member.has_key(to)) {
-                    scan::separate(&mut self.out);
-                    self.out.extend([member.raw_key, ":", member.value]);
-                }
-                continue;
-            }
-            is_found = true;
-            if matches!(change, Some(Change::Delete)) {
-                self.is_changed = true;
-            } else {
-                self.member(new_key.unwrap_or(key), member.value, rest)?;
-            }
-        }
-        if !is_found && matches!(self.change, Change::Insert(_)) {
-            self.member(key, "{}", rest)?;
-        }
-        self.out.push('}');
-        Ok(())
-    }
-
-    fn member(&mut self, key: &str, value: &str, rest: &[String]) -> Result<(), Failure> {
-        scan::separate(&mut self.out);
-        json::write_text(key, &mut self.out);
-        self.out.push(':');
-        self.value(value, rest)
+    fn edit(&self, json: &str, change: Change<'_>) -> Result<Option<String>, Failure> {
+        let mut out = String::new();
+        let is_changed = edit::apply(json, &self.fields, change, OUTPUT_BYTES_MAX, &mut out)
+            .map_err(|error| Failure::new(format!("`{}`: {error}", self.text)))?;
+        Ok(is_changed.then_some(out))
     }
 }

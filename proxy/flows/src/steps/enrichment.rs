@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use events::event::Event;
-use events::json;
+use json::quoted;
 
 use super::edits::Location;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::path::{View, quoted};
+use crate::path::View;
 
 /// The result of a lookup or a call.
 #[derive(Debug, Clone)]

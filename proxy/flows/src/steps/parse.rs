@@ -6,16 +6,16 @@ use std::collections::HashSet;
 use csv::{ReaderBuilder, StringRecord};
 use encoding_rs::{Encoding, UTF_8};
 use events::event::Event;
-use events::json;
+use json::scan;
 use regex::Regex;
 
 use super::conversion::compile_regex;
 use super::edits::Location;
 use crate::budget::{Budget, check_length};
+use crate::data;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
 use crate::path::{Found, Path, View};
-use crate::{data, scan};
 
 const COLUMNS_MAX: usize = 1000;
 

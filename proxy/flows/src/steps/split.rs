@@ -1,13 +1,14 @@
 //! The step `split`, which creates an event for each element of an array or each piece of a text.
 
 use events::event::Event;
+use json::scan;
 
 use crate::budget::Budget;
+use crate::data;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::path::{Found, Path, View};
-use crate::{data, scan};
 
 #[derive(Debug)]
 pub(crate) struct Split {

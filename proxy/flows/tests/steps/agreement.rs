@@ -1,4 +1,4 @@
-//! Paths and edits work on bytes here and on a tree in rules. Both must give the same result on random JSON.
+//! Compares flows with rules on random JSON, and the edits of both with a model that works on a tree.
 
 use events::pattern::Dialect;
 use events::transform::Transform;
@@ -59,7 +59,7 @@ fn paths_agree_with_those_of_rules() {
 }
 
 #[test]
-fn edits_agree_with_those_of_rules() {
+fn edits_of_flows_and_rules_agree_with_a_model() {
     for seed in 0..3000 {
         let mut random = Random(seed);
         let input = event(random.document());
@@ -75,8 +75,51 @@ fn edits_agree_with_those_of_rules() {
         };
         let edits = json!([edit(), edit(), edit()]);
         let of_rules: Vec<Edit> = serde_json::from_value(edits.clone()).unwrap();
-        let expected = Edits::parse(&of_rules).unwrap().apply(&input).unwrap().json();
-        let result = run(&plan(&format!("edits: {edits}")), [input]);
-        assert_eq!(result.targets[0][0].json(), expected, "seed {seed}: {edits}");
+        let mut expected = input.json().unwrap();
+        for edit in edits.as_array().unwrap() {
+            let keys: Vec<&str> = edit["path"].as_str().unwrap().split('.').skip(2).collect();
+            model(&mut expected, &keys, edit);
+        }
+        let by_rule = Edits::parse(&of_rules).unwrap().apply(&input).unwrap().json();
+        let by_flow = run(&plan(&format!("edits: {edits}")), [input]).targets[0][0].json();
+        assert_eq!(by_rule.as_ref(), Some(&expected), "seed {seed}: {edits}");
+        assert_eq!(by_flow, Some(expected), "seed {seed}: {edits}");
+    }
+}
+
+fn model(value: &mut Value, keys: &[&str], edit: &Value) {
+    let members = match value {
+        Value::Array(items) => return items.iter_mut().for_each(|it| model(it, keys, edit)),
+        Value::Object(members) => members,
+        _ => return,
+    };
+    let (op, key) = (edit["op"].as_str().unwrap(), keys[0]);
+    if op == "insert" {
+        members.entry(key).or_insert_with(|| json!({}));
+    }
+    let Some(field) = members.get_mut(key) else { return };
+    match op {
+        _ if keys.len() > 1 => model(field, &keys[1..], edit),
+        "insert" | "update" => *field = edit["value"].clone(),
+        "mask" => mask(field, edit["keep"].as_u64().unwrap() as usize),
+        _ => {
+            let removed = members.remove(key).unwrap();
+            members.extend(edit["to"].as_str().map(|to| (to.to_owned(), removed)));
+        }
+    }
+}
+
+fn mask(value: &mut Value, keep: usize) {
+    match value {
+        Value::Null => {}
+        Value::Array(items) => items.iter_mut().for_each(|it| mask(it, keep)),
+        Value::Object(members) => members.values_mut().for_each(|it| mask(it, keep)),
+        scalar => {
+            let text = scalar.as_str().map_or_else(|| scalar.to_string(), str::to_owned);
+            let mut letters: Vec<char> = text.chars().collect();
+            let hidden = letters.len() - if letters.len() > keep { keep } else { 0 };
+            letters[..hidden].fill('*');
+            *scalar = String::from_iter(letters).into();
+        }
     }
 }

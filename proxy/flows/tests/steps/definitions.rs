@@ -146,7 +146,7 @@ fn a_stored_definition_keeps_every_digit() {
     assert_eq!(Definition::from_json(&stored).unwrap(), definition);
     let sorted: Definition =
         serde_json::from_value(serde_json::to_value(&definition).unwrap()).unwrap();
-    assert_eq!(sorted.node().fingerprint(), definition.node().fingerprint());
+    assert_eq!(sorted.node().to_sorted_json(), definition.node().to_sorted_json());
     assert_eq!(Plan::compile(&sorted).unwrap().step_kinds(), ["map"]);
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use events::json;
 use formats::{FILES_MAX, SCHEMA_BYTES_MAX};
 use serde_json::{Map, Value};
 

@@ -1,9 +1,12 @@
 //! Parses one YAML or JSON file with lists of resources.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow, bail};
-use serde_json::{Map, Value};
+use anyhow::{Context as _, Result, bail};
+use json::node::{self, Node};
+use json::yaml::{self, Dialect};
+use serde_json::Value;
 
 use super::connection::include_files;
 use super::flags::json_of;
@@ -15,25 +18,34 @@ pub(super) struct File {
     pub(super) path: PathBuf,
     pub(super) text: String,
     pub(super) is_yaml: bool,
+    /// The lists as JSON with exact numbers, for requests. A JSON file keeps its lines.
+    pub(super) json: String,
+    /// The lists for looking up fields. Long numbers are rounded here.
     pub(super) lists: Value,
-    /// Whether the connections in `lists` have the contents of PEM files that `text` only names.
+    /// Whether the connections in `lists` have the contents of PEM files that `json` only names.
     pub(super) has_included: bool,
 }
 
 impl File {
-    pub(super) fn parse(path: PathBuf, mut text: String) -> Result<Self> {
+    pub(super) fn parse(path: PathBuf, text: String) -> Result<Self> {
         let unreadable = || format!("cannot read {}", path.display());
         let is_yaml = is_yaml(&path, &text);
+        let mut json =
+            if is_yaml { from_yaml(&text).with_context(unreadable)? } else { text.clone() };
         let mut lists = match is_yaml {
-            true => from_yaml(&text).with_context(unreadable)?,
-            false => json_of(&text, &format!("file {}", path.display()))?,
+            // The position in the error would refer to the generated JSON.
+            true => serde_json::from_str(&json)
+                .ok()
+                .context("a number must be below 1e308")
+                .with_context(unreadable)?,
+            false => json_of(&json, &format!("file {}", path.display()))?,
         };
         let folder = path.parent().unwrap_or(&path);
         let has_included = include_files(&mut lists, folder).with_context(unreadable)?;
-        if format_files::include(&mut lists, folder).with_context(unreadable)? && !is_yaml {
-            text = format_files::spliced(&text, &lists)?;
+        if format_files::include(&mut lists, folder).with_context(unreadable)? {
+            json = format_files::spliced(&json, &lists)?;
         }
-        Ok(Self { path, text, is_yaml, lists, has_included })
+        Ok(Self { path, text, is_yaml, json, lists, has_included })
     }
 }
 
@@ -56,36 +68,27 @@ fn is_yaml(file: &Path, text: &str) -> bool {
     }
 }
 
-/// Parses YAML and merges the lists of all its documents.
-fn from_yaml(text: &str) -> Result<Value> {
-    let options = serde_saphyr::options! {
-        // Keep the country code `NO` and the postcode `01067` as strings.
-        strict_booleans: true,
-        leading_zero_numbers_as_strings: true,
-        // Do not quote the file in errors, because it may contain secrets.
-        with_snippet: false,
-    };
-    let documents: Vec<Value> = serde_saphyr::from_str_multiple_with_options(text, options)
-        .map_err(|error| {
-            let reason =
-                error.to_string().replace(", set DuplicateKeyPolicy in Options if acceptable", "");
-            anyhow!(flow::with_quoting_hint(reason))
-        })?;
-    let mut all = Map::new();
-    for document in documents.into_iter().filter(|document| !document.is_null()) {
-        let Value::Object(lists) = document else {
-            bail!("the file must consist of lists under keys such as `buses:` and `rules:`");
+/// Merges the lists of all documents of a YAML file, and returns them as JSON.
+fn from_yaml(text: &str) -> Result<String> {
+    let mut all = BTreeMap::<String, Vec<Node>>::new();
+    for document in yaml::read(text, Dialect::Lenient)? {
+        let lists = match document.value {
+            node::Value::Null => continue,
+            node::Value::Map(lists) => lists,
+            _ => bail!("the file must consist of lists under keys such as `buses:` and `rules:`"),
         };
         // Keys that begin with `x-` only hold anchors, as in Compose files.
         for (name, list) in lists.into_iter().filter(|(name, _)| !name.starts_with("x-")) {
-            match (all.entry(&name).or_insert_with(|| Value::Array(Vec::new())), list) {
-                (Value::Array(known), Value::Array(more)) => known.extend(more),
-                (_, Value::Null) => {}
+            let entries = match list.value {
+                node::Value::Null => Vec::new(),
+                node::Value::List(entries) => entries,
                 _ => bail!("`{name}` is not a list: begin each of its entries with `- `"),
-            }
+            };
+            all.entry(name).or_default().extend(entries);
         }
     }
-    Ok(Value::Object(all))
+    let lists = all.into_iter().map(|(name, entries)| (name, node::Value::List(entries).into()));
+    Ok(Node::from(node::Value::Map(lists.collect())).to_json())
 }
 
 #[cfg(test)]
@@ -99,7 +102,8 @@ mod tests {
         let text = "---\nx-note: {a: 1}\nbuses:\nrules:\n- &a {v: [NO, on, 01067, 2026-01-31, 12:30, 5, 1.5, true, null]}\n\
                     - <<: *a\n---\n# nothing\n---\nrules: [b]\n";
         let a = json!({"v": ["NO", "on", "01067", "2026-01-31", "12:30", 5, 1.5, true, null]});
-        assert_eq!(from_yaml(text).unwrap(), json!({"buses": [], "rules": [a, a, "b"]}));
+        let lists = json!({"buses": [], "rules": [a, a, "b"]});
+        assert_eq!(from_yaml(text).unwrap(), lists.to_string());
     }
 
     #[test]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use admin::import::ImportPlan;
 use admin::setup::Kind;
 use anyhow::{Context as _, Result, bail, ensure};
-use events::json::{self, Json, Value};
+use json::{Json, Value, indented};
 
 use crate::events::catalog::kinds::{DeclarationKind, KINDS, warn_of_unreadable};
-use crate::events::flows::exact::{self, cell, indented, items};
+use crate::events::flows::exact::{self, cell, items};
 use crate::events::server::{JSON, Server, has_status};
 
 const TYPE_OF_BUS: &str = "type/bus:";

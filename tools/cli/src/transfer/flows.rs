@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use admin::import::ImportPlan;
 use admin::setup::{Flow, Kind};
 use anyhow::{Context as _, Result};
-use events::json::Value;
+use json::{Value, indented};
 
-use crate::events::flows::exact::{self, cell, indented, items, member};
+use crate::events::flows::exact::{self, cell, items, member};
 use crate::events::flows::{flow_path, losses_of_deletion};
 use crate::events::server::{JSON, Server, has_status};
 

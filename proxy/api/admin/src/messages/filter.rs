@@ -2,15 +2,16 @@
 
 use std::cell::LazyCell;
 
-use events::json::Json;
 use events::pattern::{Dialect, Pattern};
+use json::Json;
+use json::path::Path;
 use protocol::id::encode_offset_id;
 use protocol::properties::{self, KEY_SEPARATOR, name};
 use protocol::record::Record;
 use regex::bytes::{Regex, RegexBuilder};
 use serde_json::json;
 
-use crate::messages::path::{Path, document};
+use crate::messages::path::{document, read_path};
 
 const BYTES_MAX: usize = 4096;
 const TERMS_MAX: usize = 32;
@@ -55,7 +56,7 @@ impl Filter {
 
     fn read_term<'q>(&mut self, text: &'q str) -> Result<&'q str, String> {
         if text.starts_with("$.") || text.starts_with("$[") {
-            let (path, rest) = Path::read(text)?;
+            let (path, rest) = read_path(text)?;
             let (pattern, rest) = condition(rest.trim_start())?;
             self.terms.push(Term::Field(path, pattern));
             return Ok(rest);
@@ -124,7 +125,7 @@ impl Filter {
                 regex.is_match(record.body) || has_property(record, text, regex)
             }
             Term::Field(path, pattern) => body.as_ref().is_some_and(|body| {
-                path.find(body)
+                path.search(body)
                     .iter()
                     .any(|value| pattern.as_ref().is_none_or(|it| accepts(it, value)))
             }),
@@ -185,8 +186,8 @@ fn condition(text: &str) -> Result<(Option<Pattern>, &str), String> {
         value.strip_prefix('\'').and_then(|it| it.strip_suffix('\'')).filter(|_| !is_quoted);
     let string = json!(unquoted.unwrap_or(&value)).to_string();
     let literal =
-        events::json::parse(value.as_bytes()).ok().filter(|it| !is_quoted && it.value.is_scalar());
-    let is_number = matches!(literal, Some(Json { value: events::json::Value::Number(_), .. }));
+        json::parse(value.as_bytes()).ok().filter(|it| !is_quoted && it.value.is_scalar());
+    let is_number = matches!(literal, Some(Json { value: json::Value::Number(_), .. }));
     // Without quotes, 17 matches both the number and the string.
     let values = if literal.is_some() { format!("{value},{string}") } else { string.clone() };
     let pattern = match operator {
@@ -245,7 +246,8 @@ mod tests {
             tag:new||paid ; key:k:2 ; key: "k1" ; id:ABC1 ; id:b:1:7 ; id:7F00000100002A9F0000000000000064 ;
             region="far north" ; level=warn ; $.id=9007199254740993 ; $.sum > 19.8 $.sum<=19.9 ; $.no = 17 ;
             $.city == "Köln West" ; $.city ~ West ; $.paid=true ; $.items.name=cable ; $.items[0].name='lamp' ;
-            $.items[*].name != lamp ; $["a b"] ; $.sum != 3 lamp"#;
+            $.items[*].name != lamp ; $["a b"] ; $['a b'] ; $.items[-1].name=cable ;
+            $..name=lamp ; $.sum != 3 lamp"#;
         for query in found.split(';') {
             assert!(matches(query), "{query}");
         }
@@ -264,7 +266,7 @@ mod tests {
             ("tag:", "needs a value"),
             ("$.a >", "needs a value"),
             ("$.a > x", "not a number"),
-            ("$..a", "not a valid path"),
+            ("$..a..b", "not a valid path"),
             ("$.a[x]", "not a valid path"),
             (&long, "4096 bytes"),
             (&many, "32 terms"),

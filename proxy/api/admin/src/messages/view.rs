@@ -7,12 +7,13 @@ use admin::locate::{Located, Position, is_held};
 use api::{Error, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use formats::{Decoded, TopicFormats};
+use json::path::Path;
 use protocol::name::TRANSACTION_HALF_TOPIC;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 
 use crate::messages::filter::Filter;
-use crate::messages::path::{Path, document};
+use crate::messages::path::{document, read_path};
 use crate::messages::types::messages::{DecodedBody, Held, Message};
 
 /// The part of a body or a field that a list includes.
@@ -23,7 +24,7 @@ const FIELDS_MAX: usize = 16;
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     body_bytes_max: usize,
-    fields: Vec<(String, Path)>,
+    fields: Vec<Path>,
     formats: Option<TopicFormats>,
 }
 
@@ -38,8 +39,8 @@ impl View {
         let invalid = |reason: String| Error::invalid_parameter("fields", reason);
         let (mut view, mut text) = (Self::PREVIEW, paths.unwrap_or_default().trim());
         while !text.is_empty() {
-            let (path, rest) = Path::read(text).map_err(invalid)?;
-            view.fields.push((text[..text.len() - rest.len()].to_owned(), path));
+            let (path, rest) = read_path(text).map_err(invalid)?;
+            view.fields.push(path);
             text = rest.trim_start_matches([',', ' ']);
             if view.fields.len() > FIELDS_MAX {
                 return Err(invalid(format!(
@@ -142,19 +143,15 @@ impl View {
         let Some(document) = self.fields.first().and_then(|_| document(body)) else {
             return fields;
         };
-        for (name, path) in &self.fields {
-            let mut values = Vec::new();
-            for value in path.find(&document).into_iter().take(PREVIEW_BYTES) {
-                let mut text = String::new();
-                value.value.write(&mut text);
-                values.push(text);
-            }
+        for path in &self.fields {
+            let found = path.search(&document);
+            let values: Vec<_> = found.iter().take(PREVIEW_BYTES).map(|it| it.to_text()).collect();
             let text = match &values[..] {
                 [] => continue,
                 [one] => one.clone(),
                 several => format!("[{}]", several.join(",")),
             };
-            fields.insert(name.clone(), start(&text, PREVIEW_BYTES).to_owned());
+            fields.insert(path.text().to_owned(), start(&text, PREVIEW_BYTES).to_owned());
         }
         fields
     }

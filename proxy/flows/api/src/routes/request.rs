@@ -68,7 +68,7 @@ struct DraftConnections {
 fn parse(body: &[u8]) -> Result<Node, Problem> {
     let text =
         std::str::from_utf8(body).map_err(|_| Problem::bad("the request body is not UTF-8"))?;
-    Ok(Node::from_json(text.trim_start_matches('\u{feff}'))?)
+    Ok(Node::from_json(text.trim_start_matches('\u{feff}')).map_err(flow::DefinitionError::from)?)
 }
 
 /// The definition in the body.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use events::json;
 use serde_json::Value;
 
 use crate::events::flags::read_text;
@@ -96,11 +95,11 @@ impl Files {
     /// The body for the route `/v1/apply`.
     pub(super) fn without_flows(&self) -> Result<String> {
         // A single JSON file keeps its text, so that the line numbers in the proxy's errors match the file.
-        if let [File { is_yaml: false, has_included: false, text, .. }] = &self.0[..] {
-            return Ok(without_flows(text));
+        if let [File { is_yaml: false, has_included: false, json, .. }] = &self.0[..] {
+            return Ok(without_flows(json));
         }
         let mut merged = BTreeMap::<&str, Vec<String>>::new();
-        for File { path, text, is_yaml, lists, .. } in &self.0 {
+        for File { path, json: text, lists, .. } in &self.0 {
             let keys = lists.as_object().filter(|lists| lists.values().all(Value::is_array));
             let keys = keys.with_context(|| {
                 format!(
@@ -108,7 +107,6 @@ impl Files {
                     path.display()
                 )
             })?;
-            let text = if *is_yaml { &lists.to_string() } else { text };
             let parsed = json::parse(text.as_bytes())?;
             if let Some(connections) = keys.get("connections") {
                 let entries = list(connections).map(Value::to_string);
@@ -196,10 +194,13 @@ mod tests {
         assert!(read().unwrap_err().to_string().contains("empty"));
         std::fs::create_dir(folder.path().join("team")).unwrap();
         write("a.json", "\u{feff}{\"rules\": [{\"name\": \"a\", \"pattern\": 1.10}]}");
-        write("team/b.YML", "rules:\r\n- name: b\r\nflows: [{name: f}]\r\n");
+        write(
+            "team/b.YML",
+            "rules:\r\n- name: b\r\n  n: [12345678901234567890.123]\r\nflows: [{name: f, n: 123456789012345678901234}]\r\n",
+        );
         write(".hidden.yaml", "[");
         write("README.md", "[");
-        let merged = r#"{"rules":[{"name": "a", "pattern": 1.10},{"name":"b"}]}"#;
+        let merged = r#"{"rules":[{"name": "a", "pattern": 1.10},{"name":"b","n":[12345678901234567890.123]}]}"#;
         assert_eq!(read().unwrap().without_flows().unwrap(), merged);
         write("c.yaml", "rules: [{name: b, bus: default}]");
         let error = read().unwrap_err().to_string();

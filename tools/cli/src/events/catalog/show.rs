@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use events::json::{self, Json};
+use json::Json;
 use serde_json::Value;
 
 use super::kinds::{DeclarationKind, KINDS, warn_of_unreadable};

@@ -108,7 +108,7 @@ fn report(flow: &Value, tense: &str) -> String {
 
 /// Empties the list `flows` in a JSON manifest. All other text keeps its line.
 pub(in crate::events) fn without_flows(manifest: &str) -> String {
-    let parsed = events::json::parse(manifest.as_bytes()).ok();
+    let parsed = json::parse(manifest.as_bytes()).ok();
     let flows = parsed.as_ref().and_then(|lists| member(lists, "flows"));
     let Some(flows) = flows.filter(|it| manifest[it.at..].starts_with('[')) else {
         return manifest.to_owned();

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use events::json::Json;
 use events::rule::HIDDEN;
 use flow::{Definition, Plan, TEMPLATES};
+use json::Json;
 use serde_json::{Value, json};
 
 use super::exact::{self, Mistake, Response, cell, items, member};

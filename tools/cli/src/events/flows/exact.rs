@@ -1,7 +1,7 @@
 //! Responses whose numbers and field order must be kept, because they contain events, state or definitions.
 
 use anyhow::Result;
-use events::json::{self, Json, Value};
+use json::{Json, Value, indented};
 
 use crate::events::print::say_lines;
 use crate::events::server::{JSON, Server};
@@ -78,51 +78,5 @@ pub(super) fn print(
         // JSON is valid YAML.
         Format::Json | Format::Yaml => say_lines(&indented(json)),
         Format::Table | Format::Wide | Format::Csv => otherwise(),
-    }
-}
-
-/// Indents compact JSON text.
-pub(crate) fn indented(json: &str) -> String {
-    let (mut out, mut depth, mut in_string) = (String::new(), 0_usize, false);
-    let new_line = |out: &mut String, depth: usize| out.extend(["\n", &"  ".repeat(depth)]);
-    let mut characters = json.chars().peekable();
-    while let Some(character) = characters.next() {
-        if !in_string && character.is_whitespace() {
-            continue;
-        }
-        if !in_string && matches!(character, '}' | ']') {
-            depth = depth.saturating_sub(1);
-            new_line(&mut out, depth);
-        }
-        out.push(character);
-        match character {
-            '"' => in_string = !in_string,
-            '\\' => out.extend(characters.next()),
-            _ if in_string => {}
-            '{' | '[' => match characters.next_if(|next| matches!(next, '}' | ']')) {
-                Some(end) => out.push(end),
-                None => {
-                    depth += 1;
-                    new_line(&mut out, depth);
-                }
-            },
-            ',' => new_line(&mut out, depth),
-            ':' => out.push(' '),
-            _ => {}
-        }
-    }
-    out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn indenting_changes_only_white_space() {
-        let json = r#"{"a":[1,{},[],{"b":null}],"text":"{ \"x\": [,] \\"}"#;
-        let value: serde_json::Value = serde_json::from_str(json).unwrap();
-        assert_eq!(indented(json), format!("{value:#}"));
-        assert_eq!(indented("[12345678901234567890.123]"), "[\n  12345678901234567890.123\n]");
     }
 }

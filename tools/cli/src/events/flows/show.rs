@@ -1,10 +1,10 @@
 //! Prints saved flows with their tasks, dead letters and state.
 
 use anyhow::Result;
-use events::json::Json;
+use json::{Json, indented};
 use serde_json::Value;
 
-use super::exact::{self, cell, indented, items, member};
+use super::exact::{self, cell, items, member};
 use super::flow_path;
 use crate::events::print::{list, say, say_lines, text, time};
 use crate::events::server::{Server, encoded};

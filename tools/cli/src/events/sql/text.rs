@@ -76,7 +76,7 @@ pub(super) fn json_lines(
         line.clear();
         for (column, value) in columns.iter().zip(row) {
             line.push(if line.is_empty() { '{' } else { ',' });
-            events::json::write_text(&column.name, &mut line);
+            json::write_text(&column.name, &mut line);
             line.push(':');
             match (column.kind == Type::Json).then(|| Cell::of(value)).transpose()? {
                 // In valid JSON, a line break is only white space.
