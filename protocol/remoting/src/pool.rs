@@ -64,6 +64,13 @@ pub enum Failed {
     Unreadable(String),
 }
 
+impl Failed {
+    /// Whether the server has refused the request with this code.
+    pub fn has_code(&self, wanted: ReplyCode) -> bool {
+        matches!(self, Self::Refused { code, .. } if *code == wanted.to_wire())
+    }
+}
+
 impl Pool {
     /// Creates a pool that refuses all requests from servers.
     pub fn new(shutdown: Shutdown) -> Self {

@@ -245,7 +245,7 @@ impl Cluster {
     pub(super) fn doubt(&self, topic: &str, failed: &Failed) {
         let codes =
             [ReplyCode::NoPermission, ReplyCode::TopicNotExist, ReplyCode::NotLeaderForQueue];
-        if codes.into_iter().any(|code| has_code(failed, code)) {
+        if codes.into_iter().any(|code| failed.has_code(code)) {
             self.routes.doubt(topic);
         }
     }
@@ -266,7 +266,7 @@ impl Cluster {
         let command = Command::request(RequestCode::GetRouteInfo.to_wire(), &request);
         match self.nameserver(command).await {
             Ok(reply) => read(&reply).map(Some),
-            Err(error) if has_code(&error, ReplyCode::TopicNotExist) => Ok(None),
+            Err(error) if error.has_code(ReplyCode::TopicNotExist) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -324,7 +324,7 @@ impl Cluster {
             let asking = self.pool.ask(address, request, Vec::new(), ANSWER_TIMEOUT);
             match with_failover_timeout(address, left, asking).await {
                 Ok((_, reply)) => return read(&reply).map(Some),
-                Err(error) if has_code(&error, unknown) => {}
+                Err(error) if error.has_code(unknown) => {}
                 Err(error) => failure = Some(error),
             }
         }
@@ -357,8 +357,8 @@ impl Cluster {
             Ok(reply) => Ok(Some(read::<ClusterInfo>(&reply)?.broker_addr_table)),
             // A route has been fetched, so the credentials are valid.
             Err(error)
-                if (has_code(&error, ReplyCode::NoPermission)
-                    || has_code(&error, ReplyCode::RequestCodeNotSupported))
+                if (error.has_code(ReplyCode::NoPermission)
+                    || error.has_code(ReplyCode::RequestCodeNotSupported))
                     && !self.broker_topics.lock().is_empty() =>
             {
                 self.is_table_denied.store(true, Ordering::Relaxed);
@@ -786,12 +786,7 @@ fn is_master_gone(failed: &Failed) -> bool {
     let is_closed =
         |error: &CallError| matches!(error, CallError::Connect { .. } | CallError::Closed(_));
     matches!(failed, Failed::Call(error) if is_closed(error))
-        || has_code(failed, ReplyCode::ServiceNotAvailable)
-}
-
-/// Whether the server refused the request with this code.
-fn has_code(failed: &Failed, wanted: ReplyCode) -> bool {
-    matches!(failed, Failed::Refused { code, .. } if *code == wanted.to_wire())
+        || failed.has_code(ReplyCode::ServiceNotAvailable)
 }
 
 fn read<T: serde::de::DeserializeOwned>(reply: &Command<'_>) -> Result<T, Failed> {

@@ -22,7 +22,7 @@ pub async fn committed(
     };
     match backend.ask(&queue.broker, &header, Vec::new()).await {
         Ok((reply, _)) => Ok(Some(reply.offset)),
-        Err(Failed::Refused { code, .. }) if code == ReplyCode::QueryNotFound.to_wire() => Ok(None),
+        Err(failed) if failed.has_code(ReplyCode::QueryNotFound) => Ok(None),
         Err(failed) => Err(failed),
     }
 }
@@ -41,9 +41,7 @@ pub async fn commit(
         commit_offset: offset,
     };
     match backend.ask(&queue.broker, &header, Vec::new()).await {
-        Err(Failed::Refused { code, .. })
-            if code == ReplyCode::SubscriptionGroupNotExist.to_wire() =>
-        {
+        Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
             topics::create_group(backend, &queue.broker, group).await?;
             backend.ask(&queue.broker, &header, Vec::new()).await.map(|_| ())
         }

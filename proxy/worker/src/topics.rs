@@ -139,9 +139,7 @@ pub async fn pull(
         request.suspend_timeout_millis = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
     }
     match backend.pull(broker, &request, polling).await {
-        Err(Failed::Refused { code, .. })
-            if code == ReplyCode::SubscriptionGroupNotExist.to_wire() =>
-        {
+        Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
             create_group(backend, broker, &request.consumer_group).await?;
             backend.pull(broker, &request, polling).await
         }
@@ -282,11 +280,7 @@ pub async fn store(
 }
 
 fn is_down(failed: &Failed) -> bool {
-    match failed {
-        Failed::Call(_) => true,
-        Failed::Refused { code, .. } => *code == ReplyCode::BrokerNotExist.to_wire(),
-        Failed::Unreadable(_) => false,
-    }
+    matches!(failed, Failed::Call(_)) || failed.has_code(ReplyCode::BrokerNotExist)
 }
 
 /// Sends one batch. A batch without a fixed queue is offered to each broker in turn until one stores it.

@@ -170,7 +170,7 @@ impl Brokers {
             Ok((_, reply)) => protocol::json::read(&reply.body)
                 .map(Some)
                 .map_err(|error| Failed::Unreadable(error.to_string())),
-            Err(failed) if has_code(&failed, ReplyCode::TopicNotExist) => Ok(None),
+            Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok(None),
             Err(failed) => Err(failed),
         }
     }
@@ -203,8 +203,4 @@ impl Brokers {
         self.topics.lock().retain(|(_, known), _| *known != topic);
         topics::delete(&self.backend, brokers, &topic).await
     }
-}
-
-pub(crate) fn has_code(failed: &Failed, wanted: ReplyCode) -> bool {
-    matches!(failed, Failed::Refused { code, .. } if *code == wanted.to_wire())
 }

@@ -86,12 +86,7 @@ async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
         let queue = worker::Queue { topic: topic.clone(), broker: broker.clone(), id: 0 };
         let end = match offsets::max(&brokers.backend, &queue).await {
             Ok(end) if end > 0 => end,
-            Err(failed)
-                if !crate::brokers::has_code(
-                    &failed,
-                    protocol::reply::ReplyCode::TopicNotExist,
-                ) =>
-            {
+            Err(failed) if !failed.has_code(protocol::reply::ReplyCode::TopicNotExist) => {
                 return Err(failed.into());
             }
             _ => continue,

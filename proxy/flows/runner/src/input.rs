@@ -12,7 +12,7 @@ use protocol::reply::ReplyCode;
 use tracing::warn;
 use worker::{Queue, first_replaced, offsets, topics};
 
-use crate::brokers::{Brokers, has_code};
+use crate::brokers::Brokers;
 use crate::checkpoint::{OLDEST, Position, Work};
 use crate::meter::{BROKER_PAUSE_MAX, Retry, TaskMeter};
 use crate::source::Cluster;
@@ -159,7 +159,7 @@ impl Input {
         let offset = self.position.offset;
         let pulled = cluster.pull(queue, offset.max(0), 1, None, Duration::ZERO).await;
         if let (Err(failed), Some((brokers, _))) = (&pulled, &self.creates)
-            && has_code(failed, ReplyCode::TopicNotExist)
+            && failed.has_code(ReplyCode::TopicNotExist)
         {
             brokers.forget(&queue.broker);
         }

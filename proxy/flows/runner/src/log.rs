@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
 
-use crate::brokers::{COMPACTED, has_code};
+use crate::brokers::COMPACTED;
 use crate::checkpoint::Checkpoint;
 use crate::draft;
 use crate::journal::{self, Log, Message, NotAppended};
@@ -119,19 +119,19 @@ impl BrokerLog {
             AppendError::Unknown(_) => return NotAppended::Unknown(reason),
             AppendError::Failed(failed) => failed,
         };
-        if has_code(&failed, ReplyCode::TopicNotExist) {
+        if failed.has_code(ReplyCode::TopicNotExist) {
             self.instance.shared.brokers.forget(&self.broker);
         }
         let passing =
             [ReplyCode::SystemBusy, ReplyCode::ServiceNotAvailable, ReplyCode::BrokerNotExist];
         let Failed::Refused { remark, .. } = &failed else { return NotAppended::Unknown(reason) };
         match invalid_index(remark).filter(|index| *index < messages) {
-            Some(index) if has_code(&failed, ReplyCode::MessageIllegal) => {
+            Some(index) if failed.has_code(ReplyCode::MessageIllegal) => {
                 let detail = remark.split_once(": ").map_or(remark.as_str(), |(_, detail)| detail);
                 NotAppended::Invalid(index, detail.to_owned())
             }
             // Repeating the same append spares the task from loading its state again.
-            _ if passing.into_iter().any(|code| has_code(&failed, code)) => {
+            _ if passing.into_iter().any(|code| failed.has_code(code)) => {
                 NotAppended::Unknown(reason)
             }
             _ => NotAppended::Refused(reason),
@@ -170,7 +170,7 @@ impl Log for BrokerLog {
                 self.retry.lock().iter_mut().for_each(Retry::succeeded);
                 Ok(value.map(|value| (value.offset, value.body)))
             }
-            Err(AppendError::Failed(failed)) if has_code(&failed, ReplyCode::TopicNotExist) => {
+            Err(AppendError::Failed(failed)) if failed.has_code(ReplyCode::TopicNotExist) => {
                 Ok(None)
             }
             Err(AppendError::Unsupported) => Err(needs_append(&self.broker)),

@@ -7,7 +7,6 @@ use backend::{Backend, Entry, Failed};
 use protocol::reply::ReplyCode;
 use worker::topics;
 
-use crate::brokers::has_code;
 use crate::meter::Retry;
 
 /// Stores messages in a topic, in order for each key, and waits as long as that takes. Returns the index of each message
@@ -38,7 +37,7 @@ pub(crate) async fn send_all(
         let (sent, mut failure) = (std::mem::take(&mut pending), None);
         for (index, outcome) in sent.iter().zip(outcomes) {
             let Err(failed) = outcome else { continue };
-            match has_code(&failed, ReplyCode::MessageIllegal) {
+            match failed.has_code(ReplyCode::MessageIllegal) {
                 true if sent.len() == 1 => {
                     invalid.push((*index, failed.to_string()));
                     continue;

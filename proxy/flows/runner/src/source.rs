@@ -19,7 +19,6 @@ use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
 use worker::{Queue, offsets, topics};
 
-use crate::brokers::has_code;
 use crate::checkpoint::Position;
 use crate::host::{Host, Identity};
 use crate::names;
@@ -55,8 +54,8 @@ impl Cluster {
 
     /// Whether a request may have failed for lack of permission. RocketMQ 4.x reports that as a system error.
     pub(crate) fn is_denied(&self, failed: &Failed) -> bool {
-        has_code(failed, ReplyCode::NoPermission)
-            || self.is_remote() && has_code(failed, ReplyCode::SystemError)
+        failed.has_code(ReplyCode::NoPermission)
+            || self.is_remote() && failed.has_code(ReplyCode::SystemError)
     }
 
     /// Returns the brokers. Call this for each attempt, because a user can change the credentials.
@@ -137,8 +136,8 @@ impl Cluster {
             }
             Ok((reply, _)) => Ok(Some(reply.offset).filter(|offset| *offset >= 0)),
             Err(failed)
-                if has_code(&failed, ReplyCode::QueryNotFound)
-                    || has_code(&failed, ReplyCode::SubscriptionGroupNotExist) =>
+                if failed.has_code(ReplyCode::QueryNotFound)
+                    || failed.has_code(ReplyCode::SubscriptionGroupNotExist) =>
             {
                 Ok(None)
             }

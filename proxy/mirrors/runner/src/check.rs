@@ -19,7 +19,7 @@ use remoting::process::Shutdown;
 use worker::{Queue, topics};
 
 use crate::record::{Error, HomeCluster, Identity};
-use crate::site::{Site, TIMEOUT, has_code, unless_denied};
+use crate::site::{Site, TIMEOUT, unless_denied};
 use crate::{discovery, gauge};
 
 /// The time limit of each test.
@@ -201,7 +201,7 @@ async fn refusal(source: &Site, name: &str) -> Option<String> {
             None => Ok(()),
         }
     };
-    let failed = reading.await.err().filter(|it| has_code(it, ReplyCode::NoPermission))?;
+    let failed = reading.await.err().filter(|it| it.has_code(ReplyCode::NoPermission))?;
     Some(format!(
         "cannot read `{topic}` ({failed}); allow Sub and Get for the group and its dead-letter topic, or add the \
          group to `excludeGroups`"

@@ -20,7 +20,7 @@ use remoting::process::Shutdown;
 use worker::Queue;
 
 use crate::context::{Context, Link, Topic, Topics};
-use crate::site::{Site, has_code};
+use crate::site::Site;
 use catalog::Catalog;
 
 const TASK: &str = "discovery";
@@ -216,7 +216,7 @@ impl Discovery {
     ) -> Result<(), Failure> {
         let found = self.source.find(&context.source, full).await.map_err(|failed| {
             // The user may have no permission for a retry or dead-letter topic that does not even exist.
-            let is_optional = is_of_group(name) && has_code(&failed, ReplyCode::NoPermission);
+            let is_optional = is_of_group(name) && failed.has_code(ReplyCode::NoPermission);
             let kind = if is_optional { ProblemKind::Warning } else { ProblemKind::Source };
             failure(kind, format!("cannot look up `{full}`: {}", context.source.describe(&failed)))
         })?;

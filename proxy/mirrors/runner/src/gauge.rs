@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use worker::{Queue, topics};
 
 use crate::context::{Context, Link};
-use crate::site::{Site, TIMEOUT, has_code};
+use crate::site::{Site, TIMEOUT};
 
 const KEY: &str = "ends";
 const REQUESTS_MAX: usize = 128;
@@ -139,7 +139,7 @@ impl Gauge {
         masterless: &BTreeSet<String>,
     ) -> Result<(), String> {
         let (queue, at_ms) = (&link.source, clock::now_ms());
-        let describe = |failed| match has_code(&failed, ReplyCode::BrokerNotExist) {
+        let describe = |failed| match failed.has_code(ReplyCode::BrokerNotExist) {
             true => mirror::map::missing_broker(&queue.broker),
             false => context.source.describe(&failed),
         };

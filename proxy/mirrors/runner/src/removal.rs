@@ -12,7 +12,6 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 
 use crate::context::{Context, Link};
-use crate::site::has_code;
 use crate::{discovery, gauge};
 
 const REQUESTS_AT_ONCE: usize = 64;
@@ -37,7 +36,7 @@ pub(crate) async fn find(context: &Arc<Context>, topic: Option<&str>) -> Result<
     let answers: Vec<_> = stream::iter(questions).buffered(REQUESTS_AT_ONCE).collect().await;
     let mut missing = Missing::new();
     for (topic, link, end) in answers {
-        if end.is_err_and(|failed| has_code(&failed, ReplyCode::BrokerNotExist))
+        if end.is_err_and(|failed| failed.has_code(ReplyCode::BrokerNotExist))
             || source.lacks_master(&source.current_broker(&link.source)).await
         {
             missing.entry(topic.name.clone()).or_default().push(link.clone());

@@ -182,7 +182,7 @@ impl Site {
         let request =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
         match self.nameserver(Command::request(GetRouteInfo::CODE.to_wire(), &request)).await {
-            Err(failed) if has_code(&failed, ReplyCode::TopicNotExist) => Ok(None),
+            Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok(None),
             outcome => outcome.map(Some),
         }
     }
@@ -221,8 +221,8 @@ impl Site {
         let reply = self.call(broker, probe, TIMEOUT).await?;
         let version = reply.version;
         let stores_copies = match successful(reply) {
-            Err(failed) if has_code(&failed, ReplyCode::MessageIllegal) => true,
-            Err(failed) if !has_code(&failed, ReplyCode::RequestCodeNotSupported) => {
+            Err(failed) if failed.has_code(ReplyCode::MessageIllegal) => true,
+            Err(failed) if !failed.has_code(ReplyCode::RequestCodeNotSupported) => {
                 return Err(failed);
             }
             _ => false,
@@ -308,16 +308,11 @@ impl Site {
     }
 }
 
-/// Whether a server has refused a request with this code.
-pub(crate) fn has_code(failed: &Failed, wanted: ReplyCode) -> bool {
-    matches!(failed, Failed::Refused { code, .. } if *code == wanted.to_wire())
-}
-
 /// Turns a refusal for lack of a permission, or by a proxy that does not know the request, into `None`.
 pub(crate) fn unless_denied<T>(outcome: Result<T, Failed>) -> Result<Option<T>, Failed> {
     let denials = [ReplyCode::NoPermission, ReplyCode::RequestCodeNotSupported];
     match outcome {
-        Err(failed) if denials.into_iter().any(|code| has_code(&failed, code)) => Ok(None),
+        Err(failed) if denials.into_iter().any(|code| failed.has_code(code)) => Ok(None),
         // RocketMQ 4 has no code of its own for a missing permission.
         Err(Failed::Refused { remark, .. }) if remark.contains("Need admin permission") => Ok(None),
         outcome => outcome.map(Some),

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tracing::debug;
 use worker::topics;
 
-use crate::site::{Site, has_code};
+use crate::site::Site;
 
 /// Appends to one queue of a compacted topic are serialized, so the keys are spread over several.
 const QUEUES: usize = 4;
@@ -283,5 +283,5 @@ impl Table {
 }
 
 fn is_missing(failed: &Failed) -> bool {
-    has_code(failed, ReplyCode::TopicNotExist)
+    failed.has_code(ReplyCode::TopicNotExist)
 }

@@ -16,7 +16,6 @@ use super::sends::{Failure, Sender};
 use super::status::{Fault, Status};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
-use crate::site::has_code;
 
 const MESSAGES_MAX: usize = 16_384;
 /// A commit in this cluster is short, so that it does not delay other producers.
@@ -159,7 +158,7 @@ impl<'t> Writer<'t> {
         let condition = Some(Condition { topic: &table.topic, key, expected: slot.offset });
         let mut outcome = backend.append_copies(broker, condition, &entries).await;
         if let (Some((topic, _)), Err(AppendError::Failed(failed))) = (&note, &outcome)
-            && has_code(failed, ReplyCode::TopicNotExist)
+            && failed.has_code(ReplyCode::TopicNotExist)
         {
             let created = table.site.ask(broker, &CreateTopic::plain(topic, 1)).await;
             created

@@ -29,7 +29,6 @@ use super::status::{Fault, Status};
 use crate::checkpoints::{self, Slot};
 use crate::context::{Context, Link};
 use crate::gaps;
-use crate::site::has_code;
 
 /// The pause between two sessions if nothing has failed.
 const SESSION_PAUSE: Duration = Duration::from_millis(50);
@@ -210,12 +209,12 @@ impl<'t> Task<'t> {
     }
 
     fn source_fault(self, failed: Failed) -> Fault {
-        if has_code(&failed, ReplyCode::TopicNotExist) {
+        if failed.has_code(ReplyCode::TopicNotExist) {
             let (topic, broker) = (&self.link.source.topic, &self.link.source.broker);
             let message = format!("the source broker `{broker}` no longer has the topic `{topic}`");
             return Fault { kind: ProblemKind::Warning, message };
         }
-        if has_code(&failed, ReplyCode::BrokerNotExist) {
+        if failed.has_code(ReplyCode::BrokerNotExist) {
             let message = mirror::map::missing_broker(&self.link.source.broker);
             return Fault { kind: ProblemKind::Source, message };
         }

@@ -19,7 +19,7 @@ use worker::Queue;
 
 use super::offsets::Offsets;
 use super::round::{Round, concurrently};
-use crate::site::{Site, TIMEOUT, has_code, unless_denied};
+use crate::site::{Site, TIMEOUT, unless_denied};
 use crate::{discovery, held};
 
 /// The number of a group's retry queues that are checked on a broker before they are mapped.
@@ -130,7 +130,7 @@ impl Barrier {
         let (topic, queue_id) = (queue.topic.clone(), queue.id);
         let request = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
         let end = match site.ask(&queue.broker, &request).await {
-            Err(failed) if has_code(&failed, ReplyCode::TopicNotExist) => 0,
+            Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => 0,
             Err(failed) if is_dead_letter_denial(queue, &failed) => 0,
             outcome => outcome?.0.offset,
         };
@@ -151,7 +151,7 @@ async fn is_left_out(site: &Site, queue: &Queue, end: i64) -> Result<bool, Strin
     match site.pull(&queue.broker, &request, TIMEOUT).await.and_then(successful) {
         Ok(_) => Ok(false),
         Err(failed @ Failed::Refused { .. }) => {
-            Ok(is_dead_letter_denial(queue, &failed) || has_code(&failed, ReplyCode::TopicNotExist))
+            Ok(is_dead_letter_denial(queue, &failed) || failed.has_code(ReplyCode::TopicNotExist))
         }
         Err(failed) => Err(site.describe(&failed)),
     }

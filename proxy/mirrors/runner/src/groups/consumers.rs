@@ -15,7 +15,7 @@ use worker::Queue;
 
 use super::round::concurrently;
 use crate::context::{Context, Link, Topics};
-use crate::site::{self, Site, has_code, unless_denied};
+use crate::site::{self, Site, unless_denied};
 
 pub(super) async fn at_source(
     context: &Context,
@@ -81,9 +81,7 @@ async fn members(
     for outcome in join_all(asks).await {
         match unless_denied(outcome) {
             Ok(Some((_, reply))) => lists.push(site::read(&reply)?),
-            Err(failed) if !has_code(&failed, ReplyCode::ConsumerNotOnline) => {
-                failure = Some(failed)
-            }
+            Err(failed) if !failed.has_code(ReplyCode::ConsumerNotOnline) => failure = Some(failed),
             _ => lists.push(ConsumerConnection::default()),
         }
     }

@@ -8,7 +8,6 @@ use super::offsets;
 use super::reader::LinkReader;
 use super::round::{Mode, Round};
 use crate::context::Link;
-use crate::site::has_code;
 
 /// The reads for one queue in one round.
 const READS_MAX: usize = 64;
@@ -143,7 +142,7 @@ pub(super) async fn commit(
 ) -> Result<(), String> {
     let site = &round.context.target;
     let mut outcome = offsets::commit(site, group, queue, offset).await;
-    if outcome.as_ref().is_err_and(|it| has_code(it, ReplyCode::SubscriptionGroupNotExist)) {
+    if outcome.as_ref().is_err_and(|it| it.has_code(ReplyCode::SubscriptionGroupNotExist)) {
         round.catalog.create(site, &queue.broker, group).await.map_err(|failed| {
             format!("the group does not exist at the target and cannot be created ({failed}); create it there")
         })?;

@@ -20,7 +20,7 @@ use worker::Queue;
 
 use super::round::Mode;
 use crate::context::{Context, Topics};
-use crate::site::{self, Site, TIMEOUT, has_code, unless_denied};
+use crate::site::{self, Site, TIMEOUT, unless_denied};
 
 /// A large table of offsets is read less often, so that it takes no more than this share of the link.
 const TABLE_BYTES_PER_MS: usize = 512;
@@ -141,7 +141,7 @@ impl Broker {
             Err(failed) => {
                 self.poll_ms = clock::now_ms() + FAILURE_PAUSE_MS;
                 // A broker that has left the cluster must not hold back the offsets on the others.
-                if has_code(&failed, ReplyCode::BrokerNotExist) {
+                if failed.has_code(ReplyCode::BrokerNotExist) {
                     self.table.clear();
                     self.search = Search::default();
                     return self.offsets.take().is_some();
@@ -304,7 +304,7 @@ pub(super) async fn committed(
         [ReplyCode::QueryNotFound, ReplyCode::SubscriptionGroupNotExist, ReplyCode::TopicNotExist];
     match site.ask(&queue.broker, &request).await {
         Ok((reply, _)) => Ok(Some(reply.offset).filter(|offset| *offset >= 0)),
-        Err(failed) if absent.into_iter().any(|code| has_code(&failed, code)) => Ok(None),
+        Err(failed) if absent.into_iter().any(|code| failed.has_code(code)) => Ok(None),
         Err(failed) => Err(failed),
     }
 }

@@ -216,6 +216,6 @@ async fn pops(
 }
 
 fn is_missing(failed: &Failed) -> bool {
-    has_code(failed, ReplyCode::SystemError)
+    failed.has_code(ReplyCode::SystemError)
         && matches!(failed, Failed::Refused { remark, .. } if remark.contains("not exist"))
 }

@@ -15,7 +15,7 @@ use remoting::pool::successful;
 use worker::Queue;
 
 use crate::context::Context;
-use crate::site::{Site, TIMEOUT, has_code};
+use crate::site::{Site, TIMEOUT};
 
 /// A queue that a reader follows.
 #[derive(Debug)]
@@ -143,7 +143,7 @@ pub(crate) fn is_refusal(failed: &Failed) -> bool {
     let codes =
         [ReplyCode::NoPermission, ReplyCode::TopicNotExist, ReplyCode::RequestCodeNotSupported];
     // RocketMQ 4 reports a missing permission as a system error.
-    codes.into_iter().any(|code| has_code(failed, code))
+    codes.into_iter().any(|code| failed.has_code(code))
         || matches!(failed, Failed::Refused { remark, .. } if remark.contains("AclException"))
 }
 

@@ -14,7 +14,7 @@ use protocol::reply::ReplyCode;
 use worker::topics;
 
 use crate::context::Context;
-use crate::site::{Site, has_code};
+use crate::site::Site;
 
 const PULL_MESSAGES: i32 = 1024;
 
@@ -144,5 +144,5 @@ impl Scan<'_> {
 }
 
 pub(super) fn is_missing(failed: &Failed) -> bool {
-    has_code(failed, ReplyCode::TopicNotExist)
+    failed.has_code(ReplyCode::TopicNotExist)
 }

@@ -18,7 +18,7 @@ use worker::{offsets, topics};
 
 use super::feeds::{self, Feed};
 use crate::context::Context;
-use crate::site::{Site, TIMEOUT, has_code};
+use crate::site::{Site, TIMEOUT};
 
 /// The length of a long poll. The notes of arrivals are kept for about twice this time.
 const POLL: Duration = Duration::from_secs(20);
@@ -178,7 +178,7 @@ impl Reader {
         }
         match pull(site, &queue.broker, &request).await {
             // The topic is created with its first note.
-            Err(failed) if *has_arrivals && has_code(&failed, ReplyCode::TopicNotExist) => {
+            Err(failed) if *has_arrivals && failed.has_code(ReplyCode::TopicNotExist) => {
                 tokio::time::sleep(PAUSE * u32::from(waits)).await;
                 Ok(Page { records: Bytes::new(), next: 0, end: 0 })
             }

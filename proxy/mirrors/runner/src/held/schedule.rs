@@ -26,7 +26,6 @@ use super::stock::{self, Delays};
 use super::{feeds, restart, selection};
 use crate::checkpoints::RESTARTED;
 use crate::context::Context;
-use crate::site::has_code;
 use crate::table::Table;
 
 /// The values that are read before they are scheduled.
@@ -314,5 +313,5 @@ impl Message<'_> {
 
 /// Whether repeating a send cannot help. A missing permission is not final, because an operator can grant it.
 fn is_final(failed: &Failed) -> bool {
-    has_code(failed, ReplyCode::MessageIllegal) || has_code(failed, ReplyCode::TopicNotExist)
+    failed.has_code(ReplyCode::MessageIllegal) || failed.has_code(ReplyCode::TopicNotExist)
 }

@@ -8,7 +8,7 @@ use protocol::header::Empty;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
-use super::{Site, has_code};
+use super::Site;
 
 /// The topic whose route every user may request.
 const TEMPLATE_TOPIC: &str = "TBW102";
@@ -30,7 +30,7 @@ impl Site {
         let command = Command::request(RequestCode::GetBrokerClusterInfo.to_wire(), &Empty {});
         let (info, route) =
             tokio::join!(self.nameserver::<ClusterInfo>(command), self.route_data(TEMPLATE_TOPIC));
-        if route.as_ref().is_err_and(|it| has_code(it, ReplyCode::RequestCodeNotSupported)) {
+        if route.as_ref().is_err_and(|it| it.has_code(ReplyCode::RequestCodeNotSupported)) {
             let kind = if self.side.proxy.is_some() { "proxy" } else { "nameserver" };
             let addresses = self.side.addresses().collect::<Vec<_>>().join(";");
             return Err(format!(

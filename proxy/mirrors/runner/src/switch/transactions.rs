@@ -16,7 +16,7 @@ use worker::{Queue, topics};
 
 use crate::context::Context;
 use crate::gauge;
-use crate::site::{Site, TIMEOUT, has_code};
+use crate::site::{Site, TIMEOUT};
 
 /// The group whose offset shows how far a stock broker has settled its half messages.
 const CHECKER: &str = "CID_RMQ_SYS_TRANS";
@@ -76,7 +76,7 @@ async fn count(site: &Site, broker: &str, topic: &str) -> Result<Option<i64>, Fa
     let command = Command::request(RequestCode::GetTopicStatsInfo.to_wire(), &request);
     let reply = match site.call(broker, command, TIMEOUT).await.and_then(successful) {
         // A deleted topic must not hide the transactions of the others.
-        Err(failed) if has_code(&failed, ReplyCode::TopicNotExist) => return Ok(Some(0)),
+        Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => return Ok(Some(0)),
         outcome => outcome?,
     };
     Ok(reply.fields.read::<CountTransactionsReply>().ok().and_then(|it| it.open_transactions))
