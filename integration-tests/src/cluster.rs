@@ -396,7 +396,24 @@ pub fn broker(
 
 /// Our proxy alone; both kinds of clients come in at its address.
 pub fn proxy(namesrv: SocketAddr, settings: &[(&str, &str)]) -> Result<(Process, SocketAddr)> {
-    let mut command = ferromq();
+    proxy_of(ferromq(), namesrv, settings)
+}
+
+/// Like [`proxy`]. If `number` is odd, the proxy is of the older release whose program `FERROMQ_BEFORE` names, if any.
+pub fn mixed_proxy(
+    number: usize,
+    namesrv: SocketAddr,
+    settings: &[(&str, &str)],
+) -> Result<(Process, SocketAddr)> {
+    let older = std::env::var_os("FERROMQ_BEFORE").filter(|_| number % 2 == 1);
+    proxy_of(older.map_or_else(ferromq, program), namesrv, settings)
+}
+
+fn proxy_of(
+    mut command: Command,
+    namesrv: SocketAddr,
+    settings: &[(&str, &str)],
+) -> Result<(Process, SocketAddr)> {
     command.args(["proxy", "--namesrv", &namesrv.to_string()]);
     for port in ["grpcServerPort=0", "remotingListenPort=0"] {
         command.args(["--set", port]);
@@ -419,7 +436,10 @@ pub fn logged_address(line: &str, sentence: &str) -> Option<SocketAddr> {
 /// The `ferromq` binary of the profile these tests were built with, built now if it is not.
 pub fn ferromq() -> Command {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    let path = BUILT.get_or_init(|| build().expect("the tests cannot run without the binary"));
+    program(BUILT.get_or_init(|| build().expect("the tests cannot run without the binary")))
+}
+
+fn program(path: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(path);
     // What it logs is read here.
     command.env("NO_COLOR", "1");

@@ -139,8 +139,11 @@ struct Run {
 }
 
 impl Proxy {
-    fn start(nameserver: SocketAddr) -> Self {
-        Self { process: cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap().0, thaw: None }
+    fn start(index: usize, nameserver: SocketAddr) -> Self {
+        Self {
+            process: cluster::mixed_proxy(index, nameserver, &[("httpPort", "off")]).unwrap().0,
+            thaw: None,
+        }
     }
 
     fn freeze(&mut self) {
@@ -203,7 +206,7 @@ impl Run {
             }
         }
         let shell = Shell { nameserver, proxy: demo.proxy, user: None };
-        let proxies = (0..PROXIES).map(|_| Proxy::start(nameserver)).collect();
+        let proxies = (0..PROXIES).map(|index| Proxy::start(index, nameserver)).collect();
         shell.apply(FLOW);
         shell.wait_for_status("chaos", |status| status["state"] == "running");
         let consumer =
@@ -255,7 +258,7 @@ impl Run {
                 proxy.freeze();
             } else {
                 proxy.process.kill();
-                *proxy = Proxy::start(self.demo.nameserver);
+                *proxy = Proxy::start(index, self.demo.nameserver);
             }
             format!("proxy {index}")
         };

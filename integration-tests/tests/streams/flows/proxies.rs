@@ -47,17 +47,18 @@ fn owners(shell: &Shell, count: usize) -> BTreeMap<String, String> {
 fn no_event_is_lost_or_repeated_from_one_proxy_to_three_and_back() {
     // The standalone server only serves the API, so that every task runs in a proxy that the test can end.
     let (_server, shell) = start(&[("FERROMQ_PROXY__ENABLE_FLOWS", "false")]);
-    let proxy = || cluster::proxy(shell.nameserver, &[("httpPort", "off")]).unwrap().0;
+    let proxy =
+        |number| cluster::mixed_proxy(number, shell.nameserver, &[("httpPort", "off")]).unwrap().0;
     shell.ok("topic create x-in", "");
     shell.apply(&flow_file("x", COUNTER));
-    let (mut first, mut sent) = (proxy(), 0);
+    let (mut first, mut sent) = (proxy(0), 0);
     publish(&shell, &mut sent);
     owners(&shell, 1);
 
-    let mut second = proxy();
+    let mut second = proxy(1);
     publish(&shell, &mut sent);
     let before = owners(&shell, 2);
-    let _third = proxy();
+    let _third = proxy(2);
     publish(&shell, &mut sent);
     let old: BTreeSet<&String> = before.values().collect();
     wait_until("tasks that moved only to the new proxy", || {

@@ -50,6 +50,7 @@ pub(crate) struct Site {
     /// Commands use the first proxy. The only proxy of a standalone site is the whole server.
     pub(crate) proxies: Vec<(Process, SocketAddr)>,
     pub(crate) brokers: Vec<(Process, SocketAddr)>,
+    added_proxies: usize,
     nameservers: Vec<Process>,
     demo: Option<Demo>,
     kind: Kind,
@@ -149,9 +150,12 @@ impl Site {
         of_demo.or_else(|| Some(self.proxies.first()?.1)).expect("the site has no proxy")
     }
 
-    /// Starts another FerroMQ proxy.
+    /// Starts another FerroMQ proxy. With `FERROMQ_BEFORE`, every second one is of the older release. Replacing the
+    /// oldest of two proxies therefore leaves one of each release.
     pub(crate) fn add_proxy(&mut self) {
-        self.proxies.push(cluster::proxy(self.nameserver, &[("httpPort", "0")]).unwrap());
+        let proxy = cluster::mixed_proxy(self.added_proxies, self.nameserver, &[("httpPort", "0")]);
+        self.proxies.push(proxy.unwrap());
+        self.added_proxies += 1;
     }
 
     /// Starts RocketMQ's proxy, and returns its address for remoting clients.
@@ -259,6 +263,7 @@ impl Site {
             user: None,
             proxies: Vec::new(),
             brokers: Vec::new(),
+            added_proxies: 0,
             nameservers: Vec::new(),
             demo: None,
             kind,
