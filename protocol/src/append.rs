@@ -9,6 +9,7 @@
 use crate::frame::Command;
 use crate::header::send::AppendGroup;
 use crate::record::PROPERTIES_BYTES_MAX;
+use crate::reply::Refusal;
 use crate::request::Request as _;
 
 /// The maximum size of a request body, which is the sum of [`GroupEntry::encoded_bytes`].
@@ -18,6 +19,9 @@ pub const GROUP_MESSAGES_MAX: usize = 65_535;
 
 const ENTRY_OVERHEAD: usize = 20;
 const PLACEMENT_BYTES: usize = 20;
+/// The fields of a response that refuses one message of a group.
+const INDEX_FIELD: &str = "messageIndex";
+const REASON_FIELD: &str = "messageReason";
 
 /// The state that a key of a compacted topic must have for a group to be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,6 +157,24 @@ pub fn decode(mut body: &[u8]) -> Result<Vec<GroupEntry<'_>>, GroupError> {
         messages.push(message.ok_or(GroupError::Malformed(messages.len()))?);
     }
     Ok(messages)
+}
+
+/// Builds the response that refuses a group because of its message at `index`.
+pub fn refusal(index: usize, Refusal { code, remark }: Refusal) -> Command<'static> {
+    let numbered = format!("message {index} of the group: {remark}");
+    let mut reply = Command::refusal(Refusal::new(code, numbered));
+    reply.fields = reply.fields.with(INDEX_FIELD, index.to_string()).with(REASON_FIELD, remark);
+    reply
+}
+
+/// Returns the index of the message that a response refuses, and the reason.
+pub fn refused_message<'r>(reply: &'r Command<'_>) -> Option<(usize, &'r str)> {
+    let (index, reason) = match reply.fields.get(INDEX_FIELD) {
+        Some(index) => (index, reply.fields.get(REASON_FIELD)?),
+        // Brokers of earlier releases have only the remark, and a proxy may be upgraded before them.
+        None => reply.remark.as_deref()?.strip_prefix("message ")?.split_once(" of the group: ")?,
+    };
+    Some((index.parse().ok()?, reason))
 }
 
 pub(crate) fn check_size(bytes: usize) -> Result<(), GroupError> {

@@ -172,8 +172,18 @@ async fn one_invalid_message_refuses_the_whole_group() {
     ] {
         let messages = [good, state(b"1"), bad];
         let refused = server.local.append_group(BROKER, expecting(None), &messages).await;
-        let Err(AppendError::Failed(Failed::Refused { code, remark })) = refused else {
-            panic!("{bad:?}: {refused:?}")
+        let (code, remark) = match refused {
+            Err(AppendError::Invalid {
+                index: 2,
+                refusal: Failed::Refused { code, remark },
+                ..
+            }) => (code, remark),
+            Err(AppendError::Failed(Failed::Refused { code, remark }))
+                if expected != MessageIllegal =>
+            {
+                (code, remark)
+            }
+            refused => panic!("{bad:?}: {refused:?}"),
         };
         assert_eq!(code, expected.to_wire(), "{bad:?}: {remark}");
         assert!(remark.starts_with("message 2 of the group: "), "{remark}");

@@ -17,7 +17,7 @@ use protocol::request::RequestCode;
 use protocol::{name, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use remoting::outbox::Outbox;
+use remoting::outbox::{Outbox, shown};
 use store::{Batch, NewMessage};
 
 use super::properties::{SendProperties, separator};
@@ -70,7 +70,11 @@ pub fn load_keys(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
 pub fn append(context: &Context<'_>, out: &mut Outbox) {
     let Stored { mut reply, end, flushes, traced } = match store(context) {
         Ok(stored) => stored,
-        Err(refusal) => return out.now.refuse(context.to, &refusal),
+        Err(Refused(None, refusal)) => return out.now.refuse(context.to, &refusal),
+        Err(Refused(Some(index), Refusal { code, remark })) => {
+            let refusal = Refusal::new(code, shown(&remark).to_owned());
+            return out.now.answer(context.to, append::refusal(index, refusal));
+        }
     };
     let Some(mut committed) = committed(context.broker, end, flushes) else {
         traced.into_iter().for_each(Steps::finish);
@@ -100,6 +104,15 @@ struct Stored {
     traced: Option<Steps>,
 }
 
+/// The reason why a group is not stored, with the index of the message if one message is the cause.
+struct Refused(Option<usize>, Refusal);
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self(None, refusal)
+    }
+}
+
 /// A message that was added to the batch.
 struct Pushed<'a> {
     /// The topic of its record. For a delayed message, this is the timer topic.
@@ -111,7 +124,7 @@ struct Pushed<'a> {
     labels: Labels<'a>,
 }
 
-fn store(context: &Context<'_>) -> Result<Stored, Refusal> {
+fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     let (broker, header) = (context.broker, context.header::<AppendGroup>()?);
     let config = broker.config.load();
     checks::accepts_sends(&config)?;
@@ -123,9 +136,8 @@ fn store(context: &Context<'_>) -> Result<Stored, Refusal> {
     let (mut batch, pushed) = encoder.encode(&messages, &copies)?;
     let key_index = pushed.iter().rposition(|message| message.has_key);
     if condition.is_some() && key_index.is_none() {
-        return Err(illegal(
-            "the group must contain a message for the topic and key of its condition".to_owned(),
-        ));
+        let remark = "the group must contain a message for the topic and key of its condition";
+        return Err(illegal(remark.to_owned()).into());
     }
     let (now_ms, begun) = (clock::now_ms(), traces::begin());
     let appended = match &condition {
@@ -244,23 +256,20 @@ impl Encoder<'_> {
         &self,
         messages: &[GroupEntry<'m>],
         copies: &[CopyEntry<'m>],
-    ) -> Result<(Batch, Vec<Pushed<'m>>), Refusal> {
+    ) -> Result<(Batch, Vec<Pushed<'m>>), Refused> {
         let mut batch = Batch::with_limit(STORED_BYTES_MAX);
         let bytes: usize = messages.iter().map(|it| it.encoded_bytes() + RECORD_OVERHEAD).sum();
         batch.reserve(messages.len(), bytes.min(STORED_BYTES_MAX));
         let mut pushed = Vec::with_capacity(messages.len());
-        let numbered = |index: usize, refusal: Refusal| {
-            Refusal::new(refusal.code, format!("message {index} of the group: {}", refusal.remark))
-        };
         for run in messages.chunk_by(|a, b| a.topic == b.topic) {
             let topic = self.topic(run[0].topic, !copies.is_empty());
-            let topic = topic.map_err(|it| numbered(pushed.len(), it))?;
+            let topic = topic.map_err(|it| Refused(Some(pushed.len()), it))?;
             for message in run {
                 let added = match copies.get(pushed.len()) {
                     Some(copy) => self.push_copy(&mut batch, &topic, copy),
                     None => self.push(&mut batch, &topic, message),
                 };
-                pushed.push(added.map_err(|it| numbered(pushed.len(), it))?);
+                pushed.push(added.map_err(|it| Refused(Some(pushed.len()), it))?);
             }
         }
         batch.make_group(0);

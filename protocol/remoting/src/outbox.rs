@@ -250,7 +250,7 @@ impl Chunk {
 }
 
 /// Truncates a remark, because it may quote client input of any length.
-fn shown(remark: &str) -> &str {
+pub fn shown(remark: &str) -> &str {
     const REMARK_BYTES_MAX: usize = 4096;
     let mut end = remark.len().min(REMARK_BYTES_MAX);
     while !remark.is_char_boundary(end) {

@@ -7,7 +7,7 @@ pub use protocol::append::{Condition, GROUP_BYTES_MAX, GROUP_MESSAGES_MAX, Group
 pub use protocol::copies::CopyEntry;
 use protocol::frame::Command;
 use protocol::header::send::{AppendGroupReply, ReadKey};
-use protocol::record::Record;
+use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use protocol::reply::ReplyCode;
 use protocol::request::Request as _;
 use remoting::clock;
@@ -49,12 +49,28 @@ pub enum AppendError {
         "the broker does not support group appends; it needs a FerroMQ release with storage format 3"
     )]
     Unsupported,
+    /// The message at `index` can never be stored. Nothing was stored.
+    #[error("{refusal}")]
+    Invalid { index: usize, reason: String, refusal: Failed },
     /// The request was refused or could not be sent. Nothing was stored.
     #[error(transparent)]
     Failed(#[from] Failed),
     /// The group may or may not have been stored. The key's value shows which.
     #[error("the outcome of the request is unknown: {0}")]
     Unknown(Failed),
+}
+
+/// Finds a message that a request cannot encode.
+pub(crate) fn check_lengths(messages: &[GroupEntry<'_>]) -> Result<(), AppendError> {
+    let is_long =
+        |it: &GroupEntry<'_>| it.topic.len().max(it.properties.len()) > PROPERTIES_BYTES_MAX;
+    let Some(index) = messages.iter().position(is_long) else { return Ok(()) };
+    let reason = protocol::append::GroupError::FieldTooLong(index).to_string();
+    Err(AppendError::Invalid {
+        index,
+        refusal: refused(ReplyCode::MessageIllegal, reason.clone()),
+        reason,
+    })
 }
 
 pub(crate) fn append_command(
@@ -85,6 +101,16 @@ pub(crate) fn appended(reply: Command<'static>, count: usize) -> Result<Appended
     use ReplyCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable};
     let reply = match ReplyCode::from_wire(reply.code) {
         Some(FlushDiskTimeout | FlushSlaveTimeout | SlaveNotAvailable) => reply,
+        Some(ReplyCode::MessageIllegal) => {
+            let remark = reply.remark.as_deref().unwrap_or_default();
+            let refusal = refused(ReplyCode::MessageIllegal, remark.to_owned());
+            return Err(match protocol::append::refused_message(&reply) {
+                Some((index, reason)) => {
+                    AppendError::Invalid { index, reason: reason.to_owned(), refusal }
+                }
+                None => AppendError::Failed(refusal),
+            });
+        }
         _ => successful(reply).map_err(classify)?,
     };
     let unreadable = |text: String| AppendError::Unknown(Failed::Unreadable(text));
@@ -123,6 +149,29 @@ mod tests {
     use protocol::reply::Refusal;
 
     use super::*;
+
+    #[test]
+    fn new_and_old_brokers_name_an_invalid_message() {
+        let (code, remark) = (ReplyCode::MessageIllegal, "message 2 of the group: too: large");
+        let new = protocol::append::refusal(2, Refusal::new(code, "too: large"));
+        let invalid = |remark| {
+            let (reason, refusal) = ("too: large".to_owned(), refused(code, remark));
+            Err(AppendError::Invalid { index: 2, reason, refusal })
+        };
+        assert_eq!(appended(new.clone(), 3), invalid(remark));
+        assert_eq!(appended(Command::refusal(Refusal::new(code, remark)), 3), invalid(remark));
+        let reworded = Command { remark: Some("other words".into()), ..new };
+        assert_eq!(appended(reworded, 3), invalid("other words"));
+    }
+
+    #[test]
+    fn properties_that_cannot_be_encoded_make_their_message_invalid() {
+        let properties = vec![b'x'; PROPERTIES_BYTES_MAX + 1];
+        let messages =
+            [&properties[1..], &properties].map(|it| GroupEntry::plain("t", 0, b"x", it));
+        assert!(append_command("b", None, &messages[..1]).is_ok());
+        assert!(matches!(check_lengths(&messages), Err(AppendError::Invalid { index: 1, .. })));
+    }
 
     #[test]
     fn a_refusal_says_whether_the_group_may_have_been_stored() {

@@ -112,6 +112,7 @@ impl Backend {
         condition: Option<Condition<'_>>,
         messages: &[GroupEntry<'_>],
     ) -> Result<Appended, AppendError> {
+        append::check_lengths(messages)?;
         let command = || append::append_command(broker, condition, messages);
         append::appended(self.call_master(broker, command).await?, messages.len())
     }
