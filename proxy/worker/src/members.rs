@@ -25,7 +25,7 @@ pub struct Members {
     proxy_id: String,
     seats: Mutex<HashMap<String, Arc<Seat>>>,
     /// Notified when the view of any seat changes.
-    pub changed: watch::Sender<()>,
+    pub(crate) changed: watch::Sender<()>,
     shutdown: Shutdown,
 }
 
@@ -103,19 +103,16 @@ impl Members {
 }
 
 impl Seat {
-    pub fn owns(&self, task: &str) -> bool {
+    /// Returns `None` if another proxy owns the task, and otherwise whether the task may start.
+    pub(crate) fn claim(&self, task: &str, is_fenced: bool) -> Option<bool> {
         let view = self.0.lock();
-        owner(&view.ids, task) == Some(&view.own_id)
+        (owner(&view.ids, task) == Some(&view.own_id)).then_some(is_fenced || view.is_settled)
     }
 
     /// The id of this proxy, and the ids of all live proxies. Both are empty until the broker has answered.
     pub fn ids(&self) -> (String, Vec<String>) {
         let view = self.0.lock();
         (view.own_id.clone(), view.ids.clone())
-    }
-
-    pub fn is_settled(&self) -> bool {
-        self.0.lock().is_settled
     }
 }
 
@@ -129,6 +126,36 @@ fn owner<'m>(members: &'m [String], task: &str) -> Option<&'m String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The values follow from the algorithm of release cb8b51b0. Never edit them.
+    #[test]
+    fn hashes_and_owners_are_those_of_earlier_releases() {
+        let members =
+            ["proxy-1@0000000a", "proxy-2@0000000b", "proxy-3@0000000c"].map(str::to_owned);
+        for (task, first_hash, index) in [
+            ("0123456789abcdef/source/orders/broker-a/0", 0xd3b7_b55c_bd13_c2ba, 0),
+            ("0123456789abcdef/state/1/7", 0xc3a3_9847_069a_9e3e, 1),
+            ("0123456789abcdef/target/out/broker-a", 0xe26d_42fb_f889_dacc, 0),
+            ("0123456789abcdef/copy/orders/broker-a/0", 0x22f9_0917_0656_f6de, 2),
+            ("0123456789abcdef/copy/orders/broker-b/3", 0x19d6_7b27_1739_4276, 2),
+            ("0123456789abcdef/coordinator", 0xb3d9_c737_0df9_3b52, 0),
+        ] {
+            assert_eq!(hash(&[members[0].as_bytes(), task.as_bytes()]), first_hash, "{task}");
+            assert_eq!(owner(&members, task), Some(&members[index]), "{task}");
+        }
+    }
+
+    #[test]
+    fn only_a_fenced_task_starts_before_the_handover() {
+        let claims = |own_id: &str, is_settled| {
+            let view = View { own_id: own_id.to_owned(), ids: vec!["a".to_owned()], is_settled };
+            let seat = Seat(Mutex::new(view));
+            [true, false].map(|is_fenced| seat.claim("task", is_fenced))
+        };
+        assert_eq!(claims("a", false), [Some(true), Some(false)]);
+        assert_eq!(claims("a", true), [Some(true), Some(true)]);
+        assert_eq!(claims("b", true), [None, None]);
+    }
 
     #[test]
     fn a_third_proxy_takes_a_third_of_the_tasks_and_no_others_move() {

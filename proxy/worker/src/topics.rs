@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use backend::route::{Holder, Route, consistent_hash};
 use backend::{Backend, Entry, Failed, PullResult, SendRequest, SendResult, refused};
-use protocol::body::SubscriptionGroupConfig;
+use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::pull::PullMessage;
 use protocol::header::route::DeleteTopicFromNamesrv;
-use protocol::header::topic::{CreateTopic, DeleteTopic};
+use protocol::header::topic::{CreateTopic, DeleteTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
 use protocol::record::{JavaHash, Record};
 use protocol::reply::ReplyCode;
@@ -66,6 +66,42 @@ pub async fn ensure(backend: &Backend, topic: &str, queues: i32) -> Result<Arc<R
         }
     }
     wait_for_route(backend, topic).await
+}
+
+/// Asks one broker for the configuration of a topic, without a cache.
+pub async fn config(
+    backend: &Backend,
+    broker: &str,
+    topic: &str,
+) -> Result<Option<TopicConfig>, Failed> {
+    match backend.ask(broker, &GetTopicConfig { topic: topic.to_owned() }, Vec::new()).await {
+        Ok((_, reply)) => {
+            json::read(&reply.body).map(Some).map_err(|it| Failed::Unreadable(it.to_string()))
+        }
+        Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok(None),
+        Err(failed) => Err(failed),
+    }
+}
+
+/// Creates a topic on one broker unless it exists.
+pub async fn create_on(
+    backend: &Backend,
+    broker: &str,
+    request: &CreateTopic,
+) -> Result<(), Failed> {
+    let exists = async || match config(backend, broker, &request.topic).await {
+        // A user of another cluster may be allowed to create a topic, but not to read its configuration.
+        Err(failed) if failed.has_code(ReplyCode::NoPermission) => Ok(false),
+        found => found.map(|it| it.is_some()),
+    };
+    if !exists().await?
+        && let Err(failed) = backend.ask(broker, request, Vec::new()).await
+        // A compacted topic cannot be created twice, and another proxy may have been faster.
+        && !exists().await?
+    {
+        return Err(failed);
+    }
+    Ok(())
 }
 
 /// Deletes a topic from these brokers and from the nameservers.

@@ -9,16 +9,14 @@ use backend::route::Route;
 use backend::{Backend, Failed};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use protocol::body::TopicConfig;
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::topic::{CreateTopic, GetTopicConfig};
-use protocol::reply::ReplyCode;
+use protocol::header::topic::CreateTopic;
 use protocol::request::RequestCode;
 use remoting::clock;
 use tokio::sync::OnceCell;
-use worker::topics;
+use worker::{CheckpointTable, topics};
 
 use crate::names;
 
@@ -30,7 +28,6 @@ const SUPPORT_PERIOD: Duration = Duration::from_secs(60);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of queues on each broker in a target topic that a flow creates.
 const NEW_TOPIC_QUEUES: i32 = 4;
-pub(crate) const COMPACTED: &str = "+cleanup.policy=COMPACTION";
 
 /// A broker and a topic.
 type TopicKey = (String, String);
@@ -123,12 +120,17 @@ impl Brokers {
         broker: &str,
         topic: &str,
         queues: u32,
-        attributes: Option<&str>,
     ) -> Result<(), Failed> {
-        let key = (broker.to_owned(), topic.to_owned());
-        let cell = self.topics.lock().entry(key).or_default().clone();
-        let creating = || Box::pin(self.create(broker, topic, queues, attributes));
-        cell.get_or_try_init(creating).await.copied()
+        let create = || async {
+            let request = CreateTopic::plain(topic, queues.cast_signed());
+            Box::pin(topics::create_on(&self.backend, broker, &request)).await
+        };
+        self.creation(broker, topic).get_or_try_init(create).await.copied()
+    }
+
+    pub(crate) async fn ensure_table(&self, table: &CheckpointTable) -> Result<(), Failed> {
+        let creation = self.creation(&table.broker, &table.topic);
+        creation.get_or_try_init(|| table.create(&self.backend)).await.copied()
     }
 
     /// Makes the next [`Self::ensure`] of each topic on this broker ask again.
@@ -136,43 +138,8 @@ impl Brokers {
         self.topics.lock().retain(|(known, _), _| known != broker);
     }
 
-    async fn create(
-        &self,
-        broker: &str,
-        topic: &str,
-        queues: u32,
-        attributes: Option<&str>,
-    ) -> Result<(), Failed> {
-        if self.has_topic(broker, topic).await? {
-            return Ok(());
-        }
-        let plain = CreateTopic::plain(topic, queues.cast_signed());
-        let request = CreateTopic { attributes: attributes.map(str::to_owned), ..plain };
-        match self.backend.ask(broker, &request, Vec::new()).await {
-            Ok(_) => Ok(()),
-            // Another proxy may have created the topic first.
-            Err(failed) => self.has_topic(broker, topic).await?.then_some(()).ok_or(failed),
-        }
-    }
-
-    pub(crate) async fn has_topic(&self, broker: &str, topic: &str) -> Result<bool, Failed> {
-        Ok(self.topic(broker, topic).await?.is_some())
-    }
-
-    /// Asks one broker for the configuration of a topic, without a cache.
-    pub(crate) async fn topic(
-        &self,
-        broker: &str,
-        topic: &str,
-    ) -> Result<Option<TopicConfig>, Failed> {
-        let request = GetTopicConfig { topic: topic.to_owned() };
-        match self.backend.ask(broker, &request, Vec::new()).await {
-            Ok((_, reply)) => protocol::json::read(&reply.body)
-                .map(Some)
-                .map_err(|error| Failed::Unreadable(error.to_string())),
-            Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok(None),
-            Err(failed) => Err(failed),
-        }
+    fn creation(&self, broker: &str, topic: &str) -> Arc<OnceCell<()>> {
+        self.topics.lock().entry((broker.to_owned(), topic.to_owned())).or_default().clone()
     }
 
     /// Returns the route of a target topic. A missing topic is created if it belongs to a bus or to flows, or if the
@@ -181,16 +148,16 @@ impl Brokers {
         &self,
         topic: &str,
         is_own: bool,
-    ) -> Result<Arc<Route>, String> {
+    ) -> worker::Result<Arc<Route>> {
         let unavailable = |failed| format!("cannot find the target topic `{topic}`: {failed}");
         if let Some(route) = self.backend.route(topic).await.map_err(unavailable)? {
             return Ok(route);
         }
         if !is_own && !self.creates_topics().await.map_err(unavailable)? {
-            return Err(format!("the target topic `{topic}` does not exist; create it"));
+            return Err(format!("the target topic `{topic}` does not exist; create it").into());
         }
         let queues = if topic.starts_with(names::DEAD_PREFIX) { 1 } else { NEW_TOPIC_QUEUES };
-        Box::pin(topics::ensure(&self.backend, topic, queues)).await.map_err(unavailable)
+        Ok(Box::pin(topics::ensure(&self.backend, topic, queues)).await.map_err(unavailable)?)
     }
 
     pub(crate) async fn creates_topics(&self) -> Result<bool, Failed> {

@@ -7,6 +7,7 @@ use connector::{CompiledTarget, Context, Finding};
 use events::rule::Target;
 use flow::Plan;
 use futures_util::future::join_all;
+use worker::Error::Invalid;
 use worker::Queue;
 
 use crate::host::Identity;
@@ -35,7 +36,7 @@ pub(crate) async fn check(
     }
     for name in plan.calls().iter().filter_map(|call| call.connection) {
         let connection = context.services.connection(name);
-        add(format!("connection `{name}`"), connection.map(|_| "exists".to_owned()));
+        add(format!("connection `{name}`"), connection.map(|_| "exists".into()).map_err(Invalid));
     }
     let targets: Vec<_> =
         plan.targets().iter().map(|it| check_target(shared, context, plan, &it.target)).collect();
@@ -45,8 +46,8 @@ pub(crate) async fn check(
     checks
 }
 
-fn of_outcome(subject: String, outcome: Result<String, String>) -> Check {
-    let (ok, detail) = (outcome.is_ok(), outcome.unwrap_or_else(|reason| reason));
+fn of_outcome(subject: String, outcome: worker::Result<String>) -> Check {
+    let (ok, detail) = (outcome.is_ok(), outcome.unwrap_or_else(String::from));
     Check { subject, ok, detail, warning: false, fix: None }
 }
 
@@ -85,10 +86,10 @@ async fn check_outside(
     of_findings(format!("source `{}`", outside.kind), findings)
 }
 
-async fn check_brokers(shared: &Shared, plan: &Plan) -> Result<String, String> {
+async fn check_brokers(shared: &Shared, plan: &Plan) -> worker::Result<String> {
     let survey = shared.brokers.survey().await.map_err(|failed| failed.to_string())?;
     if let Some(reason) = survey.stock.first().and_then(|it| refusal_of_stock(plan, it)) {
-        return Err(reason);
+        return Err(Invalid(reason));
     }
     match survey.stock.first() {
         None => Ok("output to topics and buses of this cluster is stored exactly once".to_owned()),
@@ -98,7 +99,7 @@ async fn check_brokers(shared: &Shared, plan: &Plan) -> Result<String, String> {
     }
 }
 
-async fn check_source(source: &Source, name: &str) -> Result<String, String> {
+async fn check_source(source: &Source, name: &str) -> worker::Result<String> {
     let queues = source.queues(name).await?;
     for queue in queues.iter().filter(|queue: &&Queue| queue.id == 0) {
         let reading = async {
@@ -112,11 +113,11 @@ async fn check_source(source: &Source, name: &str) -> Result<String, String> {
     Ok(format!("{} queues can be read", queues.len()))
 }
 
-async fn check_lookup(shared: &Shared, topic: &str) -> Result<String, String> {
+async fn check_lookup(shared: &Shared, topic: &str) -> worker::Result<String> {
     let config = shared.brokers.backend.topic(topic).await.map_err(|failed| failed.to_string())?;
     let config = config.ok_or("the topic does not exist")?;
     if config.attributes.get("cleanup.policy").is_none_or(|policy| policy != "COMPACTION") {
-        return Err("the topic is not compacted, so retention will delete its values".to_owned());
+        return Err("the topic is not compacted, so retention will delete its values".into());
     }
     Ok("the topic is compacted".to_owned())
 }
@@ -134,7 +135,7 @@ async fn check_target(
         let sink = (compiled.connector.open)(compiled.clone(), context.clone());
         let sink = sink.map_err(|invalid| invalid.reason)?;
         let findings = limited(INSPECTION_TIMEOUT, sink.check()).await?;
-        Ok::<_, String>((compiled, findings))
+        worker::Result::<_>::Ok((compiled, findings))
     };
     let outcome = match asking.await {
         Ok((_, Some(findings))) => return of_findings(subject, findings),
@@ -149,7 +150,7 @@ async fn check_address(
     shared: &Shared,
     context: &Context,
     compiled: &CompiledTarget,
-) -> Result<String, String> {
+) -> worker::Result<String> {
     let target = &compiled.target;
     let constant = |key: &str| compiled.target.config.get(key).and_then(|value| value.constant());
     if let Some(bus) = constant("bus") {
@@ -157,13 +158,11 @@ async fn check_address(
             .host
             .bus_topic(&bus)
             .map(|_| "the bus exists".to_owned())
-            .ok_or_else(|| format!("the bus `{bus}` does not exist"));
+            .ok_or_else(|| Invalid(format!("the bus `{bus}` does not exist")));
     }
     if let Some(url) = constant("url") {
-        return context
-            .reach(&url)
-            .await
-            .map(|()| "the server accepts connections; no request was sent".to_owned());
+        context.reach(&url).await?;
+        return Ok("the server accepts connections; no request was sent".to_owned());
     }
     let backend = match constant("nameserver") {
         Some(nameservers) => {
@@ -176,12 +175,12 @@ async fn check_address(
     };
     match backend.route(&topic).await.map_err(|failed| failed.to_string())? {
         Some(route) if route.writable.is_empty() => {
-            Err(format!("the topic `{topic}` has no writable queue"))
+            Err(format!("the topic `{topic}` has no writable queue").into())
         }
         Some(route) => Ok(format!("the topic has {} writable queues", route.writable.len())),
         None if is_inside(target) && shared.brokers.creates_topics().await.unwrap_or(false) => {
             Ok(format!("the topic `{topic}` will be created with the first event"))
         }
-        None => Err(format!("the topic `{topic}` does not exist; create it")),
+        None => Err(format!("the topic `{topic}` does not exist; create it").into()),
     }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
-use worker::{offsets, topics};
+use worker::{Error, offsets, topics};
 
 use crate::journal::Halt;
-use crate::report::{DeadLetter, Error};
+use crate::report::DeadLetter;
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::topology::{Spec, Topology};
@@ -92,7 +92,7 @@ async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
             _ => continue,
         };
         let task = Task::new(instance, Spec::redrive(flow, broker, end, is_capable));
-        let stored = task.stored().await.map_err(Error::Unavailable)?.unwrap_or_default();
+        let stored = task.stored().await?.unwrap_or_default();
         let redriven = stored.work.positions.first().map_or(0, |position| position.offset);
         let start = redriven.max(offsets::min(&brokers.backend, &queue).await?);
         if start < end {

@@ -72,7 +72,7 @@ impl Deliverer {
     }
 
     /// Returns when the target has accepted or refused every event. The result has a dead letter for each refusal.
-    pub(crate) async fn deliver(&self, parcels: &[Parcel]) -> Result<Vec<Draft>, String> {
+    pub(crate) async fn deliver(&self, parcels: &[Parcel]) -> worker::Result<Vec<Draft>> {
         let opened = self.open()?;
         let (target, settings) = (&opened.target, &opened.target.target);
         let refusals = if target.connector.name == "rocketmq" {
@@ -102,13 +102,13 @@ impl Deliverer {
     pub(crate) async fn write_once(
         &self,
         parcels: &[Parcel],
-    ) -> Result<Option<Vec<Draft>>, String> {
+    ) -> worker::Result<Option<Vec<Draft>>> {
         let opened = self.open()?;
         let mut groups = opened.target.split(parcels.iter().collect(), |it| it.delivery(1, None));
         let refusals = match groups.len() {
             1 => match self.write(groups.swap_remove(0)).await {
                 Ok(refusals) => refusals,
-                Err(reason) if parcels.len() == 1 => vec![(&parcels[0], reason)],
+                Err(reason) if parcels.len() == 1 => vec![(&parcels[0], reason.into())],
                 Err(_) => return Ok(None),
             },
             // Writing one group first would move the stored position past the events of the others.
@@ -119,7 +119,7 @@ impl Deliverer {
         self.dead_letters(refusals).map(Some)
     }
 
-    fn dead_letters(&self, refusals: Vec<Refusal<'_>>) -> Result<Vec<Draft>, String> {
+    fn dead_letters(&self, refusals: Vec<Refusal<'_>>) -> worker::Result<Vec<Draft>> {
         let dead_letter = |(parcel, reason): Refusal<'_>| {
             let failure = Failure::of_target(self.name(), reason);
             self.instance.dead_letter(&parcel.event, failure, parcel.envelope.origin)
@@ -128,7 +128,7 @@ impl Deliverer {
     }
 
     /// Returns the sink. It is opened again if the target's API destination has changed.
-    fn open(&self) -> Result<Arc<Opened>, String> {
+    fn open(&self) -> worker::Result<Arc<Opened>> {
         let mut opened = self.opened.lock();
         if let Some(opened) = opened.as_ref().filter(|it| it.target.target.destination.is_none()) {
             return Ok(opened.clone());
@@ -148,7 +148,7 @@ impl Deliverer {
         while let Some(mut batch) = batches.pop() {
             match self.write(batch.clone()).await {
                 Ok(refused) => refusals.extend(refused),
-                Err(reason) if batch.len() == 1 => refusals.push((batch[0], reason)),
+                Err(reason) if batch.len() == 1 => refusals.push((batch[0], reason.into())),
                 Err(_) => batches.extend([batch.split_off(batch.len() / 2), batch]),
             }
         }
@@ -157,7 +157,7 @@ impl Deliverer {
 
     /// Repeats attempts until the target has accepted or refused each event. The error is the reason why it has refused
     /// the batch as a whole.
-    async fn write<'p>(&self, mut batch: Vec<&'p Parcel>) -> Result<Vec<Refusal<'p>>, String> {
+    async fn write<'p>(&self, mut batch: Vec<&'p Parcel>) -> worker::Result<Vec<Refusal<'p>>> {
         let (mut retry, mut attempt) = (self.meter.retry(PAUSE_MAX), 0u32);
         let (mut refusals, length) = (Vec::new(), batch.len());
         loop {
@@ -180,7 +180,9 @@ impl Deliverer {
                 }
                 // A batch of a stream is always repeated whole.
                 Ok(mut outcome) => outcome.failed.swap_remove(0).1,
-                Err((error, true)) if batch.len() == length => return Err(error.message),
+                Err((error, true)) if batch.len() == length => {
+                    return Err(worker::Error::Invalid(error.message));
+                }
                 // The other events are finished, so only this rest may be halved.
                 Err((_, true)) => {
                     refusals.extend(self.write_rest(batch).await);
@@ -255,7 +257,7 @@ impl Deliverer {
         for ((nameservers, topic), (parcels, messages)) in by_topic {
             self.wait_for_rate(target.target.rate_per_second, messages.len() as u32).await;
             let backend =
-                || context.remote_cluster(&nameservers, target.target.connection.as_deref());
+                || Ok(context.remote_cluster(&nameservers, target.target.connection.as_deref())?);
             let invalid = send_all(backend, &topic, &messages, &mut retry).await;
             refusals.extend(invalid.into_iter().map(|(index, reason)| (parcels[index], reason)));
         }

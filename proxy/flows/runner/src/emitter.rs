@@ -47,7 +47,7 @@ impl Emitter {
         instance: Arc<Instance>,
         spread: u32,
         mut tally: Tally,
-    ) -> Result<Self, String> {
+    ) -> worker::Result<Self> {
         let plan = &instance.flow.plan;
         let targets = plan.targets().iter().enumerate().map(|(index, target)| {
             is_inside(&target.target).then(|| instance.compile_target(index)).transpose()
@@ -74,7 +74,7 @@ impl Emitter {
         stage: usize,
         outputs: &mut Vec<Output>,
         origin: Option<Origin>,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let before = (self.drafts.len(), self.counts);
         let outcome = self.convert(outputs, origin).await;
         if outcome.is_err() {
@@ -97,7 +97,7 @@ impl Emitter {
         &mut self,
         outputs: &mut Vec<Output>,
         origin: Option<Origin>,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let record_max =
             self.instance.shared.settings.body_bytes_max.saturating_sub(shuffle::OVERHEAD);
         let fits = |output: &Output| matches!(output, Output::Shuffle { key, payload, .. } if key.len() + payload.len() <= record_max);
@@ -127,7 +127,7 @@ impl Emitter {
         index: usize,
         event: &Event,
         origin: Option<Origin>,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let built = self.message(index, event, origin).await.and_then(|draft| {
             let limit = self.instance.shared.settings.body_bytes_max;
             draft::check_size(&draft.entry, limit).map(|()| draft).map_err(SinkError::permanent)
@@ -141,7 +141,7 @@ impl Emitter {
                 Ok(())
             }
             Err(error) if error.is_retryable => {
-                Err(format!("the target `{name}` is unavailable: {error}"))
+                Err(format!("the target `{name}` is unavailable: {error}").into())
             }
             Err(error) => self.dead_letter(event, Failure::of_target(name, error), origin),
         }
@@ -163,7 +163,7 @@ impl Emitter {
         event: &Event,
         failure: Failure,
         origin: Option<Origin>,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let is_late = failure.cause == "late";
         let subject = match (failure.step, &failure.target) {
             (Some(step), _) => Subject::DeadInStep(step),
@@ -193,7 +193,7 @@ impl Emitter {
         std::mem::take(&mut self.drafts)
     }
 
-    fn dead(&mut self, dead: Dead, origin: Option<Origin>) -> Result<(), String> {
+    fn dead(&mut self, dead: Dead, origin: Option<Origin>) -> worker::Result<()> {
         let cause = match dead.cause {
             Cause::Error => "error",
             Cause::Late => "late",

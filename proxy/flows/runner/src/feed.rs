@@ -49,7 +49,7 @@ pub(crate) struct Feed<'t> {
 
 impl<'t> Feed<'t> {
     /// Opens the task's inputs, and adds the positions that `work` lacks.
-    pub(crate) async fn open(task: &'t Task, work: &mut Work) -> Result<Self, String> {
+    pub(crate) async fn open(task: &'t Task, work: &mut Work) -> worker::Result<Self> {
         complete_positions(task, work).await?;
         let (plan, kind) = (&task.instance.flow.plan, &task.spec.kind);
         let queues = match kind {
@@ -204,7 +204,7 @@ impl<'t> Feed<'t> {
 }
 
 /// Starts the reader of a task that reads an outside source.
-fn open_partition(task: &Task, work: &mut Work) -> Result<Option<Partition>, String> {
+fn open_partition(task: &Task, work: &mut Work) -> worker::Result<Option<Partition>> {
     let (Some(partition), Some(outside)) = (&task.spec.partition, &task.instance.outside) else {
         return Ok(None);
     };
@@ -238,7 +238,7 @@ fn read_ahead(mut pulls: BoxStream<'static, Pulled>) -> BoxStream<'static, Pulle
 }
 
 /// Gives `work` a position for each input of the task, and applies the flow's resets to it.
-pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> Result<(), String> {
+pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> worker::Result<()> {
     let (identity, is_source) =
         (&task.instance.flow.identity, matches!(task.spec.kind, Kind::Source { .. }));
     if is_source && work.position_resets != identity.position_resets {

@@ -74,7 +74,7 @@ impl Input {
             let before = self.position.offset;
             let outcome = match is_in_doubt {
                 true => Box::pin(self.verify()).await.map(|skipped| Some((Bytes::new(), skipped))),
-                false => self.pull().await.map_err(|failed| self.describe(&failed)),
+                false => self.pull().await.map_err(|failed| self.describe(&failed).into()),
             };
             is_in_doubt = !matches!(outcome, Ok(Some(_)));
             match outcome {
@@ -116,7 +116,7 @@ impl Input {
     }
 
     /// Checks that the queue still continues at the position. Returns the number of messages that are skipped.
-    async fn verify(&mut self) -> Result<u64, String> {
+    async fn verify(&mut self) -> worker::Result<u64> {
         let (min, replaced) = self.inspect().await.map_err(|failed| self.describe(&failed))?;
         let (queue, offset) = (&self.position.queue, self.position.offset);
         // The position never moves back only because the queue is shorter: a replica that lags looks the same.
@@ -139,7 +139,7 @@ impl Input {
                 "the messages from offset {offset} to {} of the queue `{queue}` were deleted before the flow read \
                  them; set `onGap: skip` to continue without them",
                 min - 1
-            ));
+            ).into());
         }
         if missing > 0 {
             warn!(queue, missing, "messages were deleted before a flow read them");
@@ -152,7 +152,7 @@ impl Input {
     async fn inspect(&self) -> Result<(i64, Option<i64>), Failed> {
         let (cluster, queue, backend) = (&self.cluster, &self.queue, self.cluster.backend()?);
         if let Some((brokers, queues)) = &self.creates {
-            brokers.ensure(&queue.broker, &queue.topic, *queues, None).await?;
+            brokers.ensure(&queue.broker, &queue.topic, *queues).await?;
         }
         // Unlike a query for offsets, a pull checks the topic and the permissions. It also accepts an offset that
         // compaction has removed.

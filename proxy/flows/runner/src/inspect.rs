@@ -9,14 +9,13 @@ use events::event::Event;
 use flow::{Evaluation, Plan};
 use remoting::clock;
 use tokio::sync::oneshot;
-use worker::{offsets, topics};
+use worker::{Error, offsets, topics};
 
 use crate::host::Identity;
 use crate::journal;
 use crate::log::BrokerLog;
 use crate::meter::TaskMeter;
 use crate::outside::Outside;
-use crate::report::Error;
 use crate::services::Services;
 use crate::shared::{Instance, Shared};
 use crate::source::Source;
@@ -39,10 +38,9 @@ pub(crate) async fn sample(
     count: usize,
 ) -> Result<Vec<(Event, i64)>, Error> {
     if let Some(outside) = Outside::open(&*shared.host, context, plan, identity) {
-        let (outside, count) =
-            (outside.map_err(Error::Invalid)?, count.min(SAMPLED_MESSAGES_MAX as usize));
+        let (outside, count) = (outside?, count.min(SAMPLED_MESSAGES_MAX as usize));
         let events = outside.sample(count).await;
-        let events = events.map_err(|reason| Error::Unavailable(outside.unavailable(&reason)))?;
+        let events = events.map_err(|reason| outside.unavailable(reason))?;
         let timed = |event: Event| {
             let time_ms = event.time.as_deref().and_then(flow::parse_time);
             (event, time_ms.unwrap_or_else(clock::now_ms))
@@ -52,7 +50,7 @@ pub(crate) async fn sample(
     let source = Source::new(plan, context, &shared.host);
     let (mut queues, mut events) = (Vec::new(), Vec::new());
     for name in &plan.source().names {
-        queues.extend(source.queues(name).await.map_err(Error::Unavailable)?);
+        queues.extend(source.queues(name).await?);
     }
     let is_filtered = plan.source().tags.is_some() || plan.source().sql.is_some();
     let depth =
@@ -109,13 +107,15 @@ pub(crate) async fn state_keys(
         let (Kind::Keyed { stage, .. }, wanted @ 1..) = (&spec.kind, count - keys.len()) else {
             continue;
         };
-        let stored = read_state(instance, &spec).await.map_err(Error::Unavailable)?;
+        let stored = read_state(instance, &spec).await?;
         let (stage, owner, prefix) = (*stage, instance.clone(), prefix.to_owned());
         let listing = on_step_thread(&instance.shared, move || async move {
             let mut stage = steps::restore(&owner, stage, &stored)?;
-            Ok(stage.state().map(|state| state.keys(&prefix, wanted)).unwrap_or_default())
+            Ok::<_, Error>(
+                stage.state().map(|state| state.keys(&prefix, wanted)).unwrap_or_default(),
+            )
         });
-        let found: Vec<String> = listing.await?.map_err(Error::Unavailable)?;
+        let found: Vec<String> = listing.await??;
         let kinds = plan.step_kinds().into_iter().zip(1..);
         let step =
             kinds.filter(|(kind, _)| ["dedupe", "window", "state"].contains(kind)).nth(stage - 1);
@@ -126,7 +126,7 @@ pub(crate) async fn state_keys(
     Ok(keys)
 }
 
-async fn read_state(instance: &Arc<Instance>, spec: &Spec) -> Result<Vec<u8>, String> {
+async fn read_state(instance: &Arc<Instance>, spec: &Spec) -> worker::Result<Vec<u8>> {
     let (log, key) = (BrokerLog::new(instance, spec, None), spec.key(&instance.flow));
     for _ in 0..STATE_READS_MAX {
         let before = BrokerLog::checkpoint(instance, spec).await?.unwrap_or_default();
@@ -137,7 +137,7 @@ async fn read_state(instance: &Arc<Instance>, spec: &Spec) -> Result<Vec<u8>, St
             return state;
         }
     }
-    Err("the state changes faster than it can be read; pause the flow and try again".to_owned())
+    Err("the state changes faster than it can be read; pause the flow and try again".into())
 }
 
 async fn on_step_thread<T: Send + 'static, F: Future<Output = T> + 'static>(
@@ -146,7 +146,7 @@ async fn on_step_thread<T: Send + 'static, F: Future<Output = T> + 'static>(
 ) -> Result<T, Error> {
     let (sender, answer) = oneshot::channel();
     let lease = shared.threads.spawn(move || async move { drop(sender.send(start().await)) });
-    let answer = lease.map_err(Error::Unavailable)?.answer(answer).await;
+    let answer = lease?.answer(answer).await;
     answer.map_err(|_| {
         Error::Invalid("a function has not returned, and its thread was abandoned".to_owned())
     })

@@ -35,10 +35,10 @@ pub(crate) trait Log {
     ) -> Result<i64, NotAppended>;
 
     /// Returns the offset and the value of a key. It never returns a write that a failover can remove.
-    async fn read(&self, key: &str) -> Result<Option<(i64, Bytes)>, String>;
+    async fn read(&self, key: &str) -> worker::Result<Option<(i64, Bytes)>>;
 
     /// Converts a message that the broker refuses to a dead letter.
-    fn reject(&self, message: &Message, reason: &str) -> Result<Message, String>;
+    fn reject(&self, message: &Message, reason: &str) -> worker::Result<Message>;
 
     /// Waits before a request is repeated.
     async fn pause(&self, reason: String);
@@ -63,6 +63,12 @@ pub(crate) enum Halt {
     Fenced,
     /// The task can start again from its last commit. Users see the reason.
     Wait(String),
+}
+
+impl From<worker::Error> for Halt {
+    fn from(error: worker::Error) -> Self {
+        Self::Wait(error.into())
+    }
 }
 
 /// A message for a queue of the task's home broker.
@@ -131,7 +137,7 @@ impl<L: Log> Journal<L> {
         let mut journal =
             Self { log, key, limits, checkpoint: Checkpoint::default(), offset: None };
         for _ in 0..CLAIM_ATTEMPTS {
-            let stored = read_checkpoint(&journal.log, &journal.key).await.map_err(Halt::Wait)?;
+            let stored = read_checkpoint(&journal.log, &journal.key).await?;
             journal.offset = stored.as_ref().map(|(offset, _)| *offset);
             journal.checkpoint = stored.map(|(_, checkpoint)| checkpoint).unwrap_or_default();
             if journal.checkpoint.revision > revision {
@@ -260,7 +266,7 @@ impl<L: Log> Journal<L> {
                     let Some(message) = messages.get_mut(index) else {
                         return Err(Halt::Wait(reason));
                     };
-                    *message = self.log.reject(message, &reason).map_err(Halt::Wait)?;
+                    *message = self.log.reject(message, &reason)?;
                     let counts = &mut next.work.counts;
                     (counts.written, counts.dead) =
                         (counts.written.saturating_sub(1), counts.dead + 1);
@@ -282,17 +288,17 @@ impl<L: Log> Journal<L> {
                     return Ok(offset);
                 }
                 Ok(_) => return Err(Halt::Fenced),
-                Err(reason) => self.log.pause(reason).await,
+                Err(error) => self.log.pause(error.into()).await,
             }
         }
     }
 
     /// Discards the result of reading parts if another owner may have replaced some of them.
-    async fn unless_fenced<T>(&self, read: Result<T, String>) -> Result<T, Halt> {
+    async fn unless_fenced<T>(&self, read: worker::Result<T>) -> Result<T, Halt> {
         if self.checkpoint.areas.iter().any(|area| area.parts > 0) {
             self.find(&self.checkpoint).await?;
         }
-        read.map_err(Halt::Wait)
+        read.map_err(Halt::from)
     }
 
     /// Cuts bytes into parts that follow the valid parts of an area.
@@ -332,7 +338,7 @@ impl Message {
 pub(crate) async fn read_checkpoint(
     log: &impl Log,
     key: &str,
-) -> Result<Option<(i64, Checkpoint)>, String> {
+) -> worker::Result<Option<(i64, Checkpoint)>> {
     let Some((offset, bytes)) = log.read(key).await? else { return Ok(None) };
     let checkpoint = serde_json::from_slice(&bytes)
         .map_err(|error| format!("the checkpoint `{key}` cannot be read: {error}"))?;
@@ -344,7 +350,7 @@ pub(crate) async fn read_state(
     log: &impl Log,
     key: &str,
     checkpoint: &Checkpoint,
-) -> Result<Vec<u8>, String> {
+) -> worker::Result<Vec<u8>> {
     read_area(log, key, checkpoint, state_area(checkpoint.snapshots)).await
 }
 
@@ -360,7 +366,7 @@ async fn read_area(
     key: &str,
     checkpoint: &Checkpoint,
     area: usize,
-) -> Result<Vec<u8>, String> {
+) -> worker::Result<Vec<u8>> {
     let read = |index| async move { log.read(&part_key(key, area, index)).await };
     let mut parts = stream::iter(0..checkpoint.areas[area].parts).map(read).buffered(READS_MAX);
     let mut bytes = Vec::new();
@@ -370,8 +376,8 @@ async fn read_area(
     Ok(bytes)
 }
 
-pub(crate) fn damaged() -> String {
-    "the stored state is incomplete or damaged; discard it with `ferromq flow reset`".to_owned()
+pub(crate) fn damaged() -> worker::Error {
+    "the stored state is incomplete or damaged; discard it with `ferromq flow reset`".into()
 }
 
 fn state_area(snapshots: u64) -> usize {

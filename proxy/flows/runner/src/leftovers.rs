@@ -52,30 +52,31 @@ pub(crate) async fn await_stop(instance: &Instance) {
     }
 }
 
-pub(crate) async fn remove_source(instance: &Instance) -> Result<(), String> {
+pub(crate) async fn remove_source(instance: &Instance) -> worker::Result<()> {
     let Some(outside) = instance.outside.clone().transpose()? else { return Ok(()) };
     let started = clock::instant();
     loop {
         let removed = limited(CALL_TIMEOUT, outside.source.remove()).await;
-        match removed.and_then(|outcome| outcome.map_err(|error| error.0)) {
+        match removed.and_then(|outcome| outcome.map_err(|error| error.0.into())) {
             Ok(()) => return Ok(()),
             Err(_) if started.elapsed() < PATIENCE => tokio::time::sleep(RETRY_PAUSE).await,
             Err(reason) => {
                 let title = outside.row.title;
                 return Err(format!(
                     "cannot clean up at the server of the {title} source: {reason}"
-                ));
+                )
+                .into());
             }
         }
     }
 }
 
-pub(crate) async fn forget_targets(instance: &Instance) -> Result<(), String> {
+pub(crate) async fn forget_targets(instance: &Instance) -> worker::Result<()> {
     let forgetting: Vec<_> = exact_targets(instance).map(|it| forget(instance, it)).collect();
     join_all(forgetting).await.into_iter().collect()
 }
 
-async fn forget(instance: &Instance, target: CompiledTarget) -> Result<(), String> {
+async fn forget(instance: &Instance, target: CompiledTarget) -> worker::Result<()> {
     let target = Arc::new(target);
     let failed = |reason: String| {
         format!("cannot clean up at the server of the target `{}`: {reason}", target.target.name)
@@ -83,5 +84,7 @@ async fn forget(instance: &Instance, target: CompiledTarget) -> Result<(), Strin
     let sink = (target.connector.open)(target.clone(), instance.shared.context.clone());
     let sink = sink.map_err(|invalid| failed(invalid.reason))?;
     let forgotten = limited(CALL_TIMEOUT, sink.forget(&instance.flow.identity.id)).await;
-    forgotten.and_then(|outcome| outcome.map_err(|error| error.message)).map_err(failed)
+    forgotten
+        .and_then(|outcome| outcome.map_err(|error| error.message.into()))
+        .map_err(|error| failed(error.into()).into())
 }

@@ -50,8 +50,9 @@ mod wire;
 pub use host::{BusMessage, Flow, Host, Identity, Settings};
 pub use names::{consumer_group, dead_letter_topic};
 pub use report::{
-    Check, Counts, DeadLetter, Error, Failure, Metrics, PartitionStatus, QueuePosition, State,
-    Status, StepCounts, TargetCounts, TaskStatus,
+    Check, Counts, DeadLetter, Failure, Metrics, PartitionStatus, QueuePosition, State, Status,
+    StepCounts, TargetCounts, TaskStatus,
 };
 pub use runner::Runner;
 pub use shared::is_inside;
+pub use worker::Error;

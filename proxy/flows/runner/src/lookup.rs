@@ -80,12 +80,12 @@ async fn load_and_follow(
     topic: &str,
     cluster: &Cluster,
     state: &watch::Sender<State>,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     let backend = cluster.backend().map_err(|failed| failed.to_string())?;
     let route = backend.route(topic).await.map_err(|failed| failed.to_string())?;
     let queues = topics::queues(topic, &*route.ok_or("the topic does not exist")?);
     if queues.is_empty() {
-        return Err("the topic has no readable queue".to_owned());
+        return Err("the topic has no readable queue".into());
     }
     let values = Arc::<RwLock<Values>>::default();
     let loading = queues.iter().map(|queue| read(cluster, queue, 0, Duration::ZERO, &values));
@@ -104,7 +104,7 @@ async fn read(
     mut offset: i64,
     polling: Duration,
     values: &RwLock<Values>,
-) -> Result<i64, String> {
+) -> worker::Result<i64> {
     loop {
         let pulled = cluster.pull(queue, offset, 1024, None, polling).await;
         offset = match pulled.map_err(|failed: Failed| failed.to_string())? {
@@ -116,7 +116,7 @@ async fn read(
                 return Ok(offset);
             }
             PullResult::Moved { next_offset } if next_offset <= offset => {
-                return Err("the topic was truncated".to_owned());
+                return Err("the topic was truncated".into());
             }
             PullResult::Nothing { next_offset } | PullResult::Moved { next_offset } => next_offset,
         };
@@ -124,7 +124,7 @@ async fn read(
 }
 
 impl Values {
-    fn apply(&mut self, records: &Bytes) -> Result<(), String> {
+    fn apply(&mut self, records: &Bytes) -> worker::Result<()> {
         for record in topics::decode(records) {
             let Some(key) = properties::get_str(record.properties, name::KEYS) else { continue };
             if let Some(old) = self.by_key.remove(key) {
@@ -141,7 +141,8 @@ impl Values {
             let limit = TABLE_BYTES_MAX >> 20;
             return Err(format!(
                 "its keys and values need more than {limit} MiB; use a `call` step"
-            ));
+            )
+            .into());
         }
         Ok(())
     }

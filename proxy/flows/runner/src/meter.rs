@@ -163,7 +163,8 @@ impl Drop for TaskMeter {
 
 impl Retry {
     /// Shows the reason for a failure, and returns the pause before the next attempt.
-    pub(crate) fn failed(&mut self, reason: String) -> tokio::time::Sleep {
+    pub(crate) fn failed(&mut self, reason: impl Into<String>) -> tokio::time::Sleep {
+        let reason = reason.into();
         self.meter.reasons.send_if_modified(|reasons| {
             if reasons.is_empty() {
                 warn!(task = self.meter.name, ?reason, "a flow's task is waiting");

@@ -44,7 +44,7 @@ pub(crate) struct TargetReader {
 }
 
 impl Forwarder {
-    pub(crate) fn run(&mut self, job: Job) -> Result<Outcome, String> {
+    pub(crate) fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         self.cursor.backlog.extend(job.pulls);
         let mut drafts = Vec::new();
         while let Some(bytes) = next(&mut self.cursor, &self.tag) {
@@ -77,7 +77,7 @@ impl TargetReader {
         }
     }
 
-    pub(crate) async fn run(&mut self, job: Job) -> Result<Outcome, String> {
+    pub(crate) async fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         self.cursor.backlog.extend(job.pulls);
         if self.held.is_empty() {
             self.held_since_ms = clock::now_ms();
@@ -128,7 +128,7 @@ pub(crate) fn count(work: &mut Work, target: &str, events: usize, dead: usize) {
 pub(crate) fn next_parcel(
     cursor: &mut Cursor,
     tag: &str,
-) -> Result<Option<(Parcel, usize)>, String> {
+) -> worker::Result<Option<(Parcel, usize)>> {
     let Some(bytes) = next(cursor, tag) else { return Ok(None) };
     let (envelope, entry) = open(&bytes)?;
     let parcel = Parcel::new(envelope, &entry, cursor.work.positions[0].last);
@@ -141,12 +141,12 @@ fn next(cursor: &mut Cursor, tag: &str) -> Option<Bytes> {
         .find(|bytes| properties::get_str(input::record(bytes).properties, name::TAGS) == Some(tag))
 }
 
-fn open(bytes: &Bytes) -> Result<(Envelope, Entry), String> {
+fn open(bytes: &Bytes) -> worker::Result<(Envelope, Entry)> {
     let record = input::record(bytes);
     draft::unwrap(record.properties, &bytes.slice_ref(record.body)).ok_or_else(|| {
-        format!(
+        worker::Error::Invalid(format!(
             "the message at offset {} of `{}` was not written by a flow",
             record.queue_offset, record.topic
-        )
+        ))
     })
 }

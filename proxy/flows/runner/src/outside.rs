@@ -36,7 +36,7 @@ impl Outside {
         context: &Arc<Context>,
         plan: &Plan,
         identity: Option<&Identity>,
-    ) -> Option<Result<Arc<Self>, String>> {
+    ) -> Option<worker::Result<Arc<Self>>> {
         let (outside, connection) = (plan.source().outside.as_ref()?, &plan.source().connection);
         let open = || {
             let row = SourceConnector::find(host.sources(), &outside.kind)?;
@@ -61,33 +61,37 @@ impl Outside {
                 })
             })
         };
-        Some(open().map_err(|invalid| format!("the source is invalid: {invalid}")))
+        Some(
+            open().map_err(|invalid| {
+                worker::Error::Invalid(format!("the source is invalid: {invalid}"))
+            }),
+        )
     }
 
     /// Checks that the connection exists, and that the source can use its type.
-    pub(crate) fn check_connection(&self) -> Result<(), String> {
+    pub(crate) fn check_connection(&self) -> worker::Result<()> {
         let Some(name) = &self.connection else { return Ok(()) };
-        self.row.accepts(&*self.context.services.connection(name)?)
+        self.row.accepts(&*self.context.services.connection(name)?).map_err(worker::Error::Invalid)
     }
 
-    pub(crate) async fn partitions(&self) -> Result<Vec<String>, String> {
+    pub(crate) async fn partitions(&self) -> worker::Result<Vec<String>> {
         let listing = limited(CALL_TIMEOUT, self.source.partitions()).await;
-        let names = listing.and_then(|names| names.map_err(|error| error.0));
-        let names = names.map_err(|reason| self.unavailable(&reason))?;
+        let names = listing.and_then(|names| names.map_err(|error| error.0.into()));
+        let names = names.map_err(|reason| self.unavailable(reason))?;
         if names.len() > PARTITIONS_MAX || names.iter().any(|it| it.len() > PARTITION_BYTES_MAX) {
             return Err(format!(
                 "the source has {} partitions; a flow can read {PARTITIONS_MAX}, with names of at most \
                  {PARTITION_BYTES_MAX} bytes",
                 names.len()
-            ));
+            ).into());
         }
         if names.is_empty() {
-            return Err(self.unavailable("it has no partition to read"));
+            return Err(self.unavailable("it has no partition to read").into());
         }
         Ok(names)
     }
 
-    pub(crate) async fn sample(&self, count: usize) -> Result<Vec<Event>, String> {
+    pub(crate) async fn sample(&self, count: usize) -> worker::Result<Vec<Event>> {
         let sampled = limited(INSPECTION_TIMEOUT, self.source.sample(count)).await?;
         let mut events = sampled.map_err(|SourceError(reason)| reason)?;
         events.truncate(count);
@@ -95,7 +99,7 @@ impl Outside {
     }
 
     /// The reason for waiting that users see.
-    pub(crate) fn unavailable(&self, reason: &str) -> String {
+    pub(crate) fn unavailable(&self, reason: impl std::fmt::Display) -> String {
         format!("cannot read the {} source: {reason}", self.row.title)
     }
 }
@@ -120,13 +124,13 @@ pub(crate) fn start_word(row: &SourceConnector, to: Start) -> Option<&'static st
 pub(crate) async fn limited<T>(
     limit: Duration,
     call: impl Future<Output = T>,
-) -> Result<T, String> {
+) -> worker::Result<T> {
     let timed = tokio::time::timeout(limit, caught(call)).await;
     timed.map_err(|_| format!("no answer within {} seconds", limit.as_secs()))?
 }
 
 /// Runs a method of a connector. A panic becomes an error.
-pub(crate) async fn caught<T>(call: impl Future<Output = T>) -> Result<T, String> {
+pub(crate) async fn caught<T>(call: impl Future<Output = T>) -> worker::Result<T> {
     let outcome = AssertUnwindSafe(call).catch_unwind().await;
     outcome
         .map_err(|_| "the connector has failed unexpectedly; the proxy's log has the cause".into())

@@ -65,7 +65,7 @@ impl Partition {
 
 /// Runs the source until it fails, or until its connection changes.
 async fn read(outside: &Outside, reading: Reading, outlet: Outlet) -> Halt {
-    let failed = |reason: String| Halt::Wait(outside.unavailable(&reason));
+    let failed = |reason: worker::Error| Halt::Wait(outside.unavailable(reason));
     if let Err(reason) = outside.check_connection() {
         return failed(reason);
     }
@@ -78,7 +78,7 @@ async fn read(outside: &Outside, reading: Reading, outlet: Outlet) -> Halt {
     };
     tokio::select! {
         ended = outside::caught(async { outside.source.read(reading, outlet).await }) => {
-            failed(ended.map_or_else(|panic| panic, |error| error.0))
+            failed(ended.map_or_else(|panic| panic, |error| error.0.into()))
         }
         // The task starts again as after a takeover, which shows no reason for waiting.
         () = changed, if outside.connection.is_some() => Halt::Fenced,

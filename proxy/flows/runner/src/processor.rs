@@ -20,7 +20,7 @@ use crate::topology::Kind;
 const STUCK_EVENTS_MAX: usize = 4;
 
 /// The job is boxed because a channel allocates room for 32 requests, and each idle task keeps its channel.
-type Request = (Box<Job>, oneshot::Sender<Result<Outcome, String>>);
+type Request = (Box<Job>, oneshot::Sender<worker::Result<Outcome>>);
 
 #[derive(Debug)]
 pub(crate) enum Processor {
@@ -32,7 +32,7 @@ pub(crate) enum Processor {
 }
 
 impl Processor {
-    pub(crate) fn start(task: &Task, work: Work, state: Vec<u8>) -> Result<Self, String> {
+    pub(crate) fn start(task: &Task, work: Work, state: Vec<u8>) -> worker::Result<Self> {
         let (instance, spec, meter) =
             (task.instance.clone(), task.spec.clone(), task.meter.clone());
         let tag = spec.outbox_tag(&instance.flow).unwrap_or_default();
@@ -66,7 +66,7 @@ impl Processor {
         work: Work,
         state: &[u8],
         tag: String,
-    ) -> Result<Self, String> {
+    ) -> worker::Result<Self> {
         let (instance, home) = (&task.instance, &task.spec.home);
         let (identity, target) =
             (&instance.flow.identity, &instance.flow.plan.targets()[index].target);
@@ -90,7 +90,7 @@ impl Processor {
     }
 
     /// Runs a job. After an error, the task must start again from its last commit.
-    pub(crate) async fn run(&mut self, task: &Task, job: Job) -> Result<Outcome, String> {
+    pub(crate) async fn run(&mut self, task: &Task, job: Job) -> worker::Result<Outcome> {
         let (lease, requests, current) = match self {
             Self::Forward(forwarder) => return forwarder.run(job),
             Self::Deliver(reader) => return Box::pin(reader.run(job)).await,
@@ -103,16 +103,15 @@ impl Processor {
         match lease.answer(answer).await {
             Ok(outcome) => outcome,
             Err(Lost::Ended) => {
-                Err("the steps have stopped unexpectedly and will start again".to_owned())
+                Err("the steps have stopped unexpectedly and will start again".into())
             }
             // A redrive is not repeated automatically, so the flow can continue.
             Err(Lost::Stuck) if matches!(task.spec.kind, Kind::Redrive { .. }) => {
-                Err("a function cannot be interrupted and must be corrected first".to_owned())
+                Err("a function cannot be interrupted and must be corrected first".into())
             }
             Err(Lost::Stuck) => match mark_stuck(task, current) {
                 true => {
-                    Err("a function cannot be interrupted; its event becomes a dead letter"
-                        .to_owned())
+                    Err("a function cannot be interrupted; its event becomes a dead letter".into())
                 }
                 false => Box::pin(pause_flow(task)).await,
             },
@@ -142,7 +141,7 @@ fn mark_stuck(task: &Task, current: &Current) -> bool {
 }
 
 /// Pauses a flow whose function cannot be interrupted, and never returns. Every further attempt would cost another thread.
-async fn pause_flow(task: &Task) -> Result<Outcome, String> {
+async fn pause_flow(task: &Task) -> worker::Result<Outcome> {
     let reason = format!(
         "a function has run for {STUCK_SECONDS} seconds in the task `{}` and cannot be interrupted; correct the \
          function, then resume the flow",

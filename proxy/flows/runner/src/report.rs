@@ -239,20 +239,3 @@ pub struct Check {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
 }
-
-/// The reason why a runner cannot answer.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum Error {
-    /// The request cannot succeed as it is.
-    #[error("{0}")]
-    Invalid(String),
-    /// A broker or another service is unavailable.
-    #[error("{0}")]
-    Unavailable(String),
-}
-
-impl From<backend::Failed> for Error {
-    fn from(failed: backend::Failed) -> Self {
-        Self::Unavailable(failed.to_string())
-    }
-}

@@ -46,7 +46,7 @@ impl Router {
         self.cached.clear();
     }
 
-    pub(crate) async fn route(&mut self, drafts: Vec<Draft>) -> Result<Vec<Message>, String> {
+    pub(crate) async fn route(&mut self, drafts: Vec<Draft>) -> worker::Result<Vec<Message>> {
         let (instance, now) = (self.instance.clone(), clock::instant());
         let (identity, plan) = (&instance.flow.identity, &instance.flow.plan);
         let mut messages = Vec::with_capacity(drafts.len());
@@ -79,7 +79,7 @@ impl Router {
         Ok(messages)
     }
 
-    async fn refresh(&mut self, topic: &str, is_bus: bool) -> Result<(), String> {
+    async fn refresh(&mut self, topic: &str, is_bus: bool) -> worker::Result<()> {
         let brokers = &self.instance.shared.brokers;
         let route = brokers.target_route(topic, is_bus).await?;
         let survey = brokers
@@ -95,8 +95,11 @@ impl Router {
         }
         // A cached route also omits a broker that has just received the topic.
         for broker in survey.capable.iter().filter(|broker| route.holder(broker).is_none()) {
-            if let Ok(Ok(config)) =
-                tokio::time::timeout(ASK_TIMEOUT, brokers.topic(broker, topic)).await
+            if let Ok(Ok(config)) = tokio::time::timeout(
+                ASK_TIMEOUT,
+                worker::topics::config(&brokers.backend, broker, topic),
+            )
+            .await
             {
                 let config = config.filter(|config| perm::may_write(config.perm));
                 layout.insert(
@@ -110,7 +113,7 @@ impl Router {
             *queues > 0 && !survey.stock.contains(broker) && !retiring.contains(broker)
         });
         if layout.is_empty() {
-            return Err(format!("the target topic `{topic}` has no writable queue"));
+            return Err(format!("the target topic `{topic}` has no writable queue").into());
         }
         self.stored.remove(topic);
         if layout.len() > 1 && self.stored.len() < STORED_MAX {

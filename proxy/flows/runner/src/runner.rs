@@ -15,15 +15,14 @@ use protocol::record::Record;
 use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use worker::Members;
+use worker::{Error, Members, Stop, Supervisor};
 
 use crate::brokers::Brokers;
 use crate::host::{Flow, Host, Identity, Settings};
 use crate::log::BrokerLog;
 use crate::lookup::Tables;
 use crate::meter::FlowMeter;
-use crate::report::{Check, DeadLetter, Error, Metrics, Status};
+use crate::report::{Check, DeadLetter, Metrics, Status};
 use crate::shared::{Instance, Shared};
 use crate::source::{Cluster, Source};
 use crate::threads::Threads;
@@ -40,11 +39,14 @@ pub struct Runner {
     shutdown: Shutdown,
 }
 
-/// The supervisor of one revision of a flow.
-struct Supervised {
-    revision: i64,
-    stop: Shutdown,
-    handle: JoinHandle<()>,
+/// A flow that equals another one with the same revision.
+#[derive(Clone)]
+struct Revision(Arc<Flow>);
+
+impl PartialEq for Revision {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.revision == other.0.revision
+    }
 }
 
 impl Runner {
@@ -87,26 +89,17 @@ impl Runner {
         let (backend, proxy_id) =
             (self.shared.context.backend.clone(), self.shared.settings.proxy_id.clone());
         let members = Members::new(backend, names::WORKERS, proxy_id, self.shutdown.clone());
-        let (mut flows, mut running) =
-            (self.flows.subscribe(), HashMap::<String, Supervised>::new());
-        loop {
-            let current = flows.borrow_and_update().clone();
-            let mut previous = std::mem::take(&mut running);
-            for flow in current.iter().filter(|flow| !flow.paused) {
-                let supervised = match previous.remove(&flow.identity.id) {
-                    Some(same) if same.revision == flow.revision => same,
-                    old => self.supervise(flow, old, members.clone()),
-                };
-                running.insert(flow.identity.id.clone(), supervised);
-            }
-            previous.values().for_each(|supervised| supervised.stop.cancel());
-            if self.shutdown.run_until_cancelled(flows.changed()).await.is_none() {
-                break;
-            }
+        let mut flows = self.flows.subscribe();
+        let mut revisions = Supervisor::new("the runner of flows".to_owned(), Stop::Cancel);
+        while !self.shutdown.is_cancelled() {
+            let active = flows.borrow_and_update().clone().into_iter().filter(|it| !it.paused);
+            revisions.set(active.map(|flow| (flow.identity.id.clone(), Revision(flow))));
+            revisions.start(|Revision(flow), stop| {
+                Box::pin(supervisor::run(self.instance(flow), members.clone(), stop))
+            });
+            revisions.wait(self.shutdown.run_until_cancelled(flows.changed())).await;
         }
-        for supervised in running.into_values() {
-            let _ = supervised.handle.await;
-        }
+        revisions.finish().await;
     }
 
     /// Returns the metrics of each flow's tasks in this proxy.
@@ -185,7 +178,7 @@ impl Runner {
         if with_targets {
             Box::pin(leftovers::forget_targets(&instance)).await?;
         }
-        Box::pin(leftovers::remove_source(&instance)).await
+        Ok(Box::pin(leftovers::remove_source(&instance)).await?)
     }
 
     /// Deletes the state and the shuffle topics that a flow had before a reset.
@@ -221,14 +214,9 @@ impl Runner {
             .iter()
             .filter(|spec| spec.has_checkpoint && !matches!(spec.kind, Kind::Keyed { .. }))
         {
-            if let Some(checkpoint) =
-                BrokerLog::checkpoint(&instance, spec).await.map_err(Error::Unavailable)?
-            {
+            if let Some(checkpoint) = BrokerLog::checkpoint(&instance, spec).await? {
                 let keys = journal::keys(&spec.key(old), &checkpoint);
-                BrokerLog::new(&instance, spec, None)
-                    .delete(keys)
-                    .await
-                    .map_err(Error::Unavailable)?;
+                BrokerLog::new(&instance, spec, None).delete(keys).await?;
             }
         }
         self.delete_state(old).await?;
@@ -338,19 +326,6 @@ impl Runner {
         count: usize,
     ) -> Result<Vec<(usize, String)>, Error> {
         Box::pin(inspect::state_keys(&self.instance(flow), prefix, count)).await
-    }
-
-    fn supervise(&self, flow: &Flow, old: Option<Supervised>, members: Arc<Members>) -> Supervised {
-        let (instance, stop) = (self.instance(flow), self.shutdown.child_token());
-        let supervising = supervisor::run(instance, members, stop.clone());
-        let handle = tokio::spawn(async move {
-            if let Some(old) = old {
-                old.stop.cancel();
-                let _ = old.handle.await;
-            }
-            supervising.await;
-        });
-        Supervised { revision: flow.revision, stop, handle }
     }
 
     async fn homes(&self, plan: &Plan, retiring: &[String]) -> Result<Vec<String>, Error> {

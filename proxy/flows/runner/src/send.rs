@@ -12,7 +12,7 @@ use crate::meter::Retry;
 /// Stores messages in a topic, in order for each key, and waits as long as that takes. Returns the index of each message
 /// that the broker finds invalid, with the reason.
 pub(crate) async fn send_all(
-    backend: impl Fn() -> Result<Arc<Backend>, String>,
+    backend: impl Fn() -> worker::Result<Arc<Backend>>,
     topic: &str,
     messages: &[(String, Entry)],
     retry: &mut Retry,

@@ -9,7 +9,7 @@ use events::rule::Target;
 use flow::OnError;
 use parking_lot::Mutex;
 use protocol::properties::{self, name};
-use worker::Queue;
+use worker::{Error, Queue};
 
 use crate::brokers::Brokers;
 use crate::draft::{self, Destination, Draft, Origin};
@@ -44,7 +44,7 @@ pub(crate) struct Instance {
     pub(crate) flow: Flow,
     pub(crate) source: Source,
     /// The connector that the flow reads instead of `source`, or the reason why it cannot be opened.
-    pub(crate) outside: Option<Result<Arc<Outside>, String>>,
+    pub(crate) outside: Option<worker::Result<Arc<Outside>>>,
     pub(crate) meter: Arc<FlowMeter>,
     /// The names of the source queues by their numbers.
     queue_names: Mutex<HashMap<u32, String>>,
@@ -102,10 +102,10 @@ impl Instance {
         event: &Event,
         mut failure: Failure,
         origin: Option<Origin>,
-    ) -> Result<Draft, String> {
+    ) -> worker::Result<Draft> {
         failure.position = self.position(origin).or(failure.position);
         if failure.cause == "error" && matches!(self.flow.plan.options().on_error, OnError::Stop) {
-            return Err(stop_reason(&failure));
+            return Err(Error::Invalid(stop_reason(&failure)));
         }
         let mut entry = draft::dead_letter(event, failure, self.shared.settings.body_bytes_max);
         let id = self.shared.context.services.message_id();
@@ -113,11 +113,13 @@ impl Instance {
         Ok(Draft { to: Destination::DeadLetters, entry, origin })
     }
 
-    pub(crate) fn compile_target(&self, index: usize) -> Result<CompiledTarget, String> {
+    pub(crate) fn compile_target(&self, index: usize) -> worker::Result<CompiledTarget> {
         let (plan, host) = (&self.flow.plan, &self.shared.host);
         let target = &plan.targets()[index].target;
         let compiled = host.compile_target(plan.name(), target);
-        compiled.map_err(|reason| format!("the target `{}` is invalid: {reason}", target.name))
+        compiled.map_err(|reason| {
+            Error::Invalid(format!("the target `{}` is invalid: {reason}", target.name))
+        })
     }
 }
 

@@ -184,7 +184,7 @@ impl Source {
     }
 
     /// Returns the readable queues of a name in the definition, or the reason why there are none.
-    pub(crate) async fn queues(&self, name: &str) -> Result<Vec<Queue>, String> {
+    pub(crate) async fn queues(&self, name: &str) -> worker::Result<Vec<Queue>> {
         /// The number of queues that the event bridge gives a bus on each broker.
         const BUS_QUEUES: i32 = 4;
         let topic = self.topic(name).ok_or_else(|| format!("the bus `{name}` does not exist"))?;
@@ -198,7 +198,7 @@ impl Source {
         let route = route.ok_or_else(|| format!("the source topic `{topic}` does not exist"))?;
         let queues = topics::queues(&topic, &route);
         if queues.is_empty() {
-            return Err(format!("the source topic `{topic}` has no readable queue"));
+            return Err(format!("the source topic `{topic}` has no readable queue").into());
         }
         Ok(queues)
     }

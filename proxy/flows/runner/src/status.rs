@@ -123,13 +123,13 @@ async fn examine(task: Task) -> Examined {
     let local = task.instance.meter.tasks().into_iter().find(|meter| meter.name == task.meter.name);
     let waiting = &mut examined.status.waiting;
     *waiting = match local {
-        Some(meter) => meter.waiting().or(failure),
-        None => waiting.take().or(failure),
+        Some(meter) => meter.waiting().or_else(|| failure.map(String::from)),
+        None => waiting.take().or_else(|| failure.map(String::from)),
     };
     examined
 }
 
-async fn fill(task: &Task, examined: &mut Examined) -> Result<(), String> {
+async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
     let (stored, status) = (task.stored().await?, &mut examined.status);
     let is_current = stored.as_ref().is_some_and(|it| it.revision >= task.instance.flow.revision);
     let checkpoint = stored.unwrap_or_default();

@@ -72,7 +72,7 @@ pub(crate) struct Steps {
     /// The reports to the next stage, if there is one.
     reporter: Option<Reporter>,
     /// The reason for which the next job fails, after the work before it has been committed.
-    failure: Option<String>,
+    failure: Option<worker::Error>,
     turn_started: Instant,
     current: Current,
     /// The events that become dead letters without entering the steps.
@@ -105,7 +105,7 @@ struct Reporter {
 }
 
 impl Steps {
-    pub(crate) fn new(setup: Setup) -> Result<Self, String> {
+    pub(crate) fn new(setup: Setup) -> worker::Result<Self> {
         let Setup { instance, spec, meter, services, work, state, current } = setup;
         let (plan, queue) = (&instance.flow.plan, &spec.inputs[0]);
         let (role, number, name) = match &spec.kind {
@@ -166,7 +166,7 @@ impl Steps {
     }
 
     /// Processes input until it ends or a commit is due. After an error, this value must be dropped.
-    pub(crate) async fn run(&mut self, job: Job) -> Result<Outcome, String> {
+    pub(crate) async fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         if let Some(reason) = self.failure.take() {
             return Err(reason);
         }
@@ -197,7 +197,7 @@ impl Steps {
     }
 
     /// Does one piece of work. Returns false if there is none.
-    async fn step(&mut self) -> Result<bool, String> {
+    async fn step(&mut self) -> worker::Result<bool> {
         if let Role::Keyed(keyed) = &mut self.role
             && keyed.is_advancing
         {
@@ -237,7 +237,7 @@ impl Steps {
         Ok(true)
     }
 
-    async fn source(&mut self, queue: u32, bytes: &Bytes) -> Result<(), String> {
+    async fn source(&mut self, queue: u32, bytes: &Bytes) -> worker::Result<()> {
         let record = input::record(bytes);
         let (offset, stored_ms) = (record.queue_offset, record.store_timestamp);
         let mut progress = self.cursor.work.progress.unwrap_or_default();
@@ -273,7 +273,7 @@ impl Steps {
         (queue, offset): draft::Origin,
         place: Place,
         progress: &mut Progress,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         if self.stuck.contains(&place) {
             self.emitter.dead_letter(&event, stuck_failure(), Some((queue, offset)))?;
         } else {
@@ -289,7 +289,7 @@ impl Steps {
         Ok(())
     }
 
-    async fn shuffled(&mut self, bytes: &Bytes) -> Result<(), String> {
+    async fn shuffled(&mut self, bytes: &Bytes) -> worker::Result<()> {
         let record = input::record(bytes);
         let mut body = record.body;
         while !body.is_empty() {
@@ -326,7 +326,7 @@ impl Steps {
     }
 
     /// Gives a dead letter to the step or the target that has failed.
-    async fn redrive(&mut self, bytes: &Bytes) -> Result<(), String> {
+    async fn redrive(&mut self, bytes: &Bytes) -> worker::Result<()> {
         let (record, instance) = (input::record(bytes), self.instance.clone());
         let event = draft::event_or_raw(record.topic, &draft::entry_of(&record, bytes));
         let (plan, failure) =
@@ -471,7 +471,7 @@ pub(crate) fn restore(
     instance: &Instance,
     number: usize,
     mut stored: &[u8],
-) -> Result<Stage, String> {
+) -> worker::Result<Stage> {
     let stage = instance.flow.plan.stage(number);
     let mut stage =
         stage.map_err(|failure| format!("the steps cannot start: {}", failure.reason))?;

@@ -76,7 +76,7 @@ impl Task {
     }
 
     /// Reads the task's last commit without taking the task over.
-    pub(crate) async fn stored(&self) -> Result<Option<Checkpoint>, String> {
+    pub(crate) async fn stored(&self) -> worker::Result<Option<Checkpoint>> {
         if self.spec.has_checkpoint {
             return BrokerLog::checkpoint(&self.instance, &self.spec).await;
         }
@@ -131,7 +131,7 @@ impl Task {
         if !matches!(spec.kind, Kind::Source { .. }) || !survey.capable.contains(&spec.home) {
             return Ok(());
         }
-        let stored = BrokerLog::checkpoint(instance, spec).await.map_err(Halt::Wait)?;
+        let stored = BrokerLog::checkpoint(instance, spec).await?;
         if stored.is_none_or(|checkpoint| checkpoint.work.positions.is_empty()) {
             return Ok(());
         }
@@ -155,7 +155,7 @@ impl Store {
         let Task { instance, spec, .. } = task;
         if !spec.has_checkpoint {
             Box::pin(task.leave_checkpoint()).await?;
-            let work = task.stored().await.map_err(Halt::Wait)?.unwrap_or_default().work;
+            let work = task.stored().await?.unwrap_or_default().work;
             return Ok(Self::Group { work, deliverers: BTreeMap::new() });
         }
         let journal = task.claim().await?;
@@ -189,14 +189,12 @@ impl Store {
         work.counts += before;
         match self {
             Self::Journal(journal, router) => {
-                let messages = router.route(drafts).await.map_err(Halt::Wait)?;
+                let messages = router.route(drafts).await?;
                 work.layouts.clone_from(&router.stored);
                 journal.commit(work, state, messages).await?;
             }
             Self::Group { work: committed, deliverers } => {
-                Box::pin(send(task, deliverers, drafts, &mut work.counts))
-                    .await
-                    .map_err(Halt::Wait)?;
+                Box::pin(send(task, deliverers, drafts, &mut work.counts)).await?;
                 let (group, mut retry) = (task.offset_group(), task.meter.retry(BROKER_PAUSE_MAX));
                 let offset = work.positions[0].offset;
                 while offset >= 0
@@ -231,7 +229,7 @@ async fn send(
     deliverers: &mut BTreeMap<usize, Deliverer>,
     drafts: Vec<Draft>,
     counts: &mut Counts,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     let (instance, mut dead) = (&task.instance, Vec::new());
     let mut topics: BTreeMap<(String, bool), Outgoing> = BTreeMap::new();
     let mut targets: BTreeMap<usize, Vec<Parcel>> = BTreeMap::new();
@@ -252,7 +250,7 @@ async fn send(
             }
             Destination::DeadLetters => dead.push(entry),
             Destination::Shuffle { .. } => {
-                return Err(crate::topology::needs_append(&task.spec.home));
+                return Err(crate::topology::needs_append(&task.spec.home).into());
             }
         }
     }
@@ -281,7 +279,9 @@ async fn send(
     let dead: Vec<_> = dead.into_iter().map(|entry| (task.spec.name.clone(), entry)).collect();
     let topic = names::dead_letter_topic(instance.flow.plan.name());
     match send_to(task, &topic, true, &dead).await.pop() {
-        Some((_, reason)) => Err(format!("cannot store a dead letter in `{topic}`: {reason}")),
+        Some((_, reason)) => {
+            Err(format!("cannot store a dead letter in `{topic}`: {reason}").into())
+        }
         None => Ok(()),
     }
 }

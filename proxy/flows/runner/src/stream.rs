@@ -59,7 +59,7 @@ impl StreamReader {
         }
     }
 
-    pub(crate) async fn run(&mut self, job: Job) -> Result<Outcome, String> {
+    pub(crate) async fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         self.cursor.backlog.extend(job.pulls);
         self.fill()?;
         if self.held.is_empty() {
@@ -92,7 +92,7 @@ impl StreamReader {
     }
 
     /// Reads events until they make a batch.
-    fn fill(&mut self) -> Result<(), String> {
+    fn fill(&mut self) -> worker::Result<()> {
         if self.held.is_empty() {
             self.held_since_ms = clock::now_ms();
             self.finished.clone_from(&self.cursor.work.positions[0]);

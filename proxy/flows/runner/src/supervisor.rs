@@ -1,14 +1,12 @@
 //! Starts and stops this proxy's share of the tasks of one flow, as queues, brokers and proxies come and go.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use remoting::clock;
 use remoting::process::Shutdown;
-use tokio::task::{AbortHandle, JoinSet};
-use tracing::{error, warn};
-use worker::{Members, Seat};
+use tracing::warn;
+use worker::{Members, SharedTask, Stop, Supervisor};
 
 use crate::shared::Instance;
 use crate::store::Task;
@@ -20,33 +18,10 @@ const DISCOVERY_PERIOD: Duration = Duration::from_secs(10);
 /// The period while a source is missing or unreachable, and while the flow is new.
 const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 
-struct Running {
-    spec: Spec,
-    stop: Shutdown,
-    handle: AbortHandle,
-}
-
-struct Supervisor {
-    instance: Arc<Instance>,
-    members: Arc<Members>,
-    seats: HashMap<String, Arc<Seat>>,
-    running: BTreeMap<String, Running>,
-    tasks: JoinSet<()>,
-    stop: Shutdown,
-}
-
 /// Runs until `stop` is cancelled and the flow's tasks have ended.
 pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Shutdown) {
-    let mut changed = members.changed.subscribe();
-    let (seats, running, tasks) = (HashMap::new(), BTreeMap::new(), JoinSet::new());
-    let mut supervisor = Supervisor {
-        instance: instance.clone(),
-        members,
-        seats,
-        running,
-        tasks,
-        stop: stop.clone(),
-    };
+    let subject = format!("the flow `{}`", instance.flow.plan.name());
+    let mut supervisor = Supervisor::new(subject, Stop::Cancel);
     let supervising = async {
         let (mut topology, mut specs, mut discover_at) =
             (Topology::default(), Vec::new(), clock::instant());
@@ -66,55 +41,22 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
                 discover_at =
                     clock::instant() + if is_calm { DISCOVERY_PERIOD } else { PROBLEM_PERIOD };
             }
-            supervisor.assign(&specs);
-            tokio::select! {
-                _ = changed.changed() => {}
-                () = tokio::time::sleep_until(discover_at.into()) => {}
-                Some(ended) = supervisor.tasks.join_next_with_id() => {
-                    let id = ended.as_ref().map_or_else(|error| error.id(), |(id, ())| *id);
-                    supervisor.running.retain(|_, running| running.handle.id() != id);
-                    if ended.is_err() {
-                        error!(flow = instance.flow.plan.name(), "a flow's task panicked and will be restarted");
-                        tokio::time::sleep(PROBLEM_PERIOD).await;
-                    }
-                }
-            }
+            supervisor.assign(&members, specs.iter().map(|spec| shared_task(&instance, spec)));
+            supervisor
+                .start(|spec, stop| Box::pin(task::run(Task::new(&instance, spec.clone()), stop)));
+            supervisor.wait(tokio::time::sleep_until(discover_at.into())).await;
         }
     };
     stop.run_until_cancelled(supervising).await;
     instance.meter.set_problems(0);
-    while supervisor.tasks.join_next().await.is_some() {}
+    supervisor.finish().await;
 }
 
-impl Supervisor {
-    fn assign(&mut self, specs: &[Spec]) {
-        let mut owned = BTreeMap::new();
-        for spec in specs {
-            let seat = self
-                .seats
-                .entry(spec.home.clone())
-                .or_insert_with(|| self.members.seat(&spec.home));
-            if seat.owns(&spec.key(&self.instance.flow)) {
-                // The checkpoint cannot undo a delivery or a plain send, so such a task waits until its previous owner has stopped.
-                // Two readers of an outside source would disconnect each other.
-                let is_fenced = spec.has_checkpoint
-                    && spec.partition.is_none()
-                    && !matches!(spec.kind, Kind::Deliver { .. });
-                owned.insert(&spec.name, (spec, is_fenced || seat.is_settled()));
-            }
-        }
-        for (name, running) in &self.running {
-            if owned.get(name).is_none_or(|(spec, _)| **spec != running.spec) {
-                running.stop.cancel();
-            }
-        }
-        for (name, (spec, may_start)) in owned {
-            if may_start && !self.running.contains_key(name) {
-                let (task, stop) =
-                    (Task::new(&self.instance, spec.clone()), self.stop.child_token());
-                let handle = self.tasks.spawn(task::run(task, stop.clone()));
-                self.running.insert(name.clone(), Running { spec: spec.clone(), stop, handle });
-            }
-        }
-    }
+fn shared_task<'s>(instance: &Instance, spec: &'s Spec) -> SharedTask<'s, Spec> {
+    // The checkpoint cannot undo a delivery or a plain send, so such a task waits until its previous owner has stopped.
+    // Two readers of an outside source would disconnect each other.
+    let is_fenced = spec.has_checkpoint
+        && spec.partition.is_none()
+        && !matches!(spec.kind, Kind::Deliver { .. });
+    SharedTask { name: spec.key(&instance.flow), home: &spec.home, is_fenced, spec: spec.clone() }
 }

@@ -152,7 +152,7 @@ impl<'t> Session<'t> {
                     }
                     return Ok(());
                 };
-                let outcome = outcome.map_err(Halt::Wait)?;
+                let outcome = outcome?;
                 let is_barrier = outcome.is_barrier;
                 (chunks, batch) = (outcome.chunks, feed.follow(outcome));
                 if is_barrier {
@@ -179,7 +179,7 @@ impl<'t> Session<'t> {
         let mut store = self.store.lock().await;
         let (stored, state) = store.resume().await?;
         let mut work = stored.clone();
-        let feed = Feed::open(self.task, &mut work).await.map_err(Halt::Wait)?;
+        let feed = Feed::open(self.task, &mut work).await?;
         if work != stored {
             let state = StateWrite::Changes(Bytes::new());
             store
@@ -187,7 +187,7 @@ impl<'t> Session<'t> {
                 .await?;
         }
         self.committed.send_replace(work.positions.first().map(|position| position.offset));
-        Ok((feed, Processor::start(self.task, work, state).map_err(Halt::Wait)?))
+        Ok((feed, Processor::start(self.task, work, state)?))
     }
 
     /// Commits a batch, and then tells an outside source the number of its committed chunks.

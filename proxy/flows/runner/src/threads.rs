@@ -63,7 +63,7 @@ impl Threads {
     pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
         &self,
         start: impl FnOnce() -> F + Send + 'static,
-    ) -> Result<Lease, String> {
+    ) -> worker::Result<Lease> {
         let thread = self.choose().map_err(|error| format!("cannot start a thread: {error}"))?;
         let (cancel, is_running) = (Shutdown::new(), Arc::<AtomicBool>::default());
         let (cancelled, flag) = (cancel.clone(), is_running.clone());

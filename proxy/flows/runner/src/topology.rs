@@ -143,7 +143,7 @@ impl Topology {
                     known.extend(queues);
                     known.retain(|queue| !instance.retired_sources().contains(&queue.broker));
                 }
-                Err(reason) => self.problems.push(reason),
+                Err(reason) => self.problems.push(reason.into()),
             }
         }
         let plan = &instance.flow.plan;
@@ -259,7 +259,7 @@ impl Topology {
 async fn list_partitions(instance: &Instance, age_max: Duration) -> Listing {
     let (revision, resets) = (instance.flow.revision, instance.flow.identity.position_resets);
     let known = instance.meter.partitions.lock().clone().filter(|it| it.resets == resets);
-    let outside = instance.outside.clone().unwrap_or_else(|| Err(String::new()));
+    let outside = instance.outside.clone().unwrap_or_else(|| Err("".into()));
     let is_fixed = outside.as_ref().is_ok_and(|it| it.source.has_fixed_partitions());
     let is_fresh = |it: &&Listing| {
         it.revision == revision && (it.at.elapsed() < age_max || is_fixed && it.failure.is_none())
@@ -273,7 +273,7 @@ async fn list_partitions(instance: &Instance, age_max: Duration) -> Listing {
     };
     let (names, failure) = match listed {
         Ok(names) => (names, None),
-        Err(reason) => (known.map(|it| it.names).unwrap_or_default(), Some(reason)),
+        Err(reason) => (known.map(|it| it.names).unwrap_or_default(), Some(reason.into())),
     };
     let listing = Listing { resets, revision, at: clock::instant(), names, failure };
     *instance.meter.partitions.lock() = Some(listing.clone());

@@ -25,7 +25,7 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    pub(crate) async fn publish(&mut self, context: &Context, member: &str) -> Result<(), String> {
+    pub(crate) async fn publish(&mut self, context: &Context, member: &str) -> worker::Result<()> {
         // Gaps are read from the checkpoints, which also show at once that a gap was skipped.
         let own = context.problems.all().into_values().filter(|it| it.kind != ProblemKind::Gap);
         let problems = condense(own.collect());
@@ -40,7 +40,7 @@ impl Publisher {
 }
 
 /// Returns the problems that these proxies have with the current revision.
-pub(crate) async fn read(context: &Context, members: &[String]) -> Result<Vec<Problem>, String> {
+pub(crate) async fn read(context: &Context, members: &[String]) -> worker::Result<Vec<Problem>> {
     let rows = context.home.scan(PREFIX).await?;
     let bulletins = rows
         .iter()
@@ -51,7 +51,7 @@ pub(crate) async fn read(context: &Context, members: &[String]) -> Result<Vec<Pr
 }
 
 /// Deletes the bulletins of proxies that have restarted or left.
-pub(crate) async fn delete_others(context: &Context, members: &[String]) -> Result<(), String> {
+pub(crate) async fn delete_others(context: &Context, members: &[String]) -> worker::Result<()> {
     for (key, row) in context.home.scan(PREFIX).await? {
         if !is_of(&key, members) {
             context.home.write(&key, Some(row.offset), &[]).await?;

@@ -16,9 +16,9 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use remoting::pool::successful;
 use remoting::process::Shutdown;
-use worker::{Queue, topics};
+use worker::{Error, Queue, topics};
 
-use crate::record::{Error, HomeCluster, Identity};
+use crate::record::{HomeCluster, Identity};
 use crate::site::{Site, TIMEOUT, unless_denied};
 use crate::{discovery, gauge};
 
@@ -121,7 +121,7 @@ impl Sites {
                 let drained = topics::drained(&*site.backend()?, &capable).await;
                 Ok(capable.iter().filter(|it| !drained.contains(it)).cloned().collect::<Vec<_>>())
             };
-            let homes = limited(site, finding).await.map_err(Error::Unavailable)?;
+            let homes = limited(site, finding).await?;
             if !homes.is_empty() {
                 return Ok((cluster, homes));
             }
@@ -133,16 +133,16 @@ impl Sites {
         ))
     }
 
-    async fn test_pair(&self) -> Result<String, String> {
+    async fn test_pair(&self) -> worker::Result<String> {
         if limited(&self.source, Box::pin(self.source.is_same_cluster(&self.target))).await? {
-            return Err(SAME_CLUSTER.to_owned());
+            return Err(Error::Invalid(SAME_CLUSTER.to_owned()));
         }
-        self.homes().await.map_err(|error| error.to_string())?;
+        self.homes().await?;
         Ok("the clusters differ, and a FerroMQ broker can store the state of the mirror".to_owned())
     }
 }
 
-async fn test_target(target: &Site) -> Result<String, String> {
+async fn test_target(target: &Site) -> worker::Result<String> {
     let brokers = target.brokers().await.map_err(|failed| target.describe(&failed))?;
     if brokers.is_empty() {
         Box::pin(target.verify()).await?;
@@ -160,7 +160,7 @@ async fn test_target(target: &Site) -> Result<String, String> {
 }
 
 /// Pulls a message from each of the first topics. Returns the name of one of their brokers.
-async fn test_topics(source: &Site, names: &[&String]) -> Result<String, String> {
+async fn test_topics(source: &Site, names: &[&String]) -> worker::Result<String> {
     let read = async |name: &str| {
         let topic = source.full_name(name);
         let describe = |failed| format!("cannot read the topic `{name}`: {failed}");
@@ -171,9 +171,9 @@ async fn test_topics(source: &Site, names: &[&String]) -> Result<String, String>
         gauge::pull(source, &queue, 0, 1).await.map(|_| queue.broker).map_err(describe)
     };
     let reads: Vec<_> = names.iter().take(TOPICS_MAX).map(|name| read(name)).collect();
-    let mut brokers = join_all(reads).await.into_iter().collect::<Result<Vec<_>, String>>()?;
+    let mut brokers = join_all(reads).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     brokers.pop().ok_or_else(|| {
-        "no topic of the source matches `topics`; check the patterns and the namespace".to_owned()
+        "no topic of the source matches `topics`; check the patterns and the namespace".into()
     })
 }
 
@@ -209,7 +209,7 @@ async fn refusal(source: &Site, name: &str) -> Option<String> {
 }
 
 /// `names` are the retry and dead-letter topics of the matching groups.
-async fn test_groups(source: &Site, broker: &str, names: &[&String]) -> Result<String, String> {
+async fn test_groups(source: &Site, broker: &str, names: &[&String]) -> worker::Result<String> {
     for names in names.chunks(GROUP_TOPICS_AT_ONCE).take(GROUP_TOPICS_MAX / GROUP_TOPICS_AT_ONCE) {
         let reads: Vec<_> = names.iter().map(|name| refusal(source, name)).collect();
         join_all(reads).await.into_iter().flatten().next().map_or(Ok(()), Err)?;
@@ -223,7 +223,7 @@ async fn test_groups(source: &Site, broker: &str, names: &[&String]) -> Result<S
     .to_owned())
 }
 
-async fn test_delayed(source: &Site, broker: String) -> Result<String, String> {
+async fn test_delayed(source: &Site, broker: String) -> worker::Result<String> {
     let [levels, wheel] = [SCHEDULE_TOPIC, TIMER_TOPIC].map(|it| Queue {
         topic: it.to_owned(),
         broker: broker.clone(),
@@ -240,21 +240,21 @@ async fn test_delayed(source: &Site, broker: String) -> Result<String, String> {
         Err(failed) => Err(format!(
             "cannot read the delayed messages that wait ({failed}), so they are copied only when they are due; allow \
              the mirror to read `{SCHEDULE_TOPIC}` and `{TIMER_TOPIC}`, or set `delayed: false`"
-        )),
+        ).into()),
     }
 }
 
 async fn limited<T>(
     site: &Site,
-    test: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
+    test: impl Future<Output = worker::Result<T>>,
+) -> worker::Result<T> {
     let outcome = tokio::time::timeout(TEST_TIME, Box::pin(test)).await;
     outcome
         .map_err(|_| format!("the site `{}` does not answer within {TEST_TIME:?}", site.name()))?
 }
 
-fn result(subject: &str, outcome: Result<String, String>) -> Check {
+fn result(subject: &str, outcome: worker::Result<String>) -> Check {
     let ok = outcome.is_ok();
-    let (Ok(message) | Err(message)) = outcome;
+    let message = outcome.unwrap_or_else(String::from);
     Check { subject: subject.to_owned(), ok, message }
 }

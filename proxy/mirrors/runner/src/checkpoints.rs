@@ -32,7 +32,7 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    pub(crate) async fn read(context: &Context, link: &Link) -> Result<Self, String> {
+    pub(crate) async fn read(context: &Context, link: &Link) -> worker::Result<Self> {
         let Link { source, target, .. } = link;
         let key = checkpoint::key(&source.topic, &source.broker, source.id);
         if !stores_copies(context, &target.broker).await? {
@@ -47,14 +47,14 @@ impl Slot {
         Ok(if earlier.checkpoint.is_some() { earlier } else { own })
     }
 
-    async fn read_from(table: Arc<Table>, key: String, is_atomic: bool) -> Result<Self, String> {
+    async fn read_from(table: Arc<Table>, key: String, is_atomic: bool) -> worker::Result<Self> {
         let row = table.read(&key).await?;
         let checkpoint = row.as_ref().map(|row| Checkpoint::decode(&row.value)).transpose()?;
         Ok(Self { table, key, is_atomic, offset: row.map(|row| row.offset), checkpoint })
     }
 
     /// Returns false if another writer has changed the key.
-    pub(crate) async fn write(&mut self, checkpoint: Checkpoint) -> Result<bool, String> {
+    pub(crate) async fn write(&mut self, checkpoint: Checkpoint) -> worker::Result<bool> {
         let checkpoint = Checkpoint { written_ms: clock::now_ms(), ..checkpoint };
         let offset = self.table.write(&self.key, self.offset, &checkpoint.encode()).await?;
         if offset.is_some() {
@@ -66,7 +66,7 @@ impl Slot {
 
 /// Returns the checkpoints of all queues that have one, by source queue. Only the changes since the previous call are
 /// transferred, and the source is not asked.
-pub(crate) async fn read_all(context: &Context) -> Result<HashMap<Queue, Checkpoint>, String> {
+pub(crate) async fn read_all(context: &Context) -> worker::Result<HashMap<Queue, Checkpoint>> {
     let topics = context.topics();
     let links = topics.values().flat_map(|topic| &topic.links);
     let brokers: BTreeSet<&str> = links.map(|link| link.target.broker.as_str()).collect();
@@ -89,13 +89,13 @@ pub(crate) async fn read_all(context: &Context) -> Result<HashMap<Queue, Checkpo
 }
 
 /// Ends the copying of a queue until the next restart, and returns its final checkpoint. The source is not asked.
-pub(crate) async fn fence(context: &Context, link: &Link) -> Result<Checkpoint, String> {
+pub(crate) async fn fence(context: &Context, link: &Link) -> worker::Result<Checkpoint> {
     for _ in 0..ATTEMPTS_MAX {
         let slot = Slot::read(context, link).await?;
         let current = slot.checkpoint.clone().unwrap_or_default();
         let restarts = context.mirror.restarts;
         if current.restarts > restarts {
-            return Err(RESTARTED.to_owned());
+            return Err(RESTARTED.into());
         }
         if current.stopped && current.restarts == restarts {
             return Ok(current);
@@ -106,18 +106,18 @@ pub(crate) async fn fence(context: &Context, link: &Link) -> Result<Checkpoint, 
             return Ok(stopped);
         }
     }
-    Err(contended(link))
+    Err(contended(link).into())
 }
 
 /// Continues a queue behind the gap or the refused message that blocks it. Returns the number of skipped offsets, which is
 /// 0 if the queue is not blocked.
-pub(crate) async fn skip_gap(context: &Context, link: &Link) -> Result<u64, String> {
+pub(crate) async fn skip_gap(context: &Context, link: &Link) -> worker::Result<u64> {
     for _ in 0..ATTEMPTS_MAX {
         if let Some(skipped) = skip(context, link, &mut Slot::read(context, link).await?).await? {
             return Ok(skipped);
         }
     }
-    Err(contended(link))
+    Err(contended(link).into())
 }
 
 /// Makes one attempt of [`skip_gap`]. Returns `None` if another writer has changed the key.
@@ -125,7 +125,7 @@ pub(crate) async fn skip(
     context: &Context,
     link: &Link,
     slot: &mut Slot,
-) -> Result<Option<u64>, String> {
+) -> worker::Result<Option<u64>> {
     let blocked = slot.checkpoint.as_ref().filter(|it| !it.stopped);
     let Some((from, after)) = blocked.and_then(|it| Some((it.next, it.after_block()?))) else {
         return Ok(Some(0));
@@ -140,7 +140,7 @@ pub(crate) async fn skip(
     Ok(Some(skipped))
 }
 
-async fn stores_copies(context: &Context, broker: &str) -> Result<bool, String> {
+async fn stores_copies(context: &Context, broker: &str) -> worker::Result<bool> {
     let kind = context.target.kind(broker).await;
     kind.map(|kind| kind.stores_copies).map_err(|failed| context.target.describe(&failed))
 }

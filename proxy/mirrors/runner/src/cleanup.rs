@@ -37,8 +37,8 @@ pub(crate) async fn delete(context: &Arc<Context>) -> Vec<String> {
         let outcome = status::limited(delete_on(&context.target, broker, id)).await;
         warnings.extend(outcome.err().map(|it| remaining(&context.target, broker, id, &it)));
     }
-    let outcome = Box::pin(delete_on(&home.site, &home.broker, id)).await;
-    warnings.extend(outcome.err().map(|it| remaining(&home.site, &home.broker, id, &it)));
+    let outcome = Box::pin(delete_on(&home.site, &home.stored.broker, id)).await;
+    warnings.extend(outcome.err().map(|it| remaining(&home.site, &home.stored.broker, id, &it)));
     warnings
 }
 
@@ -46,12 +46,12 @@ fn topics_on(broker: &str, id: &str) -> [String; 3] {
     [names::held_topic(id, broker), arrivals_topic(id), names::state_topic(id, broker)]
 }
 
-fn remaining(site: &Site, broker: &str, id: &str, reason: &str) -> String {
+fn remaining(site: &Site, broker: &str, id: &str, reason: &worker::Error) -> String {
     let topics = topics_on(broker, id).join(", ");
     format!("the topics {topics} may remain at the site `{}` ({reason}); {ADVICE}", site.name())
 }
 
-async fn delete_on(site: &Site, broker: &str, id: &str) -> Result<(), String> {
+async fn delete_on(site: &Site, broker: &str, id: &str) -> worker::Result<()> {
     let describe = |failed| site.describe(&failed);
     if site.kind(broker).await.map_err(describe)?.stores_copies {
         for topic in topics_on(broker, id) {

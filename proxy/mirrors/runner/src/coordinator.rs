@@ -55,7 +55,7 @@ async fn compare_sites(context: &Context) {
     while discovery::load(context).await.is_err() || context.topics().is_empty() {
         let (kind, reason) = match Box::pin(context.source.is_same_cluster(&context.target)).await {
             Ok(false) => break,
-            Ok(true) => (ProblemKind::Stopped, check::SAME_CLUSTER.to_owned()),
+            Ok(true) => (ProblemKind::Stopped, check::SAME_CLUSTER.into()),
             Err(reason) if context.definition().from.is_local() => (ProblemKind::Target, reason),
             Err(reason) => (ProblemKind::Source, reason),
         };

@@ -82,14 +82,14 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
 }
 
 /// Checks every topic now. After a success, each queue of the source has a map, except as the returned warnings say.
-pub(crate) async fn once(context: &Context) -> Result<Vec<String>, String> {
+pub(crate) async fn once(context: &Context) -> worker::Result<Vec<String>> {
     let failures = Discovery::default().round(context).await.map_err(|it| it.message)?;
     let warnings = failures.iter().map(|it| it.message.clone()).collect();
     first_error(Ok(failures)).map(|()| warnings)
 }
 
 /// Stops reading these queues of a topic until their broker returns.
-pub(crate) async fn remove(context: &Context, name: &str, links: &[Link]) -> Result<(), String> {
+pub(crate) async fn remove(context: &Context, name: &str, links: &[Link]) -> worker::Result<()> {
     let Some(row) = context.home.read(&format!("{KEY_PREFIX}{name}")).await? else { return Ok(()) };
     let mut map = decode(name, &row.value)?;
     map.removed.extend(links.iter().map(|it| (it.source.broker.clone(), it.source.id)));
@@ -97,14 +97,14 @@ pub(crate) async fn remove(context: &Context, name: &str, links: &[Link]) -> Res
 }
 
 /// Maps the topics with these names now, if the source has them. The names have no namespace.
-pub(crate) async fn named(context: &Context, names: &[String]) -> Result<(), String> {
+pub(crate) async fn named(context: &Context, names: &[String]) -> worker::Result<()> {
     let names = names.iter().filter(|name| map::is_copied(context.definition(), name));
     let names = names.map(|name| (name.clone(), context.source.full_name(name))).collect();
     first_error(Discovery::default().check_all(context, names).await)
 }
 
 /// Reads the stored maps into the context. It never asks the source.
-pub(crate) async fn load(context: &Context) -> Result<(), String> {
+pub(crate) async fn load(context: &Context) -> worker::Result<()> {
     let (rows, known) = (context.home.scan(KEY_PREFIX).await?, context.topics());
     let mut changed = Topics::new();
     for (key, row) in rows {
@@ -124,7 +124,7 @@ pub(crate) async fn load(context: &Context) -> Result<(), String> {
 
 /// Returns the topics of a source that a definition selects, without their namespace. The retry and dead-letter topics
 /// are included if the source lists its topics. It changes nothing.
-pub(crate) async fn matching(site: &Site, definition: &Definition) -> Result<Vec<String>, String> {
+pub(crate) async fn matching(site: &Site, definition: &Definition) -> worker::Result<Vec<String>> {
     let mut catalog = Catalog::default();
     catalog.refresh(site).await?;
     let (names, failures) = candidates(site, definition, &catalog);
@@ -312,7 +312,7 @@ fn literal_names(
     (names, of_topics.into_iter().chain(of_groups).collect())
 }
 
-async fn read_maps(context: &Context) -> Result<Maps, String> {
+async fn read_maps(context: &Context) -> worker::Result<Maps> {
     let rows = context.home.scan(KEY_PREFIX).await?;
     let maps = rows.into_iter().map(|(key, row)| {
         let name = &key[KEY_PREFIX.len()..];
@@ -326,7 +326,7 @@ async fn store(
     name: &str,
     expected: Option<i64>,
     map: &QueueMap,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     let key = format!("{KEY_PREFIX}{name}");
     let value = serde_json::to_vec(map).expect("a map consists of numbers and strings");
     if context.home.write(&key, expected, &value).await?.is_some() {
@@ -339,12 +339,12 @@ async fn store(
     {
         return Ok(());
     }
-    Err(format!("the queue map of `{name}` has changed meanwhile"))
+    Err(format!("the queue map of `{name}` has changed meanwhile").into())
 }
 
-fn decode(name: &str, value: &[u8]) -> Result<QueueMap, String> {
+fn decode(name: &str, value: &[u8]) -> worker::Result<QueueMap> {
     serde_json::from_slice(value)
-        .map_err(|it| format!("the queue map of `{name}` is invalid: {it}"))
+        .map_err(|it| format!("the queue map of `{name}` is invalid: {it}").into())
 }
 
 /// Returns the queues that are read, and the removed ones.
@@ -362,11 +362,11 @@ fn links(map: &QueueMap) -> (Vec<Link>, Vec<Link>) {
     map.pairs.iter().map(link).partition(is_read)
 }
 
-fn failure(kind: ProblemKind, message: String) -> Failure {
-    Failure { kind, topic: None, message }
+fn failure(kind: ProblemKind, message: impl Into<String>) -> Failure {
+    Failure { kind, topic: None, message: message.into() }
 }
 
-fn first_error(outcome: Result<Vec<Failure>, Failure>) -> Result<(), String> {
+fn first_error(outcome: Result<Vec<Failure>, Failure>) -> worker::Result<()> {
     let mut failures = outcome.unwrap_or_else(|it| vec![it]).into_iter();
-    failures.find(|it| it.kind != ProblemKind::Warning).map_or(Ok(()), |it| Err(it.message))
+    failures.find(|it| it.kind != ProblemKind::Warning).map_or(Ok(()), |it| Err(it.message.into()))
 }

@@ -18,7 +18,7 @@ const PREFIX: &str = "gap/";
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Stops the topic of a queue whose stored checkpoint has a gap.
-pub(crate) async fn stop(context: &Context, link: &Link) -> Result<(), String> {
+pub(crate) async fn stop(context: &Context, link: &Link) -> worker::Result<()> {
     let key = format!("{PREFIX}{}", link.source.topic);
     if context.home.read(&key).await?.is_none() {
         context.home.write(&key, None, b"{}").await?;
@@ -39,7 +39,7 @@ pub(crate) async fn wait(context: &Context, link: &Link) {
 }
 
 /// Reads the stopped topics into the context.
-pub(crate) async fn load(context: &Context) -> Result<(), String> {
+pub(crate) async fn load(context: &Context) -> worker::Result<()> {
     let rows = context.home.scan(PREFIX).await?;
     let stored: BTreeSet<String> = rows.iter().map(|it| it.0[PREFIX.len()..].to_owned()).collect();
     context.gaps.send_if_modified(|topics| std::mem::replace(topics, stored) != *topics);
@@ -47,7 +47,7 @@ pub(crate) async fn load(context: &Context) -> Result<(), String> {
 }
 
 /// Continues the topics that no longer have a gap.
-pub(crate) async fn release(context: &Arc<Context>) -> Result<(), String> {
+pub(crate) async fn release(context: &Arc<Context>) -> worker::Result<()> {
     let rows = context.home.scan(PREFIX).await?;
     if rows.is_empty() {
         return Ok(());

@@ -67,7 +67,7 @@ impl Gauge {
         context: &Context,
         questions: &[Question<'_>],
         budget: Duration,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let deadline = (clock::instant() + budget).into();
         let brokers: BTreeSet<&str> = questions.iter().map(|it| &*it.0.source.broker).collect();
         let masterless = tokio::time::timeout_at(deadline, context.source.masterless(brokers));
@@ -84,7 +84,7 @@ impl Gauge {
                 Err(_) => {
                     let site = context.source.name();
                     outcome?;
-                    return Err(format!("the site `{site}` does not answer in time"));
+                    return Err(format!("the site `{site}` does not answer in time").into());
                 }
             }
         }
@@ -97,7 +97,7 @@ impl Gauge {
     }
 
     /// Adds the stored answers, which another proxy may have received.
-    pub(crate) async fn load(&self, context: &Context) -> Result<(), String> {
+    pub(crate) async fn load(&self, context: &Context) -> worker::Result<()> {
         let Some(row) = context.home.read(KEY).await? else { return Ok(()) };
         let stored: Stored = serde_json::from_slice(&row.value).unwrap_or_default();
         let mut known = self.0.lock();
@@ -119,7 +119,7 @@ impl Gauge {
         &self,
         context: &Context,
         queues: &[(Queue, i64)],
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let stored = self.with(|known| {
             let entry = |(queue, _): &(Queue, i64)| {
                 let key = checkpoint::key(&queue.topic, &queue.broker, queue.id);
@@ -137,16 +137,16 @@ impl Gauge {
         context: &Context,
         (link, checkpoint): Question<'_>,
         masterless: &BTreeSet<String>,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let (queue, at_ms) = (&link.source, clock::now_ms());
-        let describe = |failed| match failed.has_code(ReplyCode::BrokerNotExist) {
-            true => mirror::map::missing_broker(&queue.broker),
+        let describe = |failed: Failed| match failed.has_code(ReplyCode::BrokerNotExist) {
+            true => mirror::map::missing_broker(&queue.broker).into(),
             false => context.source.describe(&failed),
         };
         let end = end(&context.source, queue).await.map_err(describe)?;
         // A slave does not know the end of its master's queue.
         if !masterless.is_empty() && masterless.contains(&context.source.current_broker(queue)) {
-            return Err(mirror::map::missing_broker(&queue.broker));
+            return Err(mirror::map::missing_broker(&queue.broker).into());
         }
         let start = match checkpoint {
             None if end > 0 => Some(start(context, link).await.map_err(describe)?),

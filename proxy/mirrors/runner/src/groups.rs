@@ -63,7 +63,7 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
 pub(crate) async fn finish(
     context: &Arc<Context>,
     with_source: bool,
-) -> Result<Vec<GroupStatus>, String> {
+) -> worker::Result<Vec<GroupStatus>> {
     if !with_source {
         return last_pass(context, Mode::Failover).await;
     }
@@ -74,7 +74,7 @@ pub(crate) async fn finish(
     }
 }
 
-async fn last_pass(context: &Context, mode: Mode) -> Result<Vec<GroupStatus>, String> {
+async fn last_pass(context: &Context, mode: Mode) -> worker::Result<Vec<GroupStatus>> {
     let mut task = Task::new(context, mode);
     Box::pin(task.read()).await?;
     let started_ms = clock::now_ms();
@@ -96,7 +96,7 @@ async fn last_pass(context: &Context, mode: Mode) -> Result<Vec<GroupStatus>, St
 }
 
 /// Returns the groups that have consumers of mirrored topics at the source.
-pub(crate) async fn active_at_source(context: &Arc<Context>) -> Result<Vec<String>, String> {
+pub(crate) async fn active_at_source(context: &Arc<Context>) -> worker::Result<Vec<String>> {
     let (groups, topics) = (status(context).await?, context.topics());
     let mut checks = Vec::new();
     for group in &groups {
@@ -111,7 +111,7 @@ pub(crate) async fn active_at_source(context: &Arc<Context>) -> Result<Vec<Strin
     Ok(active)
 }
 
-fn report(context: &Context, key: &str, kind: ProblemKind, outcome: Result<(), String>) {
+fn report(context: &Context, key: &str, kind: ProblemKind, outcome: worker::Result<()>) {
     match outcome {
         Ok(()) => context.problems.clear(key),
         Err(reason) => context.problems.set(key, kind, None, reason),
@@ -135,7 +135,7 @@ impl<'c> Task<'c> {
     }
 
     /// Reads the groups and their offsets. If a broker fails, the offsets of the other brokers are still used.
-    async fn read(&mut self) -> Result<(), String> {
+    async fn read(&mut self) -> worker::Result<()> {
         let (context, topics) = (self.context, self.context.topics());
         let has_new_queues = !Arc::ptr_eq(&topics, &self.topics);
         if has_new_queues {
@@ -166,7 +166,7 @@ impl<'c> Task<'c> {
     }
 
     /// Creates the groups at the target, moves their offsets, and stores their states.
-    async fn write(&mut self) -> Result<(), String> {
+    async fn write(&mut self) -> worker::Result<()> {
         let context = self.context;
         let created = self.catalog.write(context, &self.topics).await;
         let round = Round::new(context, self.mode, &self.topics, &self.catalog);
@@ -178,7 +178,7 @@ impl<'c> Task<'c> {
         let current: Vec<_> = self.groups.values().map(|group| group.status(&round)).collect();
         let failed = current.iter().find(|status| status.state == GroupState::Failed).map(|it| {
             let reason = it.note.as_deref().unwrap_or_default();
-            format!("cannot translate the offsets of the group `{}`: {reason}", it.group)
+            format!("cannot translate the offsets of the group `{}`: {reason}", it.group).into()
         });
         report(context, "groups/offsets", ProblemKind::Warning, failed.map_or(Ok(()), Err));
         let stored = self.statuses.store(&round, current, self.poller.is_complete()).await;

@@ -77,7 +77,7 @@ async fn hold(context: &Arc<Context>) -> Result<(), Interruption> {
 }
 
 /// Reads one key on the home broker.
-pub(crate) async fn status(context: &Context) -> Result<HeldStatus, String> {
+pub(crate) async fn status(context: &Context) -> worker::Result<HeldStatus> {
     let (state, _) = Log::new(context).state().await?;
     Ok(match state.phase {
         Phase::Scheduled(done) => HeldStatus { messages: done.left, scheduled: done.scheduled },
@@ -86,7 +86,7 @@ pub(crate) async fn status(context: &Context) -> Result<HeldStatus, String> {
 }
 
 /// Returns the time at which the source stored the newest held message that is not a retry, or 0.
-pub(crate) async fn newest_ms(context: &Context) -> Result<i64, String> {
+pub(crate) async fn newest_ms(context: &Context) -> worker::Result<i64> {
     Ok(Log::new(context).state().await?.0.newest_ms)
 }
 
@@ -94,7 +94,7 @@ pub(crate) async fn newest_ms(context: &Context) -> Result<i64, String> {
 pub(crate) async fn ends(context: &Context) -> Result<Ends, Failed> {
     let log = Log::new(context);
     let (found, state) = tokio::join!(feeds::delay_queues(context), log.state());
-    let (found, (state, _)) = (found?, state.map_err(Failed::Unreadable)?);
+    let (found, (state, _)) = (found?, state.map_err(|it| Failed::Unreadable(it.into()))?);
     let end = |queue: Queue| async move {
         let request =
             GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
@@ -111,7 +111,7 @@ pub(crate) async fn ends(context: &Context) -> Result<Ends, Failed> {
 
 /// Whether each message before these ends is held or was delivered at the source. It does not ask the source.
 pub(crate) async fn reached(context: &Context, ends: &Ends) -> Result<bool, Failed> {
-    let (state, _) = Log::new(context).state().await.map_err(Failed::Unreadable)?;
+    let (state, _) = Log::new(context).state().await.map_err(|it| Failed::Unreadable(it.into()))?;
     // A refusal that became known after `ends` must not count as progress.
     Ok(unread(context, &state, ends) == 0 && (ends.unreadable || state.unreadable.is_empty()))
 }
@@ -119,7 +119,7 @@ pub(crate) async fn reached(context: &Context, ends: &Ends) -> Result<bool, Fail
 /// Returns the number of records in the delay queues that were there before this call and are not read.
 ///
 /// Other topics and pop consumers may keep these queues busy, so the holder gets a moment to reach the ends.
-pub(crate) async fn lag(context: &Context) -> Result<u64, String> {
+pub(crate) async fn lag(context: &Context) -> worker::Result<u64> {
     let ends = ends(context).await.map_err(|it| context.source.describe(&it))?;
     let (log, mut lag) = (Log::new(context), 0);
     for _ in 0..LOOKS.0 {

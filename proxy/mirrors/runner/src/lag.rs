@@ -38,7 +38,7 @@ pub(crate) struct Effort {
 }
 
 impl Positions {
-    pub(crate) async fn read(context: &Arc<Context>) -> Result<Self, String> {
+    pub(crate) async fn read(context: &Arc<Context>) -> worker::Result<Self> {
         discovery::load(context).await?;
         Ok(Self { topics: context.topics(), checkpoints: checkpoints::read_all(context).await? })
     }
@@ -53,7 +53,7 @@ impl Positions {
     }
 
     /// Asks the source about all queues.
-    pub(crate) async fn survey_all(&self, context: &Context, gauge: &Gauge) -> Result<(), String> {
+    pub(crate) async fn survey_all(&self, context: &Context, gauge: &Gauge) -> worker::Result<()> {
         let questions: Vec<_> = self.links().map(|link| (link, self.checkpoint(link))).collect();
         let budget = SURVEY_TIME + SURVEY_TIME_PER_QUEUE * questions.len() as u32;
         gauge.survey(context, &questions, budget).await
@@ -66,7 +66,7 @@ impl Positions {
         gauge: &Gauge,
         problems: &[Problem],
         effort: Effort,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let failing = problems.iter().filter(|it| it.kind != ProblemKind::Warning);
         let failing: HashSet<Option<&str>> = failing.map(|it| it.topic.as_deref()).collect();
         let all_fail = context.mirror.phase == Phase::Paused || failing.contains(&None);

@@ -31,5 +31,6 @@ mod supervisor;
 mod switch;
 mod table;
 
-pub use record::{Error, HomeCluster, Host, Identity, Mirror, Settings, Switch};
+pub use record::{HomeCluster, Host, Identity, Mirror, Settings, Switch};
 pub use runner::Runner;
+pub use worker::Error;

@@ -35,7 +35,11 @@ pub(crate) async fn run(context: &Arc<Context>, gauge: &Gauge, seat: &Seat) {
     let mut stored = None;
     loop {
         if let Err(reason) = Box::pin(observe(context, gauge, seat, &mut stored)).await {
-            debug!(mirror = context.definition().name, reason, "cannot measure the lag");
+            debug!(
+                mirror = context.definition().name,
+                reason = reason.as_str(),
+                "cannot measure the lag"
+            );
         }
         let queues: usize = context.topics().values().map(|topic| topic.links.len()).sum();
         tokio::time::sleep(PERIOD * (1 + queues / QUEUES_PER_PERIOD) as u32).await;
@@ -47,7 +51,7 @@ async fn observe(
     gauge: &Gauge,
     seat: &Seat,
     stored: &mut Option<Facts>,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     if stored.is_none() {
         gauge.load(context).await?;
     }

@@ -80,21 +80,3 @@ impl fmt::Debug for dyn Host + '_ {
         out.write_str("Host")
     }
 }
-
-/// The reason why a request about a mirror has failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Error {
-    /// The request cannot succeed as it is.
-    Invalid(String),
-    /// A cluster does not answer, and the request can be repeated.
-    Unavailable(String),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Invalid(reason) | Self::Unavailable(reason)) = self;
-        f.write_str(reason)
-    }
-}
-
-impl std::error::Error for Error {}

@@ -20,7 +20,7 @@ const REQUESTS_AT_ONCE: usize = 64;
 pub(crate) type Missing = BTreeMap<String, Vec<Link>>;
 
 /// Finds such queues in one topic or in all. A source without any broker is down, and has none.
-pub(crate) async fn find(context: &Arc<Context>, topic: Option<&str>) -> Result<Missing, String> {
+pub(crate) async fn find(context: &Arc<Context>, topic: Option<&str>) -> worker::Result<Missing> {
     discovery::load(context).await?;
     let (source, topics) = (&context.source, context.topics());
     let brokers = source.brokers().await.map_err(|failed| source.describe(&failed))?;

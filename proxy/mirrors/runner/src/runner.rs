@@ -8,13 +8,12 @@ use mirror::report::{Check, Metrics, Problem, ProblemKind, Status, SwitchReport}
 use parking_lot::Mutex;
 use remoting::process::Shutdown;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
-use worker::Members;
+use worker::{Error, Members, Stop, Supervisor};
 
 use crate::context::Context;
 use crate::gauge::Gauge;
 use crate::lag::Positions;
-use crate::record::{Error, Host, Identity, Mirror, Settings};
+use crate::record::{Host, Identity, Mirror, Settings};
 use crate::site::Site;
 use crate::supervisor::{self, Shared};
 use crate::{
@@ -69,26 +68,17 @@ impl Runner {
     /// Runs this proxy's share of the tasks until shutdown. A proxy that does not call this takes no tasks.
     pub async fn run(self: Arc<Self>) {
         let mut changed = self.changed.subscribe();
-        let mut running = HashMap::<String, (Arc<Context>, JoinHandle<()>)>::new();
-        loop {
-            let (current, mut previous) =
-                (self.instances.lock().clone(), std::mem::take(&mut running));
-            for (id, Instance { context, gauge }) in current {
-                if previous.get(&id).is_some_and(|(old, _)| Arc::ptr_eq(old, &context)) {
-                    running.extend(previous.remove_entry(&id));
-                    continue;
-                }
-                stop(previous.remove(&id)).await;
-                if !context.mirror.phase.has_ended() {
-                    let supervising = supervisor::run(self.shared.clone(), context.clone(), gauge);
-                    running.insert(id, (context, tokio::spawn(supervising)));
-                }
-            }
-            stop(previous.into_values()).await;
-            if self.shutdown.run_until_cancelled(changed.changed()).await.is_none() {
-                return stop(running.into_values()).await;
-            }
+        // Aborting a revision keeps a request to a cluster that hangs from delaying the next one.
+        let mut revisions = Supervisor::new("the runner of mirrors".to_owned(), Stop::Abort);
+        while !self.shutdown.is_cancelled() {
+            let current = self.instances.lock().clone();
+            revisions.set(current.into_iter().filter(|it| !it.1.context.mirror.phase.has_ended()));
+            revisions.start(|Instance { context, gauge }, _| {
+                Box::pin(supervisor::run(self.shared.clone(), context.clone(), gauge.clone()))
+            });
+            revisions.wait(self.shutdown.run_until_cancelled(changed.changed())).await;
         }
+        revisions.finish().await;
     }
 
     /// Returns the metrics of each mirror's tasks in this proxy. Only one proxy reports the lag and the held messages.
@@ -137,8 +127,7 @@ impl Runner {
     /// missing, in one topic or in all. Returns the number of messages that are known to be skipped.
     pub async fn skip_gap(&self, mirror: &Mirror, topic: Option<&str>) -> Result<u64, Error> {
         let context = self.instance(mirror).context;
-        let positions =
-            status::limited(Positions::read(&context)).await.map_err(Error::Unavailable)?;
+        let positions = status::limited(Positions::read(&context)).await?;
         if let Some(topic) = topic.filter(|topic| !positions.topics.contains_key(*topic)) {
             return Err(Error::Invalid(format!(
                 "the mirror does not copy a topic named {topic:?}"
@@ -150,16 +139,14 @@ impl Runner {
         let mut skipped = 0;
         for link in links {
             if positions.checkpoint(link).is_some_and(|it| it.blocked.is_some()) {
-                skipped += Box::pin(checkpoints::skip_gap(&context, link))
-                    .await
-                    .map_err(Error::Unavailable)?;
+                skipped += Box::pin(checkpoints::skip_gap(&context, link)).await?;
             }
         }
         let missing = status::limited(removal::find(&context, topic)).await.unwrap_or_default();
         for (name, links) in &missing {
-            discovery::remove(&context, name, links).await.map_err(Error::Unavailable)?;
+            discovery::remove(&context, name, links).await?;
         }
-        Box::pin(gaps::release(&context)).await.map_err(Error::Unavailable)?;
+        Box::pin(gaps::release(&context)).await?;
         Ok(skipped)
     }
 
@@ -188,11 +175,9 @@ impl Runner {
     }
 }
 
-/// Aborts supervisors, so that no request to a cluster that hangs can delay the next revision.
-async fn stop(supervisors: impl IntoIterator<Item = (Arc<Context>, JoinHandle<()>)>) {
-    for (_, handle) in supervisors {
-        handle.abort();
-        let _ = handle.await;
+impl PartialEq for Instance {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.context, &other.context)
     }
 }
 

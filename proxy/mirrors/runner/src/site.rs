@@ -101,7 +101,7 @@ impl Site {
     }
 
     /// The brokers. Do not keep the result: it is replaced after an outage, and when the credentials change.
-    pub(crate) fn backend(&self) -> Result<Arc<Backend>, String> {
+    pub(crate) fn backend(&self) -> worker::Result<Arc<Backend>> {
         Ok(self.access()?.backend.clone())
     }
 
@@ -234,7 +234,7 @@ impl Site {
 
     /// The broker groups that store copies exactly once. A group that does not respond is left out, unless no other
     /// group qualifies.
-    pub(crate) async fn capable_brokers(&self) -> Result<Vec<String>, String> {
+    pub(crate) async fn capable_brokers(&self) -> worker::Result<Vec<String>> {
         let brokers = self.brokers().await.map_err(|failed| self.describe(&failed))?;
         let kinds = join_all(brokers.iter().map(|broker| self.kind(broker))).await;
         let failure = kinds.iter().find_map(|kind| kind.as_ref().err());
@@ -249,7 +249,7 @@ impl Site {
     }
 
     /// Whether both sites have the same topics. Two namespaces of one cluster are different sites.
-    pub(crate) async fn is_same_cluster(&self, other: &Self) -> Result<bool, String> {
+    pub(crate) async fn is_same_cluster(&self, other: &Self) -> worker::Result<bool> {
         if self.namespace().zip(other.namespace()).is_some_and(|(own, theirs)| own != theirs) {
             return Ok(false);
         }
@@ -272,9 +272,10 @@ impl Site {
     }
 
     /// Adds the name of the site to an error.
-    pub(crate) fn describe(&self, failed: &Failed) -> String {
+    pub(crate) fn describe(&self, failed: &Failed) -> worker::Error {
         self.describe_credentials(failed)
             .unwrap_or_else(|| format!("a request to the site `{}` failed: {failed}", self.name()))
+            .into()
     }
 
     /// The start time of a broker, if this user may read it, and its address, unless a proxy hides it.
@@ -297,7 +298,7 @@ impl Site {
         claims.max_by_key(|it| it.epoch).map(|it| it.bname.clone())
     }
 
-    fn access(&self) -> Result<Arc<Access>, String> {
+    fn access(&self) -> worker::Result<Arc<Access>> {
         let secrets = access::Secrets::of(&self.connectors, &self.side)?;
         let mut current = self.access.lock();
         if let Some(access) = current.as_ref().filter(|access| access.is_current(&secrets)) {
@@ -324,8 +325,8 @@ pub(crate) fn read<T: DeserializeOwned>(reply: &Command<'_>) -> Result<T, Failed
     json::read(&reply.body).map_err(|error| Failed::Unreadable(error.to_string()))
 }
 
-pub(crate) fn unusable(reason: String) -> Failed {
-    refused(ReplyCode::SystemError, reason)
+pub(crate) fn unusable(reason: worker::Error) -> Failed {
+    refused(ReplyCode::SystemError, reason.as_str())
 }
 
 /// The topic and the queue that a request names.

@@ -146,12 +146,12 @@ async fn problems(context: &Context, local: &Backend) -> Vec<Problem> {
 
 /// Limits the time of a request for stored state.
 pub(crate) async fn limited<T>(
-    reading: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
+    reading: impl Future<Output = worker::Result<T>>,
+) -> worker::Result<T> {
     let outcome = tokio::time::timeout(STATE_TIMEOUT, Box::pin(reading)).await;
     outcome.map_err(|_| "a broker that stores the mirror's state does not answer".to_owned())?
 }
 
-fn problem(kind: ProblemKind, message: String) -> Problem {
-    Problem { kind, topic: None, message, since_ms: clock::now_ms() }
+fn problem(kind: ProblemKind, message: impl Into<String>) -> Problem {
+    Problem { kind, topic: None, message: message.into(), since_ms: clock::now_ms() }
 }

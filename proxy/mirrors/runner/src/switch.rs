@@ -63,7 +63,11 @@ pub(crate) async fn run(
             Ok(phase) => return info!(mirror, phase = phase.name(), "a switch has ended"),
             Err(reason) if reason == last_reason => {}
             Err(reason) => {
-                warn!(mirror, reason, "a step of a switch has failed and is repeated");
+                warn!(
+                    mirror,
+                    reason = reason.as_str(),
+                    "a step of a switch has failed and is repeated"
+                );
                 last_reason = reason;
             }
         }
@@ -76,11 +80,11 @@ async fn finish(
     context: &Arc<Context>,
     gauge: &Gauge,
     journal: &mut Journal<'_>,
-) -> Result<Phase, String> {
+) -> worker::Result<Phase> {
     loop {
         let report = &mut journal.report;
         let outcome = match report.step {
-            SwitchStep::Draining => return Err("the stored report has lost a step".to_owned()),
+            SwitchStep::Draining => return Err("the stored report has lost a step".into()),
             SwitchStep::TimedOut => return Ok(Phase::Running),
             SwitchStep::Done if report.is_failover => return Ok(Phase::FailedOver),
             SwitchStep::Done => return Ok(Phase::Promoted),
@@ -91,7 +95,7 @@ async fn finish(
         match outcome {
             Ok(step) => journal.advance(step).await?,
             Err(reason) => {
-                journal.report.blockers = vec![reason.clone()];
+                journal.report.blockers = vec![reason.to_string()];
                 journal.save().await?;
                 return Err(reason);
             }
@@ -99,7 +103,7 @@ async fn finish(
     }
 }
 
-async fn fence(context: &Arc<Context>) -> Result<SwitchStep, String> {
+async fn fence(context: &Arc<Context>) -> worker::Result<SwitchStep> {
     discovery::load(context).await?;
     let topics = context.topics();
     let links: Vec<&Link> = topics.values().flat_map(|topic| topic.all_links()).collect();
@@ -113,7 +117,7 @@ async fn fence(context: &Arc<Context>) -> Result<SwitchStep, String> {
 async fn set_groups(
     context: &Arc<Context>,
     report: &mut SwitchReport,
-) -> Result<SwitchStep, String> {
+) -> worker::Result<SwitchStep> {
     discovery::load(context).await?;
     report.groups = groups::finish(context, !report.is_failover).await?;
     report.groups.retain(GroupStatus::is_notable);
@@ -129,7 +133,7 @@ async fn schedule(
     context: &Arc<Context>,
     gauge: &Gauge,
     report: &mut SwitchReport,
-) -> Result<SwitchStep, String> {
+) -> worker::Result<SwitchStep> {
     // The last pass of the groups may have mapped a retry topic.
     fence(context).await?;
     let (scheduled, warnings) = held::schedule(context).await?;
@@ -146,7 +150,7 @@ async fn describe_queues(
     context: &Arc<Context>,
     gauge: &Gauge,
     report: &mut SwitchReport,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     let positions = Positions::read(context).await?;
     gauge.load(context).await?;
     let survey = match report.is_failover {

@@ -7,24 +7,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::append::{AppendError, Condition, GroupEntry};
+use backend::append::AppendError;
 use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use mirror::names;
 use parking_lot::Mutex;
 use protocol::header::pull::PullMessage;
-use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use tracing::debug;
-use worker::topics;
+pub(crate) use worker::Row;
+use worker::{CheckpointTable, Commit, CommitError, Outcome, topics};
 
 use crate::site::Site;
 
-/// Appends to one queue of a compacted topic are serialized, so the keys are spread over several.
 const QUEUES: usize = 4;
 const PULL_MESSAGES: i32 = 1024;
 const INDEX_KEY: &str = "index";
@@ -39,19 +38,10 @@ const READS_AT_ONCE: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) site: Arc<Site>,
-    pub(crate) broker: String,
-    pub(crate) topic: String,
+    pub(crate) stored: CheckpointTable,
     /// The progress of the copy. The lock lets concurrent scans read each message once.
     cursor: tokio::sync::Mutex<Cursor>,
     copy: Mutex<BTreeMap<String, Row>>,
-}
-
-/// The newest value of a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Row {
-    /// The offset that a conditional write expects.
-    pub(crate) offset: i64,
-    pub(crate) value: Bytes,
 }
 
 #[derive(Debug, Default)]
@@ -83,32 +73,18 @@ impl Cursor {
 impl Table {
     pub(crate) fn new(site: Arc<Site>, broker: &str, topic: String) -> Self {
         let (cursor, copy) = Default::default();
-        Self { site, broker: broker.to_owned(), topic, cursor, copy }
+        let stored = CheckpointTable { broker: broker.to_owned(), topic, queues: QUEUES as i32 };
+        Self { site, stored, cursor, copy }
     }
 
     /// Creates the topic unless it exists. Call it before an append that does not go through this type.
-    pub(crate) async fn ensure(&self) -> Result<(), String> {
-        let backend = self.site.backend()?;
-        let plain = CreateTopic::plain(&self.topic, QUEUES as i32);
-        let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
-        let request = CreateTopic { attributes, ..plain };
-        if self.exists(&backend).await {
-            return Ok(());
-        }
-        match backend.ask(&self.broker, &request, Vec::new()).await {
-            // Another proxy may have created the topic first.
-            Err(failed) if !self.exists(&backend).await => Err(self.describe("create", failed)),
-            _ => Ok(()),
-        }
+    pub(crate) async fn ensure(&self) -> worker::Result<()> {
+        self.stored.create(&*self.site.backend()?).await.map_err(|it| self.describe("create", it))
     }
 
     /// Asks the master for the value of one key.
-    pub(crate) async fn read(&self, key: &str) -> Result<Option<Row>, String> {
-        match self.site.backend()?.read_key(&self.broker, &self.topic, key).await {
-            Ok(found) => Ok(found.map(|it| Row { offset: it.offset, value: it.body })),
-            Err(AppendError::Failed(failed)) if is_missing(&failed) => Ok(None),
-            Err(error) => Err(self.describe("read", error)),
-        }
+    pub(crate) async fn read(&self, key: &str) -> worker::Result<Option<Row>> {
+        self.stored.read(&*self.site.backend()?, key).await.map_err(|it| self.describe("read", it))
     }
 
     /// Writes a key if it is at the offset `expected`, or absent with `None`. Returns the new offset, or `None` after a
@@ -118,21 +94,28 @@ impl Table {
         key: &str,
         expected: Option<i64>,
         value: &[u8],
-    ) -> Result<Option<i64>, String> {
-        let condition = Condition { topic: &self.topic, key, expected };
-        self.append(Some(condition), key, value).await
+    ) -> worker::Result<Option<i64>> {
+        let (backend, commit) = (self.site.backend()?, Commit::new(key, expected, value));
+        match creating(&self.stored, &backend, || self.stored.commit(&backend, commit)).await {
+            Ok(committed) => Ok(Some(committed.offset)),
+            Err(error) if error.outcome == Outcome::Conflict => Ok(None),
+            Err(error) => Err(self.describe("write", error)),
+        }
     }
 
     /// Writes a key without a condition. An empty value deletes the key.
-    pub(crate) async fn put(&self, key: &str, value: &[u8]) -> Result<(), String> {
-        self.append(None, key, value).await.map(drop)
+    pub(crate) async fn put(&self, key: &str, value: &[u8]) -> worker::Result<()> {
+        let (backend, values) = (self.site.backend()?, [(key, value)]);
+        let outcome = creating(&self.stored, &backend, || self.stored.put(&backend, &values)).await;
+        outcome.map_err(|it| self.describe("write", it))
     }
 
     /// Returns the keys that begin with `prefix`. Only the messages since the previous scan are read.
-    pub(crate) async fn scan(&self, prefix: &str) -> Result<Vec<(String, Row)>, String> {
+    pub(crate) async fn scan(&self, prefix: &str) -> worker::Result<Vec<(String, Row)>> {
         let backend = self.site.backend()?;
         let mut cursor = self.cursor.lock().await;
-        let master = backend.address(&self.broker).await.map_err(|it| self.describe("read", it))?;
+        let master =
+            backend.address(&self.stored.broker).await.map_err(|it| self.describe("read", it))?;
         if cursor.master != master || !self.catch_up(&backend, &mut cursor).await? {
             *cursor = Cursor { master, ..Cursor::default() };
             self.copy.lock().clear();
@@ -144,42 +127,8 @@ impl Table {
         Ok(rows.map(|(key, row)| (key.clone(), row.clone())).collect())
     }
 
-    async fn exists(&self, backend: &Backend) -> bool {
-        let request = GetTopicConfig { topic: self.topic.clone() };
-        backend.ask(&self.broker, &request, Vec::new()).await.is_ok()
-    }
-
-    async fn append(
-        &self,
-        condition: Option<Condition<'_>>,
-        key: &str,
-        value: &[u8],
-    ) -> Result<Option<i64>, String> {
-        let (backend, properties) = (self.site.backend()?, properties::encode([(name::KEYS, key)]));
-        let (topic, body) = (self.topic.as_str(), value);
-        let entries = [GroupEntry {
-            topic,
-            queue_id: -1,
-            flag: 0,
-            sys_flag: 0,
-            body,
-            properties: &properties,
-        }];
-        let mut outcome = backend.append_group(&self.broker, condition, &entries).await;
-        if matches!(&outcome, Err(AppendError::Failed(failed)) if is_missing(failed)) {
-            self.ensure().await?;
-            outcome = backend.append_group(&self.broker, condition, &entries).await;
-        }
-        match outcome {
-            Ok(appended) if appended.code == 0 => Ok(appended.key_offset),
-            Ok(_) => Err(self.describe("write", "the flush or the replication was not confirmed")),
-            Err(AppendError::Conflict(_)) => Ok(None),
-            Err(error) => Err(self.describe("write", error)),
-        }
-    }
-
     /// Replaces a copy that is far behind the stored index.
-    async fn skip_to_index(&self, cursor: &mut Cursor) -> Result<(), String> {
+    async fn skip_to_index(&self, cursor: &mut Cursor) -> worker::Result<()> {
         if cursor.updated_at.is_none_or(|at| at.elapsed() > STALE)
             && let Some(row) = self.read(INDEX_KEY).await?
             && let Ok(index) = serde_json::from_slice::<Index>(&row.value)
@@ -218,12 +167,12 @@ impl Table {
         cursor.indexed = cursor.messages();
         let value = serde_json::to_vec(&index).expect("an index has no maps");
         if let Err(reason) = self.put(INDEX_KEY, &value).await {
-            debug!(reason, "cannot store the index of a mirror's state");
+            debug!(reason = reason.as_str(), "cannot store the index of a mirror's state");
         }
     }
 
     /// Reads all queues to their ends. Returns false if a queue has lost messages that the copy contains.
-    async fn catch_up(&self, backend: &Backend, cursor: &mut Cursor) -> Result<bool, String> {
+    async fn catch_up(&self, backend: &Backend, cursor: &mut Cursor) -> worker::Result<bool> {
         Box::pin(self.skip_to_index(cursor)).await?;
         let queues = (0..).zip(&mut cursor.offsets);
         let reads: Vec<_> =
@@ -245,9 +194,16 @@ impl Table {
         offset: &mut i64,
     ) -> Result<bool, Failed> {
         loop {
-            let request =
-                PullMessage::everything(names::GROUP, &self.topic, id, *offset, PULL_MESSAGES);
-            *offset = match topics::pull(backend, &self.broker, request, Duration::ZERO).await {
+            let request = PullMessage::everything(
+                names::GROUP,
+                &self.stored.topic,
+                id,
+                *offset,
+                PULL_MESSAGES,
+            );
+            *offset = match topics::pull(backend, &self.stored.broker, request, Duration::ZERO)
+                .await
+            {
                 Ok(PullResult::Found { records, next_offset }) => {
                     self.apply(&records);
                     next_offset
@@ -258,7 +214,7 @@ impl Table {
                     }
                     next_offset
                 }
-                Err(failed) if is_missing(&failed) => return Ok(*offset == 0),
+                Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => return Ok(*offset == 0),
                 Err(failed) => return Err(failed),
             };
         }
@@ -277,11 +233,23 @@ impl Table {
         }
     }
 
-    fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> String {
-        format!("cannot {verb} the mirror's state on the broker `{}`: {reason}", self.broker)
+    fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> worker::Error {
+        format!("cannot {verb} the mirror's state on the broker `{}`: {reason}", self.stored.broker)
+            .into()
     }
 }
 
-fn is_missing(failed: &Failed) -> bool {
-    failed.has_code(ReplyCode::TopicNotExist)
+/// Makes a write. If the topic is missing, creates it and repeats the write.
+pub(crate) async fn creating<T, F: Future<Output = Result<T, CommitError>>>(
+    table: &CheckpointTable,
+    backend: &Backend,
+    write: impl Fn() -> F,
+) -> Result<T, CommitError> {
+    match write().await {
+        Err(error) if error.refusal(ReplyCode::TopicNotExist).is_some() => {
+            table.create(backend).await.map_err(AppendError::Failed)?;
+            write().await
+        }
+        outcome => outcome,
+    }
 }

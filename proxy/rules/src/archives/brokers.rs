@@ -5,29 +5,14 @@ use protocol::archives as copy;
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::topic::{CreateTopic, GetTopicConfig};
-use protocol::reply::ReplyCode;
+use protocol::header::topic::CreateTopic;
+use protocol::java_properties;
 use protocol::request::RequestCode;
-use protocol::{java_properties, json};
 use worker::Queue;
+use worker::topics::config;
 
 use super::definition::Archive;
 use super::retention::{self, ATTRIBUTE, BrokerRetention};
-
-/// The configuration of a topic on one broker; `None` if the broker lacks the topic.
-pub(super) async fn config(
-    backend: &Backend,
-    broker: &str,
-    topic: &str,
-) -> Result<Option<TopicConfig>, Failed> {
-    match backend.ask(broker, &GetTopicConfig { topic: topic.to_owned() }, Vec::new()).await {
-        Ok((_, reply)) => {
-            json::read(&reply.body).map(Some).map_err(|it| Failed::Unreadable(it.to_string()))
-        }
-        Err(Failed::Refused { code, .. }) if code == ReplyCode::TopicNotExist.to_wire() => Ok(None),
-        Err(failed) => Err(failed),
-    }
-}
 
 /// The brokers that have a topic, with its configuration there. A cached route could still lack a broker.
 pub(super) async fn holders(
@@ -104,14 +89,5 @@ pub(super) async fn prepare(
             backend.ask(broker, &request, Vec::new()).await?;
         }
     }
-    let checkpoints = copy::checkpoint_topic(topic, broker);
-    if config(backend, broker, &checkpoints).await?.is_none() {
-        let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
-        let request = CreateTopic { attributes, ..CreateTopic::plain(&checkpoints, 1) };
-        // A compacted topic cannot be created twice, and another task may have been faster.
-        if let Err(failed) = backend.ask(broker, &request, Vec::new()).await {
-            config(backend, broker, &checkpoints).await?.ok_or(failed)?;
-        }
-    }
-    Ok(())
+    super::checkpoint::table(topic, broker).create(backend).await
 }

@@ -4,10 +4,9 @@ use backend::append::AppendError;
 use backend::{Backend, Failed};
 use http::StatusCode;
 use protocol::archives as copy;
-use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
-use worker::{Queue, offsets};
+use worker::{CheckpointTable, Queue, offsets};
 
 use crate::problem::Problem;
 
@@ -28,24 +27,22 @@ impl From<AppendError> for Problem {
     }
 }
 
+/// The checkpoints of the copies in `topic` on one broker. Their keys are the ids of the queues.
+pub(super) fn table(topic: &str, broker: &str) -> CheckpointTable {
+    let topic = copy::checkpoint_topic(topic, broker);
+    CheckpointTable { broker: broker.to_owned(), topic, queues: 1 }
+}
+
 /// The checkpoint of a queue of the bus, with its offset in the checkpoint topic. `topic` holds the copies.
 pub(super) async fn read(
     backend: &Backend,
     topic: &str,
     queue: &Queue,
 ) -> Result<Option<(Checkpoint, i64)>, AppendError> {
-    let (topic, key) = (copy::checkpoint_topic(topic, &queue.broker), queue.id.to_string());
-    let value = match backend.read_key(&queue.broker, &topic, &key).await {
-        Err(AppendError::Failed(Failed::Refused { code, .. }))
-            if code == ReplyCode::TopicNotExist.to_wire() =>
-        {
-            None
-        }
-        value => value?,
-    };
-    let Some(value) = value else { return Ok(None) };
-    let checkpoint = serde_json::from_slice(&value.body);
-    Ok(Some((checkpoint.map_err(|error| Failed::Unreadable(error.to_string()))?, value.offset)))
+    let row = table(topic, &queue.broker).read(backend, &queue.id.to_string()).await?;
+    let Some(row) = row else { return Ok(None) };
+    let checkpoint = serde_json::from_slice(&row.value);
+    Ok(Some((checkpoint.map_err(|error| Failed::Unreadable(error.to_string()))?, row.offset)))
 }
 
 /// Whether `topic` has the copies of all events that a queue of the bus stored before `until_ms`.

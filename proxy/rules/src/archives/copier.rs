@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::append::{AppendError, Condition, GroupEntry};
+use backend::append::GroupEntry;
 use backend::{Failed, PullResult};
 use bytes::Bytes;
 use events::event::Event;
@@ -18,7 +18,7 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::process::Shutdown;
 use tracing::{debug, warn};
-use worker::{Queue, first_replaced, offsets, topics, unpack};
+use worker::{Commit, Output, Queue, first_replaced, offsets, topics, unpack};
 
 use super::brokers;
 use super::checkpoint::{self, Checkpoint};
@@ -88,7 +88,7 @@ async fn work(
     let (backend, started) = (&buses.backend, clock::instant());
     let archive = &definition(buses, reader).await?.archive;
     if queue.id == 0 || archive.copy_topic.is_some() {
-        let bus = brokers::config(backend, &queue.broker, &queue.topic).await?;
+        let bus = topics::config(backend, &queue.broker, &queue.topic).await?;
         brokers::prepare(backend, &queue.broker, archive, &bus.ok_or_else(topics::no_broker)?)
             .await?;
     }
@@ -231,31 +231,19 @@ impl Copier<'_> {
             return Ok(());
         }
         let (backend, queue) = (&self.buses.backend, self.queue);
-        let (checkpoints, key) =
-            (copy::checkpoint_topic(self.topic, &queue.broker), queue.id.to_string());
-        let value = serde_json::json!(self.position).to_string();
-        let keys = properties::encode([(name::KEYS, key.as_str())]);
-        let mut group = Vec::with_capacity(copies.len() + 1);
+        let (key, value) = (queue.id.to_string(), serde_json::json!(self.position).to_string());
+        let mut group = Vec::with_capacity(copies.len());
         for Copy { flag, sys_flag, body, properties } in copies {
             let plain = GroupEntry::plain(self.topic, queue.id, body, properties);
             group.push(GroupEntry { flag: *flag, sys_flag: *sys_flag, ..plain });
         }
-        group.push(GroupEntry::plain(&checkpoints, 0, value.as_bytes(), &keys));
-        let expected = self.stored.map(|(_, offset)| offset);
-        let condition = Condition { topic: &checkpoints, key: &key, expected };
-        let appended = backend.append_group(&queue.broker, Some(condition), &group).await;
-        if let Err(AppendError::Failed(Failed::Refused { code, .. })) = &appended
-            && *code == ReplyCode::MessageIllegal.to_wire()
-        {
+        let commit = Commit::new(&key, self.stored.map(|(_, offset)| offset), value.as_bytes());
+        let commit = Commit { output: Output::Messages(&group), ..commit };
+        let outcome = checkpoint::table(self.topic, &queue.broker).commit(backend, commit).await;
+        if outcome.as_ref().is_err_and(|it| it.refusal(ReplyCode::MessageIllegal).is_some()) {
             *self.bytes_max = group.iter().map(GroupEntry::encoded_bytes).sum::<usize>() / 2;
         }
-        let appended = appended?;
-        let Some(offset) = appended.key_offset.filter(|_| appended.code == 0) else {
-            let remark = "the flush or the replication of the copies was not confirmed".to_owned();
-            return Err(
-                AppendError::Unknown(Failed::Refused { code: appended.code, remark }).into()
-            );
-        };
+        let offset = outcome.map_err(|error| error.cause)?.offset;
         (self.stored, self.committed) = (Some((self.position, offset)), clock::instant());
         Ok(self.commit_offset().await?)
     }

@@ -117,14 +117,14 @@ impl Log for &RefCell<Broker> {
         answer
     }
 
-    async fn read(&self, key: &str) -> Result<Option<(i64, Bytes)>, String> {
+    async fn read(&self, key: &str) -> worker::Result<Option<(i64, Bytes)>> {
         network().await;
         let mut broker = self.borrow_mut();
         if broker.fails() { Err("no answer".into()) } else { Ok(broker.keys.get(key).cloned()) }
     }
 
-    fn reject(&self, _: &Message, reason: &str) -> Result<Message, String> {
-        Err(reason.to_owned())
+    fn reject(&self, _: &Message, reason: &str) -> worker::Result<Message> {
+        Err(reason.into())
     }
 
     async fn pause(&self, _: String) {
@@ -253,7 +253,7 @@ fn simulate(seed: u64, fences: bool) -> Result<(), String> {
     broker.borrow_mut().faults = 0.0;
     for mut owner in TASKS.into_iter().map(start).chain(owners) {
         if !(0..10_000).any(|_| poll(&mut owner)) {
-            return Err("an owner does not finish".to_owned());
+            return Err("an owner does not finish".into());
         }
     }
     while !broker.borrow().delayed.is_empty() {
@@ -278,19 +278,19 @@ fn deliver_late(broker: &mut Broker) {
 fn check(broker: &Broker) -> Result<(), String> {
     let shuffled = broker.topic("shuffle");
     if !shuffled.iter().map(|value| value >> 16).eq(0..INPUTS) {
-        return Err(format!("the shuffle has {shuffled:x?}"));
+        return Err(format!("the shuffle has {shuffled:x?}").into());
     }
     let totals = shuffled.iter().scan(0, |total, value| {
         *total += value;
         Some(*total)
     });
     if !totals.eq(broker.topic("totals").iter().copied()) {
-        return Err(format!("the totals of {shuffled:x?} are {:x?}", broker.topic("totals")));
+        return Err(format!("the totals of {shuffled:x?} are {:x?}", broker.topic("totals")).into());
     }
     let of_task = |task| keys(task, &serde_json::from_slice(&broker.keys[task].1).unwrap());
     let known: Vec<String> = TASKS.into_iter().flat_map(of_task).collect();
     match broker.keys.keys().find(|key| !known.contains(key)) {
-        Some(key) => Err(format!("no checkpoint refers to the key {key}")),
+        Some(key) => Err(format!("no checkpoint refers to the key {key}").into()),
         None => Ok(()),
     }
 }

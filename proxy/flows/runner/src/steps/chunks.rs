@@ -13,13 +13,13 @@ const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
 impl Steps {
     /// Processes a whole chunk. After an error, nothing of the current job may be committed.
-    pub(super) async fn chunk(&mut self, queue: u32, mut chunk: Chunk) -> Result<(), String> {
+    pub(super) async fn chunk(&mut self, queue: u32, mut chunk: Chunk) -> worker::Result<()> {
         if chunk.position.len() > POSITION_BYTES_MAX {
             return Err(format!(
                 "the position of the source has {} bytes, and the limit is {POSITION_BYTES_MAX}; read fewer tables or \
                  streams in one flow",
                 chunk.position.len()
-            ));
+            ).into());
         }
         let (first, now_ms) = (self.cursor.work.positions[0].offset, clock::now_ms());
         let (mut offset, mut progress) = (first, self.cursor.work.progress.unwrap_or_default());
@@ -37,7 +37,7 @@ impl Steps {
                     "the steps make more than {} MiB from events that must be committed together; make their output \
                      smaller, or write the events to a topic and run the steps in a second flow",
                     OUTPUT_BYTES_MAX >> 20
-                ));
+                ).into());
             }
             self.take_turns().await;
         }

@@ -1,15 +1,15 @@
 //! Writes copies and their checkpoint to the target.
 
 use backend::Failed;
-use backend::append::{AppendError, Condition, CopyEntry, GroupEntry};
+use backend::append::{AppendError, CopyEntry, GroupEntry};
 use mirror::batch::Batch;
 use mirror::checkpoint::Checkpoint;
 use mirror::held::{Arrivals, arrivals_topic};
 use protocol::header::topic::CreateTopic;
-use protocol::properties::{self, name};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::peer::CallError;
+use worker::{Commit, Output};
 
 use super::budget::Budget;
 use super::sends::{Failure, Sender};
@@ -142,45 +142,38 @@ impl<'t> Writer<'t> {
         count: usize,
     ) -> Result<Result<(), AppendError>, Fault> {
         let (table, key) = (&slot.table, slot.key.as_str());
-        let (backend, broker) = (table.site.backend().map_err(Fault::state)?, &table.broker);
+        let (backend, broker) = (table.site.backend().map_err(Fault::state)?, &table.stored.broker);
         let checkpoint = self.dated(batch.checkpoint(count));
-        let (value, keys) = (checkpoint.encode(), properties::encode([(name::KEYS, key)]));
+        let value = checkpoint.encode();
         let mut arrivals = Arrivals::new(&self.link.source.broker);
         let created_ms = self.context.mirror.identity.created_ms;
         batch.sources().take(count).for_each(|record| arrivals.add(record, created_ms));
         let note = arrivals.encode().map(|body| (arrivals_topic(self.context.id()), body));
-        let mut entries: Vec<CopyEntry<'_>> = Vec::with_capacity(count + 2);
+        let mut entries: Vec<CopyEntry<'_>> = Vec::with_capacity(count + 1);
         entries.extend(batch.entries().take(if slot.is_atomic { count } else { 0 }));
         if let Some((topic, body)) = &note {
             entries.push(GroupEntry::plain(topic, 0, body, b"").into());
         }
-        entries.push(GroupEntry::plain(&table.topic, -1, &value, &keys).into());
-        let condition = Some(Condition { topic: &table.topic, key, expected: slot.offset });
-        let mut outcome = backend.append_copies(broker, condition, &entries).await;
-        if let (Some((topic, _)), Err(AppendError::Failed(failed))) = (&note, &outcome)
-            && failed.has_code(ReplyCode::TopicNotExist)
+        let commit =
+            Commit { output: Output::Copies(&entries), ..Commit::new(key, slot.offset, &value) };
+        let mut outcome = table.stored.commit(&backend, commit).await;
+        if let (Some((topic, _)), Err(error)) = (&note, &outcome)
+            && error.refusal(ReplyCode::TopicNotExist).is_some()
         {
             let created = table.site.ask(broker, &CreateTopic::plain(topic, 1)).await;
             created
                 .map_err(|it| Fault::state(format!("cannot create the topic `{topic}`: {it}")))?;
-            outcome = backend.append_copies(broker, condition, &entries).await;
+            outcome = table.stored.commit(&backend, commit).await;
         }
-        match outcome {
-            Ok(appended) if appended.code == 0 => {
-                (slot.offset, slot.checkpoint) = (appended.key_offset, Some(checkpoint));
-                Ok(Ok(()))
-            }
-            Ok(_) => Err(Fault::state(format!(
-                "the broker `{broker}` did not confirm the flush or the replication of a commit"
-            ))),
-            Err(error) => Ok(Err(error)),
-        }
+        let advance = |offset| (slot.offset, slot.checkpoint) = (Some(offset), Some(checkpoint));
+        Ok(outcome.map(|it| it.offset).map(advance).map_err(|error| error.cause))
     }
 
     fn judge(&mut self, Failure { messages, error }: Failure) -> Result<Outcome, Fault> {
         self.messages_max = (messages / 2).max(1);
         match error {
             AppendError::Failed(Failed::Refused { code, remark })
+            | AppendError::Invalid { refusal: Failed::Refused { code, remark }, .. }
                 if code == ReplyCode::MessageIllegal.to_wire() =>
             {
                 Ok(if messages == 1 { Outcome::Refused(remark) } else { Outcome::Split })

@@ -42,7 +42,7 @@ impl Outages {
             polls.spawn(follow(table.clone(), failed.clone()));
             failed
         };
-        let key = (table.site.name().to_owned(), table.topic.clone());
+        let key = (table.site.name().to_owned(), table.stored.topic.clone());
         tables.entry(key).or_insert_with(start).subscribe()
     }
 }
@@ -51,13 +51,18 @@ async fn follow(table: Arc<Table>, failed: watch::Sender<()>) {
     let (mut known_end, mut has_failed) = (None, false);
     loop {
         let started = clock::instant();
-        let mut request =
-            PullMessage::everything(names::GROUP, &table.topic, 0, known_end.unwrap_or(0), 1);
+        let mut request = PullMessage::everything(
+            names::GROUP,
+            &table.stored.topic,
+            0,
+            known_end.unwrap_or(0),
+            1,
+        );
         request.subscription = Some("nothing".to_owned());
         if known_end.is_some() {
             make_long_poll(&mut request, POLL_TIME);
         }
-        let reply = table.site.pull(&table.broker, &request, POLL_TIME + TIMEOUT).await.ok();
+        let reply = table.site.pull(&table.stored.broker, &request, POLL_TIME + TIMEOUT).await.ok();
         let header = reply.and_then(|reply| reply.fields.read::<PullMessageReply>().ok());
         let end = header.map(|header| header.max_offset);
         let is_first_answer = known_end.is_none() && end.is_some();

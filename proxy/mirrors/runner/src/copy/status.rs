@@ -52,8 +52,8 @@ impl Fault {
     }
 
     /// The checkpoint cannot be read or written.
-    pub(super) fn state(message: String) -> Self {
-        Self { kind: ProblemKind::Target, message }
+    pub(super) fn state(message: impl Into<String>) -> Self {
+        Self { kind: ProblemKind::Target, message: message.into() }
     }
 }
 

@@ -52,7 +52,7 @@ pub(super) struct Found {
 
 impl Catalog {
     /// Reads the tables that have changed.
-    pub(super) async fn refresh(&mut self, site: &Site) -> Result<(), String> {
+    pub(super) async fn refresh(&mut self, site: &Site) -> worker::Result<()> {
         self.read(site).await.map_err(|failed| site.describe(&failed))?;
         if self.is_listed() { Ok(()) } else { Box::pin(site.verify()).await }
     }

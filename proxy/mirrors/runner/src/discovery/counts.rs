@@ -58,7 +58,7 @@ pub(super) async fn warning(context: &Context, found: &Found, map: &QueueMap) ->
     (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
-async fn has_uncopied(context: &Context, map: &QueueMap, place: &Place) -> Result<bool, String> {
+async fn has_uncopied(context: &Context, map: &QueueMap, place: &Place) -> worker::Result<bool> {
     let site = &context.source;
     let describe = |failed: Failed| site.describe(&failed);
     let queue = |topic: &str, (broker, id): &Place| Queue {

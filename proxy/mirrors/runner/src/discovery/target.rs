@@ -21,7 +21,7 @@ pub(super) async fn prepare(
     source: &Found,
     map: &QueueMap,
     more: usize,
-) -> Result<Vec<Place>, String> {
+) -> worker::Result<Vec<Place>> {
     let (site, topic) = (&context.target, &map.target);
     let mut found = catalog.find(site, topic).await.map_err(|failed| site.describe(&failed))?;
     if found.is_none() && catalog.has_tables() {
@@ -47,7 +47,7 @@ pub(super) async fn prepare(
         )
     };
     if found.is_static() {
-        return Err(cannot(&"the topic is static; add the queues yourself"));
+        return Err(cannot(&"the topic is static; add the queues yourself").into());
     }
     let brokers = catalog.open_brokers(site).await.map_err(|failed| cannot(&failed))?;
     // The copy tasks report a broker that is down.
@@ -63,7 +63,8 @@ pub(super) async fn prepare(
     if unused.len() < more {
         return Err(cannot(
             &"no broker is available for them; create the topic yourself, with permission 6",
-        ));
+        )
+        .into());
     }
     update(site, topic, &model, &found, &layout).await.map_err(|failed| cannot(&failed))?;
     Ok(unused)

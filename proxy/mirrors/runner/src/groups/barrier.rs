@@ -51,7 +51,7 @@ impl Barrier {
         round: &Round<'_>,
         group: &str,
         popped: &BTreeSet<String>,
-    ) -> Result<bool, String> {
+    ) -> worker::Result<bool> {
         let context = round.context;
         if let Stage::Delayed(ends) = &self.stage {
             let reached = Box::pin(held::reached(context, ends)).await;
@@ -143,7 +143,7 @@ impl Barrier {
 }
 
 /// Whether a queue has dead letters that the mirror may not read. Offsets would wait for them without end.
-async fn is_left_out(site: &Site, queue: &Queue, end: i64) -> Result<bool, String> {
+async fn is_left_out(site: &Site, queue: &Queue, end: i64) -> worker::Result<bool> {
     if !queue.topic.starts_with(DEAD_LETTER_PREFIX) {
         return Ok(false);
     }

@@ -46,7 +46,7 @@ impl Catalog {
         context: &Context,
         topics: &Topics,
         at_once: bool,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         if clock::now_ms() < self.read_ms && !at_once {
             return Ok(());
         }
@@ -104,7 +104,7 @@ impl Catalog {
     }
 
     /// Creates the groups that the target lacks, and repeats changes that were made at the source.
-    pub(super) async fn write(&mut self, context: &Context, topics: &Topics) -> Result<(), String> {
+    pub(super) async fn write(&mut self, context: &Context, topics: &Topics) -> worker::Result<()> {
         if !self.must_write || self.source.is_empty() {
             return Ok(());
         }
@@ -168,7 +168,7 @@ impl Catalog {
 }
 
 /// Returns a description if the definition has a pattern of groups, and a source broker does not list its groups.
-pub(crate) async fn unlisted(context: &Context) -> Result<Option<String>, String> {
+pub(crate) async fn unlisted(context: &Context) -> worker::Result<Option<String>> {
     if context.definition().groups.iter().all(|it| pattern::is_literal(it)) {
         return Ok(None);
     }

@@ -70,7 +70,7 @@ impl Follower {
         group: &str,
         link: &Link,
         committed: i64,
-    ) -> Result<bool, String> {
+    ) -> worker::Result<bool> {
         let progress = round.progress(link, committed).await?;
         let is_same = self.last.is_some_and(|(last, stop)| {
             let key = |it: Progress| (it.committed, it.copied.min(it.committed), it.generation);
@@ -128,7 +128,7 @@ pub(super) async fn current(
     round: &Round<'_>,
     group: &str,
     queue: &Queue,
-) -> Result<Option<i64>, String> {
+) -> worker::Result<Option<i64>> {
     let offset = offsets::committed(&round.context.target, group, queue).await;
     Ok(offset.map_err(|it| round.context.target.describe(&it))?.filter(|offset| *offset > 0))
 }
@@ -139,7 +139,7 @@ pub(super) async fn commit(
     group: &str,
     queue: &Queue,
     offset: i64,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     let site = &round.context.target;
     let mut outcome = offsets::commit(site, group, queue, offset).await;
     if outcome.as_ref().is_err_and(|it| it.has_code(ReplyCode::SubscriptionGroupNotExist)) {

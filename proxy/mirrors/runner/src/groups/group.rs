@@ -138,11 +138,11 @@ impl Group {
         let secured = self.secure(round).await;
         // Offsets that are already safe, and the first offsets of a new group, need nothing more from the source.
         let followed = self.follow(round).await;
-        self.failure = secured.and(followed).err().map(|error| (error, round.now_ms));
+        self.failure = secured.and(followed).err().map(|error| (error.into(), round.now_ms));
     }
 
     /// Moves the current offsets through the setback and the barrier.
-    async fn secure(&mut self, round: &Round<'_>) -> Result<(), String> {
+    async fn secure(&mut self, round: &Round<'_>) -> worker::Result<()> {
         if !self.pass_barrier(round).await? || !(self.is_changed || self.setback.is_active()) {
             return Ok(());
         }
@@ -163,7 +163,7 @@ impl Group {
     }
 
     /// Returns false if a barrier remains.
-    async fn pass_barrier(&mut self, round: &Round<'_>) -> Result<bool, String> {
+    async fn pass_barrier(&mut self, round: &Round<'_>) -> worker::Result<bool> {
         let Some(mut barrier) = self.barrier.take() else { return Ok(true) };
         let outcome = barrier.has_passed(round, &self.name, &self.setback.popped).await;
         // After an error, a new barrier begins, because this one may wait for a broker that no longer exists.
@@ -180,7 +180,7 @@ impl Group {
     }
 
     /// Moves the offsets at the target, unless the group consumes there.
-    async fn follow(&mut self, round: &Round<'_>) -> Result<(), String> {
+    async fn follow(&mut self, round: &Round<'_>) -> worker::Result<()> {
         let now_ms = round.now_ms;
         let is_due = self.follow_ms <= now_ms;
         let is_check_due = self.consumers_ms <= now_ms || round.mode != Mode::Running;
@@ -213,7 +213,7 @@ impl Group {
         Ok(())
     }
 
-    async fn move_offsets(&mut self, round: &Round<'_>) -> Result<(), String> {
+    async fn move_offsets(&mut self, round: &Round<'_>) -> worker::Result<()> {
         let (name, now_ms) = (&self.name, round.now_ms);
         let mut steps = Vec::new();
         for link in &self.links {

@@ -85,7 +85,7 @@ impl Poller {
         &mut self,
         context: &Context,
         groups: Vec<String>,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let Some(site) = &self.site else { return Ok(()) };
         let mut polls = Vec::new();
         for (name, broker) in &mut self.brokers {

@@ -3,12 +3,12 @@
 //! RocketMQ keeps them in `%RETRY%GROUP_TOPIC`, and FerroMQ delivers only from `%RETRY%GROUP`. They are moved when the
 //! group consumes at the target, or at a switch. Until then, the translated offset shows which of them are still open.
 
-use backend::append::{AppendError, Condition, CopyEntry, GroupEntry};
+use backend::append::CopyEntry;
 use mirror::rewrite;
 use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::name::retry_topic;
 use protocol::properties::{self, name};
-use worker::{Queue, topics};
+use worker::{Commit, Outcome, Output, Queue, topics};
 
 use super::round::Round;
 use super::{follower, reader};
@@ -24,7 +24,7 @@ pub(super) struct PopRetries {
 
 impl PopRetries {
     /// Moves the retries behind the group's offset. A cursor in the same append makes sure that each is moved once.
-    pub(super) async fn hand_over(&self, round: &Round<'_>, group: &str) -> Result<(), String> {
+    pub(super) async fn hand_over(&self, round: &Round<'_>, group: &str) -> worker::Result<()> {
         let (site, broker) = (&round.context.target, &self.original.broker);
         if !site.kind(broker).await.map_err(|it| round.context.target.describe(&it))?.stores_copies
         {
@@ -48,10 +48,10 @@ impl PopRetries {
             let Some(last) = topics::decode(&records).last().map(|it| it.queue_offset) else {
                 return Ok(());
             };
-            let cursor =
-                Condition { topic: &table.topic, key: &key, expected: row.map(|it| it.offset) };
+            let next = (last + 1).to_string();
+            let cursor = Commit::new(&key, row.map(|it| it.offset), next.as_bytes());
             table.ensure().await?;
-            self.store(round, group, &records, cursor, last + 1).await?;
+            self.store(round, group, &records, cursor).await?;
         }
     }
 
@@ -60,9 +60,8 @@ impl PopRetries {
         round: &Round<'_>,
         group: &str,
         records: &[u8],
-        cursor: Condition<'_>,
-        next: i64,
-    ) -> Result<(), String> {
+        cursor: Commit<'_>,
+    ) -> worker::Result<()> {
         let (site, broker) = (&round.context.target, &self.original.broker);
         let topic = site.full_name(&retry_topic(group));
         if site.ask(broker, &GetTopicConfig { topic: topic.clone() }).await.is_err() {
@@ -76,17 +75,14 @@ impl PopRetries {
             properties::set(&mut kept, name::RETRY_TOPIC, self.original.topic.as_bytes());
             retries.push((record, kept));
         }
-        let (key, next) = (properties::encode([(name::KEYS, cursor.key)]), next.to_string());
-        let mut entries =
-            vec![CopyEntry::from(GroupEntry::plain(cursor.topic, -1, next.as_bytes(), &key))];
-        for (record, kept) in &retries {
-            entries.push(CopyEntry::of(record, &topic, 0, kept));
-        }
-        match site.backend()?.append_copies(broker, Some(cursor), &entries).await {
-            Ok(appended) if appended.code == 0 => Ok(()),
-            Err(AppendError::Conflict(_)) => Ok(()),
-            Ok(_) => Err(format!("the broker `{broker}` did not confirm the retries")),
-            Err(error) => Err(format!("cannot store retries in `{topic}`: {error}")),
+        let copies: Vec<_> =
+            retries.iter().map(|(it, kept)| CopyEntry::of(it, &topic, 0, kept)).collect();
+        let (table, output) = (round.context.target_table(broker), Output::Copies(&copies));
+        match table.stored.commit(&*site.backend()?, Commit { output, ..cursor }).await {
+            Err(error) if error.outcome != Outcome::Conflict => {
+                Err(format!("cannot store retries in `{topic}`: {error}").into())
+            }
+            _ => Ok(()),
         }
     }
 }

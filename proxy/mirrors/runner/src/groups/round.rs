@@ -52,7 +52,7 @@ impl<'a> Round<'a> {
     }
 
     /// The ends of the source's delay queues, which contain the retries that still wait.
-    pub(super) async fn delay_ends(&self) -> Result<Arc<held::Ends>, String> {
+    pub(super) async fn delay_ends(&self) -> worker::Result<Arc<held::Ends>> {
         let read = || async { Box::pin(held::ends(self.context)).await.map(Arc::new) };
         self.delay_ends
             .get_or_init(read)
@@ -62,7 +62,7 @@ impl<'a> Round<'a> {
     }
 
     /// Combines a group's offset with the checkpoint of its queue.
-    pub(super) async fn progress(&self, link: &Link, committed: i64) -> Result<Progress, String> {
+    pub(super) async fn progress(&self, link: &Link, committed: i64) -> worker::Result<Progress> {
         let known = self.checkpoints.lock().get(&link.source).cloned();
         let checkpoint = match known {
             Some(checkpoint) => checkpoint,

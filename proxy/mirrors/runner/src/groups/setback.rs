@@ -17,7 +17,7 @@ use worker::Queue;
 
 use super::offsets::Offsets;
 use super::round::{Round, concurrently};
-use crate::site::{has_code, unless_denied};
+use crate::site::unless_denied;
 
 const KEY_PREFIX: &str = "popped/";
 /// `popSafety` is expected to cover a first back-off up to this length, which is that of the default policy.
@@ -83,7 +83,7 @@ impl Setback {
         round: &Round<'_>,
         group: &str,
         offsets: &Offsets,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let (home, key) = (&round.context.home, format!("{KEY_PREFIX}{group}"));
         if self.stored.is_none() {
             let row = home.read(&key).await?;

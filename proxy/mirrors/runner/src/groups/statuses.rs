@@ -31,13 +31,13 @@ pub(crate) fn unread_warning(groups: &[GroupStatus]) -> Option<String> {
 }
 
 /// Returns the stored states. It does not ask the source.
-pub(crate) async fn status(context: &Context) -> Result<Vec<GroupStatus>, String> {
+pub(crate) async fn status(context: &Context) -> worker::Result<Vec<GroupStatus>> {
     let mut all = load(context).await?;
     all.retain(|status| context.definition().has_group(&status.group));
     Ok(all)
 }
 
-async fn load(context: &Context) -> Result<Vec<GroupStatus>, String> {
+async fn load(context: &Context) -> worker::Result<Vec<GroupStatus>> {
     let rows = context.home.scan(KEY_PREFIX).await?;
     Ok(rows.iter().filter_map(|(_, row)| serde_json::from_slice(&row.value).ok()).collect())
 }
@@ -57,7 +57,7 @@ impl Statuses {
         round: &Round<'_>,
         current: Vec<GroupStatus>,
         is_complete: bool,
-    ) -> Result<(), String> {
+    ) -> worker::Result<()> {
         let (home, now_ms) = (&round.context.home, round.now_ms);
         if !self.is_loaded {
             let all = load(round.context).await?;

@@ -40,7 +40,7 @@ impl Feed {
     }
 
     /// Returns the feeds of the brokers that have checkpoints, as far as the queue maps are known.
-    pub(super) async fn of_arrivals(context: &Context) -> Result<Vec<Self>, String> {
+    pub(super) async fn of_arrivals(context: &Context) -> worker::Result<Vec<Self>> {
         let topics = context.topics();
         let links = topics.values().flat_map(|topic| &topic.links);
         let brokers: BTreeSet<&str> = links.map(|link| link.target.broker.as_str()).collect();
@@ -58,7 +58,7 @@ impl Feed {
             site: table.site.clone(),
             queue: Queue {
                 topic: arrivals_topic(context.id()),
-                broker: table.broker.clone(),
+                broker: table.stored.broker.clone(),
                 id: 0,
             },
             has_arrivals: true,

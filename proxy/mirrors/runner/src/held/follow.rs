@@ -46,8 +46,8 @@ struct Followed {
 
 /// The result of a search for feeds.
 enum Found {
-    Timers(Result<DelayQueues, String>),
-    Arrivals(Result<Vec<Feed>, String>),
+    Timers(worker::Result<DelayQueues>),
+    Arrivals(worker::Result<Vec<Feed>>),
 }
 
 impl<'a> Follower<'a> {
@@ -136,7 +136,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Starts a reader for each new feed.
-    fn start(&mut self, found: Found) -> Result<(), String> {
+    fn start(&mut self, found: Found) -> worker::Result<()> {
         let context = self.holder.context.clone();
         let feeds = match found {
             Found::Arrivals(feeds) => feeds?,
@@ -181,7 +181,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Fails with the reason why the reader has failed, unless the source refuses the topic.
-    fn apply(&mut self, Event { feed, read }: Event) -> Result<(), String> {
+    fn apply(&mut self, Event { feed, read }: Event) -> worker::Result<()> {
         let Some(followed) = self.feeds.get_mut(&feeds::key(&feed.queue)) else { return Ok(()) };
         let (refusal_key, unreadable) =
             (feeds::refusal_key(&feed.queue), &mut self.holder.state.unreadable);
@@ -243,7 +243,7 @@ impl<'a> Follower<'a> {
     }
 }
 
-async fn list_timers(context: &Context) -> Result<DelayQueues, String> {
+async fn list_timers(context: &Context) -> worker::Result<DelayQueues> {
     feeds::delay_queues(context).await.map_err(|it| context.source.describe(&it))
 }
 
@@ -274,7 +274,7 @@ async fn repeat<F: Future<Output = Found>>(
     }
 }
 
-fn show(context: &Context, key: &str, kind: ProblemKind, outcome: Result<(), String>) {
+fn show(context: &Context, key: &str, kind: ProblemKind, outcome: worker::Result<()>) {
     match outcome {
         Ok(()) => context.problems.clear(key),
         Err(reason) => context.problems.set(key, kind, None, reason),

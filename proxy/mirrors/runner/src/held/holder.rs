@@ -30,7 +30,7 @@ const REWRITTEN_MAX: usize = 20_000;
 pub(super) enum Interruption {
     /// Another proxy has changed the held messages, or the home broker has lost the last change.
     Conflict,
-    Failed(String),
+    Failed(worker::Error),
 }
 
 #[derive(Debug)]
@@ -46,15 +46,15 @@ pub(super) struct Holder {
     offset: Option<i64>,
 }
 
-impl From<String> for Interruption {
-    fn from(reason: String) -> Self {
-        Self::Failed(reason)
+impl<E: Into<worker::Error>> From<E> for Interruption {
+    fn from(reason: E) -> Self {
+        Self::Failed(reason.into())
     }
 }
 
 impl Holder {
     /// Reads all entries.
-    pub(super) async fn load(context: &Arc<Context>) -> Result<Self, String> {
+    pub(super) async fn load(context: &Arc<Context>) -> worker::Result<Self> {
         let log = Log::new(context);
         let (state, offset) = log.state().await?;
         let (mut ledger, mut queues) = (Ledger::default(), BTreeSet::new());

@@ -3,26 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use backend::append::{AppendError, Condition, GroupEntry};
-use backend::{Failed, PullResult};
+use backend::PullResult;
 use mirror::held::{Assembler, Key, STATE_KEY, State, Write};
 use mirror::names;
 use protocol::header::pull::PullMessage;
-use protocol::header::topic::CreateTopic;
 use protocol::properties::{self, name};
-use protocol::reply::ReplyCode;
-use worker::topics;
+use worker::{CheckpointTable, Commit, Outcome, Output, topics};
 
 use crate::context::Context;
 use crate::site::Site;
+use crate::table::creating;
 
 const PULL_MESSAGES: i32 = 1024;
 
 #[derive(Debug)]
 pub(super) struct Log {
     site: Arc<Site>,
-    broker: String,
-    topic: String,
+    table: CheckpointTable,
 }
 
 /// The result of an append.
@@ -44,20 +41,19 @@ pub(super) struct Scan<'a> {
 
 impl Log {
     pub(super) fn new(context: &Context) -> Self {
-        let (site, broker) = (context.home.site.clone(), context.home.broker.clone());
-        Self { site, topic: names::held_topic(context.id(), &broker), broker }
+        let (site, broker) = (context.home.site.clone(), context.home.stored.broker.clone());
+        let topic = names::held_topic(context.id(), &broker);
+        Self { site, table: CheckpointTable { broker, topic, queues: 1 } }
     }
 
     /// Returns the state, and its offset if it is stored.
-    pub(super) async fn state(&self) -> Result<(State, Option<i64>), String> {
-        match self.site.backend()?.read_key(&self.broker, &self.topic, STATE_KEY).await {
-            Ok(Some(found)) => serde_json::from_slice(&found.body)
-                .map(|state| (state, Some(found.offset)))
-                .map_err(|it| self.describe("read", it)),
-            Ok(None) => Ok((State::default(), None)),
-            Err(AppendError::Failed(failed)) if is_missing(&failed) => Ok((State::default(), None)),
-            Err(error) => Err(self.describe("read", error)),
-        }
+    pub(super) async fn state(&self) -> worker::Result<(State, Option<i64>)> {
+        let row = self.table.read(&*self.site.backend()?, STATE_KEY).await;
+        let Some(row) = row.map_err(|it| self.describe("read", it))? else {
+            return Ok((State::default(), None));
+        };
+        let state = serde_json::from_slice(&row.value).map_err(|it| self.describe("read", it))?;
+        Ok((state, Some(row.offset)))
     }
 
     /// Stores changes and a new state, if the state is still at `expected`. Returns `None` if it is not.
@@ -66,39 +62,22 @@ impl Log {
         expected: Option<i64>,
         writes: &[Write],
         state: &State,
-    ) -> Result<Option<Appended>, String> {
+    ) -> worker::Result<Option<Appended>> {
         let state = serde_json::to_vec(state).map_err(|it| self.describe("write", it))?;
         let (mut messages, mut firsts) = (Vec::new(), Vec::new());
         for write in writes {
             firsts.push(messages.len());
             messages.extend(write.messages());
         }
-        messages.push((STATE_KEY.to_owned(), &state));
-        let keys: Vec<Vec<u8>> = messages
-            .iter()
-            .map(|(key, _)| properties::encode([(name::KEYS, key.as_str())]))
-            .collect();
-        let entries: Vec<_> = (messages.iter().zip(&keys))
-            .map(|((_, body), key)| GroupEntry::plain(&self.topic, 0, body, key).into())
-            .collect();
-        let backend = self.site.backend()?;
-        let condition = Some(Condition { topic: &self.topic, key: STATE_KEY, expected });
-        let mut outcome = backend.append_copies(&self.broker, condition, &entries).await;
-        if matches!(&outcome, Err(AppendError::Failed(failed)) if is_missing(failed)) {
-            let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
-            let request = CreateTopic { attributes, ..CreateTopic::plain(&self.topic, 1) };
-            let created = backend.ask(&self.broker, &request, Vec::new()).await;
-            created.map_err(|it| self.describe("write", it))?;
-            outcome = backend.append_copies(&self.broker, condition, &entries).await;
-        }
-        match outcome {
-            Ok(appended) if appended.code == 0 => {
-                let offset = |at: usize| appended.messages[at].queue_offset;
-                let offsets = firsts.into_iter().map(offset).collect();
-                Ok(Some(Appended { state_offset: offset(entries.len() - 1), offsets }))
+        let others: Vec<_> = messages.iter().map(|(key, value)| (key.as_str(), *value)).collect();
+        let (backend, output) = (self.site.backend()?, Output::Copies(&[]));
+        let commit = Commit { key: STATE_KEY, expected, value: &state, others: &others, output };
+        match creating(&self.table, &backend, || self.table.commit(&backend, commit)).await {
+            Ok(done) => {
+                let offsets = firsts.into_iter().map(|at| done.places[at].queue_offset).collect();
+                Ok(Some(Appended { state_offset: done.offset, offsets }))
             }
-            Ok(_) => Err(self.describe("write", "the flush or the replication was not confirmed")),
-            Err(AppendError::Conflict(_)) => Ok(None),
+            Err(error) if error.outcome == Outcome::Conflict => Ok(None),
             Err(error) => Err(self.describe("write", error)),
         }
     }
@@ -107,22 +86,26 @@ impl Log {
         Scan { log: self, next: from, end, assembler: Assembler::default() }
     }
 
-    fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> String {
-        format!("cannot {verb} the held delayed messages on the broker `{}`: {reason}", self.broker)
+    fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> worker::Error {
+        format!(
+            "cannot {verb} the held delayed messages on the broker `{}`: {reason}",
+            self.table.broker
+        )
+        .into()
     }
 }
 
 impl Scan<'_> {
     /// Returns the key, the offset and the value of the next entries, or `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<Vec<(Key, i64, Vec<u8>)>>, String> {
+    pub(super) async fn next(&mut self) -> worker::Result<Option<Vec<(Key, i64, Vec<u8>)>>> {
         if self.next >= self.end {
             return Ok(None);
         }
         let log = self.log;
         let request =
-            PullMessage::everything(names::GROUP, &log.topic, 0, self.next, PULL_MESSAGES);
+            PullMessage::everything(names::GROUP, &log.table.topic, 0, self.next, PULL_MESSAGES);
         let backend = log.site.backend()?;
-        let pulled = topics::pull(&backend, &log.broker, request, Duration::ZERO).await;
+        let pulled = topics::pull(&backend, &log.table.broker, request, Duration::ZERO).await;
         let (records, next) = match pulled.map_err(|it| log.describe("read", it))? {
             PullResult::Found { records, next_offset } => (records, next_offset),
             PullResult::Nothing { next_offset } | PullResult::Moved { next_offset } => {
@@ -141,8 +124,4 @@ impl Scan<'_> {
             });
         Ok(Some(entries.collect()))
     }
-}
-
-pub(super) fn is_missing(failed: &Failed) -> bool {
-    failed.has_code(ReplyCode::TopicNotExist)
 }

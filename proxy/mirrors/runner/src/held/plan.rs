@@ -24,14 +24,14 @@ pub(super) fn key(restarts: u32, name: &str) -> String {
     if restarts == 0 { format!("held/{name}") } else { format!("held/{restarts}/{name}") }
 }
 
-pub(super) async fn stored(context: &Context, restarts: u32) -> Result<Option<Plan>, String> {
+pub(super) async fn stored(context: &Context, restarts: u32) -> worker::Result<Option<Plan>> {
     let row = context.home.read(&key(restarts, "plan")).await?;
     let plan = row.map(|row| serde_json::from_slice(&row.value)).transpose();
-    plan.map_err(|it| format!("the plan for the held messages is invalid: {it}"))
+    plan.map_err(|it| format!("the plan for the held messages is invalid: {it}").into())
 }
 
 /// Returns the stored plan, or stores a new one for these source queues.
-pub(super) async fn settle(context: &Context, queues: &BTreeSet<Queue>) -> Result<Plan, String> {
+pub(super) async fn settle(context: &Context, queues: &BTreeSet<Queue>) -> worker::Result<Plan> {
     let restarts = context.mirror.restarts;
     loop {
         if let Some(plan) = stored(context, restarts).await? {
@@ -46,7 +46,7 @@ pub(super) async fn settle(context: &Context, queues: &BTreeSet<Queue>) -> Resul
     }
 }
 
-async fn destination(context: &Context, source: &Queue) -> Result<Destination, String> {
+async fn destination(context: &Context, source: &Queue) -> worker::Result<Destination> {
     let name = context.source.short_name(&source.topic).unwrap_or_default();
     let known = context.topics();
     let links = known.get(&name).into_iter().flat_map(|topic| topic.all_links());
@@ -65,6 +65,6 @@ async fn destination(context: &Context, source: &Queue) -> Result<Destination, S
         Some(broker) => Ok(Destination { topic, broker, queue: 0 }),
         None => Err(format!(
             "delayed messages cannot be scheduled, because the topic `{topic}` has no writable queue at the target"
-        )),
+        ).into()),
     }
 }

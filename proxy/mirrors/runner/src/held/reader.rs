@@ -145,7 +145,7 @@ impl Reader {
     async fn rewind(&mut self) -> Result<(), Failed> {
         let Position { next, newest_ms } = self.position;
         if next > 0 && newest_ms > 0 {
-            let backend = self.feed.site.backend().map_err(Failed::Unreadable)?;
+            let backend = self.feed.site.backend().map_err(|it| Failed::Unreadable(it.into()))?;
             let (group, queue) = (self.group(), &self.feed.queue);
             let replaced = worker::first_replaced(&backend, &group, queue, next, newest_ms).await?;
             self.position.next = replaced.unwrap_or(next);
@@ -158,7 +158,7 @@ impl Reader {
         let Feed { site, queue, .. } = &*self.feed;
         let level_ms = feeds::levels(site, &queue.broker).await?.of_queue(queue.id);
         if self.position.newest_ms == 0 {
-            let backend = site.backend().map_err(Failed::Unreadable)?;
+            let backend = site.backend().map_err(|it| Failed::Unreadable(it.into()))?;
             // RocketMQ 4 returns the nearest offset. Without an answer, the whole queue is read.
             let found =
                 offsets::at_time(&backend, queue, self.horizon_ms.saturating_sub(level_ms)).await;

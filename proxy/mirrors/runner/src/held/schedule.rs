@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use backend::Failed;
-use backend::append::{AppendError, Condition, CopyEntry, GroupEntry};
+use backend::append::CopyEntry;
 use futures_util::future::join_all;
 use mirror::held::{Delay, Entry, Phase, Scheduled, scheduled_properties};
 use mirror::report;
 use mirror::rewrite::{kept_sys_flag, original_topic};
-use protocol::properties::{self, name};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
+use worker::{Commit, Outcome, Output};
 
 use super::follow::Follower;
 use super::holder::{Holder, Interruption, source_queue};
@@ -31,6 +31,8 @@ use crate::table::Table;
 /// The values that are read before they are scheduled.
 const BATCH_BYTES: usize = 512 << 10;
 const STOCK_SENDS_MAX: usize = 32;
+/// After these refusals, repeating a send cannot help. A missing permission is not final, because an operator can grant it.
+const FINAL: [ReplyCode; 2] = [ReplyCode::MessageIllegal, ReplyCode::TopicNotExist];
 
 /// A held message with its target queue.
 struct Message<'a> {
@@ -61,7 +63,7 @@ struct Target {
 
 /// Schedules all held messages, and returns their number and the warnings for the operator. All queues must be fenced.
 /// The call can be repeated after an error. Only a promotion reads the source a last time.
-pub(crate) async fn schedule(context: &Arc<Context>) -> Result<(u64, Vec<String>), String> {
+pub(crate) async fn schedule(context: &Arc<Context>) -> worker::Result<(u64, Vec<String>)> {
     loop {
         let (state, _) = Log::new(context).state().await?;
         if let Phase::Scheduled(done) = &state.phase
@@ -82,7 +84,7 @@ async fn attempt(context: &Arc<Context>) -> Result<(), Interruption> {
     let (mut state, offset) = log.state().await?;
     let restarts = context.mirror.restarts;
     if state.restarts > restarts {
-        return Err(RESTARTED.to_owned().into());
+        return Err(RESTARTED.into());
     }
     if state.restarts < restarts {
         return restart::reopen(&mut Holder::load(context).await?).await;
@@ -172,7 +174,7 @@ async fn send_batch(
 }
 
 impl Target {
-    async fn open(context: &Context, broker: &str) -> Result<Self, String> {
+    async fn open(context: &Context, broker: &str) -> worker::Result<Self> {
         let describe = |failed| context.target.describe(&failed);
         let kind = context.target.kind(broker).await.map_err(describe)?;
         let (table, delays) = if kind.stores_copies {
@@ -218,7 +220,6 @@ impl Target {
         let mut cursor = self.cursor.clone();
         messages.iter().for_each(|it| cursor.note(it, None));
         let value = serde_json::to_vec(&cursor).map_err(|it| it.to_string())?;
-        let key = properties::encode([(name::KEYS, self.key.as_str())]);
         // Applications and the SDK read the delivery time from this property.
         let all: Vec<_> =
             messages.iter().map(|it| it.properties(context, Delay::Until(it.due_ms))).collect();
@@ -227,24 +228,25 @@ impl Target {
             copy.message.sys_flag = kept_sys_flag(it.record.sys_flag);
             CopyEntry { due_ms: Some(it.due_ms), ..copy }
         });
-        let Table { site, broker, topic, .. } = &*self.table;
-        let entries: Vec<_> =
-            copies.chain([GroupEntry::plain(topic, -1, &value, &key).into()]).collect();
-        let condition = Condition { topic, key: &self.key, expected: self.offset };
-        let failure = |reason: &dyn std::fmt::Display| {
-            Interruption::Failed(format!(
-                "cannot schedule delayed messages on the broker `{broker}`: {reason}"
-            ))
+        let (copies, Table { site, stored, .. }) = (Vec::from_iter(copies), &*self.table);
+        let commit = Commit {
+            output: Output::Copies(&copies),
+            ..Commit::new(&self.key, self.offset, &value)
         };
-        match site.backend()?.append_copies(broker, Some(condition), &entries).await {
-            Ok(appended) if appended.code == 0 => {
-                (self.cursor, self.offset) = (cursor, appended.key_offset);
+        match stored.commit(&*site.backend()?, commit).await {
+            Ok(committed) => {
+                (self.cursor, self.offset) = (cursor, Some(committed.offset));
                 Ok(None)
             }
-            Ok(_) => Err(failure(&"the flush or the replication was not confirmed")),
-            Err(AppendError::Conflict(_)) => Err(Interruption::Conflict),
-            Err(AppendError::Failed(failed)) if is_final(&failed) => Ok(Some(failed)),
-            Err(error) => Err(failure(&error)),
+            Err(error) if error.outcome == Outcome::Conflict => Err(Interruption::Conflict),
+            Err(error) => match FINAL.into_iter().find_map(|code| error.refusal(code)) {
+                Some(failed) => Ok(Some(failed.clone())),
+                None => Err(format!(
+                    "cannot schedule delayed messages on the broker `{}`: {error}",
+                    stored.broker
+                )
+                .into()),
+            },
         }
     }
 
@@ -269,7 +271,7 @@ impl Target {
             let (mut cursor, mut failure) = (self.cursor.clone(), None);
             for (message, outcome) in messages.iter().zip(join_all(sends).await) {
                 match outcome {
-                    Err(failed) if !is_final(&failed) => {
+                    Err(failed) if !FINAL.into_iter().any(|code| failed.has_code(code)) => {
                         failure = Some(context.target.describe(&failed));
                         break;
                     }
@@ -309,9 +311,4 @@ impl Message<'_> {
         let from = (context.source.name(), self.source_broker);
         scheduled_properties(&self.record, from, (&self.to.topic, original.as_deref()), delay)
     }
-}
-
-/// Whether repeating a send cannot help. A missing permission is not final, because an operator can grant it.
-fn is_final(failed: &Failed) -> bool {
-    failed.has_code(ReplyCode::MessageIllegal) || failed.has_code(ReplyCode::TopicNotExist)
 }

@@ -26,7 +26,7 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    pub(super) fn of(connectors: &connector::Context, side: &Side) -> Result<Self, String> {
+    pub(super) fn of(connectors: &connector::Context, side: &Side) -> worker::Result<Self> {
         let wrong = |name, kind| format!("the connection `{name}` must have the type `{kind}`");
         let signer = |name| match &connectors.services.connection(name)?.auth {
             Auth::Rocketmq { access_key, secret_key } => {
@@ -63,7 +63,7 @@ impl Access {
         side: &Side,
         secrets: Secrets,
         shutdown: &Shutdown,
-    ) -> Result<Self, String> {
+    ) -> worker::Result<Self> {
         let (closed, routed) = (shutdown.child_token(), Mutex::default());
         if side.is_local() {
             let backend = connectors.backend.clone();

@@ -26,7 +26,7 @@ const NO_CREDENTIALS: &str = "requires credentials";
 
 impl Site {
     /// Fails if wrong credentials or a wrong address are the reason why the site lists nothing.
-    pub(crate) async fn verify(&self) -> Result<(), String> {
+    pub(crate) async fn verify(&self) -> worker::Result<()> {
         let command = Command::request(RequestCode::GetBrokerClusterInfo.to_wire(), &Empty {});
         let (info, route) =
             tokio::join!(self.nameserver::<ClusterInfo>(command), self.route_data(TEMPLATE_TOPIC));
@@ -36,10 +36,12 @@ impl Site {
             return Err(format!(
                 "the server at {addresses} is not a {kind}, and may be a broker; correct the address of the site `{}`",
                 self.name()
-            ));
+            ).into());
         }
         let mut failures = info.err().into_iter().chain(route.err());
-        failures.find_map(|failed| self.describe_credentials(&failed)).map_or(Ok(()), Err)
+        failures
+            .find_map(|failed| self.describe_credentials(&failed))
+            .map_or(Ok(()), |it| Err(it.into()))
     }
 
     /// Returns `None` unless the site has refused the signature of a request.

@@ -47,7 +47,7 @@ pub(super) async fn run(
     context: &Arc<Context>,
     gauge: &Gauge,
     journal: &mut Journal<'_>,
-) -> Result<(), String> {
+) -> worker::Result<()> {
     let switch = context.mirror.switch.ok_or("the mirror has no request for a switch")?;
     let mut drain = Drain::new(context, gauge, switch.force);
     let mut clear_rounds = 0;
@@ -67,7 +67,7 @@ pub(super) async fn run(
             }
             return journal.advance(SwitchStep::TimedOut).await;
         };
-        *blockers = round.unwrap_or_else(|reason| vec![reason]);
+        *blockers = round.unwrap_or_else(|reason| vec![reason.into()]);
         clear_rounds = if blockers.is_empty() { clear_rounds + 1 } else { 0 };
         journal.save().await?;
         if clear_rounds == 0 {
@@ -87,11 +87,11 @@ pub(crate) async fn preview(context: &Arc<Context>, gauge: &Gauge, force: bool) 
         if !force {
             blockers.extend(transactions::open(context, &mut drain.warnings).await?);
         }
-        Ok::<_, String>(blockers)
+        worker::Result::<_>::Ok(blockers)
     };
     let outcome = tokio::time::timeout(PREVIEW_TIME, Box::pin(looking)).await;
-    let outcome = outcome.unwrap_or_else(|_| Err(UNCONFIRMED.to_owned()));
-    let blockers = outcome.unwrap_or_else(|reason| vec![reason]);
+    let outcome = outcome.unwrap_or_else(|_| Err(UNCONFIRMED.into()));
+    let blockers = outcome.unwrap_or_else(|reason| vec![reason.into()]);
     SwitchReport { blockers, warnings: drain.warnings, ..SwitchReport::default() }
 }
 
@@ -102,7 +102,7 @@ impl<'a> Drain<'a> {
     }
 
     /// Returns the reasons why the promotion cannot continue yet.
-    async fn round(&mut self) -> Result<Vec<String>, String> {
+    async fn round(&mut self) -> worker::Result<Vec<String>> {
         let context = self.context;
         // The survey comes first, because it fails soonest if the source is down.
         self.read_goals().await?;
@@ -130,7 +130,7 @@ impl<'a> Drain<'a> {
         Ok(blockers)
     }
 
-    async fn read_goals(&mut self) -> Result<(), String> {
+    async fn read_goals(&mut self) -> worker::Result<()> {
         let positions = Positions::read(self.context).await?;
         positions.survey_all(self.context, self.gauge).await?;
         self.gauge.with(|known| {
@@ -145,7 +145,7 @@ impl<'a> Drain<'a> {
     }
 
     /// Checks the queues, the groups and the producers.
-    async fn blockers(&mut self) -> Result<Vec<String>, String> {
+    async fn blockers(&mut self) -> worker::Result<Vec<String>> {
         let context = self.context;
         let positions = Positions::read(context).await?;
         let mut blockers: Vec<String> =

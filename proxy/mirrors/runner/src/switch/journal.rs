@@ -31,13 +31,13 @@ pub(crate) struct Journal<'c> {
 
 impl<'c> Journal<'c> {
     /// Continues the stored report, or begins a new one.
-    pub(crate) async fn open(context: &'c Context) -> Result<Self, String> {
+    pub(crate) async fn open(context: &'c Context) -> worker::Result<Self> {
         let (entry, mirror) = (read(context).await?, &context.mirror);
         let (offset, new) = (entry.as_ref().and_then(|it| it.offset), begin(mirror));
         let stored = match entry {
             Some(entry) if is_same(&entry.report, &new) => Some(entry.report),
             Some(entry) if entry.revision > mirror.revision => {
-                return Err("a later switch has begun".to_owned());
+                return Err("a later switch has begun".into());
             }
             _ => None,
         };
@@ -45,7 +45,7 @@ impl<'c> Journal<'c> {
     }
 
     /// Stores the report if it has changed. After an error, open the journal again.
-    pub(crate) async fn save(&mut self) -> Result<(), String> {
+    pub(crate) async fn save(&mut self) -> worker::Result<()> {
         if self.stored.as_ref() == Some(&self.report) {
             return Ok(());
         }
@@ -59,7 +59,7 @@ impl<'c> Journal<'c> {
     }
 
     /// Stores the next step.
-    pub(crate) async fn advance(&mut self, step: SwitchStep) -> Result<(), String> {
+    pub(crate) async fn advance(&mut self, step: SwitchStep) -> worker::Result<()> {
         if step != SwitchStep::TimedOut {
             self.report.blockers.clear();
         }
@@ -71,7 +71,7 @@ impl<'c> Journal<'c> {
     }
 }
 
-pub(crate) async fn read(context: &Context) -> Result<Option<Entry>, String> {
+pub(crate) async fn read(context: &Context) -> worker::Result<Option<Entry>> {
     let Some(row) = context.home.read(KEY).await? else { return Ok(None) };
     let entry: Entry = serde_json::from_slice(&row.value)
         .map_err(|error| format!("the stored report of the switch is invalid: {error}"))?;

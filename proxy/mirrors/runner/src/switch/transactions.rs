@@ -27,7 +27,7 @@ const PULL_MESSAGES: i32 = 32;
 pub(super) async fn open(
     context: &Context,
     warnings: &mut Vec<String>,
-) -> Result<Vec<String>, String> {
+) -> worker::Result<Vec<String>> {
     let (source, topics) = (&context.source, context.topics());
     let mut brokers = BTreeMap::<&str, BTreeSet<&str>>::new();
     for link in topics.values().filter(|it| !it.name.starts_with('%')).flat_map(|it| &it.links) {
