@@ -68,11 +68,21 @@ fn table(
         .merge(history::routes(context, events.map(|it| it.clone() as Arc<dyn history::Events>)))
         .merge(messaging::routes(proxy))
         .merge(bridge.as_ref().map(rules::routes).unwrap_or_default())
+        .merge(events.map(|it| apply_route(it, catalogs)).unwrap_or_default())
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())
         .merge(events.map(|it| mirror_api::routes(&it.mirrors)).unwrap_or_default())
         .merge(sql_api::routes(context, bridge.clone(), proxy.known_brokers.clone()))
         .merge(catalog_api::routes(catalogs))
         .merge(messages::routes(context, bridge, flows))
+}
+
+/// The route for manifests, with the table of all kinds of resources. A kind comes after those that it refers to.
+fn apply_route(Events { bridge, flows, mirrors }: &Events, catalogs: &Arc<Catalogs>) -> Table {
+    let mut table = rules::resources(bridge);
+    table.push(flow_api::resource(flows));
+    table.push(mirror_api::resource(mirrors));
+    table.push(catalog_api::resource(catalogs));
+    api::apply_route(table, bridge, |bridge| Box::pin(async move { bridge.catch_up().await }))
 }
 
 impl Routes {

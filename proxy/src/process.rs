@@ -8,9 +8,10 @@ use anyhow::Context as _;
 use auth::{Asks, Credentials};
 use backend::Backend;
 use backend::cluster::Cluster;
-use flow_api::Flows;
+use catalog_api::{CatalogExtension, Catalogs};
+use flow_api::{FlowReferences, Flows};
 use futures_util::FutureExt as _;
-use mirror_api::Mirrors;
+use mirror_api::{MirrorReferences, Mirrors};
 use protocol::reply::Refusal;
 use remoting::http::Health;
 use remoting::outbox::ReplyTo;
@@ -150,13 +151,13 @@ fn serve(
             let vault = Vault::open(proxy.config.event_key_file.as_deref())?;
             let (backend, ending) = (proxy.backend.clone(), proxy.ending.clone());
             let settings = proxy.config.event_settings();
-            Some(Bridge::new(backend, &proxy.own_id, ending, settings, vault))
+            Some(Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions()))
         }
         false => None,
     };
     let events = bridge.map(|bridge| events_of(&proxy, bridge));
     let metrics = metrics_of(&proxy, events.as_deref());
-    let catalogs = catalog_api::open(&cluster.context, events.as_ref().map(|it| it.bridge.clone()));
+    let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
     let routes = Routes::new(&proxy, &health, cluster, events.as_ref(), &catalogs)?;
     let (mut addresses, mut urls) = (Vec::new(), Vec::new());
     for listener in &proxy.config.listeners {
@@ -208,6 +209,10 @@ fn serve(
         calls: None,
         _workers: workers.clone(),
     })
+}
+
+fn extensions() -> Vec<Box<dyn rules::Extension>> {
+    vec![Box::new(FlowReferences), Box::new(MirrorReferences), Box::<CatalogExtension>::default()]
 }
 
 fn events_of(proxy: &Proxy, bridge: Arc<Bridge>) -> Arc<Events> {

@@ -112,7 +112,8 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         body_bytes_max: 1024,
         local_address: [127, 0, 0, 1].into(),
     };
-    let bridge = Bridge::new(Arc::new(local), "test", shutdown, settings, Vault::default());
+    let bridge =
+        Bridge::new(Arc::new(local), "test", shutdown, settings, Vault::default(), Vec::new());
     tokio::spawn(bridge.clone().run());
     let gate = api::Gate::new(Box::new(api::NoUsers), api::Settings::default()).unwrap();
     api::Service::new(rules::routes(&bridge), gate).router(api::Port::Plain)

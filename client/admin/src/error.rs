@@ -29,6 +29,8 @@ pub enum Error {
     /// `kind` is `topic` or `group`.
     #[error("the {kind} `{name}` already exists")]
     AlreadyExists { kind: &'static str, name: String },
+    #[error("the {kind} `{name}` does not exist")]
+    NoSuch { kind: String, name: String },
     #[error("{0}")]
     NotFound(String),
     #[error("the topic `{topic}` has no route, and the broker group {broker} has no master")]
@@ -75,6 +77,7 @@ impl Error {
             Self::NoNameserver | Self::Invalid(_) => ErrorKind::Invalid,
             Self::AlreadyExists { .. } => ErrorKind::AlreadyExists,
             Self::NotFound(_)
+            | Self::NoSuch { .. }
             | Self::NoRoute { .. }
             | Self::NoAutoCreation(_)
             | Self::NotAMaster(_) => ErrorKind::NotFound,
@@ -105,7 +108,7 @@ impl Error {
 
     /// The error that no topic, group or user (`kind`) has this name.
     pub fn no_such(kind: &str, name: &str) -> Self {
-        Self::NotFound(format!("the {kind} `{name}` does not exist"))
+        Self::NoSuch { kind: kind.to_owned(), name: name.to_owned() }
     }
 
     /// Fails if the `field` has a value outside `range`.

@@ -2,6 +2,7 @@
 
 mod console;
 mod events;
+mod numbers;
 mod permissions;
 mod sign_in;
 

@@ -1,6 +1,7 @@
 //! Which crate uses which: Cargo's answer against the table in `dependencies.md`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
@@ -85,6 +86,24 @@ fn the_sdk_includes_no_exporter_and_no_server_code() {
     assert!(reached.contains("ferromq-protocol"), "the SDK reaches {reached:?}");
     for name in ["opentelemetry_sdk", "opentelemetry-otlp", "reqwest", "protocol", "remoting"] {
         assert!(!reached.contains(name), "the SDK depends on {name}");
+    }
+}
+
+#[test]
+fn the_crate_rules_names_no_type_of_flows_mirrors_or_the_catalogue() {
+    let mut paths = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../proxy/rules/src")];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        let text = std::fs::read_to_string(&path).unwrap();
+        for word in text.split(|c: char| !c.is_alphanumeric()) {
+            // `ControlFlow` belongs to the standard library, and `Catalog` is the list of connectors.
+            let is_foreign =
+                ["Flow", "Mirror", "Catalog", "Declaration"].iter().any(|it| word.contains(it));
+            assert!(!is_foreign || matches!(word, "ControlFlow" | "Catalog"), "{word} in {path:?}");
+        }
     }
 }
 

@@ -200,6 +200,5 @@ fn as_attachment(reply: Reply, file_name: &str) -> Reply {
 }
 
 fn unserializable(error: serde_json::Error) -> Error {
-    let message = format!("cannot serialize the response as JSON: {error}");
-    Error::new(StatusCode::INTERNAL_SERVER_ERROR, message)
+    Error::internal(format!("cannot serialize the response as JSON: {error}"))
 }

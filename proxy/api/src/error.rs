@@ -3,7 +3,10 @@
 use std::fmt;
 
 use admin::ErrorKind;
-use remoting::http::{Refused, Reply, StatusCode, error_code};
+use events::rule::Invalid;
+use events::schema::NotSaved;
+use remoting::http::{Reply, StatusCode, error_code};
+use remoting::pool::Failed;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -75,6 +78,16 @@ impl Error {
         Self::new(StatusCode::NOT_IMPLEMENTED, message)
     }
 
+    /// The proxy has failed, or a stored record is damaged (500).
+    pub fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
+    }
+
+    /// Begins the sentence with the resource that it is about.
+    pub fn of(self, kind: &str, name: &str) -> Self {
+        Self { message: format!("{kind} `{name}`: {}", self.message), ..self }
+    }
+
     /// Replaces the general code with a specific one.
     pub fn code(self, code: &'static str) -> Self {
         Self { code, ..self }
@@ -95,9 +108,24 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-impl From<Refused> for Error {
-    fn from(refused: Refused) -> Self {
-        Self::new(refused.status, refused.message)
+impl From<Invalid> for Error {
+    fn from(invalid: Invalid) -> Self {
+        Self::invalid(invalid.to_string())
+    }
+}
+
+impl From<NotSaved> for Error {
+    fn from(error: NotSaved) -> Self {
+        match error {
+            NotSaved::Invalid(invalid) => invalid.into(),
+            _ => Self::conflict(error.to_string()),
+        }
+    }
+}
+
+impl From<Failed> for Error {
+    fn from(failed: Failed) -> Self {
+        Self::unavailable(format!("a request to the brokers failed; try again later: {failed}"))
     }
 }
 
@@ -117,9 +145,9 @@ impl From<admin::Error> for Error {
         match error.kind() {
             ErrorKind::Invalid => Self::invalid(message),
             ErrorKind::AlreadyExists => Self::conflict(message),
-            ErrorKind::NotFound => match missing_object(&message) {
-                Some((kind, name)) => Self::no_such(kind, name),
-                None => Self::not_found(message),
+            ErrorKind::NotFound => match error {
+                admin::Error::NoSuch { kind, name } => Self::no_such(&kind, &name),
+                _ => Self::not_found(message),
             },
             // The proxy signs these requests, so a denial is not the caller's fault.
             ErrorKind::PermissionDenied => Self::unavailable(format!(
@@ -130,11 +158,6 @@ impl From<admin::Error> for Error {
             _ => Self::unavailable(message),
         }
     }
-}
-
-/// The kind and the name in the message of [`admin::Error::no_such`].
-fn missing_object(message: &str) -> Option<(&str, &str)> {
-    message.strip_prefix("the ")?.strip_suffix("` does not exist")?.split_once(" `")
 }
 
 impl From<Error> for Reply {

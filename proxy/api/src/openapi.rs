@@ -71,7 +71,7 @@ fn operation(route: &Route, method: &Method, generators: &mut Generators) -> Val
         let response = &mut responses[status.as_str()];
         response["description"] = status.canonical_reason().unwrap_or_default().into();
         if let Some(answer) = answer {
-            response["content"] = content(&[*answer], &mut generators.answers);
+            response["content"] = content(std::slice::from_ref(answer), &mut generators.answers);
         }
     }
     let mut operation = json!({

@@ -1,7 +1,7 @@
 //! One row of the route table.
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use remoting::http::{Method, Reply, Request, StatusCode};
@@ -41,19 +41,21 @@ pub enum Effect {
 }
 
 /// A media type and the schema of its content.
-#[derive(Clone, Copy)]
 pub(crate) struct Content {
     pub(crate) media_type: &'static str,
-    pub(crate) schema: SchemaOf,
+    pub(crate) schema: Arc<dyn Fn(&mut SchemaGenerator) -> Schema + Send + Sync>,
 }
 
 impl Content {
     pub(crate) fn of<T: JsonSchema>(media_type: &'static str) -> Self {
-        Self { media_type, schema: SchemaGenerator::subschema_for::<T> }
+        Self { media_type, schema: Arc::new(SchemaGenerator::subschema_for::<T> as SchemaOf) }
     }
 
     pub(crate) fn bytes(media_type: &'static str) -> Self {
-        Self { media_type, schema: |_| json_schema!({"type": "string", "format": "binary"}) }
+        Self {
+            media_type,
+            schema: Arc::new(|_| json_schema!({"type": "string", "format": "binary"})),
+        }
     }
 }
 

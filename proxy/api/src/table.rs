@@ -4,6 +4,7 @@ use std::any::TypeId;
 use std::fmt;
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, OptionFuture};
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -47,11 +48,15 @@ impl Table {
     }
 }
 
+type Prepare<S> = fn(Arc<S>) -> BoxFuture<'static, ()>;
+
 /// Routes whose handlers share the state `S`.
 #[derive(Debug)]
 pub struct Routes<S> {
     state: Arc<S>,
     table: Table,
+    /// See [`Routes::each`].
+    each: Option<(usize, Prepare<S>)>,
 }
 
 impl<S> From<Routes<S>> for Table {
@@ -83,7 +88,12 @@ macro_rules! methods {
 
 impl<S: Send + Sync + 'static> Routes<S> {
     pub fn new(state: Arc<S>) -> Self {
-        Self { state, table: Table::default() }
+        Self { state, table: Table::default(), each: None }
+    }
+
+    /// Sets the size limit of the bodies of all routes that are added later, and a step that runs before each handler.
+    pub fn each(self, body_bytes_max: usize, prepare: Prepare<S>) -> Self {
+        Self { each: Some((body_bytes_max, prepare)), ..self }
     }
 
     methods!(get GET, post POST, put PUT, delete DELETE);
@@ -106,19 +116,27 @@ impl<S: Send + Sync + 'static> Routes<S> {
         A: Answer,
         F: Future<Output = Result<A>> + Send + 'static,
     {
-        let state = self.state.clone();
+        let (state, each) = (self.state.clone(), self.each);
         let erased: Handler = Box::new(move |mut input| {
             let revoked = input.revoked.take();
             match call(input) {
                 Ok(call) => {
                     // The box keeps the handler's future from being stored twice in the future below.
                     let answering = Box::pin(handler(state.clone(), call));
-                    Box::pin(async move { answering.await?.into_reply(revoked) })
+                    let preparing =
+                        OptionFuture::from(each.map(|(_, prepare)| prepare(state.clone())));
+                    Box::pin(async move {
+                        preparing.await;
+                        answering.await?.into_reply(revoked)
+                    })
                 }
                 Err(error) => Box::pin(std::future::ready(Err(error))),
             }
         });
         let mut route = Route::new(method, path, summary, permission, erased);
+        if let Some((bytes, _)) = each {
+            route.body_bytes_max(bytes);
+        }
         if !is_unit::<Q>() {
             route.query = Some(Q::json_schema);
         }

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 
 use ::api::Table;
-use connector::SourceConnector;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::bridge::Bridge;
 use handler::Rows;
 
 pub(crate) mod amazon;
 mod apache;
-mod apply;
+pub(crate) mod apply;
 mod archives;
 mod buses;
 mod code;
 mod connections;
 mod counters;
 mod encoding;
+mod exact;
 mod handler;
 mod needs;
 mod preview;
@@ -45,34 +45,19 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
         schemas::routes,
         code::routes,
         webhook_sources::routes,
-        apply::routes,
         registry::routes,
         amazon::routes,
         apache::routes,
     ] {
         add(&mut rows);
     }
-    let (connectors, sources) = (rows.connectors, bridge.sources);
+    let connectors = rows.connectors;
     Table::from(rows.routes).amend(move |document: &mut Value| {
         for name in ["Target", "TargetInput", "TargetBody"] {
             if let Some(target) = document["components"]["schemas"].get_mut(name) {
                 connector::reference::complete_schema(connectors, target);
             }
         }
-        describe_sources(sources, &mut document["components"]["schemas"]);
         webhook_requests::describe(document);
     })
-}
-
-/// Adds the types of sources and their parameters to the schema of a flow, if this proxy has flows.
-fn describe_sources(table: &[SourceConnector], schemas: &mut Value) {
-    let Some(source) = schemas.pointer_mut("/FlowDefinition/properties/source") else { return };
-    // The schema stays open, because the manual describes the other fields of a source.
-    *source = json!({"anyOf": [source.take(), {"$ref": "#/components/schemas/FlowSource"}]});
-    let mut schema = json!({"type": "object", "additionalProperties": true, "properties": {
-        "type": {"enum": ["rocketmq", "bus"]},
-        "config": {"type": "object", "additionalProperties": true},
-    }});
-    connector::reference::complete_source_schema(table, &mut schema);
-    schemas["FlowSource"] = schema;
 }

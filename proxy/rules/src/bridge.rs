@@ -2,17 +2,15 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
-use api::Caller;
+use api::{Caller, Error, Result};
 use backend::Backend;
 use connector::{Connector, Context, SourceConnector};
 use events::address::Policy;
 use events::rule::{Bus, Rule};
-use futures_util::future::BoxFuture;
-use remoting::http::Refused;
+use formats::Formats;
 use remoting::process::Shutdown;
-use serde_json::Value;
 use worker::Assignment;
 
 use crate::bus::Buses;
@@ -43,58 +41,33 @@ pub struct Settings {
     pub local_address: IpAddr,
 }
 
-/// The part that flows contribute to the route `/v1/apply`.
-pub trait FlowApi: Send + Sync {
-    /// Saves the `flows` of a manifest, which is the request body. With `dry_run`, they are only validated.
-    fn apply<'a>(&'a self, manifest: &'a [u8], dry_run: bool)
-    -> BoxFuture<'a, Result<(), Refused>>;
-}
+/// A part of the proxy that builds on the event bridge, and that the bridge must ask before or after some changes.
+pub trait Extension: std::fmt::Debug + Send + Sync {
+    /// The kind and the name of a resource that needs this connection, so that it cannot be deleted.
+    fn user_of_connection(
+        &self,
+        _bridge: &Bridge,
+        _connection: &str,
+    ) -> Option<(&'static str, String)> {
+        None
+    }
 
-/// The part that mirrors contribute to the route `/v1/apply`.
-pub trait MirrorApi: Send + Sync {
-    /// Saves the `mirrors` of a manifest. With `dry_run`, they are only validated, and the manifest's `new_connections`
-    /// may not be stored yet.
-    fn apply<'a>(
-        &'a self,
-        definitions: &'a [Value],
-        new_connections: &'a [&'a str],
-        dry_run: bool,
-    ) -> BoxFuture<'a, Result<Vec<SavedMirror>, Refused>>;
-}
+    /// Warnings about rules that are being saved. The rules and the buses may not be stored yet. The warnings name only
+    /// objects that the caller may see; `None` stands for a super user.
+    fn rule_warnings(
+        &self,
+        _: &Arc<Bridge>,
+        _: &[Rule],
+        _: &[Bus],
+        _: Option<&Caller>,
+    ) -> Vec<String> {
+        Vec::new()
+    }
 
-/// The effect of a manifest on the definition of one mirror.
-#[derive(Debug)]
-pub struct SavedMirror {
-    pub name: String,
-    pub before: Option<Value>,
-    pub after: Value,
-    pub warnings: Vec<String>,
-}
-
-/// The part that the catalogue contributes to manifests and to the warnings about rules.
-pub trait CatalogApi: Send + Sync {
-    /// Saves the declarations of a manifest, which is the request body. With `dry_run`, they are only validated.
-    fn apply<'a>(
-        &'a self,
-        manifest: &'a [u8],
-        dry_run: bool,
-    ) -> BoxFuture<'a, Result<Vec<SavedDeclaration>, Refused>>;
-
-    /// A warning for each loop that these rules close. The rules and `buses` may not be stored yet. The warnings name
-    /// only objects that the caller may see; `None` stands for a super user.
-    fn loop_warnings(&self, rules: &[Rule], buses: &[Bus], caller: Option<&Caller>) -> Vec<String>;
-
-    /// The declared Protobuf and Avro formats.
-    fn formats(&self) -> Arc<formats::Formats>;
-}
-
-/// The effect of a manifest on one declaration of the catalogue.
-#[derive(Debug)]
-pub struct SavedDeclaration {
-    pub kind: &'static str,
-    pub name: String,
-    pub before: Option<Value>,
-    pub after: Value,
+    /// The Protobuf and Avro formats of topics, if this extension declares them.
+    fn formats(&self, _: &Arc<Bridge>) -> Option<Arc<Formats>> {
+        None
+    }
 }
 
 /// The event bridge of one proxy.
@@ -106,10 +79,7 @@ pub struct Bridge {
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) sources: &'static [SourceConnector],
     pub(crate) webhook_counts: WebhookCounts,
-    /// The reference is weak, because the flows own the bridge.
-    pub(crate) flow_api: OnceLock<Weak<dyn FlowApi>>,
-    pub(crate) mirror_api: OnceLock<Weak<dyn MirrorApi>>,
-    pub(crate) catalog_api: OnceLock<Weak<dyn CatalogApi>>,
+    extensions: Vec<Box<dyn Extension>>,
     proxy_id: String,
     shutdown: Shutdown,
 }
@@ -121,6 +91,7 @@ impl Bridge {
         shutdown: Shutdown,
         settings: Settings,
         vault: Vault,
+        extensions: Vec<Box<dyn Extension>>,
     ) -> Arc<Self> {
         let Settings { connectors, sources, policy, event_files, body_bytes_max, local_address } =
             settings;
@@ -143,12 +114,39 @@ impl Bridge {
             buses,
             sources,
             webhook_counts: WebhookCounts::default(),
-            flow_api: OnceLock::new(),
-            mirror_api: OnceLock::new(),
-            catalog_api: OnceLock::new(),
+            extensions,
             proxy_id: proxy_id.to_owned(),
             shutdown,
         })
+    }
+
+    /// Refuses to delete a connection that a resource of an extension uses.
+    pub(crate) fn check_connection_is_unused(&self, connection: &str) -> Result<()> {
+        let user = self.extensions.iter().find_map(|it| it.user_of_connection(self, connection));
+        let Some((kind, name)) = user else { return Ok(()) };
+        Err(Error::conflict(format!(
+            "the {kind} `{name}` uses the connection `{connection}`; change or delete the {kind} first"
+        )))
+    }
+
+    pub(crate) async fn delete_connection(&self, name: &str) -> Result<()> {
+        self.check_connection_is_unused(name)?;
+        self.control.delete_unused_connection(name).await
+    }
+
+    /// See [`Extension::rule_warnings`].
+    pub(crate) fn rule_warnings(
+        self: &Arc<Self>,
+        rules: &[Rule],
+        buses: &[Bus],
+        caller: Option<&Caller>,
+    ) -> Vec<String> {
+        self.extensions.iter().flat_map(|it| it.rule_warnings(self, rules, buses, caller)).collect()
+    }
+
+    /// The Protobuf and Avro formats in the configuration that this proxy has read so far.
+    pub fn known_formats(self: &Arc<Self>) -> Arc<Formats> {
+        self.extensions.iter().find_map(|it| it.formats(self)).unwrap_or_default()
     }
 
     /// Runs the background tasks until shutdown. While no rule exists, they only check periodically for a configuration.

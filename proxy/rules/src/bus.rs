@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use api::Result;
 use backend::{Backend, Entry, Failed};
 use events::event::Event;
 use parking_lot::Mutex;
@@ -22,7 +23,6 @@ use worker::topics::{self, Placement};
 use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::validator::{CHECKED, SchemaViolation};
-use crate::problem::Problem;
 
 /// Maximum number of events in one request.
 pub(crate) const EVENTS_MAX: usize = 1000;
@@ -111,7 +111,7 @@ impl Buses {
         &self,
         name: &str,
         mut events: Vec<Event>,
-    ) -> Result<Vec<Result<Placement, PublishError>>, Problem> {
+    ) -> Result<Vec<Result<Placement, PublishError>>> {
         let Self { backend, configuration, .. } = self;
         configuration.catch_up_for(name).await;
         let bus = configuration.bus(name)?;

@@ -12,18 +12,17 @@ mod webhooks;
 
 use std::sync::Arc;
 
+use api::{Error, Result};
 use backend::Backend;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay};
-use http::StatusCode;
 use remoting::clock;
 use serde_json::Value;
 use tracing::warn;
 use worker::topics;
 
-use crate::names::QUEUES;
+use crate::names::{QUEUES, counted};
 use crate::plan::Configuration;
 use crate::plan::keys::{key, replay_details};
-use crate::problem::{Problem, counted};
 use references::References;
 
 /// The effect of saving a resource that already exists.
@@ -35,9 +34,9 @@ pub(crate) enum IfExists {
 }
 
 impl IfExists {
-    pub(crate) fn check(self, exists: bool, kind: &str, name: &str) -> Result<(), Problem> {
+    pub(crate) fn check(self, exists: bool, kind: &str, name: &str) -> Result<()> {
         if exists && self == Self::Fail {
-            return Err(Problem::conflict(format!("the {kind} `{name}` already exists")));
+            return Err(Error::conflict(format!("the {kind} `{name}` already exists")));
         }
         Ok(())
     }
@@ -64,7 +63,7 @@ impl Control {
         warnings::Warnings::new(&self.backend, references, buses)
     }
 
-    pub(crate) async fn save_bus(&self, bus: Bus, if_exists: IfExists) -> Result<Bus, Problem> {
+    pub(crate) async fn save_bus(&self, bus: Bus, if_exists: IfExists) -> Result<Bus> {
         let bus = trial::completed_bus(bus)?;
         // The default bus exists without a record.
         if_exists.check(bus.name == DEFAULT_BUS, "bus", &bus.name)?;
@@ -82,17 +81,17 @@ impl Control {
     }
 
     /// Returns the bus if it could be deleted now.
-    pub(crate) fn try_delete_bus(&self, name: &str) -> Result<Bus, Problem> {
+    pub(crate) fn try_delete_bus(&self, name: &str) -> Result<Bus> {
         let bus = self.configuration.bus(name)?;
         if name == DEFAULT_BUS {
-            return Err(Problem::bad("the bus `default` cannot be deleted"));
+            return Err(Error::invalid("the bus `default` cannot be deleted"));
         }
         let refuse = |count: usize, noun: &str| {
             if count == 0 {
                 return Ok(());
             }
             let (found, them) = (counted(count, noun), if count == 1 { "it" } else { "them" });
-            Err(Problem::conflict(format!("the bus `{name}` has {found}: delete {them} first")))
+            Err(Error::conflict(format!("the bus `{name}` has {found}: delete {them} first")))
         };
         refuse(self.configuration.plan().rules(name).len(), "rule")?;
         refuse(self.schemas(name)?.len(), "schema")?;
@@ -104,7 +103,7 @@ impl Control {
     }
 
     /// Deletes a bus and its replays. The topic of the bus is kept.
-    pub(crate) async fn delete_bus(&self, name: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete_bus(&self, name: &str) -> Result<()> {
         self.try_delete_bus(name)?;
         for replay in self.configuration.list::<Replay>(&key("replay", &[name, ""])) {
             self.configuration.delete(&replay_details(name, &replay.name)).await?;
@@ -117,7 +116,7 @@ impl Control {
         &self,
         connection: Connection,
         if_exists: IfExists,
-    ) -> Result<Connection, Problem> {
+    ) -> Result<Connection> {
         let vault = self.configuration.plan().vault();
         if vault.is_disabled() {
             warn!(
@@ -139,20 +138,17 @@ impl Control {
                 }
                 connector::check_connection(&after)?;
                 let encrypted = vault.encrypt(&after);
-                encrypted.map(Some).map_err(|error| {
-                    Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-                })
+                encrypted.map(Some).map_err(|error| Error::internal(error.to_string()))
             })
             .await?;
         self.configuration.connection(&name)
     }
 
-    pub(crate) async fn delete_connection(&self, name: &str) -> Result<(), Problem> {
-        self.configuration.check_connection_is_unused(name)?;
+    pub(crate) async fn delete_unused_connection(&self, name: &str) -> Result<()> {
         self.configuration
             .update(&key("connection", &[name]), |before: Option<Value>| match before {
                 Some(_) => Ok(None),
-                None => Err(Problem::missing(format!("there is no connection `{name}`"))),
+                None => Err(Error::not_found(format!("there is no connection `{name}`"))),
             })
             .await
     }
@@ -161,7 +157,7 @@ impl Control {
         &self,
         destination: Destination,
         if_exists: IfExists,
-    ) -> Result<Destination, Problem> {
+    ) -> Result<Destination> {
         References::stored(&self.configuration).check_destination(&destination)?;
         let modified_ms = clock::now_ms();
         let record = key("destination", &[&destination.name]);
@@ -176,7 +172,7 @@ impl Control {
     }
 
     /// Returns the API destination if it could be deleted now.
-    pub(crate) fn try_delete_destination(&self, name: &str) -> Result<Destination, Problem> {
+    pub(crate) fn try_delete_destination(&self, name: &str) -> Result<Destination> {
         let destination = self.configuration.destination(name)?;
         let rules = self.configuration.plan().rules_using(name);
         if !rules.is_empty() {
@@ -184,12 +180,12 @@ impl Control {
                 "the API destination `{name}` is still used by these rules: {}",
                 rules.join(", ")
             );
-            return Err(Problem::conflict(message));
+            return Err(Error::conflict(message));
         }
         Ok(destination)
     }
 
-    pub(crate) async fn delete_destination(&self, name: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete_destination(&self, name: &str) -> Result<()> {
         self.try_delete_destination(name)?;
         self.configuration.delete(&key("destination", &[name])).await
     }

@@ -2,35 +2,36 @@
 //! them. All durable state is stored in brokers: the configuration in a topic, read positions as consumer offsets, and
 //! pending retries as delayed messages.
 
+mod access;
 mod api;
 mod archives;
 mod bridge;
 mod bus;
-mod catalog;
 mod control;
 mod delivery;
 mod dispatch;
-mod flows;
 mod health;
 mod metrics;
-mod mirrors;
 mod names;
 mod plan;
-mod problem;
+mod records;
 mod settings;
 pub mod tables;
 mod tracking;
 mod webhook_counts;
 
+pub use crate::api::apply::resources;
 pub use crate::api::routes;
 pub use crate::api::webhook_requests::with_webhooks;
 pub use archives::ArchiveContents;
-pub use bridge::{Bridge, CatalogApi, FlowApi, MirrorApi, SavedDeclaration, SavedMirror, Settings};
+pub use bridge::{Bridge, Extension, Settings};
 pub use bus::shown::{CloudEvent, sample_event};
 pub use metrics::METRICS;
-pub use plan::configuration::{FlowRecords, MirrorRecords};
+pub use plan::configuration::Snapshot;
 pub use plan::vault::{Vault, make_key};
+pub use records::{ATTEMPTS_MAX, Records, Slot};
 pub use settings::KEYS;
 pub use tracking::{
     Attempt, AttemptOutcome, DeadLetterIndex, RuleDeadLetter, RuleTrace, TargetDeadLetters,
 };
+pub use worker::Versioned;

@@ -7,13 +7,13 @@ use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration, TypeDeclaration};
 use catalog::viewer::Viewer as _;
 use formats::Format;
-use rules::Bridge;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Access;
 use crate::decoding::{DeclaredFormat, declared, record_of};
 use crate::state::Catalogs;
+use crate::store::Store;
 use crate::{save, store};
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -31,21 +31,21 @@ pub(crate) struct FormatQuery {
 }
 
 pub(crate) async fn list(catalogs: Arc<Catalogs>, call: Call) -> Result<Json<DeclaredFormats>> {
-    let mut items = declared(catalogs.current_bridge().await?);
+    let mut items = declared(catalogs.current_store().await?);
     items.retain(|it| Access(&call.caller).may_read(&it.channel));
     Ok(Json(DeclaredFormats { items }))
 }
 
 /// The declaration that a bus has from its topic, until it gets its own.
-fn inherited<D: Declaration>(bridge: &Bridge, of: &FormatQuery) -> Option<D> {
+fn inherited<D: Declaration>(store: &Store, of: &FormatQuery) -> Option<D> {
     let Channel::Bus(bus) = &of.channel else { return None };
-    store::declaration(bridge, &Channel::Topic(bridge.bus_topic(bus)?), of.name.as_deref())
+    store::declaration(store, &Channel::Topic(store.bridge.bus_topic(bus)?), of.name.as_deref())
 }
 
 /// The declaration that applies to a type or a channel, with the revision that a change must name.
-fn stored<D: Declaration>(bridge: &Bridge, of: &FormatQuery) -> Option<D> {
-    store::declaration(bridge, &of.channel, of.name.as_deref()).or_else(|| {
-        let mut of_topic: D = inherited(bridge, of)?;
+fn stored<D: Declaration>(store: &Store, of: &FormatQuery) -> Option<D> {
+    store::declaration(store, &of.channel, of.name.as_deref()).or_else(|| {
+        let mut of_topic: D = inherited(store, of)?;
         *of_topic.revision() = Some(0);
         Some(of_topic)
     })
@@ -53,23 +53,22 @@ fn stored<D: Declaration>(bridge: &Bridge, of: &FormatQuery) -> Option<D> {
 
 /// Deletes the stored declaration if `after` says no more than `empty`. Returns whether it did.
 async fn delete_if_empty<D: Declaration>(
-    bridge: &Bridge,
+    store: &Store,
     of: &FormatQuery,
     mut after: D,
     empty: &D,
 ) -> Result<bool> {
     let revision = after.revision().replace(0);
     // Without the declaration of a bus, that of its topic would apply again.
-    if after != *empty || inherited::<D>(bridge, of).is_some() {
+    if after != *empty || inherited::<D>(store, of).is_some() {
         return Ok(false);
     }
     let (key, is_unchanged) =
         (after.key(), |it: &serde_json::Value| it["revision"].as_i64() == revision);
-    let Some(record) = bridge.catalog_record(D::KIND, &key).filter(|it| is_unchanged(&it.value))
-    else {
+    let Some(record) = store.record(D::KIND, &key).filter(|it| is_unchanged(&it.value)) else {
         return Ok(false);
     };
-    Ok(Box::pin(bridge.replace_catalog_record(D::KIND, &key, None, Some(record.revision))).await?)
+    Box::pin(store.replace(D::KIND, &key, None, Some(record.revision))).await
 }
 
 /// Changes only the format of a declaration, which is created if necessary and deleted if it becomes empty. Returns the previous format.
@@ -79,7 +78,7 @@ async fn replace(
 ) -> Result<Option<Format>> {
     let Call { query: of, body: format, dry_run, caller, request } = call;
     Access(&caller).require(&of.channel, UPDATE)?;
-    let (bridge, channel) = (catalogs.current_bridge().await?, of.channel.clone());
+    let (store, channel) = (catalogs.current_store().await?, of.channel.clone());
     let is_deletion = format.is_none();
     let swap = |place: &mut Option<Format>| match std::mem::replace(place, format) {
         None if is_deletion => {
@@ -96,22 +95,21 @@ async fn replace(
             format: None,
             revision: Some(0),
         };
-        let mut body = stored(bridge, &of).unwrap_or_else(|| new.clone());
+        let mut body = stored(store, &of).unwrap_or_else(|| new.clone());
         let before = swap(&mut body.format)?;
         body.channel = channel;
-        if !dry_run && delete_if_empty(bridge, &of, body.clone(), &new).await? {
+        if !dry_run && delete_if_empty(store, &of, body.clone(), &new).await? {
             return Ok(before);
         }
         let call = Call { query: (), body, dry_run, caller, request };
         return Box::pin(save::put_channel(catalogs, call)).await.map(|_| before);
     };
     let new = TypeDeclaration { revision: Some(0), ..TypeDeclaration::new(channel.clone(), name) };
-    let mut body =
-        TypeDeclaration { channel, ..stored(bridge, &of).unwrap_or_else(|| new.clone()) };
+    let mut body = TypeDeclaration { channel, ..stored(store, &of).unwrap_or_else(|| new.clone()) };
     let before = swap(&mut body.format)?;
     // A JSON Schema is exported with its declaration.
-    let has_schema = store::schema(bridge, &body).is_some();
-    if !dry_run && !has_schema && delete_if_empty(bridge, &of, body.clone(), &new).await? {
+    let has_schema = store::schema(store, &body).is_some();
+    if !dry_run && !has_schema && delete_if_empty(store, &of, body.clone(), &new).await? {
         return Ok(before);
     }
     let call = Call { query: (), body, dry_run, caller, request };

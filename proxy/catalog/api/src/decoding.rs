@@ -8,11 +8,10 @@ use catalog::declaration::{ChannelDeclaration, Declaration as _, TypeDeclaration
 use events::event::Event;
 use formats::{Decoded, Format, FormatKind, Formats, TopicFormats};
 use parking_lot::Mutex;
-use rules::Bridge;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::store;
+use crate::store::{self, Store};
 
 /// The format of a type, or of all types of a channel that have none of their own.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -25,10 +24,10 @@ pub(crate) struct DeclaredFormat {
     pub(crate) format: Format,
 }
 
-pub(crate) fn declared(bridge: &Bridge) -> Vec<DeclaredFormat> {
+pub(crate) fn declared(store: &Store) -> Vec<DeclaredFormat> {
     // Most declarations have no format, and need not be parsed.
     let records = |kind| {
-        bridge.catalog_records(kind).into_iter().filter(|it| {
+        store.records(kind).filter(|it| {
             it["definition"].as_str().is_some_and(|text| text.contains(r#""format":{"#))
         })
     };
@@ -58,21 +57,21 @@ pub(crate) fn record_of(channel: &Channel, name: Option<&str>) -> (&'static str,
 pub(crate) struct Index(Mutex<(Option<u64>, Arc<Formats>)>);
 
 impl Index {
-    pub(crate) fn current(&self, bridge: &Bridge) -> Arc<Formats> {
-        let (changes, known) = (Some(bridge.configuration_changes()), self.0.lock().clone());
+    pub(crate) fn current(&self, store: &Store) -> Arc<Formats> {
+        let (changes, known) = (Some(store.bridge.configuration_changes()), self.0.lock().clone());
         if known.0 == changes {
             return known.1;
         }
-        let (mut formats, buses) = (Formats::default(), bridge.all_buses());
+        let (mut formats, buses) = (Formats::default(), store.bridge.all_buses());
         let bus_of: HashMap<_, _> = buses.iter().rev().map(|it| (it.topic(), &it.name)).collect();
-        for DeclaredFormat { channel, name, format } in declared(bridge) {
+        for DeclaredFormat { channel, name, format } in declared(store) {
             // The declarations of a topic apply to its bus until the bus has its own.
             let is_replaced = |bus: &&String| {
                 let (kind, key) = record_of(&Channel::Bus((*bus).clone()), name.as_deref());
-                bridge.catalog_record(kind, &key).is_some()
+                store.record(kind, &key).is_some()
             };
             let topic = match channel {
-                Channel::Bus(bus) => bridge.bus_topic(&bus),
+                Channel::Bus(bus) => store.bridge.bus_topic(&bus),
                 Channel::Topic(topic) if bus_of.get(topic.as_str()).is_some_and(is_replaced) => {
                     None
                 }

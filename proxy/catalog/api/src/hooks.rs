@@ -1,48 +1,76 @@
-//! The parts that the catalogue adds to routes of the event bridge: manifests, and warnings about loops.
+//! The parts that the catalogue adds to routes of the event bridge: manifests, formats, and warnings about loops.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use api::Caller;
+use api::{Caller, Change, List, Manifest, Plan, Resource, Result};
 use catalog::consumer::Consumer;
 use catalog::loops::{self, Loop, Step};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
 use events::rule::{Bus, Rule};
 use formats::Formats;
-use futures_util::future::BoxFuture;
-use remoting::http::Refused;
-use rules::{Bridge, CatalogApi, SavedDeclaration};
+use rules::{Bridge, Extension};
 
 use crate::access::Access;
+use crate::decoding::Index;
+use crate::inputs;
+use crate::save::{self, Saved};
 use crate::state::Catalogs;
-use crate::{inputs, save};
+use crate::store::Store;
 
 /// The stored rules that are examined when a rule is saved. The findings have no such limit.
 const RULES_MAX: usize = 1000;
 
-impl CatalogApi for Catalogs {
-    fn apply<'a>(
-        &'a self,
-        manifest: &'a [u8],
-        dry_run: bool,
-    ) -> BoxFuture<'a, Result<Vec<SavedDeclaration>, Refused>> {
-        let applying =
-            async move { save::apply(self.current_bridge().await?, manifest, dry_run).await };
-        Box::pin(async { applying.await.map_err(|it| Refused::new(it.status, it.message)) })
+/// The row of the declarations for the table of [`api::apply_route`]. Its four lists are validated together.
+pub fn resource(catalogs: &Arc<Catalogs>) -> Resource {
+    let lists = [
+        List::unchecked("teams", "Declarations of the catalogue, as for `PUT /v1/catalog/teams`."),
+        List::unchecked(
+            "services",
+            "Declarations of the catalogue, as for `PUT /v1/catalog/services`.",
+        ),
+        List::unchecked(
+            "channels",
+            "Declarations of the catalogue, as for `PUT /v1/catalog/channels`.",
+        ),
+        List::unchecked("types", "Declarations of the catalogue, as for `PUT /v1/catalog/types`."),
+    ];
+    let save = |catalogs, manifest| async { apply(catalogs, manifest, false).await.map(drop) };
+    let mut row = Resource::new(catalogs, &lists, |it, manifest| apply(it, manifest, true), save);
+    row.count = ("declarations", "The teams, services, channels and types of the catalogue.");
+    row
+}
+
+async fn apply(catalogs: Arc<Catalogs>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Plan> {
+    let saved = save::apply(catalogs.current_store().await?, &manifest.text, dry_run).await?;
+    // The texts are compared, because a `Value` cannot hold every number of an example.
+    let change = |Saved { kind, name, texts }| Change::new(kind, name, texts, |it| save::shown(it));
+    Ok(Plan { changes: saved.into_iter().map(change).collect(), ..Plan::default() })
+}
+
+/// Gives the event bridge the declared formats, and a warning for each loop that a rule closes.
+#[derive(Debug, Default)]
+pub struct CatalogExtension(Index);
+
+impl Extension for CatalogExtension {
+    fn formats(&self, bridge: &Arc<Bridge>) -> Option<Arc<Formats>> {
+        Some(self.0.current(&Store::new(bridge)))
     }
 
-    fn formats(&self) -> Arc<Formats> {
-        self.bridge.as_ref().map(|bridge| self.formats.current(bridge)).unwrap_or_default()
-    }
-
-    fn loop_warnings(&self, rules: &[Rule], buses: &[Bus], caller: Option<&Caller>) -> Vec<String> {
-        let Some(bridge) = self.bridge.as_deref().filter(|_| rules.iter().any(forwards)) else {
+    fn rule_warnings(
+        &self,
+        bridge: &Arc<Bridge>,
+        rules: &[Rule],
+        buses: &[Bus],
+        caller: Option<&Caller>,
+    ) -> Vec<String> {
+        if !rules.iter().any(forwards) {
             return Vec::new();
-        };
+        }
         let saved: HashSet<(&str, &str)> =
             rules.iter().map(|it| (it.bus.as_str(), it.name.as_str())).collect();
-        let catalog = Catalog::assemble(reachable(bridge, rules, &saved, buses));
+        let catalog = Catalog::assemble(reachable(&Store::new(bridge), rules, &saved, buses));
         let is_visible = |access: Access<'_>, step: &Step| {
             let mut consumers = catalog.channels[&step.channel].consumers.iter();
             let consumer = consumers.find(|it| it.kind == step.kind && it.name == step.consumer);
@@ -75,18 +103,18 @@ fn forwards(rule: &Rule) -> bool {
 /// The flows, the new rules, and the stored rules that events from the new rules can reach. Most rules reach no bus, so
 /// saving one does not read the others.
 fn reachable(
-    bridge: &Bridge,
+    store: &Store,
     new: &[Rule],
     saved: &HashSet<(&str, &str)>,
     new_buses: &[Bus],
 ) -> Inputs {
-    let mut buses = bridge.all_buses();
+    let mut buses = store.bridge.all_buses();
     let new_buses = Vec::from_iter(
         new_buses.iter().filter(|it| buses.iter().all(|known| known.name != it.name)).cloned(),
     );
     buses.extend(new_buses);
     let (flows, mut rules) =
-        (inputs::flows(bridge), Vec::from_iter(new.iter().map(|it| inputs::rule(bridge, it))));
+        (inputs::flows(store), Vec::from_iter(new.iter().map(|it| inputs::rule(store, it))));
     let topics: HashMap<&String, &str> = buses.iter().map(|it| (&it.name, it.topic())).collect();
     let topic_of = |channel: &Channel| match channel {
         Channel::Bus(name) => topics.get(name).map_or_else(|| name.clone(), |it| (*it).to_owned()),
@@ -108,12 +136,12 @@ fn reachable(
                 .flat_map(|it| written(&it.consumer)),
         );
         for bus in buses.iter().filter(|it| it.topic() == topic) {
-            bridge.visit_rules(&bus.name, |rule| {
+            store.bridge.visit_rules(&bus.name, |rule| {
                 if rules.len() < new.len() + RULES_MAX
                     && forwards(rule)
                     && !saved.contains(&(rule.bus.as_str(), rule.name.as_str()))
                 {
-                    let found = inputs::rule(bridge, rule);
+                    let found = inputs::rule(store, rule);
                     open.extend(written(&found.1));
                     rules.push(found);
                 }

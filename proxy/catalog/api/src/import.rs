@@ -10,13 +10,13 @@ use asyncapi::{NewChannel, Note, Options, Plan};
 use catalog::{Catalog, Channel};
 use events::rule::Bus;
 use protocol::attributes::{self, MESSAGE_TYPE};
-use rules::SavedDeclaration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::inputs;
+use crate::save::{self, Saved, shown};
 use crate::state::{Catalogs, blocking};
-use crate::{inputs, save};
 
 /// Quotes and line breaks take two bytes in a JSON string.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * asyncapi::DOCUMENT_BYTES_MAX;
@@ -77,10 +77,10 @@ impl CatalogChange {
         Self { kind, name: name.to_owned(), change: "create", before: None, after: None }
     }
 
-    fn of(SavedDeclaration { kind, name, before, after }: SavedDeclaration) -> Self {
-        match before {
+    fn of(Saved { kind, name, texts: (before, after) }: Saved) -> Self {
+        match before.as_deref().map(shown) {
             None => Self::created(kind, &name),
-            before => Self { kind, name, change: "update", before, after: Some(after) },
+            before => Self { kind, name, change: "update", before, after: Some(shown(&after)) },
         }
     }
 }
@@ -89,7 +89,7 @@ pub(crate) async fn import(
     catalogs: Arc<Catalogs>,
     call: Call<(), CatalogImport>,
 ) -> Result<Json<CatalogImported>> {
-    let (bridge, admin) = (catalogs.current_bridge().await?, catalogs.context.admin()?);
+    let (store, admin) = (catalogs.current_store().await?, catalogs.context.admin()?);
     let topics = Box::pin(admin.cluster().topic_names()).await?;
     let turn = catalogs.readers.acquire().await;
     let (shared, body) = (catalogs.clone(), call.body);
@@ -101,7 +101,7 @@ pub(crate) async fn import(
     let mut manifest = serde_json::to_string(&declarations).unwrap_or_default();
     let names: Value = buses.iter().map(|it| json!({"name": it.name})).collect();
     manifest.insert_str(1, &format!(r#""buses":{names},"#));
-    let saved = Box::pin(save::apply(bridge, manifest.as_bytes(), true)).await?;
+    let saved = Box::pin(save::apply(store, manifest.as_bytes(), true)).await?;
     let mut changes =
         Vec::from_iter(topics.iter().map(|it| CatalogChange::created("topic", &it.name)));
     changes.extend(buses.iter().map(|it| CatalogChange::created("bus", &it.name)));
@@ -113,16 +113,16 @@ pub(crate) async fn import(
             outcome.errors.into_iter().next().map_or(Ok(()), Err)?;
         }
         for bus in buses {
-            Box::pin(bridge.create_bus(bus)).await?;
+            Box::pin(store.bridge.create_bus(bus)).await?;
         }
-        Box::pin(save::apply(bridge, manifest.as_bytes(), false)).await?;
+        Box::pin(save::apply(store, manifest.as_bytes(), false)).await?;
     }
     Ok(Json(CatalogImported { changes, unchanged, notes }))
 }
 
 fn plan(catalogs: &Catalogs, topics: &BTreeSet<String>, body: CatalogImport) -> Result<Plan> {
     let CatalogImport { document, file_name, files, service, channel, create, overwrite } = body;
-    let inputs = catalogs.bridge.as_deref().map(inputs::declared).unwrap_or_default();
+    let inputs = catalogs.store.as_ref().map(inputs::declared).unwrap_or_default();
     let buses = BTreeSet::from_iter(inputs.buses.iter().map(|it| it.name.clone()));
     let exists = |channel: &Channel| match channel {
         Channel::Bus(name) => buses.contains(name),

@@ -13,9 +13,8 @@ use events::rule::Rule;
 use protocol::body::catalog::{ObservationsReply, ObservationsRequest, Observed};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use rules::Bridge;
 
-use crate::store;
+use crate::store::{self, Store};
 
 /// A page has about 2 MiB, and a broker keeps less than 40 MiB.
 const PAGES_MAX: usize = 64;
@@ -71,9 +70,9 @@ async fn of_master(
 }
 
 /// The declarations, buses and schemas.
-pub(crate) fn declared(bridge: &Bridge) -> Inputs {
-    let mut declarations = store::declarations(bridge);
-    let sources = bridge.event_sources().into_iter().map(|(name, description)| Service {
+pub(crate) fn declared(store: &Store) -> Inputs {
+    let mut declarations = store::declarations(store);
+    let sources = store.bridge.event_sources().into_iter().map(|(name, description)| Service {
         sources: vec![name.clone()],
         name,
         description,
@@ -83,42 +82,43 @@ pub(crate) fn declared(bridge: &Bridge) -> Inputs {
     declarations.services.splice(0..0, sources);
     Inputs {
         declarations,
-        buses: bridge.all_buses(),
-        schemas: store::schemas(bridge),
-        unreadable: store::unreadable(bridge),
+        buses: store.bridge.all_buses(),
+        schemas: store::schemas(store),
+        unreadable: store::unreadable(store),
         ..Inputs::default()
     }
 }
 
-pub(crate) fn rule(bridge: &Bridge, rule: &Rule) -> (String, Consumer) {
-    (rule.bus.clone(), Consumer::of_rule(rule, &|name| bridge.destination(name).map(|it| it.url)))
+pub(crate) fn rule(store: &Store, rule: &Rule) -> (String, Consumer) {
+    let url = |name: &str| store.bridge.destination(name).map(|it| it.url);
+    (rule.bus.clone(), Consumer::of_rule(rule, &url))
 }
 
-pub(crate) fn flows(bridge: &Bridge) -> Vec<Flow> {
-    let records = bridge.flow_records().borrow().clone();
+pub(crate) fn flows(store: &Store) -> Vec<Flow> {
+    let records = store.bridge.records("flow").watch().borrow().clone();
     let flows = records.values().filter_map(|record| {
         let definition = serde_json::from_str(record["definition"].as_str()?).ok()?;
         Some(Flow::of(&definition, record["paused"] == true, &|name| {
-            bridge.destination(name).map(|it| it.url)
+            store.bridge.destination(name).map(|it| it.url)
         }))
     });
     flows.collect()
 }
 
-fn mirrors(bridge: &Bridge) -> Vec<Mirror> {
-    let records = bridge.mirror_records().borrow().clone();
+fn mirrors(store: &Store) -> Vec<Mirror> {
+    let records = store.bridge.records("mirror").watch().borrow().clone();
     records.values().filter_map(|record| Mirror::of(record)).collect()
 }
 
 /// The whole configuration.
-pub(crate) fn configured(bridge: &Bridge) -> Inputs {
-    let mut inputs = Inputs { flows: flows(bridge), mirrors: mirrors(bridge), ..declared(bridge) };
-    for it in bridge.all_archives() {
+pub(crate) fn configured(store: &Store) -> Inputs {
+    let mut inputs = Inputs { flows: flows(store), mirrors: mirrors(store), ..declared(store) };
+    for it in store.bridge.all_archives() {
         let selector = Selector::of_pattern(&it.pattern.unwrap_or_default(), it.dialect);
         inputs.archives.push(ArchiveEntry { name: it.name, bus: Channel::Bus(it.bus), selector });
     }
     for bus in &inputs.buses {
-        bridge.visit_rules(&bus.name, |it| inputs.rules.push(rule(bridge, it)));
+        store.bridge.visit_rules(&bus.name, |it| inputs.rules.push(rule(store, it)));
     }
     inputs
 }

@@ -21,21 +21,12 @@ mod types;
 use std::sync::Arc;
 
 use api::Permission::{AnyUser, SuperUser};
-use api::{Context, Routes, Table};
+use api::{Routes, Table};
 use catalog::declaration::{Service, Team};
-use rules::Bridge;
 
+pub use crate::hooks::{CatalogExtension, resource};
 pub use crate::shapes::sample_periodically;
 pub use crate::state::Catalogs;
-
-/// Creates the catalogue of a proxy, and adds it to the manifests of the event bridge.
-pub fn open(context: &Context, bridge: Option<Arc<Bridge>>) -> Arc<Catalogs> {
-    let catalogs = Arc::new(Catalogs::new(context, bridge));
-    if let Some(bridge) = &catalogs.bridge {
-        bridge.set_catalog_api(Arc::<Catalogs>::downgrade(&catalogs));
-    }
-    catalogs
-}
 
 /// The routes of this crate. Each shows only the topics, buses and consumers that the caller may see.
 #[rustfmt::skip]

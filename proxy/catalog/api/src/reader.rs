@@ -13,7 +13,6 @@ use catalog::view::TypeEntry;
 use events::event::{DataForm, Event};
 use protocol::perm;
 use protocol::record::Record;
-use rules::CatalogApi as _;
 use serde_json::Value;
 
 use crate::decoding::{self, SampleDecoding};

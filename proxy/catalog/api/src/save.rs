@@ -9,22 +9,20 @@ use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use catalog::viewer::Viewer as _;
-use events::schema::{NotSaved, Saving, Schema};
+use events::schema::{Saving, Schema};
 use remoting::clock;
-use rules::{Bridge, SavedDeclaration};
+use rules::ATTEMPTS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::access::Access;
 use crate::state::Catalogs;
-use crate::store::{self, SCHEMA};
+use crate::store::{self, SCHEMA, Store};
 use crate::types::TypeQuery;
 
 /// The declarations of one kind.
 const DECLARATIONS_MAX: usize = 20_000;
-/// The attempts to change a record that other requests change at the same time.
-const ATTEMPTS_MAX: usize = 32;
 
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct NameQuery {
@@ -50,17 +48,17 @@ fn kept(kind: &'static str, key: &str, error: &serde_json::Error) -> Error {
 }
 
 /// Validates the declarations of one kind that a request saves.
-fn check<D: Declaration>(bridge: &Bridge, given: &[D]) -> Result<()> {
+fn check<D: Declaration>(store: &Store, given: &[D]) -> Result<()> {
     let (kind, mut keys, mut new) = (D::KIND, HashSet::new(), 0);
     for it in given {
         let key = it.key();
         it.check().map_err(|invalid| Error::invalid(format!("{kind} `{key}`: {invalid}")))?;
-        new += usize::from(bridge.catalog_record(kind, &key).is_none());
+        new += usize::from(store.record(kind, &key).is_none());
         if let Some(key) = keys.replace(key) {
             return Err(Error::invalid(format!("{kind} `{key}` is listed twice")));
         }
     }
-    if new > 0 && bridge.catalog_record_count(kind) + new > DECLARATIONS_MAX {
+    if new > 0 && store.count(kind) + new > DECLARATIONS_MAX {
         let message = format!(
             "the catalogue can have at most {DECLARATIONS_MAX} declarations of the kind `{kind}`; delete some first"
         );
@@ -72,18 +70,18 @@ fn check<D: Declaration>(bridge: &Bridge, given: &[D]) -> Result<()> {
 /// Refuses the topic of a bus, because one channel would otherwise have two declarations with different permissions.
 /// A declaration that is older than the bus can still be saved.
 fn check_channels<D: Declaration>(
-    bridge: &Bridge,
+    store: &Store,
     given: &[D],
     channel_of: fn(&D) -> &Channel,
 ) -> Result<()> {
     let topics: HashSet<&str> = given
         .iter()
-        .filter(|it| bridge.catalog_record(D::KIND, &it.key()).is_none())
+        .filter(|it| store.record(D::KIND, &it.key()).is_none())
         .map(channel_of)
         .filter(|it| matches!(it, Channel::Topic(_)))
         .map(Channel::name)
         .collect();
-    match bridge.all_buses().iter().find(|it| topics.contains(it.topic())) {
+    match store.bridge.all_buses().iter().find(|it| topics.contains(it.topic())) {
         Some(bus) => Err(Error::invalid(format!(
             "`topic:{}` stores the events of a bus; write `bus:{}` instead",
             bus.topic(),
@@ -94,10 +92,10 @@ fn check_channels<D: Declaration>(
 }
 
 /// Stores a checked declaration, unless it equals the stored one.
-async fn save<D: Declaration>(bridge: &Bridge, mut after: D, dry_run: bool) -> Result<Change<D>> {
+async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Result<Change<D>> {
     let (kind, key, expected) = (D::KIND, after.key(), after.revision().take());
     for _ in 0..ATTEMPTS_MAX {
-        let record = bridge.catalog_record(kind, &key);
+        let record = store.record(kind, &key);
         let before = record.as_ref().map(|it| store::decode::<D>(&it.value));
         let before = before.transpose().map_err(|error| kept(kind, &key, &error))?;
         let revision = record.as_ref().and_then(|it| it.value["revision"].as_i64()).unwrap_or(0);
@@ -114,11 +112,7 @@ async fn save<D: Declaration>(bridge: &Bridge, mut after: D, dry_run: bool) -> R
         }
         *saved.revision() = Some(revision + 1);
         let value = Some(store::encode(&after, revision + 1));
-        if dry_run
-            || bridge
-                .replace_catalog_record(kind, &key, value, record.map(|it| it.revision))
-                .await?
-        {
+        if dry_run || store.replace(kind, &key, value, record.map(|it| it.revision)).await? {
             return Ok((before, saved));
         }
     }
@@ -127,7 +121,7 @@ async fn save<D: Declaration>(bridge: &Bridge, mut after: D, dry_run: bool) -> R
 
 /// Makes the schema of a declaration the newest version. With `dry_run`, a bus need not exist.
 async fn save_schema(
-    bridge: &Bridge,
+    store: &Store,
     given: &TypeDeclaration,
     dry_run: bool,
 ) -> Result<Option<Change<Schema>>> {
@@ -149,26 +143,23 @@ async fn save_schema(
         })
     };
     if let Channel::Bus(_) = channel {
-        let (before, mut after) = bridge
-            .try_schema(&saving)
-            .map_err(|it| Error::new(it.status, format!("type `{key}`: {}", it.message)))?;
+        let (before, mut after) =
+            store.bridge.try_schema(&saving).map_err(|it| it.of("type", &key))?;
         if !dry_run && !is_same(&before, &after) {
-            after = Box::pin(bridge.save_schema(&saving)).await?;
+            after = Box::pin(store.bridge.save_schema(&saving)).await?;
         }
         return Ok(Some((before, after)));
     }
     for _ in 0..ATTEMPTS_MAX {
-        let record = bridge.catalog_record(SCHEMA, &key);
+        let record = store.record(SCHEMA, &key);
         let before = record.as_ref().map(|it| Schema::deserialize(&it.value));
         let before = before.transpose().map_err(|error| kept(SCHEMA, &key, &error))?;
         let revision = record.map(|it| it.revision);
-        let after = saving.apply(before.clone(), clock::now_ms()).map_err(|error| match error {
-            NotSaved::Invalid(_) => Error::invalid(format!("type `{key}`: {error}")),
-            _ => Error::conflict(format!("type `{key}`: {error}")),
-        })?;
+        let after = saving.apply(before.clone(), clock::now_ms());
+        let after = after.map_err(|error| Error::from(error).of("type", &key))?;
         if dry_run
             || is_same(&before, &after)
-            || bridge.replace_catalog_record(SCHEMA, &key, Some(json!(after)), revision).await?
+            || store.replace(SCHEMA, &key, Some(json!(after)), revision).await?
         {
             return Ok(Some((before, after)));
         }
@@ -178,15 +169,15 @@ async fn save_schema(
 
 /// Saves a type and its schema. The result includes the schema only if `given` does.
 async fn save_type(
-    bridge: &Bridge,
+    store: &Store,
     given: &TypeDeclaration,
     dry_run: bool,
 ) -> Result<Change<TypeDeclaration>> {
     let bare = TypeDeclaration { schema: None, compatibility: None, ..given.clone() };
     // A wrong revision must not leave a new version of the schema behind.
-    save(bridge, bare.clone(), true).await?;
-    let schemas = Box::pin(save_schema(bridge, given, dry_run)).await?;
-    let (mut before, mut after) = save(bridge, bare, dry_run).await?;
+    save(store, bare.clone(), true).await?;
+    let schemas = Box::pin(save_schema(store, given, dry_run)).await?;
+    let (mut before, mut after) = save(store, bare, dry_run).await?;
     if let Some((old, new)) = schemas {
         before = before.map(|it| it.with_schema(old.as_ref()));
         after = after.with_schema(Some(&new));
@@ -195,11 +186,11 @@ async fn save_type(
 }
 
 /// Only an existing bus can have schemas.
-fn check_bus(bridge: &Bridge, given: &TypeDeclaration, new_buses: &[String]) -> Result<()> {
+fn check_bus(store: &Store, given: &TypeDeclaration, new_buses: &[String]) -> Result<()> {
     match &given.channel {
         Channel::Bus(bus)
             if given.schema.is_some()
-                && bridge.bus_topic(bus).is_none()
+                && store.bridge.bus_topic(bus).is_none()
                 && !new_buses.contains(bus) =>
         {
             Err(Error::not_found(format!(
@@ -216,9 +207,9 @@ pub(crate) async fn put<D: Declaration>(
     catalogs: Arc<Catalogs>,
     call: Call<(), D>,
 ) -> Result<Json<D>> {
-    let bridge = catalogs.current_bridge().await?;
-    check(bridge, std::slice::from_ref(&call.body))?;
-    Ok(Json(Box::pin(save(bridge, call.body, call.dry_run)).await?.1))
+    let store = catalogs.current_store().await?;
+    check(store, std::slice::from_ref(&call.body))?;
+    Ok(Json(Box::pin(save(store, call.body, call.dry_run)).await?.1))
 }
 
 pub(crate) async fn put_channel(
@@ -226,8 +217,8 @@ pub(crate) async fn put_channel(
     call: Call<(), ChannelDeclaration>,
 ) -> Result<Json<ChannelDeclaration>> {
     Access(&call.caller).require(&call.body.channel, UPDATE)?;
-    let bridge = catalogs.current_bridge().await?;
-    check_channels(bridge, std::slice::from_ref(&call.body), |it| &it.channel)?;
+    let store = catalogs.current_store().await?;
+    check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
     put(catalogs, call).await
 }
 
@@ -236,11 +227,11 @@ pub(crate) async fn put_type(
     call: Call<(), TypeDeclaration>,
 ) -> Result<Json<TypeDeclaration>> {
     Access(&call.caller).require(&call.body.channel, UPDATE)?;
-    let bridge = catalogs.current_bridge().await?;
-    check_channels(bridge, std::slice::from_ref(&call.body), |it| &it.channel)?;
-    check(bridge, std::slice::from_ref(&call.body))?;
-    check_bus(bridge, &call.body, &[])?;
-    Ok(Json(Box::pin(save_type(bridge, &call.body, call.dry_run)).await?.1))
+    let store = catalogs.current_store().await?;
+    check_channels(store, std::slice::from_ref(&call.body), |it| &it.channel)?;
+    check(store, std::slice::from_ref(&call.body))?;
+    check_bus(store, &call.body, &[])?;
+    Ok(Json(Box::pin(save_type(store, &call.body, call.dry_run)).await?.1))
 }
 
 /// `named` has only the fields that identify the declaration. A dry run returns it in place of an unreadable record.
@@ -249,10 +240,9 @@ async fn delete<D: Declaration>(
     named: D,
     dry_run: bool,
 ) -> Result<Deleted<D>> {
-    let (bridge, key) = (catalogs.current_bridge().await?, named.key());
-    let record = bridge.catalog_record(D::KIND, &key);
-    let has_schema =
-        D::KIND == TypeDeclaration::KIND && bridge.catalog_record(SCHEMA, &key).is_some();
+    let (store, key) = (catalogs.current_store().await?, named.key());
+    let record = store.record(D::KIND, &key);
+    let has_schema = D::KIND == TypeDeclaration::KIND && store.record(SCHEMA, &key).is_some();
     if record.is_none() && !has_schema {
         return Err(Error::no_such(&format!("declared {}", D::KIND), &key));
     }
@@ -261,9 +251,9 @@ async fn delete<D: Declaration>(
         return Ok(Deleted::DryRun(stored.unwrap_or(named)));
     }
     if has_schema {
-        Box::pin(bridge.delete_catalog_record(SCHEMA, &key)).await?;
+        Box::pin(store.delete(SCHEMA, &key)).await?;
     }
-    Box::pin(bridge.delete_catalog_record(D::KIND, &key)).await?;
+    Box::pin(store.delete(D::KIND, &key)).await?;
     Ok(Deleted::Done)
 }
 
@@ -312,29 +302,40 @@ pub(crate) async fn declarations(
     catalogs: Arc<Catalogs>,
     call: Call,
 ) -> Result<Json<StoredDeclarations>> {
-    let (bridge, access) = (catalogs.current_bridge().await?, Access(&call.caller));
-    let Declarations { teams, services, mut channels, types } = store::declarations(bridge);
+    let (store, access) = (catalogs.current_store().await?, Access(&call.caller));
+    let Declarations { teams, services, mut channels, types } = store::declarations(store);
     channels.retain(|it| access.may_read(&it.channel));
     let types = types.into_iter().filter(|it| access.may_read(&it.channel)).map(|it| {
-        let schema = store::schema(bridge, &it);
+        let schema = store::schema(store, &it);
         it.with_schema(schema.as_ref())
     });
     let services = services.iter().map(|it| access.service(it)).collect();
     let readable = Declarations { teams, services, channels, types: types.collect() };
     Ok(Json(StoredDeclarations {
         readable,
-        unreadable: access.unreadable(&store::unreadable(bridge)),
+        unreadable: access.unreadable(&store::unreadable(store)),
     }))
 }
 
-fn described<D: Declaration>((before, after): Change<D>) -> SavedDeclaration {
-    let name = after.key();
-    let shown = |mut it: D| {
-        *it.revision() = None;
-        // A `Value` cannot hold every number of an example.
-        serde_json::to_value(&it).unwrap_or_default()
-    };
-    SavedDeclaration { kind: D::KIND, name, before: before.map(shown), after: shown(after) }
+/// The effect of a manifest on one declaration.
+pub(crate) struct Saved {
+    pub(crate) kind: &'static str,
+    pub(crate) name: String,
+    /// The JSON of the stored and of the new declaration, without the revision.
+    pub(crate) texts: Change<String>,
+}
+
+fn described<D: Declaration>((mut before, mut after): Change<D>) -> Saved {
+    before.iter_mut().chain([&mut after]).for_each(|it| *it.revision() = None);
+    let text = |it: &D| serde_json::to_string(it).unwrap_or_default();
+    // Equal declarations may differ in the white space of their examples.
+    let before = before.map(|it| text(if it == after { &after } else { &it }));
+    Saved { kind: D::KIND, name: after.key(), texts: (before, text(&after)) }
+}
+
+/// A declaration for the description of a change, in which the numbers of examples may be rounded.
+pub(crate) fn shown(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_default()
 }
 
 /// The other lists of a manifest on which its declarations depend.
@@ -354,7 +355,7 @@ struct Named {
 
 /// The first declaration of a bus replaces that of its topic, so the change is described against the latter.
 fn or_inherited<D: Declaration>(
-    bridge: &Bridge,
+    store: &Store,
     buses: &[Named],
     (channel, name): (&Channel, Option<&str>),
     (before, after): Change<D>,
@@ -365,18 +366,17 @@ fn or_inherited<D: Declaration>(
             let Named { name, topic } = buses.iter().find(|it| it.name == *bus)?;
             Some(topic.as_ref().unwrap_or(name).clone())
         };
-        store::declaration(bridge, &Channel::Topic(bridge.bus_topic(bus).or_else(listed)?), name)
+        store::declaration(
+            store,
+            &Channel::Topic(store.bridge.bus_topic(bus).or_else(listed)?),
+            name,
+        )
     };
     (before.or_else(inherited), after)
 }
 
 /// Saves the declarations of a manifest. The route for manifests always makes a dry run first.
-pub(crate) async fn apply(
-    bridge: &Bridge,
-    manifest: &[u8],
-    dry_run: bool,
-) -> Result<Vec<SavedDeclaration>> {
-    let manifest = manifest.strip_prefix("\u{feff}".as_bytes()).unwrap_or(manifest);
+pub(crate) async fn apply(store: &Store, manifest: &[u8], dry_run: bool) -> Result<Vec<Saved>> {
     let invalid = |error: serde_json::Error| {
         Error::invalid(format!("a declaration of the catalogue is invalid: {error}"))
     };
@@ -385,33 +385,33 @@ pub(crate) async fn apply(
     let OtherLists { buses, schemas } = serde_json::from_slice(manifest).map_err(invalid)?;
     if dry_run {
         let buses: Vec<String> = buses.iter().map(|it| it.name.clone()).collect();
-        check::<Team>(bridge, &teams)?;
-        check::<Service>(bridge, &services)?;
-        check(bridge, &channels)?;
-        check(bridge, &types)?;
-        check_channels(bridge, &channels, |it| &it.channel)?;
-        check_channels(bridge, &types, |it| &it.channel)?;
-        types.iter().try_for_each(|it| check_bus(bridge, it, &buses))?;
+        check::<Team>(store, &teams)?;
+        check::<Service>(store, &services)?;
+        check(store, &channels)?;
+        check(store, &types)?;
+        check_channels(store, &channels, |it| &it.channel)?;
+        check_channels(store, &types, |it| &it.channel)?;
+        types.iter().try_for_each(|it| check_bus(store, it, &buses))?;
         let declared =
             types.iter().filter(|it| it.schema.is_some() && matches!(it.channel, Channel::Bus(_)));
         let declared = declared.map(|it| (it.channel.name(), it.name.as_str()));
         let listed = schemas.iter().map(|it| (it.bus.as_str(), it.kind.as_str()));
-        bridge.check_schema_room(&Vec::from_iter(declared.chain(listed)))?;
+        store.bridge.check_schema_room(&Vec::from_iter(declared.chain(listed)))?;
     }
     let mut saved = Vec::new();
     for it in teams {
-        saved.push(described(Box::pin(save(bridge, it, dry_run)).await?));
+        saved.push(described(Box::pin(save(store, it, dry_run)).await?));
     }
     for it in services {
-        saved.push(described(Box::pin(save(bridge, it, dry_run)).await?));
+        saved.push(described(Box::pin(save(store, it, dry_run)).await?));
     }
     for it in &channels {
-        let change = Box::pin(save(bridge, it.clone(), dry_run)).await?;
-        saved.push(described(or_inherited(bridge, &buses, (&it.channel, None), change)));
+        let change = Box::pin(save(store, it.clone(), dry_run)).await?;
+        saved.push(described(or_inherited(store, &buses, (&it.channel, None), change)));
     }
     for it in &types {
-        let change = Box::pin(save_type(bridge, it, dry_run)).await?;
-        saved.push(described(or_inherited(bridge, &buses, (&it.channel, Some(&it.name)), change)));
+        let change = Box::pin(save_type(store, it, dry_run)).await?;
+        saved.push(described(or_inherited(store, &buses, (&it.channel, Some(&it.name)), change)));
     }
     Ok(saved)
 }

@@ -223,12 +223,12 @@ pub async fn sample_periodically(catalogs: Arc<Catalogs>) {
 
 /// Whether any type may need sampling. Finding this out is cheaper than building the view.
 async fn watches_types(catalogs: &Catalogs) -> Result<bool> {
-    let bridge = catalogs.bridge.as_ref();
-    if bridge.is_some_and(|it| it.catalog_record_count(TypeDeclaration::KIND) > 0) {
+    let store = catalogs.store.as_ref();
+    if store.is_some_and(|it| it.count(TypeDeclaration::KIND) > 0) {
         return Ok(true);
     }
     let (observed, _) = inputs::observations(catalogs.context.admin()?).await?;
-    let buses = bridge.map(|it| it.all_buses()).unwrap_or_default();
+    let buses = store.map(|it| it.bridge.all_buses()).unwrap_or_default();
     let is_watched =
         |it: Observed| !it.sampled.is_empty() || buses.iter().any(|bus| bus.topic() == it.topic);
     Ok(observed.into_iter().flat_map(|it| it.1).any(is_watched))

@@ -13,6 +13,7 @@ use rules::Bridge;
 use tokio::sync::Semaphore;
 
 use crate::inputs::{self, ByBroker};
+use crate::store::Store;
 
 /// Observations of this age are used without asking the brokers.
 const FRESH: Duration = Duration::from_secs(1);
@@ -28,9 +29,9 @@ const READERS_MAX: usize = 2;
 pub struct Catalogs {
     pub(crate) context: Context,
     /// Without the event bridge, the catalogue has only observations.
-    pub(crate) bridge: Option<Arc<Bridge>>,
+    pub(crate) store: Option<Store>,
     pub(crate) readers: Semaphore,
-    pub(crate) formats: crate::decoding::Index,
+
     view: Mutex<Option<Arc<View>>>,
     /// One view is built at a time.
     building: Arc<tokio::sync::Mutex<()>>,
@@ -89,26 +90,31 @@ pub(crate) async fn blocking<T: Send + 'static>(
 }
 
 impl Catalogs {
-    pub(crate) fn new(context: &Context, bridge: Option<Arc<Bridge>>) -> Self {
+    pub fn new(context: &Context, bridge: Option<&Arc<Bridge>>) -> Self {
         let (view, building, changes) = Default::default();
         Self {
             context: context.clone(),
-            bridge,
+            store: bridge.map(Store::new),
             readers: Semaphore::new(READERS_MAX),
-            formats: Default::default(),
+
             view,
             building,
             changes,
         }
     }
 
-    /// The event bridge, with all changes that any proxy has acknowledged.
-    pub(crate) async fn current_bridge(&self) -> Result<&Bridge> {
+    /// The declared Protobuf and Avro formats.
+    pub(crate) fn formats(&self) -> Arc<formats::Formats> {
+        self.store.as_ref().map(|it| it.bridge.known_formats()).unwrap_or_default()
+    }
+
+    /// The store, with all changes that any proxy has acknowledged.
+    pub(crate) async fn current_store(&self) -> Result<&Store> {
         let off =
             || Error::unsupported("declarations need the event bridge, which is off in this proxy");
-        let bridge = self.bridge.as_deref().ok_or_else(off)?;
-        bridge.catch_up().await;
-        Ok(bridge)
+        let store = self.store.as_ref().ok_or_else(off)?;
+        store.bridge.catch_up().await;
+        Ok(store)
     }
 
     /// Makes the next request read the observations again.
@@ -123,8 +129,8 @@ impl Catalogs {
 
     /// A view that has all changes of the configuration that any proxy has acknowledged.
     pub(crate) async fn view(self: &Arc<Self>) -> Result<Arc<View>> {
-        if let Some(bridge) = &self.bridge {
-            bridge.catch_up().await;
+        if let Some(store) = &self.store {
+            store.bridge.catch_up().await;
         }
         let (version, changes) = (self.version(), self.changes.load(Ordering::Relaxed));
         let cached = || {
@@ -152,7 +158,7 @@ impl Catalogs {
     }
 
     fn version(&self) -> u64 {
-        self.bridge.as_ref().map_or(0, |it| it.configuration_changes())
+        self.store.as_ref().map_or(0, |it| it.bridge.configuration_changes())
     }
 
     /// Uses the observations of `old`, or else asks the brokers.
@@ -172,7 +178,7 @@ impl Catalogs {
         };
         blocking(move || {
             let (started, version) = (clock::instant(), self.version());
-            let configured = self.bridge.as_deref().map(inputs::configured).unwrap_or_default();
+            let configured = self.store.as_ref().map(inputs::configured).unwrap_or_default();
             let inputs =
                 Inputs { now_ms: clock::now_ms(), observed: observed.to_vec(), ..configured };
             let view = Arc::new(View {

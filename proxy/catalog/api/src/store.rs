@@ -1,16 +1,68 @@
 //! The stored form of declarations, and of the schemas of plain topics.
 
+use std::sync::Arc;
+
+use api::Result;
 use catalog::Channel;
 use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use events::schema::Schema;
-use rules::Bridge;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use rules::{Bridge, Records, Versioned};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 /// The kind of the records that hold the schemas of plain topics.
 pub(crate) const SCHEMA: &str = "schema";
+
+/// The records of the catalogue, and the buses, rules and schemas that they describe.
+#[derive(Debug)]
+pub(crate) struct Store {
+    records: Records,
+    pub(crate) bridge: Arc<Bridge>,
+}
+
+impl Store {
+    pub(crate) fn new(bridge: &Arc<Bridge>) -> Self {
+        Self { records: bridge.records("catalog"), bridge: bridge.clone() }
+    }
+
+    /// The records of one kind, such as `team`.
+    pub(crate) fn records(&self, kind: &str) -> impl Iterator<Item = Value> + use<> {
+        self.records.under(&key(kind, "")).into_iter().map(|(_, record)| record)
+    }
+
+    pub(crate) fn count(&self, kind: &str) -> usize {
+        self.records.count(&key(kind, ""))
+    }
+
+    /// One record, with the revision that [`Self::replace`] expects.
+    pub(crate) fn record(&self, kind: &str, name: &str) -> Option<Versioned> {
+        self.records.get(&key(kind, name))
+    }
+
+    /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a conflict.
+    pub(crate) async fn replace(
+        &self,
+        kind: &str,
+        name: &str,
+        value: Option<Value>,
+        revision: Option<i64>,
+    ) -> Result<bool> {
+        self.records.replace(&key(kind, name), value, revision).await
+    }
+
+    /// Deletes a record, if it exists.
+    pub(crate) async fn delete(&self, kind: &str, name: &str) -> Result<()> {
+        self.records.delete(&key(kind, name)).await
+    }
+}
+
+/// The name is percent-encoded, because a type may contain any character.
+fn key(kind: &str, name: &str) -> String {
+    format!("{kind}/{}", utf8_percent_encode(name, NON_ALPHANUMERIC))
+}
 
 /// A record has its declaration as JSON text, so that the numbers of examples stay exact.
 pub(crate) fn encode(declaration: &impl Declaration, revision: i64) -> Value {
@@ -34,7 +86,7 @@ pub(crate) fn report(kind: &'static str, name: &str, error: &serde_json::Error) 
 }
 
 /// The records that [`declarations`] and [`schemas`] leave out.
-pub(crate) fn unreadable(bridge: &Bridge) -> Vec<Unreadable> {
+pub(crate) fn unreadable(store: &Store) -> Vec<Unreadable> {
     type Fault = fn(&Value) -> Option<serde_json::Error>;
     let kinds: [(&str, Fault); 5] = [
         (Team::KIND, |it| decode::<Team>(it).err()),
@@ -45,7 +97,8 @@ pub(crate) fn unreadable(bridge: &Bridge) -> Vec<Unreadable> {
     ];
     let mut found = Vec::new();
     for (kind, fault) in kinds {
-        for (name, record) in bridge.named_catalog_records(kind) {
+        for (name, record) in store.records.under(&key(kind, "")) {
+            let name = percent_decode_str(&name).decode_utf8_lossy();
             found.extend(fault(&record).map(|error| report(kind, &name, &error)));
         }
     }
@@ -54,7 +107,7 @@ pub(crate) fn unreadable(bridge: &Bridge) -> Vec<Unreadable> {
 
 /// The readable declaration of a type or, without a name, of a channel.
 pub(crate) fn declaration<D: Declaration>(
-    bridge: &Bridge,
+    store: &Store,
     channel: &Channel,
     name: Option<&str>,
 ) -> Option<D> {
@@ -62,38 +115,35 @@ pub(crate) fn declaration<D: Declaration>(
         Some(name) => TypeDeclaration::new(channel.clone(), name.to_owned()).key(),
         None => channel.to_string(),
     };
-    decode(&bridge.catalog_record(D::KIND, &key)?.value).ok()
+    decode(&store.record(D::KIND, &key)?.value).ok()
 }
 
-fn all<D: Declaration>(bridge: &Bridge) -> Vec<D> {
-    bridge.catalog_records(D::KIND).iter().filter_map(|it| decode(it).ok()).collect()
+fn all<D: Declaration>(store: &Store) -> Vec<D> {
+    store.records(D::KIND).filter_map(|it| decode(&it).ok()).collect()
 }
 
 /// The readable declarations.
-pub(crate) fn declarations(bridge: &Bridge) -> Declarations {
+pub(crate) fn declarations(store: &Store) -> Declarations {
     Declarations {
-        teams: all(bridge),
-        services: all(bridge),
-        channels: all(bridge),
-        types: all(bridge),
+        teams: all(store),
+        services: all(store),
+        channels: all(store),
+        types: all(store),
     }
 }
 
-pub(crate) fn schema(bridge: &Bridge, of: &TypeDeclaration) -> Option<Schema> {
+pub(crate) fn schema(store: &Store, of: &TypeDeclaration) -> Option<Schema> {
     match &of.channel {
-        Channel::Bus(bus) => bridge.schema(bus, &of.name),
-        Channel::Topic(_) => {
-            serde_json::from_value(bridge.catalog_record(SCHEMA, &of.key())?.value).ok()
-        }
+        Channel::Bus(bus) => store.bridge.schema(bus, &of.name),
+        Channel::Topic(_) => serde_json::from_value(store.record(SCHEMA, &of.key())?.value).ok(),
     }
 }
 
 /// The schemas of topics come first, so that the schema of a bus on the same topic replaces them.
-pub(crate) fn schemas(bridge: &Bridge) -> Vec<(Channel, Schema)> {
-    let of_topics =
-        bridge.catalog_records(SCHEMA).into_iter().filter_map(|it| serde_json::from_value(it).ok());
+pub(crate) fn schemas(store: &Store) -> Vec<(Channel, Schema)> {
+    let of_topics = store.records(SCHEMA).filter_map(|it| serde_json::from_value(it).ok());
     let of_topics = of_topics.map(|it: Schema| (Channel::Topic(it.bus.clone()), it));
     of_topics
-        .chain(bridge.all_schemas().into_iter().map(|it| (Channel::Bus(it.bus.clone()), it)))
+        .chain(store.bridge.all_schemas().into_iter().map(|it| (Channel::Bus(it.bus.clone()), it)))
         .collect()
 }

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{Error, Result};
 use flow::{Definition, Plan};
 use flow_runner::{Flow, Runner};
 use parking_lot::Mutex;
-use rules::FlowRecords;
+use rules::{Records, Snapshot};
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::compiler::Compiler;
-use crate::problem::Problem;
+use crate::problem::{invalid, no_flow};
 use crate::record::Record;
 
 /// The interval between attempts to compile a stored flow that could not be compiled.
@@ -29,8 +30,8 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    pub(crate) fn flow(&self) -> Result<&Arc<Flow>, Problem> {
-        self.compiled.as_ref().map_err(Problem::conflict)
+    pub(crate) fn flow(&self) -> Result<&Arc<Flow>> {
+        self.compiled.as_ref().map_err(Error::conflict)
     }
 }
 
@@ -40,27 +41,25 @@ pub(crate) type Entries = BTreeMap<String, Arc<Entry>>;
 pub(crate) struct Catalog {
     pub(crate) compiler: Compiler,
     runner: Arc<Runner>,
+    store: Records,
     /// The lock lets only one caller compile changes at a time.
-    records: tokio::sync::Mutex<watch::Receiver<FlowRecords>>,
+    records: tokio::sync::Mutex<watch::Receiver<Snapshot>>,
     entries: Mutex<Arc<Entries>>,
 }
 
 impl Catalog {
-    pub(crate) fn new(
-        compiler: Compiler,
-        runner: Arc<Runner>,
-        mut records: watch::Receiver<FlowRecords>,
-    ) -> Self {
+    pub(crate) fn new(compiler: Compiler, runner: Arc<Runner>, store: Records) -> Self {
+        let mut records = store.watch();
         records.mark_changed();
-        Self { compiler, runner, records: records.into(), entries: Mutex::default() }
+        Self { compiler, runner, store, records: records.into(), entries: Mutex::default() }
     }
 
     pub(crate) fn entries(&self) -> Arc<Entries> {
         self.entries.lock().clone()
     }
 
-    pub(crate) fn entry(&self, name: &str) -> Result<Arc<Entry>, Problem> {
-        self.entries().get(name).cloned().ok_or_else(|| Problem::no_flow(name))
+    pub(crate) fn entry(&self, name: &str) -> Result<Arc<Entry>> {
+        self.entries().get(name).cloned().ok_or_else(|| no_flow(name))
     }
 
     /// Applies the changes that any proxy stores, until the future is dropped.
@@ -113,7 +112,7 @@ impl Catalog {
         stored: Arc<Value>,
         known: Option<&Arc<Entry>>,
     ) -> Option<Arc<Entry>> {
-        let parsed = Record::parse(name, &stored);
+        let parsed = self.store.parse::<Record>(name, &stored);
         let record = parsed.inspect_err(|it| warn!(error = it.message, "ignoring a flow")).ok()?;
         let same_definition = known.filter(|known| known.record.definition == record.definition);
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
@@ -130,7 +129,7 @@ impl Catalog {
         Some(Arc::new(Entry { stored, record, compiled }))
     }
 
-    async fn compile(&self, record: &Record) -> Result<Plan, Problem> {
-        self.compiler.compile(&Definition::from_json(&record.definition)?).await
+    async fn compile(&self, record: &Record) -> Result<Plan> {
+        self.compiler.compile(&Definition::from_json(&record.definition).map_err(invalid)?).await
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{Error, Result};
 use connector::{CompiledTarget, Connector, SourceConnector};
 use events::rule::{Invalid, Rule, Target};
 use flow::{Definition, DefinitionError, Plan};
@@ -10,7 +11,7 @@ use remoting::blocking::spawn_blocking;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::needs::function_field;
-use crate::problem::Problem;
+use crate::problem::{invalid, invalid_field};
 
 /// The maximum number of definitions with functions that are compiled at the same time. A function that cannot be
 /// interrupted keeps its thread, so this also limits the number of such threads.
@@ -37,43 +38,45 @@ impl Compiler {
     }
 
     /// Compiles a definition that a user wants to save or try, and checks its source and its targets against their types.
-    pub(crate) async fn compile_draft(&self, definition: &Definition) -> Result<Plan, Problem> {
+    pub(crate) async fn compile_draft(&self, definition: &Definition) -> Result<Plan> {
         let plan = self.compile(definition).await?;
         if let Some(outside) = &plan.source().outside {
             let row = SourceConnector::find(self.sources, &outside.kind).map_err(|invalid| {
                 if self.sources.iter().any(|it| it.name == outside.kind) {
-                    return definition.locate("source.type", invalid.reason);
+                    return invalid_field(definition, "source.type", invalid.reason);
                 }
                 let rows = self.sources.iter().filter(|it| it.is_compiled_in()).map(|it| it.name);
                 let names: Vec<&str> = ["rocketmq", "bus"].into_iter().chain(rows).collect();
                 let (kind, names) = (outside.kind.escape_debug(), names.join(", "));
                 let reason = format!("unknown type `{kind}`; the types are {names}");
-                definition.locate("source.type", reason)
+                invalid_field(definition, "source.type", reason)
             })?;
             let checked = row.validate(&outside.config, plan.source().connection.as_deref());
-            checked.map_err(|it| definition.locate(&format!("source.{}", it.field), it.reason))?;
+            checked.map_err(|it| {
+                invalid_field(definition, &format!("source.{}", it.field), it.reason)
+            })?;
         }
         for (index, flow::Target { target, .. }) in plan.targets().iter().enumerate() {
             let checked = compile_target(self.connectors, plan.name(), target, None)
                 .and_then(|_| connector::check_changes(self.connectors, target, None));
             if let Err(invalid) = checked {
                 let Invalid { field, reason } = invalid.in_target(index);
-                return Err(definition.locate(&field, reason).into());
+                return Err(invalid_field(definition, &field, reason));
             }
         }
         Ok(plan)
     }
 
-    pub(crate) async fn compile(&self, definition: &Definition) -> Result<Plan, Problem> {
+    pub(crate) async fn compile(&self, definition: &Definition) -> Result<Plan> {
         let copy = definition.clone();
         let compile = move || Plan::compile(&copy);
         let Some(field) = function_field(definition) else {
             let compiled = spawn_blocking(compile).await;
-            return Ok(compiled.map_err(|_| interrupted())??);
+            return compiled.map_err(|_| interrupted())?.map_err(invalid);
         };
         if !self.allows_functions {
             let reason = "JavaScript and SQL are disabled, because the proxy has `enableFlowFunctions=false`";
-            return Err(definition.locate(&field, reason).into());
+            return Err(invalid_field(definition, &field, reason));
         }
         let compiled = tokio::time::timeout(TIMEOUT, self.spawn(compile).await?).await;
         let too_slow = |_| {
@@ -81,19 +84,19 @@ impl Compiler {
                 "the functions of this flow did not load within {} seconds; remove slow code from their top level",
                 TIMEOUT.as_secs()
             );
-            definition.locate(&field, reason)
+            invalid_field(definition, &field, reason)
         };
-        Ok(compiled.map_err(too_slow)?.map_err(|_| interrupted())??)
+        compiled.map_err(too_slow)?.map_err(|_| interrupted())?.map_err(invalid)
     }
 
     /// Starts a detached thread, so that a function that never returns cannot delay the end of the process.
     async fn spawn(
         &self,
         compile: impl FnOnce() -> Result<Plan, DefinitionError> + Send + 'static,
-    ) -> Result<oneshot::Receiver<Result<Plan, DefinitionError>>, Problem> {
+    ) -> Result<oneshot::Receiver<Result<Plan, DefinitionError>>> {
         let permit = tokio::time::timeout(TIMEOUT, self.function_threads.clone().acquire_owned());
         let Ok(Ok(permit)) = permit.await else {
-            return Err(Problem::unavailable(
+            return Err(Error::unavailable(
                 "the proxy is busy loading other functions; try again later",
             ));
         };
@@ -104,13 +107,13 @@ impl Compiler {
             let _ = sender.send(compile());
             drop(permit);
         });
-        started.map_err(|error| Problem::unavailable(format!("cannot start a thread: {error}")))?;
+        started.map_err(|error| Error::unavailable(format!("cannot start a thread: {error}")))?;
         Ok(receiver)
     }
 }
 
-fn interrupted() -> Problem {
-    Problem::unavailable("compiling the flow was interrupted; the proxy's log has the cause")
+fn interrupted() -> Error {
+    Error::unavailable("compiling the flow was interrupted; the proxy's log has the cause")
 }
 
 /// Compiles a target of a flow. `completed` is the same target with the values of its API destination.

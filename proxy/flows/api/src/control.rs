@@ -6,13 +6,14 @@ mod sources;
 
 use std::sync::Arc;
 
+use api::{Error, Result};
 use events::rule::Start;
 use flow_runner::{Flow, Runner, Status};
 use tracing::warn;
 
 use crate::catalog::Catalog;
-use crate::problem::Problem;
-use crate::record::{Record, Store, contended};
+use crate::problem::refusal;
+use crate::record::{Record, Store};
 
 #[derive(Debug)]
 pub(crate) struct Control {
@@ -32,7 +33,7 @@ pub(crate) enum Rewind {
 }
 
 impl Control {
-    pub(crate) async fn set_paused(&self, name: &str, paused: bool) -> Result<(), Problem> {
+    pub(crate) async fn set_paused(&self, name: &str, paused: bool) -> Result<()> {
         let change = |record: &Record| {
             (record.paused != paused).then(|| Record {
                 paused,
@@ -46,22 +47,25 @@ impl Control {
     }
 
     /// Discards the state of a flow, and moves its positions.
-    pub(crate) async fn reset(&self, name: &str, to: Rewind) -> Result<(), Problem> {
+    pub(crate) async fn reset(&self, name: &str, to: Rewind) -> Result<()> {
         let entry = self.catalog.entry(name)?;
         let (flow, slot) = (entry.flow()?, self.store.read(name)?);
         let is_loaded = |it: &&Record| it.revision == flow.revision && it.identity == flow.identity;
-        let before = slot.record.as_ref().filter(is_loaded).ok_or_else(|| contended(name))?;
+        let records = &self.store.records;
+        let before =
+            slot.record.as_ref().filter(is_loaded).ok_or_else(|| records.contended(name))?;
         let (plan, old) = (&flow.plan, &flow.identity);
         let identity = match to {
-            Rewind::Current => self.runner.reset(plan, old, None).await?,
+            Rewind::Current => self.runner.reset(plan, old, None).await,
             Rewind::Start if plan.source().outside.is_some() => {
-                self.runner.restart(plan, old).await?
+                self.runner.restart(plan, old).await
             }
-            Rewind::Start => self.runner.reset(plan, old, Some(plan.source().start)).await?,
-            Rewind::To(start) => self.runner.reset(plan, old, Some(start)).await?,
+            Rewind::Start => self.runner.reset(plan, old, Some(plan.source().start)).await,
+            Rewind::To(start) => self.runner.reset(plan, old, Some(start)).await,
         };
-        if !self.store.write(name, &slot, Some(&Record { identity, ..before.next() })).await? {
-            return Err(contended(name));
+        let after = Record { identity: identity.map_err(refusal)?, ..before.next() };
+        if !records.write(name, &slot, Some(&after)).await? {
+            return Err(self.store.records.contended(name));
         }
         self.catalog.refresh().await;
         self.delete_state(flow).await;
@@ -69,12 +73,12 @@ impl Control {
     }
 
     /// Deletes a flow with its state, positions and dead letters, and with what it has created at other servers.
-    pub(crate) async fn delete(&self, name: &str, is_forced: bool) -> Result<(), Problem> {
+    pub(crate) async fn delete(&self, name: &str, is_forced: bool) -> Result<()> {
         let entry = self.catalog.entry(name)?;
         match &entry.compiled {
             Ok(flow) => Box::pin(self.clean_up(flow, is_forced)).await?,
             Err(reason) if !is_forced && sources::is_outside(&entry.record) => {
-                return Err(Problem::conflict(format!(
+                return Err(Error::conflict(format!(
                     "the flow `{name}` was not deleted, because its source cannot be cleaned up: {reason}; use another \
                      proxy, or add `--skip-cleanup` (over HTTP: `force=true`)"
                 )));
@@ -82,8 +86,8 @@ impl Control {
             Err(_) => {}
         }
         let slot = self.store.read(name)?;
-        if !self.store.write(name, &slot, None).await? {
-            return Err(contended(name));
+        if !self.store.records.write(name, &slot, None).await? {
+            return Err(self.store.records.contended(name));
         }
         self.catalog.refresh().await;
         let deleted = match &entry.compiled {
@@ -98,7 +102,7 @@ impl Control {
     }
 
     /// Describes the events that a reset would drop together with the state.
-    pub(crate) async fn losses_of_reset(&self, name: &str) -> Result<Vec<String>, Problem> {
+    pub(crate) async fn losses_of_reset(&self, name: &str) -> Result<Vec<String>> {
         let entry = self.catalog.entry(name)?;
         let flow = entry.flow()?;
         if !entry.record.layout.has_state() {
@@ -108,7 +112,7 @@ impl Control {
     }
 
     /// Describes the data that deleting a flow would drop.
-    pub(crate) async fn losses_of_deletion(&self, name: &str) -> Result<Vec<String>, Problem> {
+    pub(crate) async fn losses_of_deletion(&self, name: &str) -> Result<Vec<String>> {
         let entry = self.catalog.entry(name)?;
         let Ok(flow) = &entry.compiled else { return Ok(Vec::new()) };
         let status = self.runner.status(flow).await;

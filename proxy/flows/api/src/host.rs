@@ -11,7 +11,7 @@ use crate::record::{Record, Store};
 
 impl Host for Store {
     fn bus_topic(&self, bus: &str) -> Option<String> {
-        self.0.bus_topic(bus)
+        self.bridge.bus_topic(bus)
     }
 
     fn bus_message<'a>(
@@ -21,23 +21,24 @@ impl Host for Store {
     ) -> BoxFuture<'a, Result<BusMessage, SinkError>> {
         Box::pin(async move {
             let missing = || SinkError::retryable(format!("there is no bus `{bus}`"));
-            let topic = self.0.bus_topic(bus).ok_or_else(missing)?;
-            let (key, entry) = self.0.bus_entry(bus, event)?;
+            let topic = self.bridge.bus_topic(bus).ok_or_else(missing)?;
+            let (key, entry) = self.bridge.bus_entry(bus, event)?;
             Ok(BusMessage { topic, key, entry })
         })
     }
 
     fn compile_target(&self, flow: &str, target: &Target) -> Result<CompiledTarget, String> {
-        let complete = |name: &str| match self.0.destination(name) {
+        let complete = |name: &str| match self.bridge.destination(name) {
             Some(destination) => Ok(destination.complete(target)),
             None => Err(format!("there is no API destination `{name}`")),
         };
         let completed = target.destination.as_deref().map(complete).transpose()?;
-        compile_target(self.0.connectors(), flow, target, completed).map_err(|it| it.to_string())
+        compile_target(self.bridge.connectors(), flow, target, completed)
+            .map_err(|it| it.to_string())
     }
 
     fn sources(&self) -> &'static [SourceConnector] {
-        self.0.sources()
+        self.bridge.sources()
     }
 
     fn pause<'a>(&'a self, flow: &'a Flow, reason: &'a str) -> BoxFuture<'a, Result<(), String>> {

@@ -10,6 +10,7 @@ mod metrics;
 mod needs;
 mod problem;
 mod record;
+mod resource;
 mod routes;
 mod service;
 mod settings;
@@ -17,6 +18,7 @@ mod tracking;
 
 pub use flow_runner::DeadLetter;
 pub use metrics::METRICS;
+pub use resource::{FlowReferences, resource};
 pub use routes::routes;
 pub use service::Flows;
 pub use settings::{KEYS, Settings};

@@ -3,14 +3,14 @@
 //! Permissions are computed before the caller is authenticated, and compiling a definition runs its functions. They are
 //! therefore derived from the text of the definition, and [`verify`] compares them with the compiled plan afterwards.
 
-use api::Need;
+use api::{Need, Result};
 use auth::Action::{Create, Pub, Sub, Update};
 use auth::{Action, Kind};
 use connector::Connector;
 use flow::{Definition, Node, Plan, SourceKind};
 use serde_json::{Value, json};
 
-use crate::problem::Problem;
+use crate::problem::invalid_field;
 
 const SAVE: &[Action] = &[Create, Update];
 const READ: &[Action] = &[Sub];
@@ -73,18 +73,14 @@ pub(crate) fn function_field(definition: &Definition) -> Option<String> {
 }
 
 /// Refuses a plan that uses a resource which [`of_definition`] did not see, and which was therefore not checked.
-pub(crate) fn verify(
-    table: &[Connector],
-    definition: &Definition,
-    plan: &Plan,
-) -> Result<(), Problem> {
+pub(crate) fn verify(table: &[Connector], definition: &Definition, plan: &Plan) -> Result<()> {
     let Some(checked) = of_definition(table, definition) else { return Ok(()) };
     if of_plan(table, plan).is_some_and(|needs| needs.iter().all(|it| checked.contains(it))) {
         return Ok(());
     }
     let reason = "the permissions for this flow cannot be determined; write the names of its topics, buses, groups \
                   and connections as plain strings";
-    Err(definition.locate("source", reason).into())
+    Err(invalid_field(definition, "source", reason))
 }
 
 fn of_plan(table: &[Connector], plan: &Plan) -> Option<Vec<Need>> {

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use api::Result;
 use flow::Plan;
 use flow_runner::Identity;
-use remoting::http::StatusCode;
-use rules::Bridge;
+use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::problem::Problem;
+use crate::problem::no_flow;
 
-/// The maximum number of attempts to change a record that other requests change at the same time.
-pub(crate) const ATTEMPTS_MAX: usize = 32;
+/// The key prefix of the records of flows.
+pub(crate) const KIND: &str = "flow";
 
 /// One flow in the configuration. Proxies of different releases read and rewrite these records.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -56,46 +56,22 @@ impl StateLayout {
 }
 
 impl Record {
-    pub(crate) fn parse(name: &str, value: &Value) -> Result<Self, Problem> {
-        Self::deserialize(value).map_err(|error| {
-            let message = format!("the stored record of the flow `{name}` is malformed: {error}");
-            Problem::new(StatusCode::INTERNAL_SERVER_ERROR, message)
-        })
-    }
-
     /// This record with the next revision.
     pub(crate) fn next(&self) -> Self {
         Self { revision: self.revision + 1, modified_ms: remoting::clock::now_ms(), ..self.clone() }
     }
 }
 
-/// A record as it was read. A write succeeds only if the stored record is still the same.
-#[derive(Debug)]
-pub(crate) struct Slot {
-    pub(crate) record: Option<Record>,
-    offset: Option<i64>,
+/// The stored flows, and the buses and API destinations that they refer to.
+#[derive(Debug, Clone)]
+pub(crate) struct Store {
+    pub(crate) records: Records,
+    pub(crate) bridge: Arc<Bridge>,
 }
 
-/// Reads and writes the records of flows.
-#[derive(Debug, Clone)]
-pub(crate) struct Store(pub(crate) Arc<Bridge>);
-
 impl Store {
-    pub(crate) fn read(&self, name: &str) -> Result<Slot, Problem> {
-        let stored = self.0.flow_record(name);
-        let record = stored.as_ref().map(|it| Record::parse(name, &it.value)).transpose()?;
-        Ok(Slot { record, offset: stored.map(|it| it.revision) })
-    }
-
-    /// Stores a record, or deletes it. Returns false if another request has changed it since `slot` was read.
-    pub(crate) async fn write(
-        &self,
-        name: &str,
-        slot: &Slot,
-        record: Option<&Record>,
-    ) -> Result<bool, Problem> {
-        let value = record.map(|record| serde_json::json!(record));
-        Ok(self.0.replace_flow_record(name, value, slot.offset).await?)
+    pub(crate) fn read(&self, name: &str) -> Result<Slot<Record>> {
+        self.records.read(name)
     }
 
     /// Changes an existing record. `change` returns `None` to leave it as it is, and is called again after a conflict.
@@ -103,24 +79,17 @@ impl Store {
         &self,
         name: &str,
         change: impl Fn(&Record) -> Option<Record>,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         for _ in 0..ATTEMPTS_MAX {
             let slot = self.read(name)?;
-            let before = slot.record.as_ref().ok_or_else(|| Problem::no_flow(name))?;
+            let before = slot.record.as_ref().ok_or_else(|| no_flow(name))?;
             let Some(after) = change(before) else { return Ok(()) };
-            if self.write(name, &slot, Some(&after)).await? {
+            if self.records.write(name, &slot, Some(&after)).await? {
                 return Ok(());
             }
         }
-        Err(contended(name))
+        Err(self.records.contended(name))
     }
-}
-
-/// The error for a change that other requests have overtaken.
-pub(crate) fn contended(name: &str) -> Problem {
-    Problem::conflict(format!(
-        "another request changed the flow `{name}` at the same time; try again"
-    ))
 }
 
 #[cfg(test)]
@@ -136,7 +105,7 @@ mod tests {
         let stored = json!({"identity": identity, "revision": 3, "definition": "{}", "paused": false,
             "layout": {"fingerprints": [u64::MAX], "partitions": 16}, "createdMs": 1, "modifiedMs": 1,
             "owner": {"team": "shop"}});
-        let changed = json!(Record::parse("f", &stored).unwrap().next());
+        let changed = json!(Record::deserialize(&stored).unwrap().next());
         assert_eq!((&changed["owner"], &changed["layout"]), (&stored["owner"], &stored["layout"]));
         assert_eq!(changed["revision"], 4);
     }

@@ -3,22 +3,16 @@
 mod changes;
 mod drafts;
 pub(crate) mod reports;
-mod request;
+pub(crate) mod request;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Action, Answer, Call, DELETE, GET, Kind, Need, Permission, Route, Routes};
-use api::{SUBSCRIBE, Table, UPDATE};
-use connector::Connector;
+use api::{Action, DELETE, GET, Kind, Need, Permission, Routes, SUBSCRIBE, Table, UPDATE};
+use connector::{Connector, SourceConnector};
 use flow::Definition;
-use futures_util::future::BoxFuture;
-use remoting::http::{Method, Refused};
-use rules::FlowApi;
-use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
-use crate::control::save::Options;
 use crate::needs;
 use crate::service::Flows;
 use request::{FlowCheck, FlowDefinition, FlowDraft, FlowManifest};
@@ -29,61 +23,35 @@ const BYTES_MAX: usize = 4 * 1024 * 1024;
 const OF_DEFINITION: &str =
     "Create or Update on Flow:{flow}, and the use of all that the definition refers to";
 
-/// All routes of flows. This also adds flows to the event bridge's manifests.
+/// All routes of flows.
 #[rustfmt::skip]
 pub fn routes(flows: &Arc<Flows>) -> Table {
-    let weak: Weak<Flows> = Arc::downgrade(flows);
-    flows.bridge.set_flow_api(weak);
-    let (mut rows, table) = (Rows(Routes::new(flows.clone())), flows.bridge.connectors());
+    // Handlers parse definitions themselves, which keeps their numbers exact.
+    let mut rows = Routes::new(flows.clone()).each(BYTES_MAX, |flows| Box::pin(async move { flows.catch_up().await }));
+    let table = flows.bridge.connectors();
     let (one, on) = ("/v1/flows/{flow}", |any| On(Kind::Flow, any));
     let save = Permission::computed(OF_DEFINITION, move |request| of_all(table, request::definition(request)));
     let save_all = Permission::computed(OF_DEFINITION, move |request| of_all(table, request::definitions(&request.body).unwrap_or_default()));
-    rows.add(Method::GET, "/v1/flows", "List all flows, without their tasks", Permission::all_or_visible(Kind::Flow), reports::list).id("listFlows");
-    rows.add(Method::POST, "/v1/flows", "Create or update several flows; all are validated before the first one is stored", save_all, changes::save_all)
+    rows.get("/v1/flows", "List all flows, without their tasks", Permission::all_or_visible(Kind::Flow), reports::list).id("listFlows");
+    rows.post("/v1/flows", "Create or update several flows; all are validated before the first one is stored", save_all, changes::save_all)
         .id("saveFlows").accepts::<FlowManifest>().dry_run();
-    rows.add(Method::GET, one, "Show a flow with its status", on(GET), reports::show).id("getFlow");
-    rows.add(Method::PUT, one, "Create or update a flow; an existing flow keeps its positions", save, changes::save)
+    rows.get(one, "Show a flow with its status", on(GET), reports::show).id("getFlow");
+    rows.put(one, "Create or update a flow; an existing flow keeps its positions", save, changes::save)
         .id("putFlow").accepts::<FlowDefinition>().dry_run();
-    rows.add(Method::DELETE, one, "Delete a flow with its positions, state and dead letters", on(DELETE), changes::delete).id("deleteFlow");
-    rows.add(Method::POST, "/v1/flows/{flow}/pause", "Pause a flow", on(UPDATE), changes::pause).id("pauseFlow").dry_run();
-    rows.add(Method::POST, "/v1/flows/{flow}/resume", "Resume a paused flow", on(UPDATE), changes::resume).id("resumeFlow").dry_run();
-    rows.add(Method::POST, "/v1/flows/{flow}/reset", "Discard the state of a flow and move its positions", on(UPDATE), changes::reset).id("resetFlow").dry_run();
-    rows.add(Method::POST, "/v1/flows/{flow}/redrive", "Process all dead letters again, each from the step or target that failed", on(UPDATE), changes::redrive)
+    rows.delete(one, "Delete a flow with its positions, state and dead letters", on(DELETE), changes::delete).id("deleteFlow");
+    rows.post("/v1/flows/{flow}/pause", "Pause a flow", on(UPDATE), changes::pause).id("pauseFlow").dry_run();
+    rows.post("/v1/flows/{flow}/resume", "Resume a paused flow", on(UPDATE), changes::resume).id("resumeFlow").dry_run();
+    rows.post("/v1/flows/{flow}/reset", "Discard the state of a flow and move its positions", on(UPDATE), changes::reset).id("resetFlow").dry_run();
+    rows.post("/v1/flows/{flow}/redrive", "Process all dead letters again, each from the step or target that failed", on(UPDATE), changes::redrive)
         .id("redriveFlow").dry_run();
-    rows.add(Method::GET, "/v1/flows/{flow}/dead-letters", "List the oldest dead letters that have not been redriven", on(SUBSCRIBE), reports::dead_letters).id("listFlowDeadLetters");
-    rows.add(Method::GET, "/v1/flows/{flow}/state", "List the keys of the stateful steps", on(SUBSCRIBE), reports::state).id("listFlowState");
-    rows.add(Method::POST, "/v1/flows/{flow}/preview", "Run the draft in the body, or else the saved flow, on the newest source messages, and write nothing", of_draft(table, SUBSCRIBE), drafts::preview)
+    rows.get("/v1/flows/{flow}/dead-letters", "List the oldest dead letters that have not been redriven", on(SUBSCRIBE), reports::dead_letters).id("listFlowDeadLetters");
+    rows.get("/v1/flows/{flow}/state", "List the keys of the stateful steps", on(SUBSCRIBE), reports::state).id("listFlowState");
+    rows.post("/v1/flows/{flow}/preview", "Run the draft in the body, or else the saved flow, on the newest source messages, and write nothing", of_draft(table, SUBSCRIBE), drafts::preview)
         .id("previewFlow").accepts::<FlowDraft>().reads();
-    rows.add(Method::POST, "/v1/flows/{flow}/check", "Test the sources, targets and connections of the draft in the body, or else of the saved flow", of_draft(table, GET), drafts::check)
+    rows.post("/v1/flows/{flow}/check", "Test the sources, targets and connections of the draft in the body, or else of the saved flow", of_draft(table, GET), drafts::check)
         .id("checkFlow").accepts::<FlowCheck>().reads();
-    rows.0.into()
-}
-
-struct Rows(Routes<Flows>);
-
-impl Rows {
-    /// Adds a route whose handler sees the newest configuration. Handlers parse definitions themselves, which keeps
-    /// their numbers exact.
-    fn add<Q, A, E, F>(
-        &mut self,
-        method: Method,
-        path: &'static str,
-        summary: &'static str,
-        permission: Permission,
-        handler: fn(Arc<Flows>, Call<Q>) -> F,
-    ) -> &mut Route
-    where
-        Q: DeserializeOwned + JsonSchema + Send + 'static,
-        A: Answer,
-        E: Into<api::Error> + 'static,
-        F: Future<Output = Result<A, E>> + Send + 'static,
-    {
-        let serve = move |flows: Arc<Flows>, call: Call<Q>| async move {
-            flows.catch_up().await;
-            handler(flows, call).await.map_err(Into::<api::Error>::into)
-        };
-        self.0.add(Some(method), path, summary, permission, serve).body_bytes_max(BYTES_MAX)
-    }
+    let sources = flows.bridge.sources();
+    Table::from(rows).amend(move |document| describe_sources(sources, &mut document["components"]["schemas"]))
 }
 
 /// Returns `None` if a definition requires a super user. A body that cannot be parsed has no definitions and needs no
@@ -107,17 +75,15 @@ fn of_draft(table: &'static [Connector], any: &'static [Action]) -> Permission {
     })
 }
 
-impl FlowApi for Flows {
-    fn apply<'a>(
-        &'a self,
-        manifest: &'a [u8],
-        dry_run: bool,
-    ) -> BoxFuture<'a, Result<(), Refused>> {
-        let saving = async move {
-            self.catalog.refresh().await;
-            let options = Options { dry_run, ..Options::default() };
-            self.control.save(&request::definitions(manifest)?, options).await
-        };
-        Box::pin(async { saving.await.map(drop).map_err(|it| Refused::new(it.status, it.message)) })
-    }
+/// Adds the types of sources and their parameters to the schema of a flow.
+fn describe_sources(table: &[SourceConnector], schemas: &mut Value) {
+    let Some(source) = schemas.pointer_mut("/FlowDefinition/properties/source") else { return };
+    // The schema stays open, because the manual describes the other fields of a source.
+    *source = json!({"anyOf": [source.take(), {"$ref": "#/components/schemas/FlowSource"}]});
+    let mut schema = json!({"type": "object", "additionalProperties": true, "properties": {
+        "type": {"enum": ["rocketmq", "bus"]},
+        "config": {"type": "object", "additionalProperties": true},
+    }});
+    connector::reference::complete_source_schema(table, &mut schema);
+    schemas["FlowSource"] = schema;
 }

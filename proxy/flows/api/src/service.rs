@@ -9,7 +9,7 @@ use rules::Bridge;
 use crate::catalog::Catalog;
 use crate::compiler::Compiler;
 use crate::control::Control;
-use crate::record::Store;
+use crate::record::{KIND, Store};
 use crate::settings::Settings;
 
 /// The flows of one proxy.
@@ -40,11 +40,11 @@ impl Flows {
         let proxy_id = proxy_id.to_owned();
         let of_runner =
             flow_runner::Settings { proxy_id, threads, state_bytes_max, body_bytes_max };
-        let store = Store(bridge.clone());
+        let store = Store { records: bridge.records(KIND), bridge: bridge.clone() };
         let host = Arc::new(store.clone());
         let runner = Runner::new(bridge.sink_context(), host, of_runner, shutdown.clone());
         let compiler = Compiler::new(bridge.connectors(), bridge.sources(), allows_functions);
-        let catalog = Arc::new(Catalog::new(compiler, runner.clone(), bridge.flow_records()));
+        let catalog = Arc::new(Catalog::new(compiler, runner.clone(), store.records.clone()));
         let control = Control { store, catalog: catalog.clone(), runner: runner.clone() };
         Arc::new(Self { bridge, catalog, control, runner, runs_tasks, shutdown })
     }

@@ -4,10 +4,12 @@
 mod metrics;
 mod parse;
 mod record;
+mod resource;
 mod routes;
 mod save;
 mod service;
 
 pub use metrics::METRICS;
+pub use resource::{MirrorReferences, resource};
 pub use routes::routes;
 pub use service::Mirrors;

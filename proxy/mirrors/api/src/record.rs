@@ -8,12 +8,12 @@ use mirror::definition::Definition;
 use mirror::report::Phase;
 use mirror_runner::{Host, Identity, Mirror, Switch};
 use remoting::http::StatusCode;
-use rules::Bridge;
+use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-/// The maximum number of attempts to change a record that other requests change at the same time.
-pub(crate) const ATTEMPTS_MAX: usize = 32;
+/// The key prefix of the records of mirrors.
+pub(crate) const KIND: &str = "mirror";
 
 /// One mirror in the configuration. Proxies of different releases read and rewrite these records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,13 +36,6 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    pub(crate) fn parse(name: &str, value: &Value) -> Result<Self> {
-        Self::deserialize(value).map_err(|error| {
-            let message = format!("the stored record of the mirror `{name}` is malformed: {error}");
-            Error::new(StatusCode::INTERNAL_SERVER_ERROR, message)
-        })
-    }
-
     pub(crate) fn new(identity: Identity, definition: &Definition, phase: Phase) -> Self {
         let (definition, modified_ms) = (json!(definition), identity.created_ms);
         let (switch, restarts, others) = (None, 0, Map::new());
@@ -68,22 +61,16 @@ impl Record {
     }
 }
 
-/// A record as it was read. A write succeeds only if the stored record is still the same.
-#[derive(Debug)]
-pub(crate) struct Slot {
-    pub(crate) record: Option<Record>,
-    offset: Option<i64>,
+/// The stored mirrors, and the connections that they refer to.
+#[derive(Debug, Clone)]
+pub(crate) struct Store {
+    pub(crate) records: Records,
+    pub(crate) bridge: Arc<Bridge>,
 }
 
-/// Reads and writes the records of mirrors.
-#[derive(Debug, Clone)]
-pub(crate) struct Store(pub(crate) Arc<Bridge>);
-
 impl Store {
-    pub(crate) fn read(&self, name: &str) -> Result<Slot> {
-        let stored = self.0.mirror_record(name);
-        let record = stored.as_ref().map(|it| Record::parse(name, &it.value)).transpose()?;
-        Ok(Slot { record, offset: stored.map(|it| it.revision) })
+    pub(crate) fn read(&self, name: &str) -> Result<Slot<Record>> {
+        self.records.read(name)
     }
 
     pub(crate) fn get(&self, name: &str) -> Result<Record> {
@@ -92,22 +79,11 @@ impl Store {
 
     /// All records that this proxy can parse, in the order of their names.
     pub(crate) fn all(&self) -> Vec<(String, Record)> {
-        let records = self.0.mirror_records().borrow().clone();
+        let records = self.records.watch().borrow().clone();
         let parse = |(name, value): (String, Arc<Value>)| {
-            Record::parse(&name, &value).ok().map(|record| (name, record))
+            self.records.parse(&name, &value).ok().map(|record| (name, record))
         };
         records.into_iter().filter_map(parse).collect()
-    }
-
-    /// Stores a record, or deletes it. Returns false if another request has changed it since `slot` was read.
-    pub(crate) async fn write(
-        &self,
-        name: &str,
-        slot: &Slot,
-        record: Option<&Record>,
-    ) -> Result<bool> {
-        let value = record.map(|record| json!(record));
-        Ok(self.0.replace_mirror_record(name, value, slot.offset).await?)
     }
 
     /// Changes an existing record, and returns the result. `change` is called again after a conflict. If it changes
@@ -125,11 +101,11 @@ impl Store {
                 return Ok(after);
             }
             (after.revision, after.modified_ms) = (before.revision + 1, remoting::clock::now_ms());
-            if self.write(name, &slot, Some(&after)).await? {
+            if self.records.write(name, &slot, Some(&after)).await? {
                 return Ok(after);
             }
         }
-        Err(contended(name))
+        Err(self.records.contended(name))
     }
 }
 
@@ -151,13 +127,6 @@ impl Host for Store {
             }
         })
     }
-}
-
-/// The error for a change that other requests have overtaken.
-pub(crate) fn contended(name: &str) -> Error {
-    Error::conflict(format!(
-        "another request changed the mirror `{name}` at the same time; try again"
-    ))
 }
 
 /// The response to an error of the runner.

@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::parse::invalid;
-use crate::record::{Record, Store, contended, refusal};
+use crate::record::{Record, Store, refusal};
 
 /// The maximum number of mirrors in a cluster.
 const MIRRORS_MAX: usize = 256;
@@ -24,7 +24,7 @@ pub(crate) struct Options<'a> {
     /// `None` keeps an existing mirror as it is, and starts a new one.
     pub(crate) paused: Option<bool>,
     /// The connections that the same manifest saves after this dry run.
-    pub(crate) new_connections: &'a [&'a str],
+    pub(crate) new_connections: &'a [String],
 }
 
 /// The result of saving one mirror.
@@ -75,12 +75,12 @@ pub(crate) async fn save(
             continue;
         };
         let (slot, record) = (store.read(name)?, Record::new(identity, definition, outcome.phase));
-        if slot.record.is_none() && store.write(name, &slot, Some(&record)).await? {
+        if slot.record.is_none() && store.records.write(name, &slot, Some(&record)).await? {
             continue;
         }
         // Two runs of the same file may create the mirror at the same time.
         if options.create_only || store.get(name)?.definition != record.definition {
-            return Err(contended(name));
+            return Err(store.records.contended(name));
         }
     }
     Ok(outcomes)
@@ -116,8 +116,9 @@ async fn predict(
     options: Options<'_>,
 ) -> Result<Outcome> {
     let name = &definition.name;
-    let is_new = |connection: &str| options.new_connections.contains(&connection);
-    let missing = definition.connections().filter(|it| !is_new(it) && !store.0.has_connection(it));
+    let is_new = |connection: &str| options.new_connections.iter().any(|it| it == connection);
+    let missing =
+        definition.connections().filter(|it| !is_new(it) && !store.bridge.has_connection(it));
     let waits = |it| format!("The mirror waits until the connection `{it}` is created.");
     let mut outcome = Outcome {
         name: name.clone(),
@@ -127,10 +128,7 @@ async fn predict(
         before: None,
         identity: None,
     };
-    let of_mirror = |error| {
-        let error = refusal(error);
-        Error { message: format!("mirror `{name}`: {}", error.message), ..error }
-    };
+    let of_mirror = |error| refusal(error).of("mirror", name);
     // The sites cannot be asked with credentials that are not stored yet.
     let can_ask = !definition.connections().any(is_new);
     let Some(before) = store.read(name)?.record else {

@@ -2,17 +2,12 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use mirror_runner::Runner;
-use remoting::http::Refused;
 use remoting::process::Shutdown;
-use rules::{Bridge, MirrorApi, SavedMirror};
-use serde_json::{Value, json};
+use rules::Bridge;
 use tracing::warn;
 
-use crate::parse;
-use crate::record::{Record, Store};
-use crate::save::{Options, Outcome, save};
+use crate::record::{KIND, Record, Store};
 
 /// The mirrors of one proxy.
 #[derive(Debug)]
@@ -34,7 +29,8 @@ impl Mirrors {
         runs_tasks: bool,
     ) -> Arc<Self> {
         let settings = mirror_runner::Settings { proxy_id: proxy_id.to_owned() };
-        let (context, store) = (bridge.sink_context(), Store(bridge));
+        let (context, store) =
+            (bridge.sink_context(), Store { records: bridge.records(KIND), bridge });
         let runner = Runner::new(context, Arc::new(store.clone()), settings, shutdown.clone());
         Arc::new(Self { store, runner, runs_tasks, passing: Default::default(), shutdown })
     }
@@ -51,11 +47,13 @@ impl Mirrors {
 
     /// Applies the changes that any proxy stores, until the future is dropped.
     async fn follow(&self) {
-        let mut changes = self.store.0.mirror_records();
+        let mut changes = self.store.records.watch();
         loop {
             let records = changes.borrow_and_update().clone();
             for (name, value) in records {
-                if let Err(error) = Record::parse(&name, &value).and_then(|it| it.mirror()) {
+                if let Err(error) =
+                    self.store.records.parse::<Record>(&name, &value).and_then(|it| it.mirror())
+                {
                     warn!(mirror = name, %error, "cannot load a mirror");
                 }
             }
@@ -72,32 +70,5 @@ impl Mirrors {
         let records = self.store.all().into_iter();
         let mirrors = records.filter_map(|(_, record)| record.mirror().ok());
         self.runner.set_mirrors(mirrors.map(Into::into).collect());
-    }
-
-    async fn apply_manifest(
-        &self,
-        values: &[Value],
-        options: Options<'_>,
-    ) -> api::Result<Vec<SavedMirror>> {
-        let definitions = values.iter().map(parse::definition).collect::<api::Result<Vec<_>>>()?;
-        let outcomes = save(&self.store, &self.runner, &definitions, options).await?;
-        let saved = |(outcome, definition): (Outcome, _)| {
-            let Outcome { name, before, warnings, .. } = outcome;
-            SavedMirror { name, before, after: json!(definition), warnings }
-        };
-        Ok(outcomes.into_iter().zip(definitions).map(saved).collect())
-    }
-}
-
-impl MirrorApi for Mirrors {
-    fn apply<'a>(
-        &'a self,
-        definitions: &'a [Value],
-        new_connections: &'a [&'a str],
-        dry_run: bool,
-    ) -> BoxFuture<'a, Result<Vec<SavedMirror>, Refused>> {
-        let options = Options { dry_run, new_connections, ..Options::default() };
-        let applying = self.apply_manifest(definitions, options);
-        Box::pin(async { applying.await.map_err(|it| Refused::new(it.status, it.message)) })
     }
 }

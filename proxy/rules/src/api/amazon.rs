@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::Effect;
+use api::{Effect, Error, Result};
 use events::event::{Event, RESOURCES};
 use events::json;
 use events::pattern::{Dialect, Pattern};
@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use super::handler::{Rows, is_amazon_put};
 use super::needs;
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 use input::{Input, if_exists, last, milliseconds, page, seconds};
 
 mod archives;
@@ -41,18 +40,18 @@ fn effect(request: &Request) -> Effect {
     }
 }
 
-async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
+async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     let operation = request.header("x-amz-target").and_then(|name| name.strip_prefix(PREFIX));
     let Some(operation) = operation else {
         let message = "the path `/` serves Amazon EventBridge's JSON API and requires the header `X-Amz-Target: AWSEvents.OPERATION`";
-        return Err(Problem::missing(message));
+        return Err(Error::not_found(message));
     };
     let outcome = match serde_json::from_slice(&request.body) {
         Ok(Value::Object(input)) if operation == "PutEvents" => {
             put_events(&bridge, &Input(input), &request).await
         }
         Ok(Value::Object(input)) => answer(&bridge, operation, &Input(input)).await,
-        _ => Err(Problem::bad("the request body must be a JSON object")),
+        _ => Err(Error::invalid("the request body must be a JSON object")),
     };
     let kind = "application/x-amz-json-1.1";
     Ok(match outcome {
@@ -62,7 +61,7 @@ async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> 
             }
             Reply::new(StatusCode::OK, kind, output.to_string())
         }
-        Err(Problem { status, message }) => {
+        Err(Error { status, message, .. }) => {
             let name = match status {
                 StatusCode::NOT_FOUND => "ResourceNotFoundException",
                 StatusCode::CONFLICT
@@ -123,7 +122,7 @@ fn set_region(answer: &mut Value, region: &str) {
     }
 }
 
-async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value, Problem> {
+async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     match operation {
         "TestEventPattern" => test(input),
         "CreateEventBus" | "DescribeEventBus" | "DeleteEventBus" | "ListEventBuses"
@@ -140,7 +139,7 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
             bridge.configuration.bus(bus)?;
             match bridge.configuration.rule(bus, name) {
                 Ok(compiled) if !compiled.rule.targets.is_empty() => {
-                    Err(Problem::bad("Rule can't be deleted since it has targets."))
+                    Err(Error::invalid("Rule can't be deleted since it has targets."))
                 }
                 Ok(_) => bridge.control.delete_rule(bus, name).await.map(|()| json!({})),
                 Err(_) => Ok(json!({})),
@@ -179,25 +178,21 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
                 "{operation} is not supported because FerroMQ has no AWS accounts; grant access to a bus \
                  with `ferromq admin createAcl`"
             );
-            Err(Problem::new(StatusCode::NOT_IMPLEMENTED, message))
+            Err(Error::unsupported(message))
         }
         _ => {
             let message = format!("the operation {operation} is not supported");
-            Err(Problem::new(StatusCode::NOT_IMPLEMENTED, message))
+            Err(Error::unsupported(message))
         }
     }
 }
 
-async fn put_events(
-    bridge: &Arc<Bridge>,
-    input: &Input,
-    request: &Request,
-) -> Result<Value, Problem> {
+async fn put_events(bridge: &Arc<Bridge>, input: &Input, request: &Request) -> Result<Value> {
     let mut entries: Vec<Value> = Vec::new();
     let mut failed = 0;
     let list = input.list("Entries");
     if list.is_empty() {
-        return Err(Problem::bad("`Entries` is missing"));
+        return Err(Error::invalid("`Entries` is missing"));
     }
     let refused = |code: &str, message: String| json!({"ErrorCode": code, "ErrorMessage": message});
     for entry in list {
@@ -221,13 +216,13 @@ async fn put_events(
                         refused(code, error.to_string())
                     }
                     Ok(None) => refused("InternalFailure", "the event was not stored".to_owned()),
-                    Err(Problem { status: StatusCode::NOT_FOUND, message }) => {
+                    Err(Error { status: StatusCode::NOT_FOUND, message, .. }) => {
                         refused("ResourceNotFoundException", message)
                     }
-                    Err(Problem { message, .. }) => refused("InternalFailure", message),
+                    Err(Error { message, .. }) => refused("InternalFailure", message),
                 }
             }
-            Err(Problem { message, .. }) => refused("InvalidArgument", message),
+            Err(Error { message, .. }) => refused("InvalidArgument", message),
         };
         failed += usize::from(outcome.get("EventId").is_none());
         entries.push(outcome);
@@ -249,7 +244,7 @@ fn malformed_detail(event: &Event) -> String {
     }
 }
 
-fn event_in(entry: &Input, id: String) -> Result<Event, Problem> {
+fn event_in(entry: &Input, id: String) -> Result<Event> {
     let mut event = Event::new(id, entry.need("Source")?, entry.need("DetailType")?);
     let detail = entry.need("Detail")?;
     event.datacontenttype = Some("application/json".to_owned());
@@ -261,23 +256,23 @@ fn event_in(entry: &Input, id: String) -> Result<Event, Problem> {
     // Amazon's events have whole seconds.
     event.time = Some(remoting::clock::rfc3339(at_ms.saturating_sub(at_ms.rem_euclid(1000))));
     let mut set = |name: &str, value: &str| {
-        event.set(name, value).map_err(|error| Problem::bad(error.to_string()))
+        event.set(name, value).map_err(|error| Error::invalid(error.to_string()))
     };
     set("account", ACCOUNT)?;
     set("region", REGION)?;
     if let Some(resources) = entry.0.get("Resources").filter(|list| list.is_array()) {
         set(RESOURCES, &resources.to_string())?;
     }
-    event.check().map_err(|error| Problem::bad(error.to_string()))?;
+    event.check().map_err(|error| Error::invalid(error.to_string()))?;
     Ok(event)
 }
 
-fn test(input: &Input) -> Result<Value, Problem> {
+fn test(input: &Input) -> Result<Value> {
     let pattern = Pattern::parse(input.need("EventPattern")?, Dialect::Aws)
-        .map_err(|error| Problem::bad(format!("pattern: {error}")))?;
+        .map_err(|error| Error::invalid(format!("pattern: {error}")))?;
     let event = input.need("Event")?.as_bytes();
     let result = pattern.matches_document(event);
-    let result = result.map_err(|error| Problem::bad(format!("event: {error}")))?;
+    let result = result.map_err(|error| Error::invalid(format!("event: {error}")))?;
     Ok(json!({ "Result": result }))
 }
 
@@ -286,7 +281,7 @@ fn bus_out(bus: &Bus) -> Value {
         "CreationTime": seconds(bus.created_ms)})
 }
 
-async fn buses(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value, Problem> {
+async fn buses(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     match operation {
         "ListEventBuses" => {
             let prefix = input.text("NamePrefix").unwrap_or_default();
@@ -297,7 +292,7 @@ async fn buses(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<V
         "DescribeEventBus" => Ok(bus_out(&bridge.configuration.bus(input.bus("Name"))?)),
         "DeleteEventBus" => match bridge.control.delete_bus(last(input.need("Name")?)).await {
             // Amazon reports success when the resource to delete does not exist.
-            Ok(()) | Err(Problem { status: StatusCode::NOT_FOUND, .. }) => Ok(json!({})),
+            Ok(()) | Err(Error { status: StatusCode::NOT_FOUND, .. }) => Ok(json!({})),
             Err(problem) => Err(problem),
         },
         _ => {
@@ -315,10 +310,10 @@ async fn buses(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<V
     }
 }
 
-async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem> {
+async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
     let (pattern, schedule) = (input.text("EventPattern"), input.text("ScheduleExpression"));
     if pattern.is_none() && schedule.is_none() {
-        return Err(Problem::bad("either `EventPattern` or `ScheduleExpression` is required"));
+        return Err(Error::invalid("either `EventPattern` or `ScheduleExpression` is required"));
     }
     let (bus, name) = (input.bus("EventBusName"), input.need("Name")?);
     let states = ["ENABLED", "DISABLED", "ENABLED_WITH_ALL_CLOUDTRAIL_MANAGEMENT_EVENTS"];
@@ -343,11 +338,11 @@ async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem>
     } else {
         let new = json!({"bus": bus, "name": name, "labels": tags::given(input)?});
         let mut rule =
-            serde_json::from_value(new).map_err(|error| Problem::bad(error.to_string()))?;
+            serde_json::from_value(new).map_err(|error| Error::invalid(error.to_string()))?;
         set(&mut rule)?;
         match bridge.control.create_rule(rule).await {
             // Another request has just created the rule, and its targets must be kept.
-            Err(Problem { status: StatusCode::CONFLICT, .. }) => {
+            Err(Error { status: StatusCode::CONFLICT, .. }) => {
                 bridge.control.change_rule(bus, name, set).await?
             }
             created => created?,
@@ -373,7 +368,7 @@ fn shown(rule: &Rule) -> Value {
     out
 }
 
-fn rules(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value, Problem> {
+fn rules(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     let bus = input.bus("EventBusName");
     bridge.configuration.bus(bus)?;
     let rules = bridge.configuration.plan().rules(bus);

@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use api::Permission::SuperUser;
+use api::{Error, Result};
 use events::rule::{Bus, Parameter, Rule, State, Target, check_name};
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Map, Value, json};
@@ -11,7 +12,6 @@ use serde_json::{Map, Value, json};
 use super::handler::Rows;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
-use crate::problem::Problem;
 use failure::{Failure, WithCode as _};
 use input::{Input, page};
 use publish::{WEBHOOK_PATH, put, webhook};
@@ -90,12 +90,12 @@ fn answer(bridge: &Bridge, outcome: Result<Value, Failure>) -> Reply {
     }
 }
 
-async fn manage(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
+async fn manage(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     // An operation without parameters may be sent with an empty body.
     let body: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
     let outcome = match serde_json::from_slice(body) {
         Ok(Value::Object(input)) => serve(&bridge, &request, &Input(input)).await,
-        _ => Err(Problem::bad("the request body must be a JSON object").into()),
+        _ => Err(Error::invalid("the request body must be a JSON object").into()),
     };
     Ok(answer(&bridge, outcome))
 }
@@ -176,7 +176,8 @@ async fn serve_rule(
         check_name("eventRuleName", name).code("EventRuleNameInvalid")?;
         let rule = json!({"bus": bus, "name": name, "description": input.text("description").unwrap_or(""),
             "pattern": input.text("filterPattern").and_then(pattern_in)});
-        let rule = serde_json::from_value(rule).map_err(|error| Problem::bad(error.to_string()))?;
+        let rule =
+            serde_json::from_value(rule).map_err(|error| Error::invalid(error.to_string()))?;
         bridge.control.create_rule(rule).await.code_if_exists("EventRuleAlreadyExist")?;
         return Ok(json!({ "eventRuleName": name }));
     }
@@ -189,11 +190,11 @@ async fn serve_rule(
         }
         "deleteEventRule" => bridge.control.delete_rule(bus, name).await?,
         _ => {
-            // The shared operation passes on only a `Problem`, so the failure with its code is kept here.
+            // The shared operation passes on only a `Error`, so the failure with its code is kept here.
             let refused = OnceLock::new();
             let change = |rule: &mut Rule| {
                 change_rule(rule, operation, input).map_err(|failure| {
-                    Problem::bad(refused.get_or_init(|| failure).message.as_str())
+                    Error::invalid(refused.get_or_init(|| failure).message.as_str())
                 })
             };
             let changed = bridge.control.change_rule(bus, name, change).await;
@@ -206,7 +207,7 @@ async fn serve_rule(
 fn change_rule(rule: &mut Rule, operation: &str, input: &Input) -> Result<(), Failure> {
     let list = |name: &str| {
         let list = input.value(name).and_then(Value::as_array);
-        list.ok_or_else(|| Problem::bad(format!("{name} is missing")))
+        list.ok_or_else(|| Error::invalid(format!("{name} is missing")))
     };
     match operation {
         "updateEventRule" => {
@@ -347,7 +348,7 @@ fn target_in(given: &Input) -> Result<Target, Failure> {
     if options.text("errorsTolerance") == Some("NONE") {
         target["order"] = "queue".into();
     }
-    serde_json::from_value(target).map_err(|error| Problem::bad(error.to_string()).into())
+    serde_json::from_value(target).map_err(|error| Error::invalid(error.to_string()).into())
 }
 
 fn require_parameters(class: &str, kind: &str, config: &Map<String, Value>) -> Result<(), Failure> {

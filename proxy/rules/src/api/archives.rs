@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, DELETE, Deleted, Json, Kind, Permission, READ, SUBSCRIBE, UPDATE};
+use api::{Call, DELETE, Deleted, Error, Json, Kind, Permission, READ, SUBSCRIBE, UPDATE};
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};
@@ -14,7 +14,6 @@ use crate::archives::definition::Archive;
 use crate::archives::is_visible;
 use crate::archives::status::{self, ArchiveStatus};
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -65,7 +64,8 @@ async fn save(
     if let Some(fields) = given.as_object_mut() {
         fields.retain(|field, _| !matches!(field.as_str(), "losses" | "warnings"));
     }
-    let archive = Archive::deserialize(&given).map_err(|error| Problem::bad(error.to_string()))?;
+    let archive =
+        Archive::deserialize(&given).map_err(|error| Error::invalid(error.to_string()))?;
     // The bus of an existing archive cannot be changed, so these permissions also cover the stored archive.
     for any in [UPDATE, SUBSCRIBE] {
         caller.require(Kind::Bus, &archive.bus, any)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::{self, On};
-use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, READ, UPDATE};
+use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, READ, Result, UPDATE};
 use events::rule::Bus;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
@@ -16,7 +16,6 @@ use crate::bus::past::{Selection, StoredEvent};
 use crate::control::IfExists;
 use crate::control::dead_letters::{self, EventDeadLetter};
 use crate::control::trace::{self, EventTrace};
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -87,7 +86,7 @@ struct RedriveQuery {
     target: Option<String>,
 }
 
-fn selection(request: &Request) -> Result<Selection, Problem> {
+fn selection(request: &Request) -> Result<Selection> {
     let (range, limit) = (time_range(request)?, limit(request)?);
     Ok(Selection { range, limit, newest_first: flag(request, "newest")? })
 }
@@ -110,7 +109,7 @@ async fn save(bridge: Arc<Bridge>, request: Request) -> Answer<Bus> {
     bridge.control.save_bus(bus, IfExists::Replace).await.map(Json)
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Bus>, Problem> {
+async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Bus>> {
     if is_dry_run(&request) {
         return bridge.control.try_delete_bus(request.param("bus")).map(Deleted::DryRun);
     }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Json, Kind, READ};
+use api::{Error, Json, Kind, READ, Result};
 use bindings::{Code, Language, TYPES_MAX};
 use events::event::Event;
-use http::StatusCode;
 use remoting::blocking::spawn_blocking;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
@@ -16,7 +15,6 @@ use tokio::sync::Semaphore;
 use super::handler::{Answer, Rows, body};
 use crate::bridge::Bridge;
 use crate::control::schemas::no_version;
-use crate::problem::Problem;
 
 /// One request generates code at a time, because large schemas need much memory and processor time.
 static GENERATING: Semaphore = Semaphore::const_new(1);
@@ -43,10 +41,10 @@ struct CodeRequest {
 async fn generate(bridge: Arc<Bridge>, request: Request) -> Answer<Code> {
     let wanted: CodeRequest = body(&request)?;
     if wanted.types.len() > TYPES_MAX {
-        return Err(Problem::bad(bindings::Error::TypeCount(wanted.types.len()).to_string()));
+        return Err(Error::invalid(bindings::Error::TypeCount(wanted.types.len()).to_string()));
     }
     if wanted.version.is_some() && wanted.types.len() > 1 {
-        return Err(Problem::bad(
+        return Err(Error::invalid(
             "`version` applies to one event type; omit it, or name only one type",
         ));
     }
@@ -63,19 +61,12 @@ async fn generate(bridge: Arc<Bridge>, request: Request) -> Answer<Code> {
             topic: bus.topic().to_owned(),
             bus: bus.name,
         };
-        bindings::generate(&request).map(Json).map_err(|error| Problem::bad(error.to_string()))
+        bindings::generate(&request).map(Json).map_err(|error| Error::invalid(error.to_string()))
     });
-    generated
-        .await
-        .map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?
+    generated.await.map_err(|error| Error::internal(error.to_string()))?
 }
 
-fn event(
-    bridge: &Bridge,
-    bus: &str,
-    kind: &str,
-    version: Option<u32>,
-) -> Result<bindings::Event, Problem> {
+fn event(bridge: &Bridge, bus: &str, kind: &str, version: Option<u32>) -> Result<bindings::Event> {
     let schema = bridge.control.schema(bus, kind)?;
     let name = version.map_or_else(|| "latest".to_owned(), |number| number.to_string());
     let version = schema.version(&name).cloned().ok_or_else(|| no_version(kind, &name))?;

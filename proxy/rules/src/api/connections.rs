@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::{self, On};
-use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, SAVE};
+use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, Result, SAVE};
 use connector::catalog::Catalog;
 use events::rule::{Connection, Destination};
 use remoting::http::{Method, Request};
@@ -15,7 +15,6 @@ use super::needs;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
 use crate::control::references::References;
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -72,10 +71,7 @@ async fn save_destination(bridge: Arc<Bridge>, request: Request) -> Answer<Desti
     bridge.control.save_destination(destination, IfExists::Replace).await.map(Json)
 }
 
-async fn delete_destination(
-    bridge: Arc<Bridge>,
-    request: Request,
-) -> Result<Deleted<Destination>, Problem> {
+async fn delete_destination(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Destination>> {
     let name = request.param("destination");
     if is_dry_run(&request) {
         return bridge.control.try_delete_destination(name).map(Deleted::DryRun);
@@ -106,15 +102,15 @@ async fn save_connection(bridge: Arc<Bridge>, request: Request) -> Answer<Connec
 async fn delete_connection(
     bridge: Arc<Bridge>,
     request: Request,
-) -> Result<Deleted<ConnectionUse>, Problem> {
+) -> Result<Deleted<ConnectionUse>> {
     let name = request.param("connection");
     if is_dry_run(&request) {
         bridge.configuration.connection(name)?;
-        bridge.configuration.check_connection_is_unused(name)?;
+        bridge.check_connection_is_unused(name)?;
         let rules = bridge.configuration.plan().all_rules();
         let targets = rules.iter().flat_map(|rule| &rule.targets);
         let targets = targets.filter(|it| it.target.connection.as_deref() == Some(name)).count();
         return Ok(Deleted::DryRun(ConnectionUse { targets }));
     }
-    bridge.control.delete_connection(name).await.map(|()| Deleted::Done)
+    bridge.delete_connection(name).await.map(|()| Deleted::Done)
 }

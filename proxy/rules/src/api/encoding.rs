@@ -2,23 +2,22 @@
 
 use std::io::Read as _;
 
+use api::{Error, Result};
 use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use remoting::blocking::spawn_blocking;
 use remoting::http::{Request, StatusCode, header};
 
-use crate::problem::Problem;
-
 /// Replaces a compressed body with its content, which may have at most `bytes_max` bytes. If `bytes_max` is `None`, the
 /// route does not accept compressed bodies.
-pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> Result<(), Problem> {
+pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> Result<()> {
     let codings = codings(request);
     if codings.is_empty() || request.body.is_empty() {
         return Ok(());
     }
     let unsupported = |advice: &str| {
         let message = format!("the request has an unsupported `Content-Encoding`; {advice}");
-        Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message)
+        Error::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message)
     };
     let bytes_max = bytes_max.ok_or_else(|| unsupported("send the body uncompressed"))?;
     let is_gzip = match codings.join(",").as_str() {
@@ -30,7 +29,7 @@ pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> R
     };
     let body = request.body.clone();
     let decoding = spawn_blocking(move || decompress(&body, is_gzip, bytes_max));
-    let failed = |_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "decompression was interrupted");
+    let failed = |_| Error::unavailable("decompression was interrupted");
     request.body = decoding.await.map_err(failed)??;
     request.headers.remove(header::CONTENT_ENCODING);
     request.headers.insert(header::CONTENT_LENGTH, request.body.len().into());
@@ -49,19 +48,19 @@ fn codings(request: &Request) -> Vec<String> {
     codings
 }
 
-fn decompress(body: &[u8], is_gzip: bool, bytes_max: usize) -> Result<Bytes, Problem> {
+fn decompress(body: &[u8], is_gzip: bool, bytes_max: usize) -> Result<Bytes> {
     let (mut content, limit) = (Vec::new(), bytes_max as u64 + 1);
     let read = match is_gzip {
         true => MultiGzDecoder::new(body).take(limit).read_to_end(&mut content),
         false => ZlibDecoder::new(body).take(limit).read_to_end(&mut content),
     };
     read.map_err(|error| {
-        Problem::bad(format!("the request body does not match its `Content-Encoding`: {error}"))
+        Error::invalid(format!("the request body does not match its `Content-Encoding`: {error}"))
     })?;
     if content.len() > bytes_max {
         let message =
             format!("the decompressed request body exceeds the limit of {bytes_max} bytes");
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+        return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     }
     Ok(content.into())
 }

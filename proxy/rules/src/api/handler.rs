@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use api::{Call, Json, Permission, Route, Routes};
+use api::{Call, Error, Json, Permission, Result, Route, Routes};
 use connector::Connector;
 use remoting::clock;
 use remoting::http::{Method, Request};
@@ -12,10 +12,9 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::encoding;
+use super::{encoding, exact};
 use crate::bridge::Bridge;
 use crate::bus::past::TimeRange;
-use crate::problem::Problem;
 
 /// Size limit of a request that publishes events.
 pub(super) const EVENTS_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -29,7 +28,7 @@ const DAY_MS: i64 = 86_400_000;
 /// Maximum number of events in one response.
 const LISTED_MAX: usize = 1000;
 
-pub(super) type Answer<T> = Result<Json<T>, Problem>;
+pub(super) type Answer<T> = Result<Json<T>>;
 
 /// The routes of the event bridge.
 ///
@@ -46,7 +45,7 @@ impl Rows {
     }
 
     /// Adds a route that reads or changes the configuration.
-    pub(super) fn add<A: api::Answer, F: Future<Output = Result<A, Problem>> + Send + 'static>(
+    pub(super) fn add<A: api::Answer, F: Future<Output = Result<A>> + Send + 'static>(
         &mut self,
         method: Method,
         path: &'static str,
@@ -61,8 +60,7 @@ impl Rows {
     /// Like [`Self::add`], for a handler whose answer depends on the caller's permissions.
     pub(super) fn add_with_caller<
         A: api::Answer,
-        E: Into<api::Error>,
-        F: Future<Output = Result<A, E>> + Send + 'static,
+        F: Future<Output = Result<A>> + Send + 'static,
     >(
         &mut self,
         method: Method,
@@ -73,7 +71,7 @@ impl Rows {
     ) -> &mut Route {
         let serve = move |bridge: Arc<Bridge>, mut call: Call| async move {
             prepare(&bridge, &mut call.request).await?;
-            handler(bridge, call).await.map_err(Into::<api::Error>::into)
+            handler(bridge, call).await
         };
         let route = self.routes.add(Some(method), path, summary, permission, serve);
         route.body_bytes_max(BYTES_MAX).own_query::<()>()
@@ -90,10 +88,10 @@ impl Rows {
         let serve = move |bridge: Arc<Bridge>, call: Call| async move {
             if call.request.query("visible").is_some_and(|text| text.parse::<bool>().is_err()) {
                 let message = "the query parameter `visible` must be true or false";
-                return Err(api::Error::invalid_parameter("visible", message));
+                return Err(Error::invalid_parameter("visible", message));
             }
             bridge.configuration.catch_up().await;
-            handler(&bridge, &call).map_err(api::Error::from)
+            handler(&bridge, &call)
         };
         self.routes.get(path, summary, permission, serve).own_query::<VisibleQuery>()
     }
@@ -109,19 +107,19 @@ impl Rows {
     ) -> &mut Route
     where
         A: api::Answer,
-        F: Future<Output = Result<A, Problem>> + Send + 'static,
+        F: Future<Output = Result<A>> + Send + 'static,
     {
         let serve = move |bridge: Arc<Bridge>, call: Call| async move {
             let mut request = call.request;
             encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
-            handler(bridge, request).await.map_err(api::Error::from)
+            handler(bridge, request).await
         };
         let route = self.routes.add(method, path, summary, permission, serve);
         route.body_bytes_max(EVENTS_BYTES_MAX).own_query::<()>().moves_messages().for_senders()
     }
 }
 
-async fn prepare(bridge: &Bridge, request: &mut Request) -> Result<(), Problem> {
+async fn prepare(bridge: &Bridge, request: &mut Request) -> Result<()> {
     if is_amazon_put(request) {
         // Its permission depends on the body, so a compressed body is refused.
         return encoding::decode(request, None).await;
@@ -177,16 +175,13 @@ pub(super) struct RangeQuery {
     until_ms: Option<i64>,
 }
 
-pub(super) fn body<T: serde::de::DeserializeOwned>(request: &Request) -> Result<T, Problem> {
+pub(super) fn body<T: serde::de::DeserializeOwned>(request: &Request) -> Result<T> {
     parse(request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body))
 }
 
-pub(super) fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
-    let exact = events::pattern::keep_exact(json);
-    // If parsing fails, parse the original body, so that the line number in the error is correct.
-    let read = exact.and_then(|text| serde_json::from_str(&text).ok());
-    read.map_or_else(|| serde_json::from_slice(json), Ok)
-        .map_err(|error| Problem::bad(format!("the request body is invalid: {error}")))
+pub(super) fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T> {
+    exact::parse(json)
+        .map_err(|error| Error::invalid(format!("the request body is invalid: {error}")))
 }
 
 /// Parses the body and fills in the names from the URL path. The body may omit these names, but must not contradict
@@ -194,13 +189,13 @@ pub(super) fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T, Pr
 pub(super) fn named<T: serde::de::DeserializeOwned>(
     request: &Request,
     names: &[(&str, &str)],
-) -> Result<T, Problem> {
+) -> Result<T> {
     let mut value: Value = match request.body.is_empty() {
         true => json!({}),
         false => body(request)?,
     };
     let Some(object) = value.as_object_mut() else {
-        return Err(Problem::bad("the request body must be a JSON object"));
+        return Err(Error::invalid("the request body must be a JSON object"));
     };
     for (field, name) in names {
         let given = object.entry((*field).to_owned()).or_insert_with(|| (*name).into());
@@ -208,35 +203,37 @@ pub(super) fn named<T: serde::de::DeserializeOwned>(
             let message = format!(
                 "`{field}` is {given} in the body but `{name}` in the URL path; they must be the same"
             );
-            return Err(Problem::bad(message));
+            return Err(Error::invalid(message));
         }
     }
-    serde_json::from_value(value).map_err(|error| Problem::bad(error.to_string()))
+    serde_json::from_value(value).map_err(|error| Error::invalid(error.to_string()))
 }
 
-pub(super) fn number(request: &Request, name: &str) -> Result<Option<i64>, Problem> {
+pub(super) fn number(request: &Request, name: &str) -> Result<Option<i64>> {
     let read = |text: &str| {
-        text.parse().map_err(|_| Problem::bad(format!("`{name}` must be an integer, not `{text}`")))
+        text.parse()
+            .map_err(|_| Error::invalid(format!("`{name}` must be an integer, not `{text}`")))
     };
     request.query(name).map(read).transpose()
 }
 
 /// The time range in `fromMs` and `untilMs`; by default the last 24 hours.
-pub(super) fn time_range(request: &Request) -> Result<TimeRange, Problem> {
+pub(super) fn time_range(request: &Request) -> Result<TimeRange> {
     let until_ms = number(request, "untilMs")?.unwrap_or_else(|| clock::now_ms() + 1000);
     let from_ms = number(request, "fromMs")?.unwrap_or_else(|| until_ms.saturating_sub(DAY_MS));
     Ok(TimeRange { from_ms, until_ms })
 }
 
-pub(super) fn limit(request: &Request) -> Result<usize, Problem> {
+pub(super) fn limit(request: &Request) -> Result<usize> {
     let limit = usize::try_from(number(request, "limit")?.unwrap_or(100)).unwrap_or(0);
     if !(1..=LISTED_MAX).contains(&limit) {
-        return Err(Problem::bad(format!("`limit` must be from 1 to {LISTED_MAX}")));
+        return Err(Error::invalid(format!("`limit` must be from 1 to {LISTED_MAX}")));
     }
     Ok(limit)
 }
 
-pub(super) fn flag(request: &Request, name: &str) -> Result<bool, Problem> {
-    let invalid = |text| Problem::bad(format!("`{name}` must be `true` or `false`, not `{text}`"));
+pub(super) fn flag(request: &Request, name: &str) -> Result<bool> {
+    let invalid =
+        |text| Error::invalid(format!("`{name}` must be `true` or `false`, not `{text}`"));
     request.query(name).map_or(Ok(false), |text| text.parse().map_err(|_| invalid(text)))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Call, Json, Kind, READ};
+use api::{Call, Error, Json, Kind, READ, Result};
 use bytes::Bytes;
 use connector::RequestPreview;
 use events::event::Event;
@@ -27,7 +27,6 @@ use crate::bus::past::{RuleDryRun, Selection, TimeRange};
 use crate::bus::shown::{CloudEvent, sample_event};
 use crate::bus::stored::read_event;
 use crate::plan::compiled::CompiledRule;
-use crate::problem::Problem;
 
 /// The maximum number of events in a preview, and of samples in a dry run.
 const EVENTS_MAX: usize = 100;
@@ -118,8 +117,8 @@ async fn dry_run(bridge: Arc<Bridge>, request: Request) -> Answer<RuleDryRun> {
 async fn explain(bridge: Arc<Bridge>, request: Request) -> Answer<RuleExplanationList> {
     bridge.configuration.bus(request.param("bus"))?;
     let event = put::received(&request)?.into_iter().next();
-    let event = event.ok_or_else(|| Problem::bad("the request contains no event"))?;
-    let event = event.map_err(|error| Problem::bad(error.to_string()))?;
+    let event = event.ok_or_else(|| Error::invalid("the request contains no event"))?;
+    let event = event.map_err(|error| Error::invalid(error.to_string()))?;
     let rules = bridge.configuration.plan().rules(request.param("bus"));
     let explain = |compiled: &Arc<CompiledRule>| RuleExplanation {
         rule: compiled.rule.name.clone(),
@@ -131,7 +130,7 @@ async fn explain(bridge: Arc<Bridge>, request: Request) -> Answer<RuleExplanatio
 async fn preview(
     bridge: Arc<Bridge>,
     call: Call<PreviewQuery, RuleDraft>,
-) -> api::Result<Json<RulePreview>> {
+) -> Result<Json<RulePreview>> {
     bridge.configuration.catch_up().await;
     let rule = compile(&bridge, call.param("bus"), &call.body.rule)?;
     let events = match (&call.body.events, &rule.schedule) {
@@ -149,12 +148,12 @@ async fn preview(
     let until_ms = newest_ms.map_or_else(clock::now_ms, |stored_ms| stored_ms + 1);
     // Many targets and large events take too long for a thread that serves clients.
     let events = spawn_blocking(move || evaluate(&bridge, &rule, events)).await;
-    let events = events.map_err(|_| api::Error::unavailable("the preview was interrupted"))?;
+    let events = events.map_err(|_| Error::unavailable("the preview was interrupted"))?;
     Ok(Json(RulePreview { events, until_ms }))
 }
 
 /// Compiles a draft, which needs no name yet.
-fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule, Problem> {
+fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule> {
     bridge.configuration.bus(bus)?;
     let mut fields: serde_json::Map<String, Value> = parse(draft.get().as_bytes())?;
     fields.insert("bus".to_owned(), bus.into());
@@ -162,7 +161,7 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule,
         fields.insert("name".to_owned(), "preview".into());
     }
     let rule =
-        serde_json::from_value(fields.into()).map_err(|error| Problem::bad(error.to_string()))?;
+        serde_json::from_value(fields.into()).map_err(|error| Error::invalid(error.to_string()))?;
     let mut rule = CompiledRule::new(bridge.configuration.connectors, rule)?;
     let stored = bridge.configuration.plan().rule(bus, &rule.rule.name);
     for (at, target) in rule.rule.targets.iter().enumerate() {
@@ -178,13 +177,13 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule,
     Ok(rule)
 }
 
-fn given_events(given: &[Box<RawValue>]) -> Result<Vec<(Event, Option<i64>)>, Problem> {
+fn given_events(given: &[Box<RawValue>]) -> Result<Vec<(Event, Option<i64>)>> {
     if given.len() > EVENTS_MAX {
-        return Err(Problem::bad(format!("`events` may have at most {EVENTS_MAX} entries")));
+        return Err(Error::invalid(format!("`events` may have at most {EVENTS_MAX} entries")));
     }
     let events = given.iter().enumerate().map(|(at, json)| match sample_event(json.get()) {
         Ok(event) => Ok((event, None)),
-        Err(error) => Err(Problem::bad(format!("events[{at}]: {error}"))),
+        Err(error) => Err(Error::invalid(format!("events[{at}]: {error}"))),
     });
     events.collect()
 }
@@ -193,7 +192,7 @@ async fn newest(
     bridge: &Bridge,
     bus: &str,
     query: &PreviewQuery,
-) -> Result<Vec<(Event, Option<i64>)>, Problem> {
+) -> Result<Vec<(Event, Option<i64>)>> {
     let range = TimeRange { from_ms: 0, until_ms: query.until_ms.unwrap_or(i64::MAX) };
     let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
     let pick = |queue: &Queue, record: &Record<'_>, records: &Bytes| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Kind, PUBLISH, Route};
+use api::{Error, Kind, PUBLISH, Result, Route};
 use events::event::{Event, EventError, TRACEPARENT, TRACESTATE, http as forms};
 use events::schema::Fault;
 use events::webhook;
@@ -18,7 +18,6 @@ use super::handler::{Rows, is_dry_run};
 use crate::bridge::Bridge;
 use crate::bus::shown::CloudEvent;
 use crate::bus::{EVENTS_MAX, PublishError};
-use crate::problem::Problem;
 
 /// W3C Trace Context requires a `tracestate` up to this length to be propagated.
 const TRACESTATE_BYTES_MAX: usize = 512;
@@ -33,7 +32,7 @@ struct PutResult {
     /// If no event was stored, the answer is also an error.
     #[serde(flatten)]
     #[schemars(skip)]
-    error: Option<api::Error>,
+    error: Option<Error>,
 }
 
 #[derive(Default, Serialize, JsonSchema)]
@@ -92,17 +91,17 @@ pub(super) fn accepts_events(route: &mut Route) -> &mut Route {
 }
 
 /// Parses the events in a request. Each malformed event of a batch yields its own error.
-pub(super) fn received(request: &Request) -> Result<Vec<Result<Event, EventError>>, Problem> {
+pub(super) fn received(request: &Request) -> Result<Vec<Result<Event, EventError>>> {
     let headers = request.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
     let headers: Vec<(&str, &[u8])> = headers.collect();
     let mut events = match forms::read(headers, request.body.clone()) {
         Ok(forms::Received::One(event)) => vec![Ok(event)],
         Ok(forms::Received::Batch(events)) => events,
-        Err(error) => return Err(Problem::bad(error.to_string())),
+        Err(error) => return Err(Error::invalid(error.to_string())),
     };
     if events.len() > EVENTS_MAX {
         let message = format!("the request has {} events; the limit is {EVENTS_MAX}", events.len());
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, message));
+        return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     }
     for event in events.iter_mut().flatten() {
         keep_trace(request, event);
@@ -136,7 +135,7 @@ pub(super) async fn put_all(
     bridge: &Bridge,
     bus: &str,
     events: Vec<Result<Event, EventError>>,
-) -> Result<Vec<PublishResult>, Problem> {
+) -> Result<Vec<PublishResult>> {
     let valid: Vec<Event> =
         events.iter().filter_map(|event| event.as_ref().ok()).cloned().collect();
     let mut stored = bridge.buses.publish(bus, valid).await?.into_iter();
@@ -167,26 +166,26 @@ async fn try_events(
     bridge: &Bridge,
     bus: &str,
     events: Vec<Result<Event, EventError>>,
-) -> Result<Reply, Problem> {
+) -> Result<Reply> {
     let events: Result<Vec<Event>, _> = events.into_iter().collect();
-    let mut events = events.map_err(|error| Problem::bad(error.to_string()))?;
+    let mut events = events.map_err(|error| Error::invalid(error.to_string()))?;
     bridge.configuration.catch_up_for(bus).await;
     bridge.configuration.bus(bus)?;
     let validator = bridge.configuration.plan().validator(bus);
     if let Some(validator) = validator {
         let validated: Result<(), _> =
             validator.validate_all(&mut events).await.into_iter().collect();
-        validated.map_err(|violation| Problem::bad(violation.to_string()))?;
+        validated.map_err(|violation| Error::invalid(violation.to_string()))?;
     }
     let mut accepted = Vec::new();
     for event in events {
-        bridge.buses.entry(&event).map_err(|error| Problem::bad(error.to_string()))?;
+        bridge.buses.entry(&event).map_err(|error| Error::invalid(error.to_string()))?;
         accepted.push(PutEvent { id: event.id, ..PutEvent::default() });
     }
     Ok(Reply::json(StatusCode::ACCEPTED, &PutResult { failed: 0, events: accepted, error: None }))
 }
 
-async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
+async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     let events = received(&request)?;
     if is_dry_run(&request) {
         return try_events(&bridge, request.param("bus"), events).await;
@@ -212,7 +211,7 @@ async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Prob
     let events: Vec<PutEvent> = all.into_iter().map(describe).collect();
     let error =
         events.first().and_then(|first| first.error.clone()).filter(|_| !status.is_success());
-    let error = error.map(|message| api::Error::new(status, message));
+    let error = error.map(|message| Error::new(status, message));
     Ok(Reply::json(status, &PutResult { failed, events, error }))
 }
 
@@ -240,7 +239,7 @@ pub(super) fn webhook_request(request: &Request) -> webhook::Request {
 }
 
 /// Answers the validation request that webhook senders make first (CloudEvents HTTP Webhook specification, section 4).
-pub(super) async fn allow(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
+pub(super) async fn allow(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     bridge.configuration.bus(request.param("bus"))?;
     let any = !request.path.starts_with("/v1/buses/");
     let methods = if any { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
@@ -253,7 +252,7 @@ pub(super) async fn allow(bridge: Arc<Bridge>, request: Request) -> Result<Reply
     Ok(reply)
 }
 
-async fn webhook(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
+async fn webhook(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     let bus = request.param("bus");
     let id = webhook::delivery_id(&webhook_request(&request));
     let id = id.unwrap_or_else(|| bridge.buses.message_id());
@@ -264,12 +263,10 @@ async fn webhook(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem
 }
 
 /// Publishes one event, and fails if it is not stored.
-pub(super) async fn put_one(bridge: &Bridge, bus: &str, event: Event) -> Result<(), Problem> {
+pub(super) async fn put_one(bridge: &Bridge, bus: &str, event: Event) -> Result<()> {
     match bridge.buses.publish(bus, vec![event]).await?.pop() {
         Some(Ok(_)) => Ok(()),
-        Some(Err(error)) => {
-            Err(Problem::new(status_of(std::iter::once(&error)), error.to_string()))
-        }
-        None => Err(Problem::bad("the event was not stored")),
+        Some(Err(error)) => Err(Error::new(status_of(std::iter::once(&error)), error.to_string())),
+        None => Err(Error::invalid("the event was not stored")),
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Effect, Kind, UPDATE};
+use api::{Effect, Error, Kind, Result, UPDATE};
 use events::schema::{
     Checker, Compatibility, Fault, Saving, Schema, Version, id, incompatibilities,
 };
@@ -15,7 +15,6 @@ use super::needs::{self, LOOK_UP_SCHEMA};
 use crate::bridge::Bridge;
 use crate::control::schemas::no_version;
 use crate::plan::keys::decode_part;
-use crate::problem::Problem;
 
 const PATH: &str = "/v1/registry/{bus}/{*path}";
 
@@ -42,8 +41,8 @@ const NO_VERSION: u16 = 40402;
 const NO_SCHEMA: u16 = 40403;
 const INVALID: u16 = 42201;
 
-impl From<Problem> for Refusal {
-    fn from(Problem { status, message }: Problem) -> Self {
+impl From<Error> for Refusal {
+    fn from(Error { status, message, .. }: Error) -> Self {
         let code = match status {
             StatusCode::NOT_FOUND => NO_SUBJECT,
             StatusCode::BAD_REQUEST => INVALID,
@@ -58,7 +57,7 @@ fn refuse(code: u16, message: impl Into<String>) -> Refusal {
     Refusal { code, message: message.into() }
 }
 
-async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply, Problem> {
+async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     let (status, answer) = match answer(&bridge, &request).await {
         Ok(answer) => (StatusCode::OK, answer),
         Err(Refusal { code, message }) => {

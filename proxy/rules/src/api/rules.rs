@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Call, Caller, DELETE, Deleted, GET, Json, Kind, LIST, ListQuery, READ, UPDATE};
+use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, ListQuery, READ, Result, UPDATE};
 use events::rule::{Progress, Replay, Rule, State, Target};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
@@ -11,11 +11,10 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use super::handler::{Answer, Named, Rows, is_dry_run, named, number};
-use super::needs;
+use super::{exact, needs};
 use crate::bridge::Bridge;
 use crate::control::references::References;
 use crate::control::waiting::{self, Waiting};
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -101,28 +100,30 @@ async fn waiting(bridge: Arc<Bridge>, request: Request) -> Answer<Waiting> {
     waiting::count(&bridge.buses, &compiled).await.map(Json)
 }
 
-async fn save(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Answer<SavedRule> {
+async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
+    let request = &call.request;
     let names = [("bus", request.param("bus")), ("name", request.param("rule"))];
-    let mut given: Value = named(&request, &names)?;
+    let mut given: Value = named(request, &names)?;
     // A program may send back the answer to its last change.
     given.as_object_mut().and_then(|fields| fields.remove("warnings"));
-    let rule = Rule::deserialize(&given).map_err(|error| Problem::bad(error.to_string()))?;
-    let rule = match is_dry_run(&request) {
+    let rule = Rule::deserialize(&given).map_err(|error| Error::invalid(error.to_string()))?;
+    let rule = match is_dry_run(request) {
         true => try_saving(&bridge, rule)?.0,
         false => bridge.control.save_rule(rule).await?.rule.clone(),
     };
-    with_warnings(&bridge, rule, &given, &caller).await
+    with_warnings(&bridge, rule, &given, &call).await
 }
 
 async fn with_warnings(
-    bridge: &Bridge,
+    bridge: &Arc<Bridge>,
     rule: Rule,
     given: &Value,
-    caller: &Caller,
+    call: &Call,
 ) -> Answer<SavedRule> {
     let checks = bridge.control.warnings(References::stored(&bridge.configuration), &[]);
     let mut warnings = checks.of_rule(&rule, given).await;
-    warnings.extend(bridge.loop_warnings(std::slice::from_ref(&rule), &[], Some(caller)));
+    warnings.extend(bridge.rule_warnings(std::slice::from_ref(&rule), &[], Some(&call.caller)));
+    warnings.extend(exact::warning("rule", &rule.name, &call.request.body));
     Ok(Json(SavedRule { rule, warnings }))
 }
 
@@ -134,7 +135,7 @@ fn try_saving(bridge: &Bridge, rule: Rule) -> Answer<Rule> {
     Ok(Json(rule))
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Waiting>, Problem> {
+async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Waiting>> {
     if is_dry_run(&request) {
         return waiting(bridge, request).await.map(|Json(waiting)| Deleted::DryRun(waiting));
     }
@@ -150,13 +151,15 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
         other => {
             let message =
                 format!("unknown rule action `{other}`; use enable, disable, pause or resume");
-            return Err(Problem::missing(message));
+            return Err(Error::not_found(message));
         }
     };
     let skip = match request.query("from") {
         None => false,
         Some("latest") => true,
-        Some(other) => return Err(Problem::bad(format!("`from` must be `latest`, not `{other}`"))),
+        Some(other) => {
+            return Err(Error::invalid(format!("`from` must be `latest`, not `{other}`")));
+        }
     };
     let (bus, rule) = (request.param("bus"), request.param("rule"));
     if is_dry_run(&request) {
@@ -168,20 +171,21 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
     Ok(Json(bridge.control.set_state(bus, rule, state, skip).await?.rule.clone()))
 }
 
-async fn save_target(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Answer<SavedRule> {
-    let target: Target = named(&request, &[("name", request.param("target"))])?;
+async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
+    let request = &call.request;
+    let target: Target = named(request, &[("name", request.param("target"))])?;
     let set = |rule: &mut Rule| {
         rule.set_target(target.clone());
         Ok(())
     };
-    let Json(rule) = change(&bridge, &request, &set).await?;
-    with_warnings(&bridge, rule, &Value::Null, &caller).await
+    let Json(rule) = change(&bridge, request, &set).await?;
+    with_warnings(&bridge, rule, &Value::Null, &call).await
 }
 
 async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
     let (name, target) = (request.param("rule"), request.param("target"));
     let remove = |rule: &mut Rule| {
-        let missing = || Problem::missing(format!("the rule `{name}` has no target `{target}`"));
+        let missing = || Error::not_found(format!("the rule `{name}` has no target `{target}`"));
         let at = rule.targets.iter().position(|known| known.name == target).ok_or_else(missing)?;
         rule.targets.remove(at);
         Ok(())
@@ -192,7 +196,7 @@ async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
 async fn change(
     bridge: &Bridge,
     request: &Request,
-    edit: &(dyn Fn(&mut Rule) -> Result<(), Problem> + Sync),
+    edit: &(dyn Fn(&mut Rule) -> Result<()> + Sync),
 ) -> Answer<Rule> {
     let (bus, name) = (request.param("bus"), request.param("rule"));
     if is_dry_run(request) {
@@ -226,7 +230,7 @@ async fn cancel_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> 
     bridge.configuration.end_replay(bus, replay, Progress::Cancelled).await.map(Json)
 }
 
-async fn delete_replay(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Replay>, Problem> {
+async fn delete_replay(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Replay>> {
     let (bus, replay) = (request.param("bus"), request.param("replay"));
     if is_dry_run(&request) {
         return bridge.configuration.replay(bus, replay).map(Deleted::DryRun);

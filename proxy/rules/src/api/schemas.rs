@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Deleted, Json, Kind, READ, UPDATE};
+use api::{Deleted, Error, Json, Kind, READ, Result, UPDATE};
 use events::schema::infer::EVENTS_MAX;
 use events::schema::{Compatibility, Enforce, Saving, Schema, Version};
 use remoting::http::{Method, Request};
@@ -15,7 +15,6 @@ use super::handler::{Answer, Named, RangeQuery, Rows, is_dry_run, named, number,
 use crate::bridge::Bridge;
 use crate::bus::past::InferredSchema;
 use crate::control::schemas::{BrokenRule, CompatibilityReport, no_version, without_version};
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -139,13 +138,13 @@ async fn check(bridge: Arc<Bridge>, request: Request) -> Answer<CompatibilityRep
 async fn infer(bridge: Arc<Bridge>, request: Request) -> Answer<InferredSchema> {
     let events = usize::try_from(number(&request, "limit")?.unwrap_or(1000)).unwrap_or(0);
     if !(1..=EVENTS_MAX).contains(&events) {
-        return Err(Problem::bad(format!("`limit` must be from 1 to {EVENTS_MAX}")));
+        return Err(Error::invalid(format!("`limit` must be from 1 to {EVENTS_MAX}")));
     }
     let (bus, kind) = (request.param("bus"), request.param("type"));
     bridge.buses.infer_schema(bus, kind, time_range(&request)?, events).await.map(Json)
 }
 
-async fn delete_all(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>, Problem> {
+async fn delete_all(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
     let (bus, kind) = (request.param("bus"), request.param("type"));
     if is_dry_run(&request) {
         return Ok(Deleted::DryRun(shown(&bridge.control.schema(bus, kind)?, true)));
@@ -159,7 +158,7 @@ async fn version(bridge: Arc<Bridge>, request: Request) -> Answer<Version> {
     schema.version(version).cloned().map(Json).ok_or_else(|| no_version(kind, version))
 }
 
-async fn delete_version(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>, Problem> {
+async fn delete_version(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
     let (kind, version) = (request.param("type"), request.param("version"));
     if is_dry_run(&request) {
         let schema = bridge.control.schema(request.param("bus"), kind)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::{AnyUser, On};
-use api::{GET, Json, Kind};
+use api::{Error, GET, Json, Kind, Result};
 use events::filter::{Filter, Language};
 use events::pattern::{Dialect, Explanation, Pattern};
 use events::schedule::{Claim, Missed, Schedule, TIMES_MAX};
@@ -18,7 +18,6 @@ use super::handler::{Answer, Rows, body, number};
 use crate::bridge::Bridge;
 use crate::bus::shown::sample_event;
 use crate::plan::keys::{CLAIM, key};
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -69,22 +68,22 @@ async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<Explanation> {
         (Some(pattern), None, _) => pattern,
         (None, Some((name, text, language)), None) => {
             let filter = Filter::parse(&text, language);
-            let filter = filter.map_err(|error| Problem::bad(format!("{name}: {error}")))?;
+            let filter = filter.map_err(|error| Error::invalid(format!("{name}: {error}")))?;
             let event =
-                sample_event(&event).map_err(|error| Problem::bad(format!("event: {error}")))?;
+                sample_event(&event).map_err(|error| Error::invalid(format!("event: {error}")))?;
             return Ok(Json(filter.explain(&event)));
         }
         _ => {
-            return Err(Problem::bad(
+            return Err(Error::invalid(
                 "the request must have exactly one of `pattern`, `cesql`, `sql` and `tags`",
             ));
         }
     };
     let pattern = pattern.as_str().map_or_else(|| pattern.to_string(), str::to_owned);
     let pattern = Pattern::parse(&pattern, test.dialect);
-    let pattern = pattern.map_err(|error| Problem::bad(format!("pattern: {error}")))?;
+    let pattern = pattern.map_err(|error| Error::invalid(format!("pattern: {error}")))?;
     let explanation = pattern.explain_document(event.as_bytes());
-    explanation.map(Json).map_err(|error| Problem::bad(format!("event: {error}")))
+    explanation.map(Json).map_err(|error| Error::invalid(format!("event: {error}")))
 }
 
 #[derive(JsonSchema)]
@@ -115,7 +114,7 @@ struct ScheduleTest {
 async fn test_schedule(_: Arc<Bridge>, request: Request) -> Answer<Times> {
     let ScheduleTest { schedule, time_zone } = body(&request)?;
     let schedule = Schedule::parse(&schedule, time_zone.as_deref());
-    let schedule = schedule.map_err(|error| Problem::bad(format!("schedule: {error}")))?;
+    let schedule = schedule.map_err(|error| Error::invalid(format!("schedule: {error}")))?;
     let now_ms = clock::now_ms();
     let schedule = schedule.since(now_ms, Missed::Once);
     Ok(Json(Times { last: None, next: next(&schedule, now_ms, &request)? }))
@@ -126,7 +125,7 @@ async fn times(bridge: Arc<Bridge>, request: Request) -> Answer<Times> {
     let (bus, rule) = (request.param("bus"), request.param("rule"));
     let compiled = bridge.configuration.rule(bus, rule)?;
     let Some(schedule) = &compiled.schedule else {
-        return Err(Problem::bad(format!("the rule `{rule}` has no schedule")));
+        return Err(Error::invalid(format!("the rule `{rule}` has no schedule")));
     };
     let claimed = bridge.configuration.get::<Claim>(&key(CLAIM, &[bus, rule]))?.0;
     let last = claimed.filter(|claim| claim.since_ms == compiled.rule.scheduled_ms);
@@ -135,10 +134,10 @@ async fn times(bridge: Arc<Bridge>, request: Request) -> Answer<Times> {
     Ok(Json(Times { last, next: next(schedule, after_ms, &request)? }))
 }
 
-fn next(schedule: &Schedule, after_ms: i64, request: &Request) -> Result<Vec<String>, Problem> {
+fn next(schedule: &Schedule, after_ms: i64, request: &Request) -> Result<Vec<String>> {
     let count = usize::try_from(number(request, "limit")?.unwrap_or(5)).unwrap_or(0);
     if !(1..=TIMES_MAX).contains(&count) {
-        return Err(Problem::bad(format!("`limit` must be from 1 to {TIMES_MAX}")));
+        return Err(Error::invalid(format!("`limit` must be from 1 to {TIMES_MAX}")));
     }
     let times = std::iter::successors(schedule.next(after_ms), |at_ms| schedule.next(*at_ms));
     Ok(times.take(count).map(|at_ms| schedule.text(at_ms)).collect())

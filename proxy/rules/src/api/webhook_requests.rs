@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::is_cross_origin;
+use api::{Error, Result};
 use events::webhook::{self, Context, Receipt, Scheme, Source};
 use futures_util::future::OptionFuture;
 use remoting::blocking::spawn_blocking;
@@ -15,7 +16,6 @@ use super::handler::BYTES_MAX;
 use super::put::{allow, keep_trace, put_one, webhook_request};
 use super::{apache, encoding};
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 use crate::webhook_counts::Outcome;
 
 /// A larger body is verified on the blocking pool, so that it does not delay the other connections of the thread.
@@ -62,7 +62,7 @@ fn routes(bridge: &Arc<Bridge>, is_peer_verified: bool) -> Router {
         async move {
             serving
                 .await
-                .unwrap_or_else(|Problem { status, message }| Reply::error(status, message))
+                .unwrap_or_else(|Error { status, message, .. }| Reply::error(status, message))
         }
     };
     Router::new().route(None, "/v1/hooks/{bus}/{webhook}", BYTES_MAX, handler.clone()).route(
@@ -73,11 +73,7 @@ fn routes(bridge: &Arc<Bridge>, is_peer_verified: bool) -> Router {
     )
 }
 
-async fn serve(
-    bridge: Arc<Bridge>,
-    request: Request,
-    is_peer_verified: bool,
-) -> Result<Reply, Problem> {
+async fn serve(bridge: Arc<Bridge>, request: Request, is_peer_verified: bool) -> Result<Reply> {
     let source = find(&bridge, request.param("bus"), request.param("webhook")).await?;
     let path = source.path.clone();
     let result = match request.method {
@@ -88,7 +84,7 @@ async fn serve(
     };
     let outcome = match &result {
         Ok((outcome, _)) => *outcome,
-        Err(Problem { status, message }) => {
+        Err(Error { status, message, .. }) => {
             debug!(path, %status, reason = message, "a webhook request was not accepted");
             let is_rejected = matches!(*status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
             if is_rejected { Outcome::Rejected } else { Outcome::Failed }
@@ -99,7 +95,7 @@ async fn serve(
 }
 
 /// Looks up a source, which another proxy may have saved a moment ago.
-async fn find(bridge: &Bridge, bus: &str, name: &str) -> Result<Source, Problem> {
+async fn find(bridge: &Bridge, bus: &str, name: &str) -> Result<Source> {
     let look_up = || bridge.control.webhook_with_secrets(bus, name);
     bridge.configuration.find_current(|| look_up().ok()).await?.map_or_else(look_up, Ok)
 }
@@ -109,11 +105,11 @@ async fn accept(
     source: Source,
     mut request: Request,
     is_peer_verified: bool,
-) -> Result<(Outcome, Reply), Problem> {
+) -> Result<(Outcome, Reply)> {
     // A web page does not know a secret, but it can use the address of its visitor.
     let origin = request.header("origin").filter(|origin| !is_webhook_origin(origin));
     if source.verify.scheme == Scheme::Address && is_cross_origin(origin, request.header("host")) {
-        return Err(Problem::new(StatusCode::FORBIDDEN, "cross-origin requests are not allowed"));
+        return Err(Error::new(StatusCode::FORBIDDEN, "cross-origin requests are not allowed"));
     }
     let mut received = webhook_request(&request);
     received.peer = received.peer.filter(|_| is_peer_verified);
@@ -126,14 +122,13 @@ async fn accept(
         let context = Context { now_ms, unique_id: &unique_id, random: rand::random() };
         webhook::receive(&source, received, &context)
     };
-    let interrupted =
-        |_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "verification was interrupted");
+    let interrupted = |_| Error::unavailable("verification was interrupted");
     let receipt = match request.body.len() > INLINE_BYTES_MAX {
         true => spawn_blocking(receive).await.map_err(interrupted)?,
         false => receive(),
     };
     let Receipt { event, answer } = receipt
-        .map_err(|rejection| Problem::new(status(rejection.status()), rejection.to_string()))?;
+        .map_err(|rejection| Error::new(status(rejection.status()), rejection.to_string()))?;
     let Some(mut event) = event else { return Ok((Outcome::Handshake, reply(answer))) };
     event.time = Some(clock::rfc3339(now_ms));
     keep_trace(&request, &mut event);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Deleted, GET, Json, Kind, LIST, UPDATE};
+use api::{Deleted, GET, Json, Kind, LIST, Result, UPDATE};
 use events::webhook::{Rotation, Source};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
@@ -12,7 +12,6 @@ use serde::Serialize;
 use super::handler::{Answer, Named, Rows, body, is_dry_run, named};
 use super::needs::SAVE_WEBHOOK;
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -48,7 +47,7 @@ async fn save(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
     bridge.control.save_webhook(&source).await.map(Json)
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Source>, Problem> {
+async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Source>> {
     let (bus, name) = (request.param("bus"), request.param("webhook"));
     if is_dry_run(&request) {
         return bridge.control.webhook(bus, name).map(Deleted::DryRun);

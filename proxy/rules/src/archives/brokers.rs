@@ -1,7 +1,6 @@
 //! The topics of archives on each broker, and their retention.
 
 use backend::{Backend, Failed};
-use protocol::archives as copy;
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::Empty;

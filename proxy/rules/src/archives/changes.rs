@@ -1,5 +1,6 @@
 //! Saves and deletes archives, and finds the events that a change would drop.
 
+use api::{Error, Result};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
 use events::rule::{Bus, Progress};
@@ -17,10 +18,9 @@ use super::retention::{self, BrokerRetention};
 use super::{brokers, status};
 use crate::bus::Buses;
 use crate::control::trial::Trial;
-use crate::names::{CONFIG, QUEUES, Reader};
+use crate::names::{CONFIG, QUEUES, Reader, counted};
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
 use crate::plan::keys::{ARCHIVE, key};
-use crate::problem::{Problem, counted};
 
 /// The limit of archives with a retention. Each has a task for every queue of its bus.
 const RETAINING_MAX: usize = 1000;
@@ -40,12 +40,12 @@ pub(crate) struct Effect {
 }
 
 /// Computes the requested definition from the stored one. It is called again after a conflict.
-type Wanted<'a> = &'a (dyn Fn(Option<&Archive>) -> Result<Archive, Problem> + Sync);
+type Wanted<'a> = &'a (dyn Fn(Option<&Archive>) -> Result<Archive> + Sync);
 
-fn stored(buses: &Buses, name: &str) -> Result<(Option<Archive>, Option<i64>), Problem> {
+fn stored(buses: &Buses, name: &str) -> Result<(Option<Archive>, Option<i64>)> {
     let (record, revision) = buses.configuration.get::<Value>(&key(ARCHIVE, &[name]))?;
     let malformed =
-        |error| Problem::conflict(format!("the stored archive `{name}` is malformed: {error}"));
+        |error| Error::conflict(format!("the stored archive `{name}` is malformed: {error}"));
     Ok((record.map(Archive::from_record).transpose().map_err(malformed)?, revision))
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn try_save(
     buses: &Buses,
     archive: &Archive,
     new_bus: Option<&Bus>,
-) -> Result<(Trial<Archive>, Effect), Problem> {
+) -> Result<(Trial<Archive>, Effect)> {
     let (before, now_ms) = (stored(buses, &archive.name)?.0, clock::now_ms());
     let after = archive.clone().succeeding(before.as_ref(), now_ms)?;
     let bus = new_bus.cloned().map_or_else(|| buses.configuration.bus(&after.bus), Ok)?;
@@ -86,7 +86,7 @@ pub(crate) async fn save(
     buses: &Buses,
     name: &str,
     wanted: Wanted<'_>,
-) -> Result<(Archive, Effect), Problem> {
+) -> Result<(Archive, Effect)> {
     let Buses { backend, configuration, .. } = buses;
     for _ in 0..WRITE_ATTEMPTS_MAX {
         let (before, revision) = stored(buses, name)?;
@@ -117,7 +117,7 @@ pub(crate) async fn save(
             }
             _ => Ok(()),
         };
-        if let Err(Problem { message, .. }) = adjusted {
+        if let Err(Error { message, .. }) = adjusted {
             effect.warnings.push(format!(
                 "the archive is saved, but not every broker has its new retention: {message}"
             ));
@@ -127,7 +127,7 @@ pub(crate) async fn save(
     Err(contended())
 }
 
-async fn prepare_all(backend: &Backend, archive: &Archive, bus: &Bus) -> Result<(), Problem> {
+async fn prepare_all(backend: &Backend, archive: &Archive, bus: &Bus) -> Result<()> {
     for (broker, config) in brokers::holders(backend, bus.topic()).await? {
         brokers::prepare(backend, &broker, archive, &config).await?;
     }
@@ -135,12 +135,7 @@ async fn prepare_all(backend: &Backend, archive: &Archive, bus: &Bus) -> Result<
 }
 
 /// Refuses a longer retention that the brokers of the bus cannot give.
-async fn check(
-    buses: &Buses,
-    before: Option<&Archive>,
-    after: &Archive,
-    bus: &Bus,
-) -> Result<(), Problem> {
+async fn check(buses: &Buses, before: Option<&Archive>, after: &Archive, bus: &Bus) -> Result<()> {
     let (backend, days_before) = (&buses.backend, before.map_or(0, |it| it.retention_days));
     if after.retention_days <= days_before {
         return Ok(());
@@ -150,10 +145,10 @@ async fn check(
         let message = format!(
             "the cluster has the limit of {RETAINING_MAX} archives with a retention; delete one"
         );
-        return Err(Problem::bad(message));
+        return Err(Error::invalid(message));
     }
     if backend.route(bus.topic()).await?.is_some_and(|route| route.is_static) {
-        return Err(Problem::bad(
+        return Err(Error::invalid(
             "bus: a bus on a static topic cannot have an archive with a retention",
         ));
     }
@@ -166,13 +161,13 @@ async fn check(
     for broker in &names {
         let refusal =
             brokers::retention(backend, broker).await?.check(broker, after.retention_hours());
-        refusal.map_err(|reason| Problem::bad(format!("retentionDays: {reason}")))?;
+        refusal.map_err(|reason| Error::invalid(format!("retentionDays: {reason}")))?;
         // Any request for a key shows whether the broker has conditional appends.
         if after.copy_topic.is_some()
             && backend.read_key(broker, CONFIG.topic, ARCHIVE).await
                 == Err(AppendError::Unsupported)
         {
-            return Err(Problem::bad(format!(
+            return Err(Error::invalid(format!(
                 "the broker `{broker}` cannot store the copies of an archive, which need a current FerroMQ broker; \
                  upgrade it, or leave out the pattern"
             )));
@@ -233,11 +228,7 @@ struct Holder {
     own: Option<i64>,
 }
 
-async fn bus_holders(
-    buses: &Buses,
-    topic: &str,
-    managed: Option<i64>,
-) -> Result<Vec<Holder>, Problem> {
+async fn bus_holders(buses: &Buses, topic: &str, managed: Option<i64>) -> Result<Vec<Holder>> {
     let recorded = buses.configuration.get(&key(OWN_RETENTION, &[topic]))?.0;
     let mut holders = Vec::new();
     for (broker, config) in brokers::holders(&buses.backend, topic).await? {
@@ -254,7 +245,7 @@ async fn set_bus_retention(
     topic: &str,
     managed: Option<i64>,
     needed: Option<i64>,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let holders = bus_holders(buses, topic, managed).await?;
     let own = holders.iter().map(|it| it.own).max().flatten().filter(|_| needed.is_some());
     buses.configuration.update(&key(OWN_RETENTION, &[topic]), |_| Ok(own)).await?;
@@ -266,7 +257,7 @@ async fn set_bus_retention(
 }
 
 /// The effect of deleting an archive now.
-pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effect, Problem> {
+pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effect> {
     let (mut effect, now_ms) = (Effect::default(), clock::now_ms());
     let cancelled = |replay| format!("the running replay `{replay}` will be cancelled");
     effect.warnings.extend(running_replays(buses, archive).into_iter().map(cancelled));
@@ -306,7 +297,7 @@ fn running_replays(buses: &Buses, archive: &Archive) -> Vec<String> {
 }
 
 /// Deletes an archive with its copies. The warnings name what remains on the brokers.
-pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect, Problem> {
+pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect> {
     let Buses { backend, configuration, .. } = buses;
     let archive = &configuration.archive(name)?.archive;
     for replay in running_replays(buses, archive) {
@@ -320,7 +311,7 @@ pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect, Problem>
         Storage::Bus => set_bus_retention(buses, &topic, managed, others).await,
         Storage::Copies => delete_copies(backend, name, &topic).await,
     };
-    let warning = |Problem { message, .. }| {
+    let warning = |Error { message, .. }| {
         format!(
             "the archive is deleted, but a broker keeps its events in the topic `{topic}` until they expire: {message}"
         )
@@ -328,7 +319,7 @@ pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect, Problem>
     Ok(Effect { losses: Vec::new(), warnings: Vec::from_iter(cleaned.err().map(warning)) })
 }
 
-async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<(), Problem> {
+async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<()> {
     let group_name = Reader::Archive { archive: name.to_owned(), copy_topic: None }.group();
     let group = DeleteSubscriptionGroup { group_name, clean_offset: true };
     let brokers = backend.brokers().await?;

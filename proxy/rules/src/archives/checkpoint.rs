@@ -1,14 +1,12 @@
 //! The record of how far one queue of a bus has been copied. It is stored atomically with the copies.
 
+use api::{Error, Result};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
-use http::StatusCode;
 use protocol::archives as copy;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use worker::{CheckpointTable, Queue, offsets};
-
-use crate::problem::Problem;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -21,10 +19,8 @@ pub(super) struct Checkpoint {
     pub(super) missed: i64,
 }
 
-impl From<AppendError> for Problem {
-    fn from(error: AppendError) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-    }
+pub(super) fn unavailable(error: AppendError) -> Error {
+    Error::unavailable(error.to_string())
 }
 
 /// The checkpoints of the copies in `topic` on one broker. Their keys are the ids of the queues.
@@ -51,10 +47,13 @@ pub(crate) async fn has_passed(
     topic: &str,
     queue: &Queue,
     until_ms: i64,
-) -> Result<bool, Problem> {
+) -> Result<bool> {
     if until_ms > clock::now_ms() {
         return Ok(false);
     }
     let end = offsets::at_time(backend, queue, until_ms).await?;
-    Ok(read(backend, topic, queue).await?.is_some_and(|(checkpoint, _)| checkpoint.next >= end))
+    Ok(read(backend, topic, queue)
+        .await
+        .map_err(unavailable)?
+        .is_some_and(|(checkpoint, _)| checkpoint.next >= end))
 }

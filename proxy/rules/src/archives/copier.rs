@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::{Error, Result};
 use backend::append::GroupEntry;
 use backend::{Failed, PullResult};
 use bytes::Bytes;
@@ -26,7 +27,6 @@ use super::definition::CompiledArchive;
 use crate::bus::Buses;
 use crate::bus::stored::{pack, read_event};
 use crate::names::{GROUP, Reader};
-use crate::problem::Problem;
 
 /// How often a task checks the topics and their retention.
 const UPKEEP_PERIOD: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Sh
     while let Some(outcome) =
         stop.run_until_cancelled(Box::pin(work(buses, reader, queue, &mut bytes_max))).await
     {
-        let Err(Problem { message, .. }) = outcome else {
+        let Err(Error { message, .. }) = outcome else {
             failures = 0;
             continue;
         };
@@ -68,23 +68,18 @@ pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Sh
 }
 
 /// The current definition. An event must be matched against every change that was saved before it was published.
-async fn definition(buses: &Buses, reader: &Reader) -> Result<Arc<CompiledArchive>, Problem> {
+async fn definition(buses: &Buses, reader: &Reader) -> Result<Arc<CompiledArchive>> {
     buses.configuration.catch_up().await;
     match reader {
         Reader::Archive { archive, .. } if buses.configuration.plan().is_wanted(reader) => {
             buses.configuration.archive(archive)
         }
-        _ => Err(Problem::missing("the archive has been deleted")),
+        _ => Err(Error::not_found("the archive has been deleted")),
     }
 }
 
 /// Prepares the broker, and copies events for one [`UPKEEP_PERIOD`].
-async fn work(
-    buses: &Buses,
-    reader: &Reader,
-    queue: &Queue,
-    bytes_max: &mut usize,
-) -> Result<(), Problem> {
+async fn work(buses: &Buses, reader: &Reader, queue: &Queue, bytes_max: &mut usize) -> Result<()> {
     let (backend, started) = (&buses.backend, clock::instant());
     let archive = &definition(buses, reader).await?.archive;
     if queue.id == 0 || archive.copy_topic.is_some() {
@@ -96,7 +91,7 @@ async fn work(
         tokio::time::sleep(UPKEEP_PERIOD).await;
         return Ok(());
     };
-    let stored = checkpoint::read(backend, topic, queue).await?;
+    let stored = checkpoint::read(backend, topic, queue).await.map_err(checkpoint::unavailable)?;
     let position = match stored {
         Some((checkpoint, _)) => checkpoint,
         None => {
@@ -146,7 +141,7 @@ impl Copier<'_> {
         self.stored.is_some_and(|(checkpoint, _)| checkpoint == self.position)
     }
 
-    async fn step(&mut self) -> Result<(), Problem> {
+    async fn step(&mut self) -> Result<()> {
         let (Queue { topic, broker, id }, next) = (self.queue, self.position.next);
         let request =
             PullMessage::everything(&self.reader.group(), topic, *id, next, PULL_MESSAGES);
@@ -226,7 +221,7 @@ impl Copier<'_> {
     }
 
     /// Stores the copies together with the position.
-    async fn commit(&mut self, copies: &[Copy]) -> Result<(), Problem> {
+    async fn commit(&mut self, copies: &[Copy]) -> Result<()> {
         if copies.is_empty() && self.is_committed() {
             return Ok(());
         }
@@ -243,7 +238,7 @@ impl Copier<'_> {
         if outcome.as_ref().is_err_and(|it| it.refusal(ReplyCode::MessageIllegal).is_some()) {
             *self.bytes_max = group.iter().map(GroupEntry::encoded_bytes).sum::<usize>() / 2;
         }
-        let offset = outcome.map_err(|error| error.cause)?.offset;
+        let offset = outcome.map_err(|error| checkpoint::unavailable(error.cause))?.offset;
         (self.stored, self.committed) = (Some((self.position, offset)), clock::instant());
         Ok(self.commit_offset().await?)
     }

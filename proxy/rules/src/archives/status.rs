@@ -1,5 +1,6 @@
 //! Counts the events of an archive, and those that it has yet to copy.
 
+use api::Result;
 use backend::{Backend, Failed};
 use protocol::header::topic::GetTopicSize;
 use remoting::clock;
@@ -10,7 +11,6 @@ use worker::{Queue, offsets};
 use super::definition::{Archive, Storage};
 use super::{brokers, checkpoint};
 use crate::bus::{Buses, search};
-use crate::problem::Problem;
 
 /// The contents of an archive on the brokers that have a master.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -48,7 +48,7 @@ pub(super) fn is_exact(archive: &Archive) -> bool {
     archive.copy_topic.is_some() || archive.pattern.is_none()
 }
 
-pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus, Problem> {
+pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus> {
     let (backend, bus) = (&buses.backend, buses.configuration.bus(&archive.bus)?);
     let mut status = ArchiveStatus {
         storage: archive.storage(),
@@ -66,7 +66,10 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
     // A copy moves from `waiting` to `events`. In this order, it is never absent from both.
     if let Some(topic) = &archive.copy_topic {
         for queue in &of_bus {
-            let next = match checkpoint::read(backend, topic, queue).await? {
+            let next = match checkpoint::read(backend, topic, queue)
+                .await
+                .map_err(checkpoint::unavailable)?
+            {
                 Some((checkpoint, _)) => {
                     status.missed += checkpoint.missed;
                     checkpoint.next

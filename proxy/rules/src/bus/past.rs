@@ -6,6 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::{Duration, Instant};
 
 use admin::scan::Direction;
+use api::{Error, Result};
 use backend::{Backend, Failed};
 use bytes::Bytes;
 use events::event::Event;
@@ -23,7 +24,6 @@ use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
 use crate::bus::{Buses, search};
 use crate::plan::compiled::CompiledRule;
-use crate::problem::Problem;
 
 /// One scan stops after this many messages or after this time.
 const SCANNED_MAX: u64 = 2_000_000;
@@ -121,7 +121,7 @@ impl Buses {
         queues: &[Queue],
         range: TimeRange,
         each: impl FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()> + Send,
-    ) -> Result<bool, Problem> {
+    ) -> Result<bool> {
         self.scan_from(queues, &BTreeMap::new(), range, each).await
     }
 
@@ -132,7 +132,7 @@ impl Buses {
         offsets: &BTreeMap<Queue, i64>,
         range: TimeRange,
         mut each: impl FnMut(&Queue, &Record<'_>, &Bytes) -> ControlFlow<()> + Send,
-    ) -> Result<bool, Problem> {
+    ) -> Result<bool> {
         let mut scan = Scan::new(Direction::Forward, SCANNED_MAX);
         for queue in queues {
             let start = offsets.get(queue).copied();
@@ -187,7 +187,7 @@ impl Buses {
     }
 
     /// The queues of a bus; none if its topic does not exist yet.
-    pub(crate) async fn queues(&self, bus: &str) -> Result<Vec<Queue>, Problem> {
+    pub(crate) async fn queues(&self, bus: &str) -> Result<Vec<Queue>> {
         Ok(queues_of(&self.backend, self.configuration.bus(bus)?.topic()).await?)
     }
 
@@ -197,7 +197,7 @@ impl Buses {
         queues: &[Queue],
         Selection { range, limit, newest_first }: Selection,
         pick: impl Fn(&Queue, &Record<'_>, &Bytes) -> Option<T> + Sync,
-    ) -> Result<Vec<T>, Problem> {
+    ) -> Result<Vec<T>> {
         let (mut all, mut backward) = (Vec::new(), Scan::new(Direction::Backward, u64::MAX));
         for queue in queues {
             let enough = all.len() + limit;
@@ -213,7 +213,7 @@ impl Buses {
             {
                 let message =
                     "the search for the newest events took too long; choose a shorter time range";
-                return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, message));
+                return Err(Error::new(StatusCode::SERVICE_UNAVAILABLE, message));
             } else {
                 all.sort_by_key(|(stored_ms, _)| Reverse(*stored_ms));
             }
@@ -229,7 +229,7 @@ impl Buses {
         selection: Selection,
         kind: Option<&str>,
         source: Option<&str>,
-    ) -> Result<Vec<StoredEvent>, Problem> {
+    ) -> Result<Vec<StoredEvent>> {
         let pick = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
             let event = read_event(&queue.topic, record, records).ok()?;
             let is_wanted = kind.is_none_or(|kind| event.kind == kind)
@@ -244,7 +244,7 @@ impl Buses {
         &self,
         bus: &str,
         range: TimeRange,
-    ) -> Result<BTreeMap<(String, String), TypeStats>, Problem> {
+    ) -> Result<BTreeMap<(String, String), TypeStats>> {
         let mut all: BTreeMap<(String, String), TypeStats> = BTreeMap::new();
         let queues = self.queues(bus).await?;
         self.scan(&queues, range, |queue, record, records| {
@@ -268,7 +268,7 @@ impl Buses {
         compiled: &CompiledRule,
         range: TimeRange,
         samples: usize,
-    ) -> Result<RuleDryRun, Problem> {
+    ) -> Result<RuleDryRun> {
         let (mut events, mut matched, mut some) = (0u64, 0u64, Vec::new());
         let queues = self.queues(&compiled.rule.bus).await?;
         let whole = self
@@ -295,7 +295,7 @@ impl Buses {
         kind: &str,
         range: TimeRange,
         events: usize,
-    ) -> Result<InferredSchema, Problem> {
+    ) -> Result<InferredSchema> {
         let (mut sample, mut skipped, mut left) = (Sample::default(), 0u64, events);
         let queues = self.queues(bus).await?;
         for (at, queue) in queues.iter().enumerate() {
@@ -320,7 +320,7 @@ impl Buses {
             let message = format!(
                 "the bus `{bus}` has no events of the type `{kind}` with JSON data in this time range"
             );
-            return Err(Problem::missing(message));
+            return Err(Error::not_found(message));
         }
         Ok(InferredSchema {
             events: sample.events(),

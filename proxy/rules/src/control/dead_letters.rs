@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::Result;
 use bytes::Bytes;
 use protocol::header::pull::PullMessage;
 use protocol::properties::{self, name};
@@ -19,7 +20,6 @@ use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
 use crate::delivery::stored::{STATUS, StoredDelivery, WHY};
 use crate::names::{GROUP, QUEUES, RETRY_TOPIC, dead_letter_topic};
-use crate::problem::Problem;
 use backend::{Entry, Failed, PullResult};
 
 /// The number of dead letters that one step of a redrive reads.
@@ -49,7 +49,7 @@ pub(crate) async fn list(
     buses: &Buses,
     bus: &str,
     selection: Selection,
-) -> Result<Vec<EventDeadLetter>, Problem> {
+) -> Result<Vec<EventDeadLetter>> {
     buses.configuration.bus(bus)?;
     let pick = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
         let delivery = StoredDelivery::read(record.properties)?;
@@ -77,7 +77,7 @@ pub(crate) async fn redrive(
     rule: Option<&str>,
     target: Option<&str>,
     dry_run: bool,
-) -> Result<usize, Problem> {
+) -> Result<usize> {
     buses.configuration.bus(bus)?;
     // Read all end offsets first, so that an event that fails again is not redriven twice by this request.
     let mut queues = Vec::new();

@@ -1,10 +1,10 @@
 //! Checks that targets and API destinations can use the connections that they refer to.
 
+use api::{Error, Result};
 use events::rule::{Connection, Destination, Invalid, Rule, Target};
 use serde_json::json;
 
 use crate::plan::Configuration;
-use crate::problem::Problem;
 
 /// The connections and API destinations that a change can refer to. A missing one is no error, because deliveries wait
 /// until it is created.
@@ -45,11 +45,11 @@ impl<'a> References<'a> {
         Ok(())
     }
 
-    pub(crate) fn check_destination(&self, destination: &Destination) -> Result<(), Problem> {
+    pub(crate) fn check_destination(&self, destination: &Destination) -> Result<()> {
         destination.check()?;
         let target = serde_json::from_value(json!({"name": "any", "type": "http"}));
         let target =
-            destination.complete(&target.map_err(|error| Problem::bad(error.to_string()))?);
+            destination.complete(&target.map_err(|error| Error::invalid(error.to_string()))?);
         connector::check_changes(self.configuration.connectors, &target, None).map_err(
             |Invalid { field, reason }| Invalid::new(field.trim_start_matches("config."), reason),
         )?;

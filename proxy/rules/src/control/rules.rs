@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::{Error, Result};
 use backend::Failed;
 use connector::Connector;
 use events::rule::{Bus, Progress, Replay, Rule, Start, State};
@@ -19,17 +20,16 @@ use crate::plan::compiled::CompiledRule;
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended, no_rule};
 use crate::plan::filter_of;
 use crate::plan::keys::{CLAIM, key, replay_details};
-use crate::problem::Problem;
 
 impl Control {
     /// Creates or replaces a rule. The rule applies to every event published after this call returns.
-    pub(crate) async fn save_rule(&self, rule: Rule) -> Result<Arc<CompiledRule>, Problem> {
+    pub(crate) async fn save_rule(&self, rule: Rule) -> Result<Arc<CompiledRule>> {
         check(self.configuration.connectors, &rule)?;
         self.write_rule(&rule.bus, &rule.name, &|_| Ok(rule.clone())).await
     }
 
     /// Like [`Self::save_rule`], but fails with a conflict if the rule exists.
-    pub(crate) async fn create_rule(&self, rule: Rule) -> Result<Arc<CompiledRule>, Problem> {
+    pub(crate) async fn create_rule(&self, rule: Rule) -> Result<Arc<CompiledRule>> {
         check(self.configuration.connectors, &rule)?;
         let created = |before: Option<Rule>| {
             IfExists::Fail.check(before.is_some(), "rule", &rule.name).map(|()| rule.clone())
@@ -42,8 +42,8 @@ impl Control {
         &self,
         bus: &str,
         name: &str,
-        change: impl Fn(&mut Rule) -> Result<(), Problem> + Send + Sync,
-    ) -> Result<Arc<CompiledRule>, Problem> {
+        change: impl Fn(&mut Rule) -> Result<()> + Send + Sync,
+    ) -> Result<Arc<CompiledRule>> {
         let changed = |before: Option<Rule>| {
             let mut rule = before.ok_or_else(|| no_rule(bus, name))?;
             change(&mut rule)?;
@@ -56,8 +56,8 @@ impl Control {
         &self,
         bus: &str,
         name: &str,
-        wanted: &(dyn Fn(Option<Rule>) -> Result<Rule, Problem> + Sync),
-    ) -> Result<Arc<CompiledRule>, Problem> {
+        wanted: &(dyn Fn(Option<Rule>) -> Result<Rule> + Sync),
+    ) -> Result<Arc<CompiledRule>> {
         let bus = self.configuration.bus(bus)?;
         topics::ensure(&self.backend, bus.topic(), QUEUES).await?;
         let record = key("rule", &[&bus.name, name]);
@@ -79,11 +79,7 @@ impl Control {
     }
 
     /// Checks that a rule could be saved now. The bus need not exist yet.
-    pub(crate) fn try_rule(
-        &self,
-        rule: &Rule,
-        references: &References<'_>,
-    ) -> Result<Trial<Rule>, Problem> {
+    pub(crate) fn try_rule(&self, rule: &Rule, references: &References<'_>) -> Result<Trial<Rule>> {
         check(self.configuration.connectors, rule)?;
         references.check_rule(rule)?;
         let before = self.configuration.get(&key("rule", &[&rule.bus, &rule.name]))?.0;
@@ -98,7 +94,7 @@ impl Control {
         bus: &Bus,
         before: Option<&Rule>,
         after: &Rule,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         if after.state == State::Disabled {
             return Ok(());
         }
@@ -170,7 +166,7 @@ impl Control {
         offsets::commit(backend, &reader.group(), queue, offset).await
     }
 
-    pub(crate) async fn delete_rule(&self, bus: &str, name: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete_rule(&self, bus: &str, name: &str) -> Result<()> {
         self.configuration.rule(bus, name)?;
         self.configuration.delete(&key("rule", &[bus, name])).await?;
         self.configuration.delete(&key(CLAIM, &[bus, name])).await
@@ -184,7 +180,7 @@ impl Control {
         name: &str,
         state: State,
         skip: bool,
-    ) -> Result<Arc<CompiledRule>, Problem> {
+    ) -> Result<Arc<CompiledRule>> {
         let compiled = self.configuration.rule(bus, name)?;
         if skip {
             let queues = queues_of(&self.backend, self.configuration.bus(bus)?.topic()).await?;
@@ -204,13 +200,13 @@ impl Control {
     }
 
     /// Checks that a replay could start now, and returns the topic that it reads.
-    pub(crate) fn try_replay(&self, replay: &Replay) -> Result<String, Problem> {
+    pub(crate) fn try_replay(&self, replay: &Replay) -> Result<String> {
         replay.check()?;
         filter_of(replay)?;
         self.configuration.bus(&replay.bus)?;
         let topic = self.configuration.plan().replay_topic(replay).ok_or_else(|| {
             let (bus, archive) = (&replay.bus, replay.archive.as_deref().unwrap_or_default());
-            Problem::missing(format!("the bus `{bus}` has no archive `{archive}`"))
+            Error::not_found(format!("the bus `{bus}` has no archive `{archive}`"))
         })?;
         for rule in &replay.rules {
             self.configuration.rule(&replay.bus, rule)?;
@@ -220,7 +216,7 @@ impl Control {
     }
 
     /// Starts a replay, which delivers stored events again.
-    pub(crate) async fn start_replay(&self, replay: Replay) -> Result<Replay, Problem> {
+    pub(crate) async fn start_replay(&self, replay: Replay) -> Result<Replay> {
         let topic = self.try_replay(&replay)?;
         let reader = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() };
         let record = key("replay", &[&replay.bus, &replay.name]);
@@ -238,30 +234,27 @@ impl Control {
         self.configuration.replay(&replay.bus, &replay.name)
     }
 
-    pub(crate) async fn delete_replay(&self, bus: &str, name: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete_replay(&self, bus: &str, name: &str) -> Result<()> {
         self.configuration.replay(bus, name)?;
         self.configuration.delete(&replay_details(bus, name)).await?;
         self.configuration.delete(&key("replay", &[bus, name])).await
     }
 }
 
-fn check(table: &'static [Connector], rule: &Rule) -> Result<(), Problem> {
+fn check(table: &'static [Connector], rule: &Rule) -> Result<()> {
     CompiledRule::new(table, rule.clone())?;
     let bytes = serde_json::to_vec(rule).map_or(0, |text| text.len());
     let max = events::rule::RULE_BYTES_MAX;
     if bytes > max {
-        return Err(Problem::bad(format!("the rule has {bytes} bytes; the limit is {max} bytes")));
+        return Err(Error::invalid(format!(
+            "the rule has {bytes} bytes; the limit is {max} bytes"
+        )));
     }
     Ok(())
 }
 
 /// Builds the rule to store from the requested rule and the stored version, if there is one.
-fn successor(
-    table: &[Connector],
-    before: Option<&Rule>,
-    rule: &Rule,
-    now_ms: i64,
-) -> Result<Rule, Problem> {
+fn successor(table: &[Connector], before: Option<&Rule>, rule: &Rule, now_ms: i64) -> Result<Rule> {
     let mut after = rule.clone();
     after.modified_ms = now_ms;
     after.created_ms = before.map_or(now_ms, |before| before.created_ms);
@@ -282,7 +275,7 @@ fn successor(
         after.scheduled_ms = unchanged.map_or(now_ms - now_ms % 1000, |before| before.scheduled_ms);
         let will_fire = after.schedule()?.is_some_and(|schedule| schedule.next(now_ms).is_some());
         if unchanged.is_none() && after.state != State::Disabled && !will_fire {
-            return Err(Problem::bad("schedule: all scheduled times are in the past"));
+            return Err(Error::invalid("schedule: all scheduled times are in the past"));
         }
     }
     Ok(after)

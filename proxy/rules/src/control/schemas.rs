@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use events::schema::{Fault, NotSaved, SCHEMAS_MAX, Saving, Schema, impact};
-use http::StatusCode;
+use api::{Error, Result};
+use events::schema::{Fault, SCHEMAS_MAX, Saving, Schema, impact};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use remoting::clock;
 use schemars::JsonSchema;
@@ -13,22 +13,11 @@ use serde_json::Value;
 use crate::control::Control;
 use crate::control::trial::Trial;
 use crate::plan::keys::key;
-use crate::problem::Problem;
 
 /// Maximum number of broken rules that one response reports.
 const BROKEN_MAX: usize = 100;
 /// The check of a schema against the rules yields to other tasks after this many rules.
 const YIELD_AFTER_RULES: usize = 64;
-
-impl From<NotSaved> for Problem {
-    fn from(not_saved: NotSaved) -> Self {
-        let status = match &not_saved {
-            NotSaved::Invalid(_) => StatusCode::BAD_REQUEST,
-            NotSaved::Newer { .. } | NotSaved::Incompatible { .. } => StatusCode::CONFLICT,
-        };
-        Self::new(status, not_saved.to_string())
-    }
-}
 
 /// A rule that depends on a field or value that the new schema no longer provides.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
@@ -53,7 +42,7 @@ fn record(bus: &str, kind: &str) -> String {
 }
 
 impl Control {
-    pub(crate) fn schemas(&self, bus: &str) -> Result<Vec<Schema>, Problem> {
+    pub(crate) fn schemas(&self, bus: &str) -> Result<Vec<Schema>> {
         self.configuration.bus(bus)?;
         Ok(self.configuration.list(&key("schema", &[bus, ""])))
     }
@@ -63,7 +52,7 @@ impl Control {
         &self,
         bus: &str,
         accepts: impl Fn(&str) -> bool,
-    ) -> Result<Option<(String, Value)>, Problem> {
+    ) -> Result<Option<(String, Value)>> {
         self.configuration.bus(bus)?;
         let version = |version: &Value| {
             let id = version["id"].as_str().filter(|id| accepts(id))?;
@@ -73,20 +62,17 @@ impl Control {
         Ok(self.configuration.records.find(&key("schema", &[bus, ""]), of))
     }
 
-    pub(crate) fn schema(&self, bus: &str, kind: &str) -> Result<Schema, Problem> {
+    pub(crate) fn schema(&self, bus: &str, kind: &str) -> Result<Schema> {
         self.configuration.bus(bus)?;
         let schema = self.configuration.get(&record(bus, kind))?.0;
         schema.ok_or_else(|| {
-            Problem::missing(format!("the bus `{bus}` has no schema of the type `{kind}`"))
+            Error::not_found(format!("the bus `{bus}` has no schema of the type `{kind}`"))
         })
     }
 
     /// Creates or updates a schema, and returns the rules that the new version breaks. This proxy enforces the schema
     /// as soon as the call returns; other proxies do so shortly afterwards.
-    pub(crate) async fn save_schema(
-        &self,
-        saving: &Saving,
-    ) -> Result<(Schema, Vec<BrokenRule>), Problem> {
+    pub(crate) async fn save_schema(&self, saving: &Saving) -> Result<(Schema, Vec<BrokenRule>)> {
         saving.check()?;
         let bus = self.configuration.bus(&saving.bus)?;
         let record = record(&bus.name, &saving.kind);
@@ -111,7 +97,7 @@ impl Control {
     }
 
     /// Fails if a bus has no room for all of these schemas, each of which is given by its bus and its type.
-    pub(crate) fn check_room(&self, schemas: &[(&str, &str)]) -> Result<(), Problem> {
+    pub(crate) fn check_room(&self, schemas: &[(&str, &str)]) -> Result<()> {
         let records = &self.configuration.records;
         let mut new = BTreeMap::<&str, BTreeSet<&str>>::new();
         for &(bus, kind) in schemas.iter().filter(|it| records.get(&record(it.0, it.1)).is_none()) {
@@ -121,7 +107,7 @@ impl Control {
             let excess = (records.count(&key("schema", &[bus, ""])) + kinds.len())
                 .saturating_sub(SCHEMAS_MAX);
             if excess > 0 {
-                return Err(Problem::bad(format!(
+                return Err(Error::invalid(format!(
                     "the bus `{bus}` would exceed the limit of {SCHEMAS_MAX} schemas; delete {excess} first"
                 )));
             }
@@ -130,11 +116,7 @@ impl Control {
     }
 
     /// Checks that a schema could be saved now. `is_new` means that the same request will create the bus.
-    pub(crate) fn try_schema(
-        &self,
-        saving: &Saving,
-        is_new: bool,
-    ) -> Result<Trial<Schema>, Problem> {
+    pub(crate) fn try_schema(&self, saving: &Saving, is_new: bool) -> Result<Trial<Schema>> {
         saving.check()?;
         if !is_new {
             self.configuration.bus(&saving.bus)?;
@@ -146,14 +128,11 @@ impl Control {
     }
 
     /// Checks a new schema against earlier versions and the rules of the bus, without saving it.
-    pub(crate) async fn check_schema(
-        &self,
-        saving: &Saving,
-    ) -> Result<CompatibilityReport, Problem> {
+    pub(crate) async fn check_schema(&self, saving: &Saving) -> Result<CompatibilityReport> {
         saving.check()?;
         self.configuration.bus(&saving.bus)?;
         let Some(new) = &saving.schema else {
-            return Err(Problem::bad("`schema` is missing; set it to the JSON Schema to check"));
+            return Err(Error::invalid("`schema` is missing; set it to the JSON Schema to check"));
         };
         let known: Option<Schema> = self.configuration.get(&record(&saving.bus, &saving.kind))?.0;
         let old = known.as_ref().and_then(Schema::newest).map(|newest| &newest.schema);
@@ -189,7 +168,7 @@ impl Control {
         all
     }
 
-    pub(crate) async fn delete_schema(&self, bus: &str, kind: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete_schema(&self, bus: &str, kind: &str) -> Result<()> {
         self.schema(bus, kind)?;
         self.configuration.delete(&record(bus, kind)).await
     }
@@ -200,7 +179,7 @@ impl Control {
         bus: &str,
         kind: &str,
         version: &str,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         self.schema(bus, kind)?;
         let remove =
             |before: Option<Schema>| before.map(|it| without_version(it, version)).transpose();
@@ -209,17 +188,17 @@ impl Control {
 }
 
 /// Removes an old version from a schema.
-pub(crate) fn without_version(mut schema: Schema, version: &str) -> Result<Schema, Problem> {
+pub(crate) fn without_version(mut schema: Schema, version: &str) -> Result<Schema> {
     let number = schema.version(version).map(|found| found.version);
     let number = number.ok_or_else(|| no_version(&schema.kind, version))?;
     if schema.newest().is_some_and(|newest| newest.version == number) {
         let message = "the newest version of a schema cannot be deleted; save a newer version first, or delete the whole schema";
-        return Err(Problem::conflict(message));
+        return Err(Error::conflict(message));
     }
     schema.versions.retain(|known| known.version != number);
     Ok(schema)
 }
 
-pub(crate) fn no_version(kind: &str, version: &str) -> Problem {
-    Problem::missing(format!("the schema of `{kind}` has no version `{version}`"))
+pub(crate) fn no_version(kind: &str, version: &str) -> Error {
+    Error::not_found(format!("the schema of `{kind}` has no version `{version}`"))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::{Error, Result};
 use bytes::Bytes;
 use protocol::properties;
 use protocol::record::Record;
@@ -15,7 +16,6 @@ use crate::delivery::history::{self, HistoryEntry, Outcome};
 use crate::delivery::stored::StoredDelivery;
 use crate::names::RETRY_TOPIC;
 use crate::plan::validator::CHECKED;
-use crate::problem::Problem;
 
 /// An event with the rules of its bus and its delivery attempts.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -42,7 +42,7 @@ struct RuleVerdict {
 }
 
 /// Looks up an event by id, with the result of matching it against each rule and all delivery attempts.
-pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTrace, Problem> {
+pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTrace> {
     let topic = buses.configuration.bus(bus)?.topic().to_owned();
     let backend = &buses.backend;
     let (mut stored_ms, mut copies, mut event, mut is_checked) = (i64::MIN, 0, None, false);
@@ -76,7 +76,7 @@ pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTra
         }
     }
     let event = event.ok_or_else(|| {
-        Problem::missing(format!("the bus `{bus}` has no event `{id}`; it may have expired"))
+        Error::not_found(format!("the bus `{bus}` has no event `{id}`; it may have expired"))
     })?;
     let validator = buses.configuration.plan().validator(bus).filter(|_| !is_checked);
     let refused = validator.and_then(|validator| validator.validate(&mut event.clone()).err());

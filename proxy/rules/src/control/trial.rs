@@ -2,35 +2,16 @@
 
 use std::sync::Arc;
 
+use api::{Change, Error, Result};
 use events::rule::{Bus, Connection, topic_name};
-use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Control;
-use crate::problem::Problem;
 
 /// The fields that the proxy maintains. They do not count as a difference.
 const MAINTAINED: [&str; 6] =
     ["copyTopic", "createdMs", "modifiedMs", "scheduledMs", "ownPosition", "path"];
-
-/// The effect of saving one resource.
-#[derive(Debug, Serialize, JsonSchema)]
-#[schemars(rename = "ManifestChange")]
-pub(crate) struct Change {
-    /// `bus`, `connection`, `destination`, `schema`, `rule`, `webhook`, `archive`, `mirror`, `team`, `service`, `channel` or `type`.
-    kind: &'static str,
-    /// The name, as `BUS/NAME` for a resource of a bus.
-    name: String,
-    /// `create`, `update` or `none`.
-    change: &'static str,
-    /// For an update, the stored resource with its secrets masked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    before: Option<Value>,
-    /// For an update, the new resource with its secrets masked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    after: Option<Value>,
-}
 
 /// A valid change of one resource. Both values may contain secrets.
 #[derive(Debug)]
@@ -47,14 +28,9 @@ impl<T: Serialize> Trial<T> {
         name: String,
         shown: impl Fn(&T) -> S,
     ) -> Change {
-        let (change, before, after) = match &self.before {
-            None => ("create", None, None),
-            Some(before) if settings(before) == settings(&self.after) => ("none", None, None),
-            Some(before) => {
-                ("update", Some(settings(&shown(before))), Some(settings(&shown(&self.after))))
-            }
-        };
-        Change { kind, name, change, before, after }
+        let compared = |it: &T| (settings(it), settings(&shown(it)));
+        let values = (self.before.as_ref().map(compared), compared(&self.after));
+        Change::new(kind, name, values, |(_, shown)| shown.clone())
     }
 }
 
@@ -74,7 +50,7 @@ fn settings(resource: &impl Serialize) -> Value {
 }
 
 /// Validates a bus, and names its topic if the name of the bus cannot be that of a topic.
-pub(super) fn completed_bus(mut bus: Bus) -> Result<Bus, Problem> {
+pub(super) fn completed_bus(mut bus: Bus) -> Result<Bus> {
     bus.check()?;
     if bus.topic.is_none() {
         bus.topic = Some(topic_name(&bus.name)).filter(|topic| *topic != bus.name);
@@ -82,25 +58,24 @@ pub(super) fn completed_bus(mut bus: Bus) -> Result<Bus, Problem> {
     Ok(bus)
 }
 
-pub(super) fn check_same_topic(before: Option<&Bus>, after: &Bus) -> Result<(), Problem> {
+pub(super) fn check_same_topic(before: Option<&Bus>, after: &Bus) -> Result<()> {
     if before.is_some_and(|before| before.topic() != after.topic()) {
-        return Err(Problem::bad("the topic of a bus cannot be changed; create a new bus instead"));
+        return Err(Error::invalid(
+            "the topic of a bus cannot be changed; create a new bus instead",
+        ));
     }
     Ok(())
 }
 
 impl Control {
-    pub(crate) fn try_bus(&self, bus: &Bus) -> Result<Trial<Bus>, Problem> {
+    pub(crate) fn try_bus(&self, bus: &Bus) -> Result<Trial<Bus>> {
         let after = completed_bus(bus.clone())?;
         let stored = self.configuration.get(&crate::plan::keys::key("bus", &[&bus.name]))?.0;
         check_same_topic(stored.as_ref(), &after)?;
         Ok(Trial { before: self.configuration.bus(&bus.name).ok(), after })
     }
 
-    pub(crate) fn try_connection(
-        &self,
-        connection: &Connection,
-    ) -> Result<Trial<Connection>, Problem> {
+    pub(crate) fn try_connection(&self, connection: &Connection) -> Result<Trial<Connection>> {
         let before = self.configuration.plan().connection(&connection.name);
         let (before, mut after) = (before.ok().map(Arc::unwrap_or_clone), connection.clone());
         if let Some(before) = &before {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow::{Break, Continue};
 use std::time::Duration;
 
+use api::Result;
 use events::rule::State;
 use protocol::body::TimerList;
 use protocol::header::timer::ListTimers;
@@ -22,7 +23,6 @@ use crate::bus::stored::read_event;
 use crate::delivery::stored::StoredDelivery;
 use crate::names::{RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::problem::Problem;
 use backend::Failed;
 
 /// Counting stops at this many events for each reader.
@@ -46,7 +46,7 @@ pub(crate) struct Waiting {
     complete: bool,
 }
 
-pub(crate) async fn count(buses: &Buses, compiled: &CompiledRule) -> Result<Waiting, Problem> {
+pub(crate) async fn count(buses: &Buses, compiled: &CompiledRule) -> Result<Waiting> {
     let targets = compiled.rule.targets.iter().map(|target| (target.name.clone(), 0)).collect();
     let mut waiting = Waiting { targets, complete: true };
     if compiled.rule.state == State::Disabled {
@@ -64,11 +64,7 @@ pub(crate) async fn count(buses: &Buses, compiled: &CompiledRule) -> Result<Wait
 }
 
 /// Adds the matching events after the committed offsets of the rule's readers.
-async fn count_on_bus(
-    buses: &Buses,
-    compiled: &CompiledRule,
-    waiting: &mut Waiting,
-) -> Result<(), Problem> {
+async fn count_on_bus(buses: &Buses, compiled: &CompiledRule, waiting: &mut Waiting) -> Result<()> {
     let (backend, started) = (&buses.backend, clock::instant());
     let queues = buses.queues(&compiled.rule.bus).await?;
     // Read the end offsets now, so that events published later are not counted.
@@ -105,7 +101,7 @@ async fn count_unread(
     compiled: &CompiledRule,
     reader: &Reader,
     ends: &BTreeMap<Queue, i64>,
-) -> Result<(u64, bool), Problem> {
+) -> Result<(u64, bool)> {
     let (mut count, mut is_complete) = (0, true);
     for (queue, end) in ends {
         let from = offsets::committed(&buses.backend, &reader.group(), queue).await?;
@@ -133,7 +129,7 @@ async fn count_retries(
     buses: &Buses,
     compiled: &CompiledRule,
     waiting: &mut Waiting,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let Some(route) = buses.backend.route(RETRY_TOPIC).await? else { return Ok(()) };
     for holder in &route.brokers {
         let now_ms = clock::now_ms();

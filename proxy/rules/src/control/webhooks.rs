@@ -1,7 +1,7 @@
 //! Reads and changes webhook sources. Each is one record `webhook/BUS/NAME`, a kind of key that older proxies ignore.
 
+use api::{Error, Result};
 use events::webhook::{Rotation, Source};
-use http::StatusCode;
 use remoting::clock;
 use serde_json::Value;
 use tracing::warn;
@@ -10,7 +10,6 @@ use super::Control;
 use super::trial::Trial;
 use crate::plan::keys::key;
 use crate::plan::vault::Vault;
-use crate::problem::Problem;
 
 const KIND: &str = "webhook";
 
@@ -21,24 +20,24 @@ impl Control {
     }
 
     /// The sources of a bus, with their secrets masked.
-    pub(crate) fn webhooks(&self, bus: &str) -> Result<Vec<Source>, Problem> {
+    pub(crate) fn webhooks(&self, bus: &str) -> Result<Vec<Source>> {
         self.configuration.bus(bus)?;
         Ok(self.masked_webhooks(&key(KIND, &[bus, ""])))
     }
 
     /// A source with its secrets masked.
-    pub(crate) fn webhook(&self, bus: &str, name: &str) -> Result<Source, Problem> {
+    pub(crate) fn webhook(&self, bus: &str, name: &str) -> Result<Source> {
         Vault::masked_source(self.webhook_record(bus, name)?).map_err(|it| unavailable(name, &it))
     }
 
     /// A source with its secrets.
-    pub(crate) fn webhook_with_secrets(&self, bus: &str, name: &str) -> Result<Source, Problem> {
+    pub(crate) fn webhook_with_secrets(&self, bus: &str, name: &str) -> Result<Source> {
         let (record, vault) = (self.webhook_record(bus, name)?, self.configuration.plan().vault());
         vault.decrypt_source(&key(KIND, &[bus, name]), record).map_err(|it| unavailable(name, &it))
     }
 
     /// Checks that a source could be saved now. The bus need not exist yet.
-    pub(crate) fn try_webhook(&self, source: &Source) -> Result<Trial<Source>, Problem> {
+    pub(crate) fn try_webhook(&self, source: &Source) -> Result<Trial<Source>> {
         let before = self.webhook_with_secrets(&source.bus, &source.name).ok();
         let after = completed(source, before.as_ref());
         after.check()?;
@@ -51,15 +50,15 @@ impl Control {
         bus: &str,
         name: &str,
         rotation: &Rotation,
-    ) -> Result<Source, Problem> {
+    ) -> Result<Source> {
         let after = rotated(self.webhook_with_secrets(bus, name), rotation)?;
         after.check()?;
         Ok(after.shown())
     }
 
     /// Creates or replaces a source. A stored source that cannot be decrypted is replaced completely.
-    pub(crate) async fn save_webhook(&self, source: &Source) -> Result<Source, Problem> {
-        let change = |before: Result<Source, Problem>| Ok(completed(source, before.ok().as_ref()));
+    pub(crate) async fn save_webhook(&self, source: &Source) -> Result<Source> {
+        let change = |before: Result<Source>| Ok(completed(source, before.ok().as_ref()));
         self.change_webhook(&source.bus, &source.name, change).await
     }
 
@@ -68,11 +67,11 @@ impl Control {
         bus: &str,
         name: &str,
         rotation: &Rotation,
-    ) -> Result<Source, Problem> {
+    ) -> Result<Source> {
         self.change_webhook(bus, name, |before| rotated(before, rotation)).await
     }
 
-    pub(crate) async fn delete_webhook(&self, bus: &str, name: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete_webhook(&self, bus: &str, name: &str) -> Result<()> {
         self.webhook_record(bus, name)?;
         self.configuration.delete(&key(KIND, &[bus, name])).await
     }
@@ -82,8 +81,8 @@ impl Control {
         &self,
         bus: &str,
         name: &str,
-        change: impl Fn(Result<Source, Problem>) -> Result<Source, Problem>,
-    ) -> Result<Source, Problem> {
+        change: impl Fn(Result<Source>) -> Result<Source>,
+    ) -> Result<Source> {
         self.configuration.bus(bus)?;
         let (key, vault) = (key(KIND, &[bus, name]), self.configuration.plan().vault());
         let update = |before: Option<Value>| {
@@ -104,7 +103,7 @@ impl Control {
         Ok(saved)
     }
 
-    fn webhook_record(&self, bus: &str, name: &str) -> Result<Value, Problem> {
+    fn webhook_record(&self, bus: &str, name: &str) -> Result<Value> {
         let record = self.configuration.records.get(&key(KIND, &[bus, name]));
         record.map(|record| record.value).ok_or_else(|| missing(bus, name))
     }
@@ -115,9 +114,9 @@ impl Control {
     }
 }
 
-fn rotated(before: Result<Source, Problem>, rotation: &Rotation) -> Result<Source, Problem> {
+fn rotated(before: Result<Source>, rotation: &Rotation) -> Result<Source> {
     if rotation.secret.is_none() && rotation.encryption_key.is_none() {
-        return Err(Problem::bad("provide a new `secret`, a new `encryptionKey`, or both"));
+        return Err(Error::invalid("provide a new `secret`, a new `encryptionKey`, or both"));
     }
     let mut source = before?;
     source.verify.rotate(rotation);
@@ -135,12 +134,12 @@ fn completed(source: &Source, before: Option<&Source>) -> Source {
     after
 }
 
-fn missing(bus: &str, name: &str) -> Problem {
-    Problem::missing(format!("the bus `{bus}` has no webhook source `{name}`"))
+fn missing(bus: &str, name: &str) -> Error {
+    Error::not_found(format!("the bus `{bus}` has no webhook source `{name}`"))
 }
 
 /// The status makes a sender retry, and another proxy may have the key.
-fn unavailable(name: &str, error: &anyhow::Error) -> Problem {
+fn unavailable(name: &str, error: &anyhow::Error) -> Error {
     let message = format!("the webhook source `{name}` is not available: {error:#}");
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, message)
+    Error::unavailable(message)
 }

@@ -1,6 +1,7 @@
 //! Finds the end of a replay, and the events that a replay of an archive includes.
 
 use admin::scan::Direction;
+use api::{Error, Result};
 use events::event::Event;
 use events::rule::{Progress, Replay};
 use protocol::archives;
@@ -12,7 +13,6 @@ use crate::archives::{brokers, checkpoint};
 use crate::bus::{Buses, search};
 use crate::names::Reader;
 use crate::plan::Plan;
-use crate::problem::Problem;
 
 /// Whether a reader may deliver an event. Only a replay of an archive reads events that it must skip.
 pub(super) fn includes(plan: &Plan, reader: &Reader, record: &Record<'_>, event: &Event) -> bool {
@@ -52,12 +52,12 @@ pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
         }
         Ok(())
     };
-    if let Err(Problem { message, .. }) = finishing.await {
+    if let Err(Error { message, .. }) = finishing.await {
         tracing::debug!(bus, name, message, "cannot mark a replay as finished yet");
     }
 }
 
-async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool, Problem> {
+async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool> {
     let Buses { backend, configuration, .. } = buses;
     let topic = configuration.plan().replay_topic(replay);
     let queues = match topic.filter(|topic| archives::has_copies(topic)) {

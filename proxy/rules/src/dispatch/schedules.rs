@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::{Error, Result};
 use backend::Entry;
 use events::schedule::{self, Claim, Turn};
 use futures_util::{StreamExt as _, stream};
@@ -23,7 +24,6 @@ use crate::delivery::stored::StoredDelivery;
 use crate::names::{QUEUES, RETRY_TOPIC};
 use crate::plan::compiled::CompiledRule;
 use crate::plan::keys::{CLAIM, key};
-use crate::problem::Problem;
 
 /// The longest sleep. It limits the time until a changed rule or a clock jump is noticed.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ pub(super) async fn run(buses: &Buses, stop: &Shutdown) {
 /// Fires a rule if it is due, and returns the time of its next check.
 async fn fire_due(buses: &Buses, compiled: &CompiledRule) -> i64 {
     let done = claim_and_fire(buses, compiled).await;
-    done.unwrap_or_else(|Problem { message, .. }| {
+    done.unwrap_or_else(|Error { message, .. }| {
         debug!(
             bus = compiled.rule.bus,
             rule = compiled.rule.name,
@@ -83,7 +83,7 @@ async fn fire_due(buses: &Buses, compiled: &CompiledRule) -> i64 {
     })
 }
 
-async fn claim_and_fire(buses: &Buses, compiled: &CompiledRule) -> Result<i64, Problem> {
+async fn claim_and_fire(buses: &Buses, compiled: &CompiledRule) -> Result<i64> {
     let Some(schedule) = &compiled.schedule else { return Ok(i64::MAX) };
     let record = key(CLAIM, &[&compiled.rule.bus, &compiled.rule.name]);
     let mut own = None;
@@ -113,7 +113,7 @@ async fn store_deliveries(
     compiled: &CompiledRule,
     at_ms: i64,
     is_new: bool,
-) -> Result<(), Problem> {
+) -> Result<()> {
     let backend = &buses.backend;
     let event = schedule::event(&compiled.rule, at_ms);
     let mut stored_ids = HashSet::new();

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use api::{Error, Result};
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector};
 use events::rule::{Bus, Connection, Destination, Progress, Replay};
-use http::StatusCode;
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use remoting::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,9 +22,8 @@ use crate::archives::definition::CompiledArchive;
 use crate::names::CONFIG;
 use crate::plan::Plan;
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{CATALOG, CLAIM, FLOW, MIRROR, key};
+use crate::plan::keys::{CLAIM, key};
 use crate::plan::vault::Vault;
-use crate::problem::Problem;
 
 /// Timeout of one long poll for configuration changes.
 const POLL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -38,20 +37,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// client may save all targets of one rule in parallel.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 128;
 
-/// The stored records of all flows, by name.
-pub type FlowRecords = BTreeMap<String, Arc<serde_json::Value>>;
-
-fn flow_uses(record: &serde_json::Value, connection: &str) -> bool {
-    let definition = record["definition"].as_str().unwrap_or_default();
-    let flow: serde_json::Value = serde_json::from_str(definition).unwrap_or_default();
-    let list = |key: &str| flow[key].as_array().into_iter().flatten();
-    let mut users =
-        list("steps").map(|step| &step["call"]).chain(list("targets")).chain([&flow["source"]]);
-    users.any(|it| it["connection"] == connection)
-}
-
-/// The stored records of all mirrors, by name.
-pub type MirrorRecords = BTreeMap<String, Arc<serde_json::Value>>;
+/// The stored records of one kind, by name.
+pub type Snapshot = BTreeMap<String, Arc<serde_json::Value>>;
 
 /// Receives changes of targets. The methods are called while the plan is locked for writing, so a caller that holds
 /// [`Configuration::plan`] never sees the plan and the observer disagree. They must not lock the plan.
@@ -78,8 +65,8 @@ pub(crate) struct Configuration {
     observer: Arc<dyn TargetObserver>,
     /// Wakes the task that assigns readers when the plan changes or the topic of a bus is created.
     pub(crate) changed: Notify,
-    pub(crate) flows: watch::Sender<FlowRecords>,
-    pub(crate) mirrors: watch::Sender<MirrorRecords>,
+    /// The kinds of records that belong to other crates, each with its snapshot once it is watched.
+    other_kinds: Mutex<BTreeMap<&'static str, Option<watch::Sender<Snapshot>>>>,
     /// Counts the changed records, except the times at which schedules fired.
     pub(crate) changes: AtomicU64,
     /// All changes written before this time have been read. The lock lets concurrent callers share one read.
@@ -104,8 +91,7 @@ impl Configuration {
             plan: RwLock::new(Plan::new(connectors, vault)),
             observer,
             changed: Notify::new(),
-            flows: watch::Sender::new(FlowRecords::new()),
-            mirrors: watch::Sender::new(MirrorRecords::new()),
+            other_kinds: Mutex::default(),
             changes: AtomicU64::new(0),
             read_until: tokio::sync::Mutex::default(),
             is_loaded: AtomicBool::new(false),
@@ -118,54 +104,33 @@ impl Configuration {
         self.plan.read()
     }
 
-    pub(crate) fn bus(&self, name: &str) -> Result<Bus, Problem> {
-        self.plan().bus(name).ok_or_else(|| Problem::missing(format!("there is no bus `{name}`")))
+    pub(crate) fn bus(&self, name: &str) -> Result<Bus> {
+        self.plan().bus(name).ok_or_else(|| Error::not_found(format!("there is no bus `{name}`")))
     }
 
-    pub(crate) fn rule(&self, bus: &str, name: &str) -> Result<Arc<CompiledRule>, Problem> {
+    pub(crate) fn rule(&self, bus: &str, name: &str) -> Result<Arc<CompiledRule>> {
         self.bus(bus)?;
         self.plan().rule(bus, name).ok_or_else(|| no_rule(bus, name))
     }
 
     /// A connection with its secrets masked.
-    pub(crate) fn connection(&self, name: &str) -> Result<Connection, Problem> {
-        self.plan().connection(name).map(|connection| connection.shown()).map_err(Problem::missing)
+    pub(crate) fn connection(&self, name: &str) -> Result<Connection> {
+        self.plan().connection(name).map(|connection| connection.shown()).map_err(Error::not_found)
     }
 
-    /// Refuses to delete a connection that a flow or a mirror uses. They need it even when they are paused or switched,
-    /// because deleting them removes their slots, positions and checkpoints from the other server.
-    pub(crate) fn check_connection_is_unused(&self, connection: &str) -> Result<(), Problem> {
-        let flows = self.flows.borrow().clone();
-        if let Some((flow, _)) = flows.iter().find(|(_, record)| flow_uses(record, connection)) {
-            return Err(Problem::conflict(format!(
-                "the flow `{flow}` uses the connection `{connection}`; change or delete the flow first"
-            )));
-        }
-        let uses = |record: &serde_json::Value| {
-            let sides = ["from", "to"].map(|side| &record["definition"][side]);
-            sides.iter().any(|it| it["connection"] == connection || it["certificate"] == connection)
-        };
-        match self.mirrors.borrow().iter().find(|(_, record)| uses(record)) {
-            Some((mirror, _)) => Err(Problem::conflict(format!(
-                "the mirror `{mirror}` uses the connection `{connection}`; change or delete the mirror first"
-            ))),
-            None => Ok(()),
-        }
-    }
-
-    pub(crate) fn destination(&self, name: &str) -> Result<Destination, Problem> {
+    pub(crate) fn destination(&self, name: &str) -> Result<Destination> {
         let found = self.plan().destination(name).cloned();
-        found.ok_or_else(|| Problem::missing(format!("there is no API destination `{name}`")))
+        found.ok_or_else(|| Error::not_found(format!("there is no API destination `{name}`")))
     }
 
-    pub(crate) fn replay(&self, bus: &str, name: &str) -> Result<Replay, Problem> {
+    pub(crate) fn replay(&self, bus: &str, name: &str) -> Result<Replay> {
         let found = self.plan().replay(bus, name).cloned();
-        found.ok_or_else(|| Problem::missing(format!("the bus `{bus}` has no replay `{name}`")))
+        found.ok_or_else(|| Error::not_found(format!("the bus `{bus}` has no replay `{name}`")))
     }
 
-    pub(crate) fn archive(&self, name: &str) -> Result<Arc<CompiledArchive>, Problem> {
+    pub(crate) fn archive(&self, name: &str) -> Result<Arc<CompiledArchive>> {
         let found = self.plan().archives.get(name).cloned();
-        found.ok_or_else(|| Problem::missing(format!("there is no archive `{name}`")))
+        found.ok_or_else(|| Error::not_found(format!("there is no archive `{name}`")))
     }
 
     /// Marks a running replay as finished or cancelled. A replay that has already ended keeps its state.
@@ -174,18 +139,28 @@ impl Configuration {
         bus: &str,
         name: &str,
         state: Progress,
-    ) -> Result<Replay, Problem> {
+    ) -> Result<Replay> {
         self.replay(bus, name)?;
         let end = |replay: Replay| if replay.ended() { replay } else { Replay { state, ..replay } };
         self.update(&key("replay", &[bus, name]), |before| Ok(before.map(end))).await?;
         self.replay(bus, name)
     }
 
+    /// Declares that changes of these records do not affect the plan.
+    pub(crate) fn exclude_from_plan(&self, kind: &'static str) {
+        self.other_kinds.lock().entry(kind).or_default();
+    }
+
+    pub(crate) fn watch(&self, kind: &'static str) -> watch::Receiver<Snapshot> {
+        let known = || {
+            let records = self.records.entries_under(&key(kind, &[])).into_iter();
+            watch::Sender::new(records.map(|(name, value)| (name, Arc::new(value))).collect())
+        };
+        self.other_kinds.lock().entry(kind).or_default().get_or_insert_with(known).subscribe()
+    }
+
     /// The value of a record and its revision.
-    pub(crate) fn get<T: DeserializeOwned>(
-        &self,
-        key: &str,
-    ) -> Result<(Option<T>, Option<i64>), Problem> {
+    pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<(Option<T>, Option<i64>)> {
         let Some(record) = self.records.get(key) else { return Ok((None, None)) };
         let value = serde_json::from_value(record.value).map_err(|error| malformed(key, &error))?;
         Ok((Some(value), Some(record.revision)))
@@ -203,7 +178,7 @@ impl Configuration {
         key: &str,
         value: Option<T>,
         revision: Option<i64>,
-    ) -> Result<bool, Problem> {
+    ) -> Result<bool> {
         let value = value.map(serde_json::to_value).transpose();
         let value = value.map_err(|error| malformed(key, &error))?;
         if value.is_none() && revision.is_none() {
@@ -222,8 +197,8 @@ impl Configuration {
     pub(crate) async fn update<T: Serialize + DeserializeOwned>(
         &self,
         key: &str,
-        mut change: impl FnMut(Option<T>) -> Result<Option<T>, Problem>,
-    ) -> Result<(), Problem> {
+        mut change: impl FnMut(Option<T>) -> Result<Option<T>>,
+    ) -> Result<()> {
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let (before, revision) = self.get(key)?;
             if self.replace(key, change(before)?, revision).await? {
@@ -234,7 +209,7 @@ impl Configuration {
     }
 
     /// Deletes one record, if it exists.
-    pub(crate) async fn delete(&self, key: &str) -> Result<(), Problem> {
+    pub(crate) async fn delete(&self, key: &str) -> Result<()> {
         self.update(key, |_: Option<serde_json::Value>| Ok(None)).await
     }
 
@@ -294,10 +269,7 @@ impl Configuration {
 
     /// Looks up something that another proxy may have saved a moment ago. Fails instead of returning `None` if this copy
     /// is incomplete, because webhook senders do not retry after a client error, and some disable the webhook.
-    pub(crate) async fn find_current<T>(
-        &self,
-        find: impl Fn() -> Option<T>,
-    ) -> Result<Option<T>, Problem> {
+    pub(crate) async fn find_current<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>> {
         if let Some(found) = find() {
             return Ok(Some(found));
         }
@@ -306,7 +278,7 @@ impl Configuration {
         if found.is_none() && !self.is_current() {
             let message =
                 "the proxy cannot read its configuration from the brokers; try again later";
-            return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, message));
+            return Err(Error::unavailable(message));
         }
         Ok(found)
     }
@@ -325,17 +297,15 @@ impl Configuration {
         let mut plan = self.plan.write();
         let generation = plan.generation;
         for (key, value) in self.records.changes() {
-            let kind = key.split('/').next();
-            self.changes.fetch_add(u64::from(kind != Some(CLAIM)), Ordering::Relaxed);
-            if kind == Some(CATALOG) {
-                continue;
-            }
-            if let Some((kind @ (FLOW | MIRROR), name)) = key.split_once('/') {
-                let records = if kind == FLOW { &self.flows } else { &self.mirrors };
-                records.send_modify(|records| match value {
-                    Some(value) => drop(records.insert(name.to_owned(), Arc::new(value))),
-                    None => drop(records.remove(name)),
-                });
+            let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
+            self.changes.fetch_add(u64::from(kind != CLAIM), Ordering::Relaxed);
+            if let Some(snapshot) = self.other_kinds.lock().get(kind) {
+                if let Some(snapshot) = snapshot {
+                    snapshot.send_modify(|records| match value {
+                        Some(value) => drop(records.insert(name.to_owned(), Arc::new(value))),
+                        None => drop(records.remove(name)),
+                    });
+                }
                 continue;
             }
             let before = plan.targets_of(&key);
@@ -355,16 +325,16 @@ impl Configuration {
     }
 }
 
-pub(crate) fn no_rule(bus: &str, name: &str) -> Problem {
-    Problem::missing(format!("the bus `{bus}` has no rule `{name}`"))
+pub(crate) fn no_rule(bus: &str, name: &str) -> Error {
+    Error::not_found(format!("the bus `{bus}` has no rule `{name}`"))
 }
 
 /// The error after [`WRITE_ATTEMPTS_MAX`] conflicts.
-pub(crate) fn contended() -> Problem {
-    Problem::conflict("too many concurrent changes to the same resource; try again")
+pub(crate) fn contended() -> Error {
+    Error::conflict("too many concurrent changes to the same resource; try again")
 }
 
-fn malformed(key: &str, error: &serde_json::Error) -> Problem {
+fn malformed(key: &str, error: &serde_json::Error) -> Error {
     let message = format!("the configuration record `{key}` is malformed: {error}");
-    Problem::new(StatusCode::INTERNAL_SERVER_ERROR, message)
+    Error::internal(message)
 }

@@ -3,15 +3,6 @@
 /// The key prefix of the records that hold the time at which a schedule last fired.
 pub(crate) const CLAIM: &str = "claim";
 
-/// The key prefix of the records of flows. Releases without flows ignore these records.
-pub(crate) const FLOW: &str = "flow";
-
-/// The key prefix of the records of mirrors. Releases without mirrors ignore these records.
-pub(crate) const MIRROR: &str = "mirror";
-
-/// The key prefix of the declarations of the catalogue. Releases without a catalogue ignore these records.
-pub(crate) const CATALOG: &str = "catalog";
-
 /// The key prefix of the records of archives.
 pub(crate) const ARCHIVE: &str = "archive";
 

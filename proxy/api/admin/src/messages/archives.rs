@@ -59,7 +59,7 @@ pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>>
     let name = &contents.compiled.archive.name;
     let missing = || Error::not_found(format!("the archive `{name}` has no message `{id}`"));
     let located = match state.context.admin()?.locate_message(&contents.topic, id).await {
-        Err(admin::Error::NotFound(_)) => return Err(missing()),
+        Err(admin::Error::NotFound(_) | admin::Error::NoSuch { .. }) => return Err(missing()),
         located => located?,
     };
     let properties = located.message.encoded_properties();

@@ -2,16 +2,18 @@
 
 use std::collections::HashSet;
 
+use api::{Error, Result};
 use flow::{Definition, Plan, SourceKind};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use remoting::clock;
+use rules::ATTEMPTS_MAX;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::{Control, loops, sources, undelivered, unprocessed};
 use crate::needs;
-use crate::problem::Problem;
-use crate::record::{ATTEMPTS_MAX, Record, StateLayout, contended};
+use crate::problem::{invalid_field, refusal};
+use crate::record::{Record, StateLayout};
 
 /// The maximum number of flows in a cluster.
 const FLOWS_MAX: usize = 10_000;
@@ -64,7 +66,7 @@ impl Control {
         &self,
         definitions: &[Definition],
         options: Options,
-    ) -> Result<Vec<Outcome>, Problem> {
+    ) -> Result<Vec<Outcome>> {
         let drafts = self.validate(definitions).await?;
         let mut outcomes = Vec::new();
         for draft in &drafts {
@@ -86,17 +88,17 @@ impl Control {
     }
 
     /// Compiles a definition that is not stored, and verifies that its permissions were checked completely.
-    pub(crate) async fn compile_draft(&self, definition: &Definition) -> Result<Plan, Problem> {
+    pub(crate) async fn compile_draft(&self, definition: &Definition) -> Result<Plan> {
         let plan = self.catalog.compiler.compile_draft(definition).await?;
-        needs::verify(self.store.0.connectors(), definition, &plan)?;
+        needs::verify(self.store.bridge.connectors(), definition, &plan)?;
         Ok(plan)
     }
 
-    async fn validate(&self, definitions: &[Definition]) -> Result<Vec<Draft>, Problem> {
+    async fn validate(&self, definitions: &[Definition]) -> Result<Vec<Draft>> {
         let (mut drafts, mut names) = (Vec::new(), HashSet::new());
         for definition in definitions {
             if !names.insert(definition.name.as_str()) {
-                return Err(definition.locate("name", "an earlier flow has the same name").into());
+                return Err(invalid_field(definition, "name", "an earlier flow has the same name"));
             }
             let plan = self.compile_draft(definition).await?;
             drafts.push(Draft { plan, json: definition.to_json() });
@@ -107,19 +109,19 @@ impl Control {
         if count > FLOWS_MAX {
             let message =
                 format!("the cluster would have {count} flows, and the limit is {FLOWS_MAX}");
-            return Err(Problem::conflict(message));
+            return Err(Error::conflict(message));
         }
         let others =
             others.iter().filter_map(|(_, entry)| Some(&entry.compiled.as_ref().ok()?.plan));
         let plans: Vec<&Plan> = drafts.iter().map(|draft| &draft.plan).chain(others).collect();
-        match loops::find(&plans, drafts.len(), |bus| self.store.0.bus_topic(bus)) {
-            Some(found) => Err(definitions[found.flow].locate(&found.field, found.reason).into()),
+        match loops::find(&plans, drafts.len(), |bus| self.store.bridge.bus_topic(bus)) {
+            Some(found) => Err(invalid_field(&definitions[found.flow], &found.field, found.reason)),
             None => Ok(drafts),
         }
     }
 
     /// Computes the effects of saving a draft.
-    async fn predict(&self, draft: &Draft, options: Options) -> Result<Outcome, Problem> {
+    async fn predict(&self, draft: &Draft, options: Options) -> Result<Outcome> {
         let name = draft.plan.name();
         let before = self.store.read(name)?.record;
         let mut outcome = Outcome {
@@ -132,7 +134,7 @@ impl Control {
             warnings: self.missing_buses(&draft.plan),
         };
         let targets: Vec<_> = draft.plan.targets().iter().map(|it| &it.target).collect();
-        outcome.warnings.extend(self.store.0.target_warnings(&targets).await);
+        outcome.warnings.extend(self.store.bridge.target_warnings(&targets).await);
         outcome.warnings.extend(self.source_warning(&draft.plan));
         let Some(before) = before else { return Ok(outcome) };
         let restarts = self.restarts(&before, &draft.plan, options)?;
@@ -171,9 +173,9 @@ impl Control {
     }
 
     /// Whether replacing `before` discards its positions. It is an error unless the request allows it.
-    fn restarts(&self, before: &Record, plan: &Plan, options: Options) -> Result<bool, Problem> {
+    fn restarts(&self, before: &Record, plan: &Plan, options: Options) -> Result<bool> {
         match self.changed_source_field(before, plan) {
-            Some(field) if !options.reset_positions => Err(Problem::conflict(format!(
+            Some(field) if !options.reset_positions => Err(Error::conflict(format!(
                 "`{field}` of the flow `{}` has changed, so its positions cannot be kept; to discard them with the state \
                  and to read the new source from its start, use `ferromq apply --reset-positions` (over HTTP: \
                  `resetPositions=true`)",
@@ -189,7 +191,7 @@ impl Control {
         let targets = plan.targets().iter().filter(|it| it.target.kind == "bus");
         let written =
             targets.filter_map(|it| Some(it.target.config.get("bus")?.constant()?.into()));
-        let missing = read.chain(written).filter(|bus| self.store.0.bus_topic(bus).is_none());
+        let missing = read.chain(written).filter(|bus| self.store.bridge.bus_topic(bus).is_none());
         missing.map(|bus| format!("the flow waits until the bus `{bus}` is created")).collect()
     }
 
@@ -198,7 +200,7 @@ impl Control {
         draft: &Draft,
         mut options: Options,
         outcome: &mut Outcome,
-    ) -> Result<(), Problem> {
+    ) -> Result<()> {
         let name = draft.plan.name();
         let old = self.catalog.entry(name).and_then(|entry| entry.flow().cloned()).ok();
         // The old source is removed first, because the new one may use the same names at the same server.
@@ -221,7 +223,7 @@ impl Control {
                     None => return Ok(()),
                 },
             };
-            if self.store.write(name, &slot, Some(&after)).await? {
+            if self.store.records.write(name, &slot, Some(&after)).await? {
                 if let Some(old) = old.filter(|old| old.identity != after.identity) {
                     self.catalog.refresh().await;
                     self.delete_state(&old).await;
@@ -229,13 +231,13 @@ impl Control {
                 return Ok(());
             }
         }
-        Err(contended(name))
+        Err(self.store.records.contended(name))
     }
 
-    async fn created(&self, draft: &Draft, options: Options) -> Result<Record, Problem> {
+    async fn created(&self, draft: &Draft, options: Options) -> Result<Record> {
         let now_ms = clock::now_ms();
         Ok(Record {
-            identity: self.runner.create(&draft.plan).await?,
+            identity: self.runner.create(&draft.plan).await.map_err(refusal)?,
             revision: 1,
             definition: draft.json.clone(),
             layout: StateLayout::of(&draft.plan),
@@ -253,7 +255,7 @@ impl Control {
         before: &Record,
         draft: &Draft,
         options: Options,
-    ) -> Result<Option<Record>, Problem> {
+    ) -> Result<Option<Record>> {
         let restarts = self.restarts(before, &draft.plan, options)?;
         if !restarts {
             discards_state(before, &draft.plan, options)?;
@@ -266,9 +268,11 @@ impl Control {
         let mut after = Record { definition, layout, paused, ..before.next() };
         after.pause_reason.take_if(|_| !paused);
         if restarts {
-            after.identity = self.runner.restart(&draft.plan, &before.identity).await?;
+            after.identity =
+                self.runner.restart(&draft.plan, &before.identity).await.map_err(refusal)?;
         } else if after.layout != before.layout {
-            after.identity = self.runner.reset(&draft.plan, &before.identity, None).await?;
+            after.identity =
+                self.runner.reset(&draft.plan, &before.identity, None).await.map_err(refusal)?;
         }
         Ok(Some(after))
     }
@@ -280,10 +284,10 @@ fn delivers_to(plan: &Plan, name: &str) -> bool {
 }
 
 /// Whether replacing `before` discards state. It is an error unless the request allows it.
-fn discards_state(before: &Record, plan: &Plan, options: Options) -> Result<bool, Problem> {
+fn discards_state(before: &Record, plan: &Plan, options: Options) -> Result<bool> {
     let discards = before.layout.has_state() && before.layout != StateLayout::of(plan);
     if discards && !options.reset_state {
-        return Err(Problem::conflict(format!(
+        return Err(Error::conflict(format!(
             "the change to the flow `{}` affects its stateful steps or `partitions`, so its state cannot be kept; \
              to discard the state and the events that wait for these steps, add `--reset-state` (over HTTP: `resetState=true`)",
             plan.name()

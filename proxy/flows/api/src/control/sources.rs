@@ -1,11 +1,11 @@
 //! Decides whether a flow's positions still fit after its source has changed, and cleans up at outside servers.
 
+use api::{Error, Result};
 use connector::SourceConnector;
 use flow::{Definition, OutsideSource, Plan, Source};
 use flow_runner::Flow;
 
 use super::Control;
-use crate::problem::Problem;
 use crate::record::Record;
 
 impl Control {
@@ -17,7 +17,7 @@ impl Control {
             (Some(old), Some(new)) if old.kind == new.kind => (old, new),
             _ => return Some("source.type".to_owned()),
         };
-        let row = SourceConnector::find(self.store.0.sources(), &new.kind).ok()?;
+        let row = SourceConnector::find(self.store.bridge.sources(), &new.kind).ok()?;
         let value = |source: &OutsideSource, key: &str| match source.config.get(key) {
             Some(value) => value.constant().map(String::from),
             None => row.parameters.iter().find(|it| it.name == key)?.default.map(String::from),
@@ -29,21 +29,21 @@ impl Control {
     /// The likely mistakes in the connection of an outside source.
     pub(super) fn source_warning(&self, plan: &Plan) -> Option<String> {
         let (outside, name) = (plan.source().outside.as_ref()?, plan.source().connection.as_ref()?);
-        let row = SourceConnector::find(self.store.0.sources(), &outside.kind).ok()?;
-        let connection = self.store.0.sink_context().services.connection(name);
+        let row = SourceConnector::find(self.store.bridge.sources(), &outside.kind).ok()?;
+        let connection = self.store.bridge.sink_context().services.connection(name);
         let reason = connection.and_then(|connection| row.accepts(&connection)).err()?;
         Some(format!("the source waits for a suitable connection: {reason}"))
     }
 
     /// Pauses a flow and waits for its tasks, which would otherwise create again what is removed.
-    pub(super) async fn stop(&self, flow: &Flow) -> Result<(), Problem> {
+    pub(super) async fn stop(&self, flow: &Flow) -> Result<()> {
         self.set_paused(flow.plan.name(), true).await?;
         self.runner.await_stop(flow).await;
         Ok(())
     }
 
     /// Cleans up at the servers of a flow that is about to be deleted. After an error, the flow is as it was.
-    pub(super) async fn clean_up(&self, flow: &Flow, is_forced: bool) -> Result<(), Problem> {
+    pub(super) async fn clean_up(&self, flow: &Flow, is_forced: bool) -> Result<()> {
         let name = flow.plan.name();
         if self.runner.leftovers(flow, true).is_empty() {
             return Ok(());
@@ -66,7 +66,7 @@ impl Control {
         if !flow.paused {
             self.set_paused(name, false).await?;
         }
-        Err(Problem::conflict(format!(
+        Err(Error::conflict(format!(
             "the flow `{name}` was not deleted: {reason}; try again when the server is available, or add `--skip-cleanup` \
              (over HTTP: `force=true`) and {}",
             advice(flow)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, Deleted, Json};
+use api::{Call, Deleted, Error, Json, Result};
 use events::rule::Start;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use super::reports::{Answer, FlowSummary};
 use super::request;
 use crate::control::Rewind;
 use crate::control::save::{Options, Outcome};
-use crate::problem::Problem;
+use crate::problem::refusal;
 use crate::service::Flows;
 
 #[derive(Deserialize, JsonSchema)]
@@ -91,7 +91,7 @@ pub(super) async fn save_all(flows: Arc<Flows>, call: Call<SaveQuery>) -> Answer
 pub(super) async fn delete(
     flows: Arc<Flows>,
     call: Call<DeleteQuery>,
-) -> Result<Deleted<FlowLosses>, Problem> {
+) -> Result<Deleted<FlowLosses>> {
     let name = call.param("flow");
     if call.dry_run {
         let losses = flows.control.losses_of_deletion(name).await?;
@@ -125,7 +125,7 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
         "earliest" => Rewind::To(Start::Earliest),
         "latest" => Rewind::To(Start::Latest),
         time => Rewind::To(Start::Timestamp(time.parse().map_err(|_| {
-            Problem::bad(
+            Error::invalid(
                 "`to` must be `start`, `earliest`, `latest`, `current`, or a time in milliseconds since 1970",
             )
         })?)),
@@ -146,8 +146,8 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
 pub(super) async fn redrive(flows: Arc<Flows>, call: Call) -> Answer<FlowRedrive> {
     let entry = flows.catalog.entry(call.param("flow"))?;
     let redriven = match call.dry_run {
-        true => flows.runner.dead_letters(entry.flow()?, 1).await?.1,
-        false => flows.runner.redrive(entry.flow()?).await?,
+        true => flows.runner.dead_letters(entry.flow()?, 1).await.map_err(refusal)?.1,
+        false => flows.runner.redrive(entry.flow()?).await.map_err(refusal)?,
     };
     let at_risk = copies(&entry.flow()?.plan).filter(|_| call.dry_run && redriven > 0);
     let loss = |target| format!("any newer changes of the same rows in the target `{target}`");

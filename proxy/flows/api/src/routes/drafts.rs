@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, Json};
+use api::{Call, Error, Json, Result};
 use connector::RequestPreview;
 use events::event::Event;
 use events::rule::Connection;
@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 
 use super::reports::Answer;
 use super::request;
-use crate::problem::Problem;
+use crate::problem::refusal;
 use crate::service::Flows;
 
 const EVENTS_DEFAULT: usize = 10;
@@ -95,7 +95,7 @@ struct DeadLetterPreview {
 }
 
 /// The plan of the draft in the body, or of the saved flow if the body has none.
-async fn plan(flows: &Flows, request: &Request) -> Result<Plan, Problem> {
+async fn plan(flows: &Flows, request: &Request) -> Result<Plan> {
     match request::draft(request)? {
         Some(draft) => flows.control.compile_draft(&draft).await,
         None => Ok(flows.catalog.entry(request.param("flow"))?.flow()?.plan.clone()),
@@ -119,13 +119,13 @@ pub(super) async fn check(flows: Arc<Flows>, call: Call) -> Answer<FlowChecks> {
 pub(super) async fn preview(
     flows: Arc<Flows>,
     call: Call<PreviewQuery>,
-) -> api::Result<Json<FlowPreview>> {
+) -> Result<Json<FlowPreview>> {
     let plan = plan(&flows, &call.request).await?;
     // A `call` step sends real requests.
     if !plan.calls().is_empty() {
         call.caller.require_writable()?;
     }
-    Ok(evaluate(flows, plan, call).await?)
+    evaluate(flows, plan, call).await
 }
 
 async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> Answer<FlowPreview> {
@@ -140,15 +140,17 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
     let (source, stored_ms) =
         inputs.iter().map(|(event, at_ms)| (CloudEvent::from(event), *at_ms)).unzip();
     let Evaluation { steps, targets: outputs, dead, truncated } =
-        flows.runner.evaluate(&plan, inputs).await?;
+        flows.runner.evaluate(&plan, inputs).await.map_err(refusal)?;
     let shown = |events: &[Event]| events.iter().map(CloudEvent::from).collect();
     let steps = steps.iter().zip(1..);
     let steps =
         steps.map(|(it, step)| StepPreview { step, kind: it.kind, events: shown(&it.events) });
     let mut targets = Vec::new();
     for (index, (target, events)) in plan.targets().iter().zip(&outputs).enumerate() {
-        let requests =
-            flows.runner.requests(&plan, index, &events[..events.len().min(REQUESTS_MAX)])?;
+        let requests = flows
+            .runner
+            .requests(&plan, index, &events[..events.len().min(REQUESTS_MAX)])
+            .map_err(refusal)?;
         targets.push(TargetPreview {
             name: target.target.name.clone(),
             events: shown(events),
@@ -177,35 +179,39 @@ async fn stored_sample(
     plan: &Plan,
     drafts: &[Connection],
     query: &PreviewQuery,
-) -> Result<Vec<(Event, i64)>, Problem> {
+) -> Result<Vec<(Event, i64)>> {
     let limit = query.limit.unwrap_or(EVENTS_DEFAULT);
     let is_early =
         |(_, at_ms): &(Event, i64)| query.until_ms.is_none_or(|until_ms| *at_ms < until_ms);
-    let newest = flows.runner.sample(plan, identity(flows, plan).as_ref(), drafts, limit).await?;
+    let newest = flows
+        .runner
+        .sample(plan, identity(flows, plan).as_ref(), drafts, limit)
+        .await
+        .map_err(refusal)?;
     if plan.source().outside.is_some() || newest.iter().all(is_early) {
         return Ok(newest);
     }
-    let mut early = flows.runner.sample(plan, None, drafts, SEARCHED_MAX).await?;
+    let mut early = flows.runner.sample(plan, None, drafts, SEARCHED_MAX).await.map_err(refusal)?;
     early.retain(is_early);
     Ok(if early.is_empty() { newest } else { early.split_off(early.len().saturating_sub(limit)) })
 }
 
 /// The sample events in the body, with the current time as their store time.
-fn given_sample(body: &[u8]) -> Result<Option<Vec<(Event, i64)>>, Problem> {
+fn given_sample(body: &[u8]) -> Result<Option<Vec<(Event, i64)>>> {
     if body.is_empty() {
         return Ok(None);
     }
     let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let Sample { sample } = serde_json::from_slice(json)
-        .map_err(|error| Problem::bad(format!("`sample` is invalid: {error}")))?;
+        .map_err(|error| Error::invalid(format!("`sample` is invalid: {error}")))?;
     let Some(sample) = sample else { return Ok(None) };
     if sample.len() > EVENTS_MAX {
-        return Err(Problem::bad(format!("`sample` may have at most {EVENTS_MAX} events")));
+        return Err(Error::invalid(format!("`sample` may have at most {EVENTS_MAX} events")));
     }
     let at_ms = clock::now_ms();
     let events = sample.iter().enumerate().map(|(at, json)| {
         let event = sample_event(json.get());
-        Ok((event.map_err(|error| Problem::bad(format!("sample[{at}]: {error}")))?, at_ms))
+        Ok((event.map_err(|error| Error::invalid(format!("sample[{at}]: {error}")))?, at_ms))
     });
     events.collect::<Result<_, _>>().map(Some)
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::{Call, Json, Kind, LIST, Raw};
+use api::{Call, Json, Kind, LIST, Raw, Result};
 use flow_runner::{Counts, DeadLetter, State, StepCounts, TargetCounts, TaskStatus};
 use futures_util::{StreamExt as _, stream};
 use rules::CloudEvent;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::request::FlowDefinition;
 use crate::catalog::Entry;
-use crate::problem::Problem;
+use crate::problem::refusal;
 use crate::record::Record;
 use crate::service::Flows;
 
@@ -19,7 +19,7 @@ use crate::service::Flows;
 pub(crate) const STATUSES_IN_FLIGHT: usize = 16;
 const LIMIT_DEFAULT: usize = 100;
 
-pub(super) type Answer<T> = Result<Json<T>, Problem>;
+pub(super) type Answer<T> = Result<Json<T>>;
 
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct ListQuery {
@@ -204,7 +204,8 @@ pub(super) async fn dead_letters(
 ) -> Answer<FlowDeadLetterList> {
     let entry = flows.catalog.entry(call.param("flow"))?;
     let limit = call.query.limit.unwrap_or(LIMIT_DEFAULT);
-    let (letters, total) = flows.runner.dead_letters(entry.flow()?, limit).await?;
+    let (letters, total) =
+        flows.runner.dead_letters(entry.flow()?, limit).await.map_err(refusal)?;
     let one = |letter: DeadLetter| FlowDeadLetter { event: (&letter.event).into(), letter };
     Ok(Json(FlowDeadLetterList { total, dead_letters: letters.into_iter().map(one).collect() }))
 }
@@ -212,7 +213,8 @@ pub(super) async fn dead_letters(
 pub(super) async fn state(flows: Arc<Flows>, call: Call<StateQuery>) -> Answer<FlowKeyList> {
     let entry = flows.catalog.entry(call.param("flow"))?;
     let limit = call.query.limit.limit.unwrap_or(LIMIT_DEFAULT);
-    let keys = flows.runner.state_keys(entry.flow()?, &call.query.prefix, limit).await?;
+    let keys =
+        flows.runner.state_keys(entry.flow()?, &call.query.prefix, limit).await.map_err(refusal)?;
     let keys = keys.into_iter().map(|(step, state)| FlowKey { step, state: Raw(state) });
     Ok(Json(FlowKeyList { keys: keys.collect() }))
 }

@@ -1,12 +1,13 @@
 //! Parses the definitions in the bodies of requests.
 
+use api::{Error, Result};
 use events::rule::Connection;
 use flow::{Definition, Node, Value};
 use remoting::http::Request;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::problem::Problem;
+use crate::problem::{invalid, invalid_field};
 
 /// The number of connections that a draft can bring.
 const CONNECTIONS_MAX: usize = 100;
@@ -65,19 +66,20 @@ struct DraftConnections {
     connections: Option<Vec<Connection>>,
 }
 
-fn parse(body: &[u8]) -> Result<Node, Problem> {
+fn parse(body: &[u8]) -> Result<Node> {
     let text =
-        std::str::from_utf8(body).map_err(|_| Problem::bad("the request body is not UTF-8"))?;
-    Ok(Node::from_json(text.trim_start_matches('\u{feff}')).map_err(flow::DefinitionError::from)?)
+        std::str::from_utf8(body).map_err(|_| Error::invalid("the request body is not UTF-8"))?;
+    Node::from_json(text.trim_start_matches('\u{feff}'))
+        .map_err(|it| invalid(flow::DefinitionError::from(it)))
 }
 
 /// The definition in the body.
-pub(super) fn definition(request: &Request) -> Result<Definition, Problem> {
+pub(super) fn definition(request: &Request) -> Result<Definition> {
     named(parse(&request.body)?, request.param("flow"))
 }
 
 /// The definition in a body that may also have a sample, or `None` if the request is about the saved flow.
-pub(super) fn draft(request: &Request) -> Result<Option<Definition>, Problem> {
+pub(super) fn draft(request: &Request) -> Result<Option<Definition>> {
     if request.body.is_empty() {
         return Ok(None);
     }
@@ -94,25 +96,25 @@ pub(super) fn draft(request: &Request) -> Result<Option<Definition>, Problem> {
 }
 
 /// The connections that a draft brings.
-pub(super) fn connections(request: &Request) -> Result<Vec<Connection>, Problem> {
+pub(super) fn connections(request: &Request) -> Result<Vec<Connection>> {
     if request.body.is_empty() {
         return Ok(Vec::new());
     }
     let json = request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body);
     // The parser's message can quote a secret.
     let DraftConnections { connections } = serde_json::from_slice(json).map_err(|_| {
-        Problem::bad("`connections` is invalid; `ferromq apply --dry-run` names the mistake")
+        Error::invalid("`connections` is invalid; `ferromq apply --dry-run` names the mistake")
     })?;
     let connections = connections.unwrap_or_default();
     if connections.len() > CONNECTIONS_MAX {
-        return Err(Problem::bad(format!(
+        return Err(Error::invalid(format!(
             "`connections` may have at most {CONNECTIONS_MAX} entries"
         )));
     }
     for connection in &connections {
         let name = connection.name.escape_debug();
         connector::check_connection(connection)
-            .map_err(|invalid| Problem::bad(format!("connection `{name}`: {invalid}")))?;
+            .map_err(|invalid| Error::invalid(format!("connection `{name}`: {invalid}")))?;
     }
     Ok(connections)
 }
@@ -122,24 +124,24 @@ pub(super) fn has_sample(request: &Request) -> bool {
 }
 
 /// A definition may omit the name that the path gives, but must not contradict it.
-fn named(mut node: Node, name: &str) -> Result<Definition, Problem> {
+fn named(mut node: Node, name: &str) -> Result<Definition> {
     if let (true, Value::Map(fields)) = (node.get("name").is_none(), &mut node.value) {
         let name = Node { value: Value::Text(name.to_owned()), line: node.line };
         fields.insert(0, ("name".to_owned(), name));
     }
-    let definition = Definition::from_node(node)?;
+    let definition = Definition::from_node(node).map_err(invalid)?;
     if definition.name != name {
         let reason = format!("the name must be the same as in the URL path, which has `{name}`");
-        return Err(definition.locate("name", reason).into());
+        return Err(invalid_field(&definition, "name", reason));
     }
     Ok(definition)
 }
 
 /// The definitions in the list `flows` of a manifest.
-pub(super) fn definitions(body: &[u8]) -> Result<Vec<Definition>, Problem> {
+pub(crate) fn definitions(body: &[u8]) -> Result<Vec<Definition>> {
     let manifest = parse(body)?;
     let Some(Node { value: Value::List(flows), .. }) = manifest.get("flows") else {
-        return Err(Problem::bad("the request body must be a JSON object with the list `flows`"));
+        return Err(Error::invalid("the request body must be a JSON object with the list `flows`"));
     };
-    flows.iter().map(|node| Ok(Definition::from_node(node.clone())?)).collect()
+    flows.iter().map(|node| Definition::from_node(node.clone()).map_err(invalid)).collect()
 }

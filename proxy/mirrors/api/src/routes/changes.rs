@@ -13,7 +13,7 @@ use tracing::warn;
 
 use super::reports::Mirror;
 use crate::parse;
-use crate::record::{Record, contended, refusal};
+use crate::record::{Record, refusal};
 use crate::save::{Options, Outcome, save};
 use crate::service::Mirrors;
 
@@ -103,8 +103,8 @@ pub(super) async fn delete(mirrors: Arc<Mirrors>, call: Call) -> Result<Deleted<
         let losses = losses(&mirrors, name, record).await;
         return Ok(Deleted::DryRun(MirrorLosses { losses, warnings: Vec::new() }));
     }
-    if !mirrors.store.write(name, &slot, None).await? {
-        return Err(contended(name));
+    if !mirrors.store.records.write(name, &slot, None).await? {
+        return Err(mirrors.store.records.contended(name));
     }
     mirrors.refresh();
     let (name, id, mirror) = (name.to_owned(), record.identity.id.clone(), record.mirror());

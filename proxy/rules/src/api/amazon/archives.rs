@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::{Error, Result};
 use events::pattern::Dialect;
 use events::rule::{DEFAULT_BUS, Progress, Replay, arn, check_name, rule_arn};
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,6 @@ use crate::archives::definition::{Archive, DAYS_MAX};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;
 use crate::plan::keys::replay_details;
-use crate::problem::Problem;
 
 /// The fields of `StartReplay` that do not affect the replay.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -27,11 +27,7 @@ const ARCHIVE_STATES: [&str; 6] =
 const REPLAY_STATES: [&str; 6] =
     ["STARTING", "RUNNING", "CANCELLING", "COMPLETED", "CANCELLED", "FAILED"];
 
-pub(super) async fn serve(
-    bridge: &Arc<Bridge>,
-    operation: &str,
-    input: &Input,
-) -> Result<Value, Problem> {
+pub(super) async fn serve(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     if operation == "ListArchives" {
         return list(bridge, input).await;
     }
@@ -48,7 +44,7 @@ pub(super) async fn serve(
     }
 }
 
-async fn list(bridge: &Bridge, input: &Input) -> Result<Value, Problem> {
+async fn list(bridge: &Bridge, input: &Input) -> Result<Value> {
     let prefix = input.text("NamePrefix").unwrap_or_default();
     let wants_state = input.one_of("State", &ARCHIVE_STATES)?.is_none_or(|it| it == "ENABLED");
     let all = bridge.all_archives();
@@ -61,19 +57,14 @@ async fn list(bridge: &Bridge, input: &Input) -> Result<Value, Problem> {
     Ok(page)
 }
 
-async fn save(
-    bridge: &Bridge,
-    operation: &str,
-    name: &str,
-    input: &Input,
-) -> Result<Archive, Problem> {
+async fn save(bridge: &Bridge, operation: &str, name: &str, input: &Input) -> Result<Archive> {
     let settings = ["EventPattern", "RetentionDays", "Description"];
     if operation == "UpdateArchive" && !settings.iter().any(|it| input.0.contains_key(*it)) {
-        return Err(Problem::bad(format!("provide at least one of {}", settings.join(", "))));
+        return Err(Error::invalid(format!("provide at least one of {}", settings.join(", "))));
     }
     let days = input.0.get("RetentionDays").filter(|days| !days.is_null());
     let invalid =
-        || Problem::bad(format!("`RetentionDays` must be an integer from 0 to {DAYS_MAX}"));
+        || Error::invalid(format!("`RetentionDays` must be an integer from 0 to {DAYS_MAX}"));
     let days =
         days.map(|it| it.as_i64().filter(|days| (0..=DAYS_MAX).contains(days)).ok_or_else(invalid));
     let days = days.transpose()?;
@@ -85,7 +76,7 @@ async fn save(
                 let bus = last(input.need("EventSourceArn")?).to_owned();
                 Archive { name: name.to_owned(), bus, ..Archive::default() }
             }
-            None => return Err(Problem::missing(format!("there is no archive `{name}`"))),
+            None => return Err(Error::not_found(format!("there is no archive `{name}`"))),
         };
         if let Some(description) = input.text("Description") {
             description.clone_into(&mut archive.description);
@@ -100,7 +91,7 @@ async fn save(
 }
 
 /// Adds the size of an archive with a retention, unless a pattern selects its events only when they are read.
-async fn add_figures(bridge: &Bridge, shown: &mut Value) -> Result<(), Problem> {
+async fn add_figures(bridge: &Bridge, shown: &mut Value) -> Result<()> {
     let found = bridge.configuration.archive(shown["ArchiveName"].as_str().unwrap_or_default());
     if let Some(compiled) = found.ok().filter(|it| it.archive.retention_days > 0) {
         let status = status::of(&bridge.buses, &compiled.archive).await?;
@@ -136,11 +127,7 @@ fn replay_out(bridge: &Bridge, replay: &Replay) -> Value {
 }
 
 /// Serves the replay operations.
-pub(super) async fn replays(
-    bridge: &Arc<Bridge>,
-    operation: &str,
-    input: &Input,
-) -> Result<Value, Problem> {
+pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     let all = || {
         let plan = bridge.configuration.plan();
         plan.buses().iter().flat_map(|bus| plan.replays(&bus.name)).collect::<Vec<_>>()
@@ -164,7 +151,7 @@ pub(super) async fn replays(
     if operation == "StartReplay" {
         // Amazon's API addresses a replay without its bus, so the name must be unique among all buses.
         if known.is_some() {
-            return Err(Problem::conflict(format!("the replay `{name}` already exists")));
+            return Err(Error::conflict(format!("the replay `{name}` already exists")));
         }
         let destination = input.0.get("Destination").cloned().unwrap_or_default();
         let bus = last(destination["Arn"].as_str().unwrap_or(DEFAULT_BUS)).to_owned();
@@ -198,10 +185,10 @@ pub(super) async fn replays(
         bridge.configuration.update(&record, |_| Ok(Some(details.clone()))).await?;
         return Ok(replay_out(bridge, &replay));
     }
-    let replay = known.ok_or_else(|| Problem::missing(format!("there is no replay `{name}`")))?;
+    let replay = known.ok_or_else(|| Error::not_found(format!("there is no replay `{name}`")))?;
     match operation {
         "CancelReplay" if replay.ended() => {
-            Err(Problem::conflict(format!("the replay `{name}` has already ended")))
+            Err(Error::conflict(format!("the replay `{name}` has already ended")))
         }
         "CancelReplay" => {
             let ended =
@@ -214,13 +201,13 @@ pub(super) async fn replays(
 
 /// The archive that `source` names; `None` if `source` is not the ARN of an archive. The archive must belong to `bus`,
 /// because a replay delivers events only to the rules of their own bus.
-fn source_archive(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Archive>, Problem> {
+fn source_archive(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Archive>> {
     let Some((_, name)) = source.split_once(":archive/") else { return Ok(None) };
     let found = bridge.configuration.archive(name);
-    let archive = found.map_err(|problem| Problem::bad(problem.message))?.archive.clone();
+    let archive = found.map_err(|problem| Error::invalid(problem.message))?.archive.clone();
     bridge.configuration.bus(bus)?;
     if archive.bus != bus {
-        return Err(Problem::bad(format!(
+        return Err(Error::invalid(format!(
             "`Destination.Arn` must be the bus `{}`, to which the archive `{name}` belongs",
             archive.bus
         )));

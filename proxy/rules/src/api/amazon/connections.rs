@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::{Error, Result};
 use events::rule::{
     Auth, ClientIn, Connection, Destination, HIDDEN, HttpParameter, Invocation, Tls, arn,
 };
@@ -10,7 +11,6 @@ use serde_json::{Value, json};
 
 use super::input::{Input, if_exists, page, seconds};
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 
 const INVOCATION: &str = "InvocationHttpParameters";
 /// The members of `InvocationHttpParameters`, in the order of [`Invocation::lists`].
@@ -35,7 +35,7 @@ pub(super) async fn destinations(
     bridge: &Arc<Bridge>,
     operation: &str,
     input: &Input,
-) -> Result<Value, Problem> {
+) -> Result<Value> {
     if operation == "ListApiDestinations" {
         let prefix = input.text("NamePrefix").unwrap_or_default();
         let all = bridge.configuration.plan().destinations();
@@ -69,7 +69,7 @@ pub(super) async fn destinations(
                 description: text("Description", before.map(|it| &it.description))
                     .unwrap_or_default(),
                 url: text("InvocationEndpoint", before.map(|it| &it.url))
-                    .ok_or_else(|| Problem::bad("`InvocationEndpoint` is missing"))?,
+                    .ok_or_else(|| Error::invalid("`InvocationEndpoint` is missing"))?,
                 method: text("HttpMethod", before.map(|it| &it.method))
                     .unwrap_or_else(|| "POST".to_owned()),
                 connection: connection.or_else(|| before?.connection.clone()),
@@ -107,7 +107,7 @@ pub(super) async fn connections(
     bridge: &Arc<Bridge>,
     operation: &str,
     input: &Input,
-) -> Result<Value, Problem> {
+) -> Result<Value> {
     if operation == "ListConnections" {
         let all = bridge.configuration.plan().connections();
         let prefix = input.text("NamePrefix").unwrap_or_default();
@@ -134,7 +134,7 @@ pub(super) async fn connections(
         }
         "DeleteConnection" => {
             let connection = bridge.configuration.connection(name)?;
-            bridge.control.delete_connection(name).await?;
+            bridge.delete_connection(name).await?;
             Ok(connection_out(&connection))
         }
         _ => {
@@ -198,7 +198,7 @@ fn auth_out(auth: &Auth) -> Value {
 
 /// Parses `AuthParameters`. Omitted fields keep their values from `before`, so that a client can change only the
 /// secret, or send back the output of DescribeConnection.
-fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth, Problem> {
+fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth> {
     let given = input.0.get("AuthParameters").cloned().unwrap_or_default();
     // The secrets in `before` are masked; saving a masked value keeps the stored secret.
     let known = serde_json::to_value(before).unwrap_or_default();
@@ -234,7 +234,7 @@ fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth, Problem> {
             let given = http["BodyParameters"].as_array().into_iter().flatten();
             for (name, value) in given.filter_map(pair) {
                 if parameters.insert(name.clone(), value.clone()).is_some_and(|it| it != value) {
-                    return Err(Problem::bad(format!(
+                    return Err(Error::invalid(format!(
                         "`OAuthHttpParameters` has two values for the body parameter `{name}`; a token request \
                          can have only one"
                     )));
@@ -251,7 +251,7 @@ fn auth_in(input: &Input, before: Option<&Auth>) -> Result<Auth, Problem> {
         });
     }
     let kept = before.filter(|_| given[INVOCATION].is_object()).cloned();
-    kept.ok_or_else(|| Problem::bad("`AuthParameters` must contain BasicAuthParameters, ApiKeyAuthParameters or OAuthParameters"))
+    kept.ok_or_else(|| Error::invalid("`AuthParameters` must contain BasicAuthParameters, ApiKeyAuthParameters or OAuthParameters"))
 }
 
 fn parameter_out(parameter: &HttpParameter) -> Value {

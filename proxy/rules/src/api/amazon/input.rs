@@ -1,10 +1,10 @@
 //! Parses requests to Amazon's API, and converts its pagination, timestamps and ARNs.
 
+use api::{Error, Result};
 use events::rule::DEFAULT_BUS;
 use serde_json::{Map, Value, json};
 
 use crate::control::IfExists;
-use crate::problem::Problem;
 
 /// The top-level JSON members of a request.
 pub(super) struct Input(pub(super) Map<String, Value>);
@@ -14,14 +14,14 @@ impl Input {
         self.0.get(name)?.as_str().filter(|text| !text.is_empty())
     }
 
-    pub(super) fn need(&self, name: &str) -> Result<&str, Problem> {
-        self.text(name).ok_or_else(|| Problem::bad(format!("`{name}` is missing")))
+    pub(super) fn need(&self, name: &str) -> Result<&str> {
+        self.text(name).ok_or_else(|| Error::invalid(format!("`{name}` is missing")))
     }
 
     /// An optional member that must have one of the `allowed` values.
-    pub(super) fn one_of(&self, name: &str, allowed: &[&str]) -> Result<Option<&str>, Problem> {
+    pub(super) fn one_of(&self, name: &str, allowed: &[&str]) -> Result<Option<&str>> {
         match self.text(name) {
-            Some(text) if !allowed.contains(&text) => Err(Problem::bad(format!(
+            Some(text) if !allowed.contains(&text) => Err(Error::invalid(format!(
                 "`{name}` must be one of {}, not `{text}`",
                 allowed.join(", ")
             ))),
@@ -55,20 +55,16 @@ pub(crate) fn last(arn: &str) -> &str {
 }
 
 /// Returns up to `Limit` items starting at `NextToken`, with the token of the next page if there is one.
-pub(super) fn page(
-    input: &Input,
-    name: &str,
-    all: impl Iterator<Item = Value>,
-) -> Result<Value, Problem> {
+pub(super) fn page(input: &Input, name: &str, all: impl Iterator<Item = Value>) -> Result<Value> {
     let from: usize = match input.text("NextToken") {
         Some(token) => token.parse().map_err(|_| {
-            Problem::bad("`NextToken` is invalid; use the token from the previous page")
+            Error::invalid("`NextToken` is invalid; use the token from the previous page")
         })?,
         None => 0,
     };
     let limit = input.0.get("Limit").and_then(Value::as_u64);
     if limit == Some(0) {
-        return Err(Problem::bad("`Limit` must be at least 1"));
+        return Err(Error::invalid("`Limit` must be at least 1"));
     }
     let limit = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
     let mut rest = all.skip(from);
@@ -86,9 +82,9 @@ pub(super) fn seconds(ms: i64) -> f64 {
     ms as f64 / 1000.0
 }
 
-pub(super) fn milliseconds(value: Option<&Value>, name: &str) -> Result<i64, Problem> {
+pub(super) fn milliseconds(value: Option<&Value>, name: &str) -> Result<i64> {
     let seconds = value.and_then(Value::as_f64);
     seconds
         .map(|seconds| (seconds * 1000.0) as i64)
-        .ok_or_else(|| Problem::bad(format!("`{name}` is missing")))
+        .ok_or_else(|| Error::invalid(format!("`{name}` is missing")))
 }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::{Error, Result};
 use events::rule::{Bus, DEFAULT_BUS, Rule};
 use serde_json::{Value, json};
 
 use super::input::Input;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
-use crate::problem::Problem;
 
 type Labels = BTreeMap<String, String>;
 
@@ -21,7 +21,7 @@ enum Resource {
 }
 
 /// Looks up the resource of an ARN that ends in `:event-bus/BUS`, `:rule/RULE` or `:rule/BUS/RULE`.
-fn find(bridge: &Bridge, arn: &str) -> Result<Resource, Problem> {
+fn find(bridge: &Bridge, arn: &str) -> Result<Resource> {
     let resource = arn.splitn(6, ':').nth(5).unwrap_or_default();
     match resource.split('/').collect::<Vec<_>>()[..] {
         ["event-bus", bus] => bridge.configuration.bus(bus).map(Resource::Bus),
@@ -33,12 +33,12 @@ fn find(bridge: &Bridge, arn: &str) -> Result<Resource, Problem> {
             .configuration
             .rule(bus, rule)
             .map(|compiled| Resource::Rule(compiled.rule.clone())),
-        _ => Err(Problem::bad(format!("`{arn}` is not the ARN of a rule or an event bus"))),
+        _ => Err(Error::invalid(format!("`{arn}` is not the ARN of a rule or an event bus"))),
     }
 }
 
 /// The tags in a request.
-pub(super) fn given(input: &Input) -> Result<Labels, Problem> {
+pub(super) fn given(input: &Input) -> Result<Labels> {
     let one = |tag: &Value| {
         let value = tag["Value"].as_str().unwrap_or_default().to_owned();
         tag["Key"].as_str().map(|key| (key.to_owned(), value))
@@ -46,16 +46,12 @@ pub(super) fn given(input: &Input) -> Result<Labels, Problem> {
     let tags: Option<Labels> = input.list("Tags").iter().map(one).collect();
     match tags {
         Some(tags) if tags.len() == input.list("Tags").len() => Ok(tags),
-        Some(_) => Err(Problem::bad("`Tags` must not contain the same `Key` twice")),
-        None => Err(Problem::bad("each entry of `Tags` must have a `Key` and a `Value`")),
+        Some(_) => Err(Error::invalid("`Tags` must not contain the same `Key` twice")),
+        None => Err(Error::invalid("each entry of `Tags` must have a `Key` and a `Value`")),
     }
 }
 
-pub(super) async fn serve(
-    bridge: &Arc<Bridge>,
-    operation: &str,
-    input: &Input,
-) -> Result<Value, Problem> {
+pub(super) async fn serve(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {
     let tagged = find(bridge, input.need("ResourceARN")?)?;
     if operation == "ListTagsForResource" {
         let (Resource::Bus(Bus { labels, .. }) | Resource::Rule(Rule { labels, .. })) = &tagged;

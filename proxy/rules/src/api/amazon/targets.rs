@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::{Error, Result};
 use events::pattern::Dialect;
 use events::rule::{ACCOUNT, Parameter, REGION, Rule, Target, arn};
 use events::transform::{self, Form, Transform};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::input::{Input, last};
 use crate::bridge::Bridge;
-use crate::problem::Problem;
 
 /// The members of `HttpParameters`, each with the prefix of the corresponding target parameters.
 const NAMED: [(&str, &str); 2] =
@@ -20,18 +20,18 @@ const NAMED: [(&str, &str); 2] =
 const FIFO_QUEUE: &str = ".fifo";
 const FIFO_TOPIC: &str = "|fifo";
 
-pub(super) async fn put(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem> {
+pub(super) async fn put(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
     let mut targets = Vec::new();
     let mut failed: Vec<Value> = Vec::new();
     if input.list("Targets").is_empty() {
-        return Err(Problem::bad("`Targets` must contain at least one target"));
+        return Err(Error::invalid("`Targets` must contain at least one target"));
     }
     for given in input.list("Targets") {
         let given = Input(given.as_object().cloned().unwrap_or_default());
         check_input(&given)?;
         match target_in(&given) {
             Ok(target) => targets.push(target),
-            Err(Problem { message, .. }) => failed.push(json!({
+            Err(Error { message, .. }) => failed.push(json!({
                 "TargetId": given.text("Id"), "ErrorCode": "ValidationException", "ErrorMessage": message,
             })),
         }
@@ -45,9 +45,9 @@ pub(super) async fn put(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Pr
 }
 
 /// Checks the members that define a target's input. As in Amazon's API, an error fails the whole request.
-fn check_input(given: &Input) -> Result<(), Problem> {
+fn check_input(given: &Input) -> Result<()> {
     let id = given.text("Id").unwrap_or_default();
-    let bad = |reason: &str| Err(Problem::bad(format!("target `{id}`: {reason}")));
+    let bad = |reason: &str| Err(Error::invalid(format!("target `{id}`: {reason}")));
     let transformer = given.0.get("InputTransformer").filter(|value| !value.is_null());
     let (constant, path) = (given.text("Input"), given.text("InputPath"));
     if constant.iter().chain(&path).count() + usize::from(transformer.is_some()) > 1 {
@@ -70,7 +70,7 @@ fn check_input(given: &Input) -> Result<(), Problem> {
 }
 
 /// Converts a target from Amazon's format.
-fn target_in(given: &Input) -> Result<Target, Problem> {
+fn target_in(given: &Input) -> Result<Target> {
     let (id, arn) = (given.need("Id")?, given.need("Arn")?);
     let constant = |text: &str| Parameter::Constant(text.into());
     let mut config: BTreeMap<String, Parameter> = BTreeMap::new();
@@ -94,7 +94,7 @@ fn target_in(given: &Input) -> Result<Target, Problem> {
             "http"
         }
         _ => {
-            return Err(Problem::bad(format!(
+            return Err(Error::invalid(format!(
                 "`{arn}` is not a supported target: use a URL, or the ARN of an SQS queue (a topic), an event bus or an \
                  API destination"
             )));
@@ -118,7 +118,7 @@ fn target_in(given: &Input) -> Result<Target, Problem> {
     if let Some(age) = attempts["MaximumEventAgeInSeconds"].as_u64() {
         target["retry"]["ageSeconds"] = age.into();
     }
-    serde_json::from_value(target).map_err(|error| Problem::bad(error.to_string()))
+    serde_json::from_value(target).map_err(|error| Error::invalid(error.to_string()))
 }
 
 /// Converts `SqsParameters` and `HttpParameters` to target parameters.
@@ -240,7 +240,7 @@ pub(super) fn shown(target: &Target) -> Value {
     out
 }
 
-pub(super) async fn remove(bridge: &Arc<Bridge>, input: &Input) -> Result<Value, Problem> {
+pub(super) async fn remove(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
     let remove = |rule: &mut Rule| {
         rule.targets.retain(|target| input.list("Ids").iter().all(|id| id != target.name.as_str()));
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api::Error;
 use events::rule::{Auth, ClientIn, Connection, Destination, Invocation, Tls, check_name};
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
@@ -10,7 +11,6 @@ use super::failure::{Failure, WithCode as _};
 use super::input::{Input, page};
 use crate::bridge::Bridge;
 use crate::control::IfExists;
-use crate::problem::Problem;
 
 pub(super) async fn serve_connection(
     bridge: &Arc<Bridge>,
@@ -70,7 +70,7 @@ pub(super) async fn serve_connection(
                     format!("the API destination `{user}` uses this connection: delete it first");
                 return Err(Failure::new("ConnectionBoundApiDestination", message));
             }
-            bridge.control.delete_connection(name).await.code("ConnectionNotExist")?;
+            bridge.delete_connection(name).await.code("ConnectionNotExist")?;
             Ok(json!({}))
         }
         _ => Ok(json!({"connections": [connection_out(&known?)]})),
@@ -211,7 +211,7 @@ pub(super) async fn serve_destination(
             let destination = destination_in(name, input, before.as_ref())?;
             let saved = bridge.control.save_destination(destination, if_exists(operation)).await;
             let saved = match &saved {
-                Err(Problem { status: StatusCode::CONFLICT, .. }) => {
+                Err(Error { status: StatusCode::CONFLICT, .. }) => {
                     saved.code("ApiDestinationAlreadyExist")
                 }
                 _ => saved.code("ApiDestinationParametersInvalid"),

@@ -1,9 +1,9 @@
 //! The error codes of Apache's API. Its clients tell errors apart by the code, because nearly all have status 409.
 
+use api::Error;
 use remoting::http::StatusCode;
 
 use crate::bus::PublishError;
-use crate::problem::Problem;
 
 /// An error response of Apache's API.
 #[derive(Debug, Clone)]
@@ -20,8 +20,8 @@ impl Failure {
 }
 
 /// Converts an error for which Apache's API has no specific code.
-impl From<Problem> for Failure {
-    fn from(Problem { status, message }: Problem) -> Self {
+impl From<Error> for Failure {
+    fn from(Error { status, message, .. }: Error) -> Self {
         if status.is_server_error() {
             Self { status, code: "InternalError", message }
         } else {
@@ -36,7 +36,7 @@ impl From<PublishError> for Failure {
             true => StatusCode::SERVICE_UNAVAILABLE,
             false => StatusCode::BAD_REQUEST,
         };
-        Problem::new(status, error.to_string()).into()
+        Error::new(status, error.to_string()).into()
     }
 }
 
@@ -48,7 +48,7 @@ pub(super) trait WithCode<T> {
     fn code_if_exists(self, code: &'static str) -> Result<T, Failure>;
 }
 
-impl<T, E: Into<Problem>> WithCode<T> for Result<T, E> {
+impl<T, E: Into<Error>> WithCode<T> for Result<T, E> {
     fn code(self, code: &'static str) -> Result<T, Failure> {
         self.map_err(|error| match error.into() {
             problem if problem.status.is_server_error() => problem.into(),
@@ -58,7 +58,7 @@ impl<T, E: Into<Problem>> WithCode<T> for Result<T, E> {
 
     fn code_if_exists(self, code: &'static str) -> Result<T, Failure> {
         self.map_err(|error| match error.into() {
-            Problem { status: StatusCode::CONFLICT, message } => Failure::new(code, message),
+            Error { status: StatusCode::CONFLICT, message, .. } => Failure::new(code, message),
             problem => problem.into(),
         })
     }

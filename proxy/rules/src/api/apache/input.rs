@@ -1,8 +1,7 @@
 //! Parses requests to Apache's API, and paginates its lists.
 
+use api::{Error, Result};
 use serde_json::{Map, Value, json};
-
-use crate::problem::Problem;
 
 /// The JSON members of a request. A member name may start in lower or upper case, because the SDKs use both.
 pub(super) struct Input(pub(super) Map<String, Value>);
@@ -17,8 +16,8 @@ impl Input {
         self.value(name)?.as_str().filter(|text| !text.is_empty())
     }
 
-    pub(super) fn need(&self, name: &str) -> Result<&str, Problem> {
-        self.text(name).ok_or_else(|| Problem::bad(format!("{name} is missing")))
+    pub(super) fn need(&self, name: &str) -> Result<&str> {
+        self.text(name).ok_or_else(|| Error::invalid(format!("{name} is missing")))
     }
 
     pub(super) fn of(value: &Value) -> Self {

@@ -1,0 +1,62 @@
+//! Mirrors as a kind of resource: their list in manifests, and the connections that they refer to.
+
+use std::sync::Arc;
+
+use api::{Change, List, Manifest, Plan, Resource, Result};
+use mirror::definition::Definition;
+use rules::{Bridge, Extension};
+use serde_json::{Value, json};
+
+use crate::parse;
+use crate::record::KIND;
+use crate::save::{self, Options, Outcome};
+use crate::service::Mirrors;
+
+const LIST: &str = "mirrors";
+
+/// The row of mirrors for the table of [`api::apply_route`].
+pub fn resource(mirrors: &Arc<Mirrors>) -> Resource {
+    let description = "The definitions of mirrors, as for `PUT /v1/mirrors/{mirror}`.";
+    Resource::new(mirrors, &[List { description, ..List::of::<Value>(LIST) }], plan, save)
+}
+
+fn definitions(manifest: &Manifest) -> Result<Vec<Definition>> {
+    manifest.entries(LIST).map(|entry| parse::definition(&parse::json_of(entry)?)).collect()
+}
+
+async fn plan(mirrors: Arc<Mirrors>, manifest: Arc<Manifest>) -> Result<Plan> {
+    let (definitions, new_connections) = (definitions(&manifest)?, &manifest.names("connections"));
+    let options = Options { dry_run: true, new_connections, ..Options::default() };
+    let outcomes = save::save(&mirrors.store, &mirrors.runner, &definitions, options).await?;
+    let mut plan = Plan::default();
+    for (Outcome { name, before, warnings, .. }, after) in outcomes.into_iter().zip(definitions) {
+        plan.warnings.extend(warnings.iter().map(|warning| format!("mirror `{name}`: {warning}")));
+        plan.changes.push(Change::new(KIND, name, (before, json!(after)), Value::clone));
+    }
+    Ok(plan)
+}
+
+async fn save(mirrors: Arc<Mirrors>, manifest: Arc<Manifest>) -> Result<()> {
+    let definitions = definitions(&manifest)?;
+    save::save(&mirrors.store, &mirrors.runner, &definitions, Options::default()).await.map(drop)
+}
+
+/// Tells the event bridge which connections mirrors use. Even a mirror that is paused or switched needs its
+/// connections, because deleting it removes its checkpoints from the other cluster.
+#[derive(Debug)]
+pub struct MirrorReferences;
+
+impl Extension for MirrorReferences {
+    fn user_of_connection(
+        &self,
+        bridge: &Bridge,
+        connection: &str,
+    ) -> Option<(&'static str, String)> {
+        let uses = |record: &Value| {
+            let sides = ["from", "to"].map(|side| &record["definition"][side]);
+            sides.iter().any(|it| it["connection"] == connection || it["certificate"] == connection)
+        };
+        let mirrors = bridge.records(KIND).watch().borrow().clone();
+        mirrors.into_iter().find(|(_, record)| uses(record)).map(|(name, _)| (KIND, name))
+    }
+}

@@ -1,0 +1,109 @@
+//! The part of the configuration store that belongs to one kind of resource of another crate.
+
+use std::sync::Arc;
+
+use api::{Error, Result};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::watch;
+use worker::Versioned;
+
+use crate::plan::Configuration;
+use crate::plan::configuration::Snapshot;
+use crate::plan::keys::key;
+
+/// The maximum number of attempts to change a record that other requests change at the same time.
+pub const ATTEMPTS_MAX: usize = 32;
+
+/// The records with the keys `KIND/NAME`. Releases that do not know a kind ignore its records.
+#[derive(Debug, Clone)]
+pub struct Records {
+    configuration: Arc<Configuration>,
+    kind: &'static str,
+}
+
+/// A record as it was read. A write succeeds only if the stored record is still the same.
+#[derive(Debug)]
+pub struct Slot<T> {
+    pub record: Option<T>,
+    revision: Option<i64>,
+}
+
+impl Records {
+    pub(crate) fn new(configuration: Arc<Configuration>, kind: &'static str) -> Self {
+        configuration.exclude_from_plan(kind);
+        Self { configuration, kind }
+    }
+
+    /// All records by name. The value changes only after the configuration has been read to its end.
+    pub fn watch(&self) -> watch::Receiver<Snapshot> {
+        self.configuration.watch(self.kind)
+    }
+
+    /// One record, with the revision that [`Self::replace`] expects.
+    pub fn get(&self, name: &str) -> Option<Versioned> {
+        self.configuration.records.get(&self.key(name))
+    }
+
+    /// The records whose names start with `prefix`, each with the rest of its name.
+    pub fn under(&self, prefix: &str) -> Vec<(String, Value)> {
+        self.configuration.records.entries_under(&self.key(prefix))
+    }
+
+    pub fn count(&self, prefix: &str) -> usize {
+        self.configuration.records.count(&self.key(prefix))
+    }
+
+    /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a conflict.
+    pub async fn replace(
+        &self,
+        name: &str,
+        value: Option<Value>,
+        revision: Option<i64>,
+    ) -> Result<bool> {
+        self.configuration.replace(&self.key(name), value, revision).await
+    }
+
+    /// Deletes a record, if it exists.
+    pub async fn delete(&self, name: &str) -> Result<()> {
+        self.configuration.delete(&self.key(name)).await
+    }
+
+    pub fn parse<T: DeserializeOwned>(&self, name: &str, value: &Value) -> Result<T> {
+        let kind = self.kind;
+        T::deserialize(value).map_err(|error| {
+            Error::internal(format!(
+                "the stored record of the {kind} `{name}` is malformed: {error}"
+            ))
+        })
+    }
+
+    pub fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Slot<T>> {
+        let stored = self.get(name);
+        let record = stored.as_ref().map(|it| self.parse(name, &it.value)).transpose()?;
+        Ok(Slot { record, revision: stored.map(|it| it.revision) })
+    }
+
+    /// Stores a record, or deletes it. Returns false if another request has changed it since `slot` was read.
+    pub async fn write<T: Serialize>(
+        &self,
+        name: &str,
+        slot: &Slot<T>,
+        record: Option<&T>,
+    ) -> Result<bool> {
+        self.configuration.replace(&self.key(name), record, slot.revision).await
+    }
+
+    /// The error for a change that other requests have overtaken.
+    pub fn contended(&self, name: &str) -> Error {
+        let kind = self.kind;
+        Error::conflict(format!(
+            "another request changed the {kind} `{name}` at the same time; try again"
+        ))
+    }
+
+    fn key(&self, name: &str) -> String {
+        key(self.kind, &[name])
+    }
+}
