@@ -12,9 +12,7 @@ mod topic;
 
 use protocol::body::SubscriptionData;
 use protocol::body::catalog::Subscribed;
-use protocol::flows::is_of_flows;
-use protocol::mirrors::is_of_mirrors;
-use protocol::name;
+use protocol::{internal, name};
 use tracing::debug;
 
 use crate::broker::Broker;
@@ -23,16 +21,7 @@ use table::Table;
 
 /// Whether a topic or group belongs to a user, and not to brokers, rules, flows or mirrors.
 pub(crate) fn is_of_users(name: &str) -> bool {
-    match name.as_bytes().first() {
-        Some(b'%') => false,
-        Some(b'E') => {
-            let rest = name.strip_prefix(name::EVENT_BRIDGE_GROUP);
-            !rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '%']))
-        }
-        Some(b'F') => !is_of_flows(name),
-        Some(b'M') => !is_of_mirrors(name),
-        _ => true,
-    }
+    !name.starts_with('%') && !internal::is_of_proxies(name)
 }
 
 /// Reads the stored observations, unless that has been done. It blocks.

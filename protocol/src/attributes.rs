@@ -41,6 +41,15 @@ pub const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Whether a batch is one record.
 pub const QUEUE_TYPE: &str = "queue.type";
 
+/// The hours for which the object store keeps the messages of a topic.
+pub const RESERVE_TIME: &str = "reserve.time";
+
+/// The retention that a topic sets for itself with [`RESERVE_TIME`]. A negative value selects that of the broker.
+pub fn reserved_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
+    let hours: i64 = attributes.get(RESERVE_TIME)?.parse().ok()?;
+    (hours >= 0).then(|| hours.saturating_mul(3_600_000))
+}
+
 /// Attributes of topics.
 pub static TOPIC: [Attribute; 5] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
@@ -58,7 +67,7 @@ pub static TOPIC: [Attribute; 5] = [
             "LITE",
         ]),
     ),
-    attribute("reserve.time", Values::Range(-1, i64::MAX)),
+    attribute(RESERVE_TIME, Values::Range(-1, i64::MAX)),
     attribute("lite.topic.expiration", Values::Range(-1, 43_200)),
 ];
 

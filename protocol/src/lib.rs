@@ -11,6 +11,7 @@ pub mod flows;
 pub mod frame;
 pub mod header;
 pub mod id;
+pub mod internal;
 pub mod java_properties;
 pub mod json;
 pub mod language;

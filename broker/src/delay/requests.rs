@@ -28,7 +28,7 @@ use crate::error::{invalid, not_pushed, unreadable};
 const LISTED_MAX: i32 = 1000;
 /// The maximum number of index entries that one request scans. The scan blocks deliveries.
 const SCANNED_MAX: usize = 64 * 1024;
-/// The maximum number of records with one key that a recall or cancellation reads.
+/// The maximum number of records with one key that a recall reads, and that a cancellation reads at a time.
 const CANCELLED_MAX: usize = 64;
 /// The tag of a recall record, as a stock broker writes it.
 const RECALL_TAG: &str = "_RECALL_TAG_";
@@ -59,8 +59,8 @@ pub fn recall(context: &Context<'_>) -> Outcome {
     if handle.broker != config.name {
         return Err(refused("recall failed, broker service not available"));
     }
-    let (pending, is_complete) = waiting(broker, &handle.topic, &handle.id, KeyKind::Unique)?;
-    let sent = Sent::select(&handle, &pending, is_complete, broker.timers.now_ms());
+    let (pending, rest) = waiting(broker, &handle.topic, &handle.id, KeyKind::Unique, u64::MAX)?;
+    let sent = Sent::select(&handle, &pending, rest.is_none(), broker.timers.now_ms());
     // A successful recall promises that the message is not delivered, and another group may deliver it.
     let is_here = pending.iter().any(|it| it.due_ms == sent.due_ms);
     if !is_here && broker.state.scaling.status().has_released_timers {
@@ -85,26 +85,32 @@ pub fn level_offsets(context: &Context<'_>) -> Outcome {
 /// FerroMQ extension: cancels the pending messages that have a given key or message id.
 pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
     let request: CancelTimers = context.header()?;
-    let (found, _) = waiting(context.broker, &request.topic, &request.key, KeyKind::Any)?;
-    let mut cancelled = 0;
-    for sent in &found {
-        match cancel(context.broker, &request.topic, sent, "") {
-            Ok(()) => cancelled += 1,
-            // The message became due before it could be cancelled.
-            Err(refusal) if refusal.code == ReplyCode::IllegalOperation => {}
-            Err(refusal) => return Err(refusal),
+    let (mut cancelled, mut rest) = (0, Some(u64::MAX));
+    while let Some(before) = rest {
+        let found;
+        (found, rest) =
+            waiting(context.broker, &request.topic, &request.key, KeyKind::Any, before)?;
+        for sent in &found {
+            match cancel(context.broker, &request.topic, sent, "") {
+                Ok(()) => cancelled += 1,
+                // The message became due before it could be cancelled.
+                Err(refusal) if refusal.code == ReplyCode::IllegalOperation => {}
+                Err(refusal) => return Err(refusal),
+            }
         }
     }
     Ok(Command::reply(&CancelTimersReply { cancelled }))
 }
 
-/// The pending messages of a topic with this key, the newest first, and whether the list is complete.
+/// The pending messages of a topic with this key before a log position, the newest first. If there may be more, it also
+/// returns the position at which to continue.
 fn waiting(
     broker: &Broker,
     topic: &str,
     key: &str,
     kind: KeyKind,
-) -> Result<(Vec<Sent>, bool), Refusal> {
+    before: u64,
+) -> Result<(Vec<Sent>, Option<u64>), Refusal> {
     let query = KeyQuery {
         topic: name::TIMER_TOPIC,
         key,
@@ -113,7 +119,7 @@ fn waiting(
         end_ms: i64::MAX,
         max: CANCELLED_MAX,
     };
-    let records = broker.store.query(&query).map_err(unreadable)?;
+    let (records, rest) = broker.store.query_before(&query, before).map_err(unreadable)?;
     let progress = broker.state.timers.lock().clone();
     let mut found = Vec::new();
     for bytes in &records {
@@ -130,7 +136,7 @@ fn waiting(
             found.push(sent);
         }
     }
-    Ok((found, records.len() < CANCELLED_MAX))
+    Ok((found, rest))
 }
 
 /// Appends a recall record to the timer queue. The record has the message's due time, so the index

@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use protocol::body::history::{SeriesKey, SeriesKind};
-use protocol::flows::is_of_flows;
-use protocol::mirrors::is_of_mirrors;
+use protocol::internal::is_of_proxies;
 use protocol::name;
 use remoting::clock;
 use store::Appended;
@@ -118,14 +117,6 @@ fn add(rows: &mut Rows, key: SeriesKey, figures: Figures) {
     if sample::is_storable(&key) {
         rows.entry(key).or_default().add(&figures);
     }
-}
-
-/// Whether the event bridge, flows or mirrors manage a topic or group. Their heartbeats must not count as a change.
-fn is_of_proxies(name: &str) -> bool {
-    let rest = name.strip_prefix(name::EVENT_BRIDGE_GROUP);
-    is_of_flows(name)
-        || is_of_mirrors(name)
-        || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '%']))
 }
 
 /// Of the groups that proxies manage, only those that show the position of a rule or flow are recorded.

@@ -29,7 +29,7 @@ const LIST_BYTES_MAX: usize = 12 * 1024 * 1024;
 const FINDINGS_MAX: usize = 1000;
 /// A replica that has lacked a message for this long is out of sync.
 const REPLICA_BEHIND_MAX_MS: u64 = 10_000;
-const BUS_DEAD_LETTER_PREFIX: &str = "EVENTBRIDGE_DLQ_";
+const BUS_DEAD_LETTER_PREFIX: &str = protocol::internal::EVENT_DEAD_PREFIX;
 
 fn reply(value: &impl Serialize) -> Outcome {
     Ok(done().with_body(serde_json::to_vec(value).map_err(failed)?))

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use store::tier::{Owner, Role, Search};
 
 use crate::broker::Broker;
-use crate::config::tiering::HOUR_MS;
 use crate::monitoring::metrics::tiered::Counts;
 
 /// The store is opened before the broker and asks it about tiered storage. Metrics and probes read it.
@@ -54,8 +53,7 @@ impl Owner for CurrentBroker {
         // The role may end while the store looks for what has expired. The default time could be the shorter one.
         let Some(broker) = self.broker() else { return Some(i64::MAX) };
         let topic = broker.state.topics.get(topic)?;
-        let hours: i64 = topic.config.attributes.get("reserve.time")?.parse().ok()?;
-        (hours >= 0).then(|| hours.saturating_mul(HOUR_MS))
+        protocol::attributes::reserved_ms(&topic.config.attributes)
     }
 
     fn answered(&self, search: Search, topic: &str, took_ms: u64) {

@@ -6,6 +6,7 @@ use protocol::body::scaling::{
     DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, Unread,
 };
 use protocol::body::{GroupFigures, dead_letter_offsets};
+use protocol::internal::{EVENT_DEAD_PREFIX, EVENT_HEARTBEAT_TOPIC, EVENT_HISTORY_TOPIC};
 use protocol::reply::Refusal;
 use protocol::{flows, name};
 use remoting::clock;
@@ -38,7 +39,7 @@ pub fn list(context: &Context<'_>) -> Outcome {
         let name = &*topic.name;
         if let Some(group) = name.strip_prefix(name::DEAD_LETTER_PREFIX) {
             all.dead_letters.extend(pending_dead_letters(broker, name, group)?);
-        } else if name.starts_with(flows::DEAD_PREFIX) || name.starts_with("EVENTBRIDGE_DLQ_") {
+        } else if name.starts_with(flows::DEAD_PREFIX) || name.starts_with(EVENT_DEAD_PREFIX) {
             all.dead_letters.extend(stored(broker, &topic));
         } else if !consumed.contains(name) && !topics::is_system(&config, name) && has_data(&topic)
         {
@@ -108,7 +109,7 @@ fn is_bookmark(group: &str) -> bool {
 
 /// Whether a topic holds messages for consumers that only a copy can move. Compacted and static topics move as a whole.
 fn has_data(topic: &Topic) -> bool {
-    let is_internal = matches!(&*topic.name, "EVENTBRIDGE_PULSE" | "EVENTBRIDGE_HISTORY")
+    let is_internal = matches!(&*topic.name, EVENT_HEARTBEAT_TOPIC | EVENT_HISTORY_TOPIC)
         || flows::is_of_flows(&topic.name)
         || protocol::mirrors::is_of_mirrors(&topic.name);
     !is_internal && !topic.is_compacted && topic.mapping.is_none()

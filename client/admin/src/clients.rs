@@ -100,7 +100,7 @@ impl From<ConnectedClient> for ClientRow {
     fn from(it: ConnectedClient) -> Self {
         // Every Java client joins this group for its own use.
         let producer_groups =
-            it.producer_groups.into_iter().filter(|it| it != "CLIENT_INNER_PRODUCER");
+            it.producer_groups.into_iter().filter(|it| it != protocol::name::CLIENT_INNER_PRODUCER);
         let version = version::describe(it.version).replace("_SNAPSHOT", "-SNAPSHOT");
         Self {
             id: it.client_id,

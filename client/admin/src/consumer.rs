@@ -78,7 +78,7 @@ impl Admin {
         invisible: Duration,
     ) -> Result<Consumer, Error> {
         name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
-        if crate::figures::is_system_group(group) {
+        if protocol::internal::is_group(group) {
             return Err(Error::Invalid(format!("the group `{group}` is reserved for the system")));
         }
         let mut found = Err(Error::Invalid(format!("the topic `{topic}` has no readable queue")));

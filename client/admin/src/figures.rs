@@ -17,7 +17,7 @@ mod volume;
 pub use details::*;
 pub use find::MessageMatches;
 pub use group::InFlight;
-pub use merge::{is_system_group, is_system_topic};
+pub use merge::is_system_topic;
 pub use rows::*;
 pub use topic::LiteTopics;
 pub use volume::BUCKETS;

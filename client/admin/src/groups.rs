@@ -14,6 +14,7 @@ use serde::Serialize;
 use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::query::{backlog, known_time, last_consumed};
 use crate::update::{attribute_edits, put_group};
 use crate::validate;
@@ -169,7 +170,13 @@ impl Admin {
         let members = self.cluster.member_count(group).await;
         let progress = self.cluster.progress(group, None).await.unwrap_or_default();
         let lag = progress.offset_table.values().map(backlog).sum();
-        Ok(GroupDeletion { group: group.to_owned(), members, lag, admin: self.clone() })
+        let hazards = self.group_hazards(group).await?;
+        Ok(GroupDeletion { group: group.to_owned(), members, lag, hazards, admin: self.clone() })
+    }
+
+    async fn group_hazards(&self, group: &str) -> Result<Vec<Hazard>, Error> {
+        let skipped = Hazard::of_brokers(&self.cluster.info().await?);
+        Ok(Hazard::of_group(group).into_iter().chain(skipped).collect())
     }
 
     async fn plan_group(
@@ -181,7 +188,9 @@ impl Admin {
         config.retry_max_times = spec.retries.unwrap_or(config.retry_max_times);
         config.consume_message_orderly = spec.ordered.unwrap_or(config.consume_message_orderly);
         config.consume_enable = spec.enabled.unwrap_or(config.consume_enable);
-        Ok(GroupPlan { config, masters: self.cluster.masters().await?, admin: self.clone() })
+        let (masters, hazards) =
+            (self.cluster.masters().await?, self.group_hazards(&spec.name).await?);
+        Ok(GroupPlan { config, masters, hazards, admin: self.clone() })
     }
 
     async fn existing_group(&self, group: &str) -> Result<SubscriptionGroupConfig, Error> {
@@ -209,6 +218,7 @@ fn check(spec: &GroupSpec) -> Result<(), Error> {
 pub struct GroupPlan {
     pub config: SubscriptionGroupConfig,
     pub masters: Vec<Master>,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     admin: Admin,
 }
@@ -244,6 +254,7 @@ pub struct GroupDeletion {
     pub members: usize,
     /// The number of messages that the group has not consumed.
     pub lag: i64,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     admin: Admin,
 }

@@ -11,10 +11,11 @@ use crate::batch::{Writer, delete_routes, group_config, topic_config};
 use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::order_keys::{MovedKeys, QueueChange};
+use crate::hazard::Hazard;
 use crate::query::is_compacted;
 use crate::setup::{self, Kind, Setup};
-use crate::{hidden, validate};
+use crate::topics::review::{self, Review};
+use crate::validate;
 
 /// The timeout of each request of an import. A broker waits for its disk and for its nameservers before it replies.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,11 +51,7 @@ pub enum Action {
 #[must_use = "a plan changes nothing until it is applied"]
 pub struct ImportPlan {
     pub changes: Vec<Change>,
-    /// For each affected topic and broker, a description of the messages that consumers could no longer read.
-    pub hidden: Vec<String>,
-    pub moved_keys: MovedKeys,
-    /// The broker groups that will not get the changes, because they have no master.
-    pub skipped: Vec<String>,
+    pub hazards: Vec<Hazard>,
     /// The parts of the cluster that could not be compared.
     pub warnings: Vec<String>,
     #[serde(skip)]
@@ -82,9 +79,7 @@ impl Admin {
         let desired = desired.without_event_runtime().completed_by(&current);
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),
-            hidden: Vec::new(),
-            moved_keys: MovedKeys::default(),
-            skipped: cluster.groups_without_master().await?,
+            hazards: Vec::new(),
             warnings: export.warnings,
             desired,
             current,
@@ -95,8 +90,15 @@ impl Admin {
             plan.add_missing(&masters).await?;
         }
         plan.validate(&masters).await?;
-        let queues = plan.place_topics(&masters, options.every_broker).await?;
-        plan.moved_keys = self.moved_keys(queues).await;
+        plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
+        let info = plan.cluster.info().await?;
+        let deleted =
+            plan.changes.iter().filter(|it| (it.kind, it.action) == (Kind::Topic, Action::Delete));
+        let deleted: Vec<&str> = deleted.map(|it| it.name.as_str()).collect();
+        if !deleted.is_empty() {
+            plan.hazards.extend(review::emptying(&plan.cluster, &info, &deleted).await?);
+        }
+        plan.hazards.extend(Hazard::of_brokers(&info));
         Ok(plan)
     }
 }
@@ -269,13 +271,13 @@ impl ImportPlan {
     }
 
     /// Limits each change of an existing topic to the masters that have it, unless `every_broker` is set. Keeps each
-    /// compacted topic on one broker, and finds the messages that would be hidden. Returns the changes of the queues.
+    /// compacted topic on one broker. Returns the changes of the existing topics.
     async fn place_topics(
         &mut self,
         masters: &[Master],
         every_broker: bool,
-    ) -> Result<BTreeMap<String, QueueChange>, Error> {
-        let (mut existing, mut queues) = (Vec::new(), BTreeMap::<String, QueueChange>::new());
+    ) -> Result<Review, Error> {
+        let (mut existing, mut review) = (Vec::new(), Review::default());
         for change in self.changes.iter_mut().filter(|it| it.kind == Kind::Topic) {
             match (change.action, self.current.topics.get(&change.name)) {
                 (Action::Delete, _) => {}
@@ -287,7 +289,7 @@ impl ImportPlan {
             }
         }
         if existing.is_empty() {
-            return Ok(queues);
+            return Ok(review);
         }
         for master in masters {
             // The number of queues may differ between brokers.
@@ -300,19 +302,13 @@ impl ImportPlan {
                 }
                 let is_changed = change.masters.contains(master);
                 let config = is_changed.then(|| topic_config(&change.name, new, None));
-                let entry = queues.entry(change.name.clone()).or_default();
-                entry.add(&master.name, old, config.as_ref());
-                if let Some(old) = old.filter(|_| is_changed) {
-                    let remaining = hidden::remaining(old, new.read_queues, new.perm);
-                    let found = hidden::messages(&self.cluster, master, old, remaining).await?;
-                    self.hidden.extend(found);
-                }
+                review.add(&self.cluster, master, old, config.as_ref()).await?;
             }
         }
         // A change without masters would go to all of them.
         match existing.iter().find(|(change, _)| change.masters.is_empty()) {
             Some((change, _)) => Err(Error::no_such("topic", &change.name)),
-            None => Ok(queues),
+            None => Ok(review),
         }
     }
 }

@@ -13,6 +13,7 @@ use serde::Serialize;
 use crate::cluster::{Cluster, address_of, body, queues};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::pull::Pull;
 use crate::query::{backlog, known_time, last_consumed};
 
@@ -83,8 +84,9 @@ impl Admin {
     /// Plans to move a group, in each queue of a topic, to the first message stored at or after a time. 0 selects the start of
     /// the queues and [`END`] their end. The brokers look up the offsets when the plan is applied.
     pub fn plan_reset_offsets(&self, group: &str, topic: &str, timestamp_ms: i64) -> ResetPlan {
+        let hazards = Vec::from_iter(Hazard::of_group(group));
         let (group, topic) = (group.to_owned(), topic.to_owned());
-        ResetPlan { group, topic, timestamp_ms, may_skip: true, admin: self.clone() }
+        ResetPlan { group, topic, timestamp_ms, may_skip: true, hazards, admin: self.clone() }
     }
 }
 
@@ -120,6 +122,7 @@ pub struct ResetPlan {
     pub timestamp_ms: i64,
     /// Whether an offset may move forward and skip messages.
     pub may_skip: bool,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     admin: Admin,
 }

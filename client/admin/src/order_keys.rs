@@ -5,55 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::body::TopicConfig;
-use protocol::perm;
-use serde::Serialize;
+use protocol::{internal, perm};
 
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::query::is_compacted;
-use crate::setup::is_of_event_runtime;
-
-/// The number of topics that a description names.
-const LISTED_MAX: usize = 10;
-
-/// The topics whose order keys move to other queues.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct MovedKeys {
-    /// The ordered topics that have received messages. The user must confirm their change.
-    pub ordered: Vec<String>,
-    /// The other topics. Remoting producers can use order keys with a topic of any type.
-    pub others: Vec<String>,
-}
-
-impl MovedKeys {
-    /// Describes the change of the ordered topics for a prompt; `None` if there are none.
-    pub fn action(&self) -> Option<String> {
-        (!self.ordered.is_empty()).then(|| describe(&self.ordered))
-    }
-
-    /// A warning about the topics that need no confirmation.
-    pub fn warning(&self) -> Option<String> {
-        (!self.others.is_empty()).then(|| {
-            let topics = listed(&self.others);
-            format!("the queues of {topics} change, so any order keys move to other queues")
-        })
-    }
-}
-
-/// Describes the effect on ordered topics, as a phrase that can follow "this will".
-pub fn describe(topics: &[String]) -> String {
-    format!(
-        "move order keys to other queues in {}, so that a new message can overtake an unread one with the same key",
-        listed(topics)
-    )
-}
-
-fn listed(names: &[String]) -> String {
-    match names.split_at_checked(LISTED_MAX).filter(|(_, rest)| !rest.is_empty()) {
-        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
-        None => names.join(", "),
-    }
-}
 
 /// The write queues of one topic on each broker group, before and after a change.
 #[derive(Debug, Default)]
@@ -97,13 +54,27 @@ fn queues_for_keys(layout: &Layout) -> Vec<(&String, i32)> {
     open.map(|(broker, (queues, _))| (broker, *queues)).collect()
 }
 
+/// The hazards of changing the queues of `ordered` topics, which need a confirmation, and of `others`.
+pub(crate) fn moved_keys(ordered: Vec<String>, others: Vec<String>) -> Vec<Hazard> {
+    let ordered = Hazard::if_any(ordered, |topics| Hazard::MovedOrderKeys { topics });
+    let others = Hazard::if_any(others, |topics| Hazard::MovedOtherKeys { topics });
+    ordered.into_iter().chain(others).collect()
+}
+
 pub(crate) fn is_declared_ordered(topic: &TopicConfig) -> bool {
     topic.order || topic.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO" || it == "LITE")
 }
 
 impl Admin {
-    /// The ordered topics whose keys move when a broker group stops or starts to accept messages.
-    pub async fn ordered_topics_on(&self, broker: &str) -> Result<Vec<String>, Error> {
+    /// The hazard of a broker group that stops or starts to accept messages. A cluster that cannot list its ordered topics
+    /// must not prevent such a change.
+    pub(crate) async fn rerouted_keys(&self, broker: &str) -> Option<Hazard> {
+        let topics = Box::pin(self.ordered_topics_on(broker)).await;
+        let topics = topics.unwrap_or_else(|_| vec![format!("any ordered topics of {broker}")]);
+        Hazard::if_any(topics, |topics| Hazard::ReroutedOrderKeys { topics })
+    }
+
+    async fn ordered_topics_on(&self, broker: &str) -> Result<Vec<String>, Error> {
         let masters = self.cluster.masters().await?;
         let Some(master) = masters.iter().find(|it| it.name == broker || it.address == broker)
         else {
@@ -115,7 +86,7 @@ impl Admin {
         }
         let consumed = self.consumed_in_order().await?;
         topics.retain(|name, it| {
-            (is_declared_ordered(it) || consumed.contains(name)) && !is_of_event_runtime(name)
+            (is_declared_ordered(it) || consumed.contains(name)) && !internal::is_of_proxies(name)
         });
         Ok(topics.into_keys().collect())
     }
@@ -128,26 +99,29 @@ impl Admin {
         Ok(consumed.map(|it| it.topic.clone()).collect())
     }
 
-    pub(crate) async fn moved_keys(&self, mut changes: BTreeMap<String, QueueChange>) -> MovedKeys {
+    pub(crate) async fn moved_keys(
+        &self,
+        mut changes: BTreeMap<String, QueueChange>,
+    ) -> Vec<Hazard> {
         changes.retain(|_, it| it.moves_keys());
         let consumed = match changes.values().all(|it| it.is_declared_ordered) {
             true => BTreeSet::new(),
             // A user who may change a topic need not have the permission to list groups.
             false => self.consumed_in_order().await.unwrap_or_default(),
         };
-        let mut moved = MovedKeys::default();
+        let (mut ordered, mut others) = (Vec::new(), Vec::new());
         for (topic, change) in changes {
             let is_ordered = change.is_declared_ordered || consumed.contains(&topic);
             if is_ordered && self.may_have_messages(&topic).await {
-                moved.ordered.push(topic);
+                ordered.push(topic);
             } else {
-                moved.others.push(topic);
+                others.push(topic);
             }
         }
-        moved
+        moved_keys(ordered, others)
     }
 
-    async fn may_have_messages(&self, topic: &str) -> bool {
+    pub(crate) async fn may_have_messages(&self, topic: &str) -> bool {
         let stats = self.cluster.topic_stats(topic).await.ok();
         stats.is_none_or(|stats| stats.offset_table.values().any(|it| it.max_offset > 0))
     }

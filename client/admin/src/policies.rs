@@ -14,6 +14,7 @@ use crate::access::User;
 use crate::cluster::{Cluster, Master, Outcome, body};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::masters::{Answers, MissingBroker};
 use crate::users::UserSummary;
 
@@ -243,6 +244,12 @@ impl StoredUser {
         let others =
             self.copies.iter().filter(|(_, it)| !it.as_ref().is_some_and(|it| same(it, first)));
         others.map(|(master, _)| master.name.clone()).collect()
+    }
+
+    /// The hazards of saving or deleting the user.
+    pub fn hazards(&self) -> Vec<Hazard> {
+        let missing = self.missing.iter().map(|it| it.broker.clone());
+        Vec::from_iter(Hazard::if_any(missing, |brokers| Hazard::SkippedBrokers { brokers }))
     }
 
     /// Checks a change, and returns the user as it would be afterwards.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::{Cluster, Master, body, static_leaders};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::masters::Answers;
 
 /// The number of queues that are reset at a time. Each reset waits for the broker's disk.
@@ -57,6 +58,8 @@ pub struct OffsetMove {
     pub queues: Vec<QueueMove>,
     /// The offsets that restore the previous position. For a queue without a previous offset, this is its start.
     pub undo: Vec<QueueOffset>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
 }
 
 /// The effect of a reset on one queue.
@@ -117,10 +120,10 @@ impl Admin {
         if let Some(missing) = missing.into_iter().next() {
             return Err(missing.into());
         }
-        let (group_name, topic_name) = (group.to_owned(), topic.to_owned());
         let mut effect = OffsetMove {
-            group: group_name,
-            topic: topic_name,
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            hazards: Vec::from_iter(Hazard::of_group(group)),
             dry_run: true,
             ..Default::default()
         };

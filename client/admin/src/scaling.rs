@@ -6,7 +6,7 @@ mod archives;
 mod compacted;
 mod copy;
 mod flow_tasks;
-mod flows;
+pub(crate) mod flows;
 pub(crate) mod group;
 mod mirrors;
 mod report;

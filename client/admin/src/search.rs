@@ -82,17 +82,6 @@ impl Admin {
         });
         Ok(views.collect())
     }
-
-    /// The state of a message in each group that consumes its topic.
-    pub async fn track_message(&self, topic: &str, id: &str) -> Result<Vec<Track>, Error> {
-        let message = self.locate_message(topic, id).await?.message;
-        if message.topic != topic {
-            return Err(Error::NotFound(format!(
-                "the message {id} has not entered `{topic}`, because it is delayed or its transaction is not committed"
-            )));
-        }
-        tracks(&self.cluster, &message).await.map_err(Error::without_route_remark)
-    }
 }
 
 async fn read_from(
@@ -117,7 +106,7 @@ async fn read_from(
     Ok(found)
 }
 
-/// Like [`Admin::track_message`], for a message that was already read.
+/// The state of a message in each group of its topic, as `mqadmin` reports it. [`Admin::trace_groups`] knows more states.
 pub async fn tracks(cluster: &Cluster, message: &Message) -> Result<Vec<Track>, Error> {
     let mut tracks = Vec::new();
     for group in cluster.groups_of(&message.topic).await? {

@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::cluster::{Outcome, address_of};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::replicas::BrokerGroupState;
 use crate::scaling::group::Group;
 
@@ -151,7 +152,12 @@ impl Admin {
         let group = self.cluster.info().await?.broker_addr_table.remove(broker);
         let addresses =
             group.map_or_else(|| vec![address], |it| it.broker_addrs.into_values().collect());
+        let mut hazards = Vec::new();
+        if key == "brokerPermission" {
+            hazards.extend(self.rerouted_keys(broker).await);
+        }
         Ok(SettingPlan {
+            hazards,
             key: key.to_owned(),
             value: value.to_owned(),
             addresses,
@@ -178,7 +184,14 @@ impl Admin {
             let reason = format!("{broker} is being retired; cancel the retirement to resume it");
             return Err(Error::Invalid(reason));
         }
-        Ok(WritablePlan { broker, writable, master, status })
+        let mut hazards = Vec::from_iter(self.rerouted_keys(&broker).await);
+        if !writable {
+            let topics = self.topics().await.unwrap_or_default().into_iter();
+            let only_here = topics.filter(|it| it.brokers == [broker.as_str()]).map(|it| it.name);
+            let stopped = |topics| Hazard::StoppedSends { broker: broker.clone(), topics };
+            hazards.extend(Hazard::if_any(only_here, stopped));
+        }
+        Ok(WritablePlan { broker, writable, hazards, master, status })
     }
 
     async fn broker_address(&self, broker: &str) -> Result<String, Error> {
@@ -200,6 +213,7 @@ pub struct SettingPlan {
     pub key: String,
     pub value: String,
     pub addresses: Vec<String>,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     admin: Admin,
 }
@@ -234,6 +248,7 @@ pub struct WritablePlan {
     /// The name of the broker group.
     pub broker: String,
     pub writable: bool,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     master: Group,
     /// `None` if the master cannot store a drain.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::body::{GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig};
+use protocol::internal::is_of_proxies;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -17,14 +18,6 @@ use crate::update::DEFAULT_QUEUES;
 pub const FLOW_HEARTBEAT_TOPIC: &str = "FLOW_PULSE";
 /// The same for mirrors.
 pub const MIRROR_HEARTBEAT_TOPIC: &str = "MIRROR_PULSE";
-
-pub(crate) use protocol::flows::is_of_flows;
-use protocol::mirrors::is_of_mirrors;
-
-/// Whether the event bridge, a flow or a mirror manages this topic or group.
-pub fn is_of_event_runtime(name: &str) -> bool {
-    name.split(['_', '%']).next() == Some("EVENTBRIDGE") || is_of_flows(name) || is_of_mirrors(name)
-}
 
 /// The topics, groups, users and event definitions of a cluster, by name. It contains no passwords.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -240,8 +233,8 @@ impl Setup {
     /// Removes the topics and groups that the event runtime manages. Pruning them would delete the event rules and
     /// offsets.
     pub(crate) fn without_event_runtime(mut self) -> Self {
-        self.topics.retain(|name, _| !is_of_event_runtime(name));
-        self.groups.retain(|name, _| !is_of_event_runtime(name));
+        self.topics.retain(|name, _| !is_of_proxies(name));
+        self.groups.retain(|name, _| !is_of_proxies(name));
         self
     }
 

@@ -13,8 +13,9 @@ use serde::Serialize;
 
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::query::{backlog, is_compacted};
-use crate::topics::TopicSpec;
+use crate::topics::{TopicPlan, TopicSpec};
 use layout::take_emptiest;
 use mappings::Mappings;
 
@@ -59,6 +60,7 @@ pub struct MovePlan {
 pub struct StaticTopicPlan {
     /// The number of queues on each broker group.
     pub queues: BTreeMap<String, usize>,
+    pub hazards: Vec<Hazard>,
     mappings: Mappings,
 }
 
@@ -87,7 +89,7 @@ impl Admin {
         &self,
         spec: &TopicSpec,
     ) -> Result<StaticTopicPlan, Error> {
-        let plain = self.plan_create_topic(spec).await?.brokers;
+        let TopicPlan { brokers: plain, hazards, .. } = self.plan_create_topic(spec).await?;
         let masters = self.in_service(plain.iter().map(|it| it.master.clone()).collect()).await;
         let brokers = masters.into_iter().map(|it| it.name).collect();
         let mut config = plain.into_iter().next().ok_or_else(|| self.cluster.no_master())?.config;
@@ -99,7 +101,7 @@ impl Admin {
         mappings.layout.grow(config.write_queue_nums, &brokers).map_err(Error::Invalid)?;
         mappings.layout.template = config;
         mappings.layout.next_epoch(clock::now_ms());
-        Ok(StaticTopicPlan { queues: mappings.layout.counts(&brokers), mappings })
+        Ok(StaticTopicPlan { queues: mappings.layout.counts(&brokers), hazards, mappings })
     }
 
     /// Plans to move queues of a static topic. The plan also completes moves that were interrupted.

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub mod contents;
+pub(crate) mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -16,13 +17,14 @@ use serde::Serialize;
 use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::order_keys::{MovedKeys, QueueChange};
+use crate::hazard::Hazard;
 use crate::query::{
     backlog, is_closed, is_compacted, is_internal, known_time, last_consumed, message_count,
 };
 use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
-use crate::{hidden, validate};
+use crate::validate;
 pub use access::Access;
+use review::Review;
 
 /// The allowed number of queues of a topic on each broker.
 pub const QUEUES: RangeInclusive<i64> = 1..=16384;
@@ -143,7 +145,7 @@ impl Admin {
         }
         let brokers =
             masters.into_iter().map(|master| Placement { master, config: config.clone() });
-        Ok(TopicPlan { brokers: brokers.collect(), ..TopicPlan::empty(self) })
+        self.topic_plan(&spec.name, brokers.collect(), Review::default()).await
     }
 
     /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
@@ -172,28 +174,33 @@ impl Admin {
             open = self.in_service(current.iter().map(|(_, it)| it.clone()).collect()).await;
         }
         current.retain(|(old, master)| old.is_some() || open.contains(master));
-        let (mut plan, mut change) = (TopicPlan::empty(self), QueueChange::default());
-        plan.retyped = self.retyping(&first, &spec.applied_to(None)).await;
+        let (mut brokers, mut review) = (Vec::new(), Review::default());
         for (old, master) in current {
             let config = match &old {
                 Some(old) => spec.applied_to(Some(old.clone())),
                 None => spec.applied_to_copy(&first),
             };
-            if let Some(old) = &old {
-                let remaining = hidden::remaining(old, config.read_queue_nums, config.perm);
-                // The broker will refuse to remove queues of a compacted topic, so no warning is needed for that.
-                if remaining == 0 || !is_compacted(&old.attributes) {
-                    plan.hidden
-                        .extend(hidden::messages(&self.cluster, &master, old, remaining).await?);
-                }
-            }
-            change.add(&master.name, old.as_ref(), Some(&config));
-            plan.brokers.push(Placement { master, config });
+            review.add(&self.cluster, &master, old.as_ref(), Some(&config)).await?;
+            brokers.push(Placement { master, config });
         }
-        if !is_static {
-            plan.moved_keys = self.moved_keys([(spec.name.clone(), change)].into()).await;
+        if is_static {
+            // Producers choose among the logical queues, which stay the same.
+            review.queues.clear();
         }
-        Ok(plan)
+        self.topic_plan(&spec.name, brokers, review).await
+    }
+
+    async fn topic_plan(
+        &self,
+        topic: &str,
+        brokers: Vec<Placement>,
+        review: Review,
+    ) -> Result<TopicPlan, Error> {
+        let info = self.cluster.info().await?;
+        let mut hazards = Vec::from_iter(Hazard::of_topic(&info, topic));
+        hazards.extend(Box::pin(review.hazards(self)).await);
+        hazards.extend(Hazard::of_brokers(&info));
+        Ok(TopicPlan { brokers, hazards, admin: self.clone() })
     }
 
     /// The masters whose groups are not drained, or all masters if every group is drained.
@@ -208,30 +215,17 @@ impl Admin {
         if open.is_empty() { masters } else { open }
     }
 
-    /// A warning if `edits` change the message type of a topic that has received messages.
-    async fn retyping(&self, old: &TopicConfig, edits: &TopicConfig) -> Option<String> {
-        let (topic, to) = (&old.topic_name, edits.attributes.get("+message.type")?);
-        let from = old.attributes.get("message.type").map_or("NORMAL", String::as_str);
-        if from == to || to == "MIXED" {
-            return None;
-        }
-        let stats = self.cluster.topic_stats(topic).await.ok()?;
-        stats.offset_table.values().any(|it| it.max_offset > 0).then(|| {
-            format!(
-                "the type of {topic} changes from {from} to {to}, so its gRPC and HTTP producers \
-                 can send only {to} messages"
-            )
-        })
-    }
-
     /// Plans the deletion of a topic with all its messages.
     pub async fn plan_delete_topic(&self, topic: &str) -> Result<TopicDeletion, Error> {
-        Box::pin(self.refuse_state_of_mirror(topic)).await?;
         let route = self.cluster.route_if_any(topic).await?;
         let brokers = route.ok_or_else(|| Error::no_such("topic", topic))?.broker_datas;
         let stats = self.cluster.topic_stats(topic).await.unwrap_or_default();
         let groups = self.cluster.groups_of(topic).await.unwrap_or_default();
+        let info = self.cluster.info().await?;
+        let mut hazards = review::emptying(&self.cluster, &info, &[topic]).await?;
+        hazards.extend(Hazard::of_brokers(&info));
         Ok(TopicDeletion {
+            hazards,
             topic: topic.to_owned(),
             messages: stats.offset_table.values().map(message_count).sum(),
             groups,
@@ -302,12 +296,7 @@ impl TopicSpec {
 #[must_use = "a plan changes nothing until it is applied"]
 pub struct TopicPlan {
     pub brokers: Vec<Placement>,
-    /// For each affected broker, a description of the messages that consumers could no longer read.
-    pub hidden: Vec<String>,
-    /// A warning that the message type of a used topic changes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retyped: Option<String>,
-    pub moved_keys: MovedKeys,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     admin: Admin,
 }
@@ -320,11 +309,6 @@ pub struct Placement {
 }
 
 impl TopicPlan {
-    fn empty(admin: &Admin) -> Self {
-        let (moved_keys, admin) = (MovedKeys::default(), admin.clone());
-        Self { brokers: Vec::new(), hidden: Vec::new(), retyped: None, moved_keys, admin }
-    }
-
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].
     pub async fn validate(&self) -> Result<(), Error> {
         let cluster = &self.admin.cluster;
@@ -346,7 +330,6 @@ impl TopicPlan {
             let Some(warning) = outcome.record(&master.address, result) else { break };
             outcome.warnings.extend(warning);
         }
-        outcome.warnings.extend(self.retyped);
         outcome
     }
 }
@@ -361,6 +344,7 @@ pub struct TopicDeletion {
     /// The groups that consume the topic.
     pub groups: BTreeSet<String>,
     pub masters: Vec<Master>,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     admin: Admin,
 }

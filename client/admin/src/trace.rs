@@ -85,6 +85,21 @@ pub fn due_ms(message: &Message) -> Option<i64> {
 }
 
 impl Admin {
+    /// Finds a message by its id, and traces it through all groups of its topic.
+    pub async fn track_message(
+        &self,
+        topic: &str,
+        id: &str,
+    ) -> Result<Partial<Vec<GroupTrace>>, Error> {
+        let located = self.locate_message(topic, id).await?;
+        if located.message.topic != topic {
+            return Err(Error::NotFound(format!(
+                "the message {id} has not entered `{topic}`, because it is delayed or its transaction is not committed"
+            )));
+        }
+        self.trace_groups(&located, &|_| true).await
+    }
+
     /// Traces a message through the `wanted` groups of its topic. A retry or a dead letter is traced in its own group.
     pub async fn trace_groups(
         &self,

@@ -9,6 +9,7 @@ use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
+use crate::hazard::Hazard;
 
 /// A user in the list of all users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -137,7 +138,9 @@ impl Admin {
             _ => Ok(UserPlan {
                 user: user.to_owned(),
                 masters,
-                skipped,
+                hazards: Vec::from_iter(Hazard::if_any(skipped, |brokers| {
+                    Hazard::SkippedBrokers { brokers }
+                })),
                 change,
                 admin: self.clone(),
             }),
@@ -209,8 +212,7 @@ fn differences<T: PartialEq>(user: &str, versions: &[(&String, Option<T>)]) -> V
 pub struct UserPlan {
     pub user: String,
     pub masters: Vec<Master>,
-    /// The broker groups that will not get the change, because they have no master.
-    pub skipped: Vec<String>,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     change: UserChange,
     #[serde(skip)]

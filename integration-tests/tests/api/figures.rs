@@ -2,5 +2,6 @@
 
 mod clusters;
 mod groups;
+mod hazards;
 mod shop;
 mod topics;

@@ -63,6 +63,9 @@ pub const SYSTEM_GROUPS: [&str; 8] = [
     "CID_RMQ_SYS_TRANS",
 ];
 
+/// The producer group that every Java client has, also one that only consumes.
+pub const CLIENT_INNER_PRODUCER: &str = "CLIENT_INNER_PRODUCER";
+
 /// The group in whose name proxies find each other, and read the rules and the past of the event bridge.
 pub const EVENT_BRIDGE_GROUP: &str = "EVENTBRIDGE";
 

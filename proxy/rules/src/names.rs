@@ -1,21 +1,22 @@
 //! The topics and consumer groups of the event bridge. Clusters store these names, so they must not change.
 
+use protocol::internal;
 use worker::{ConfigNames, WorkerGroup};
 
 /// The consumer group in which proxies register. It is also used for pulls that commit no offset.
 pub(crate) const GROUP: &str = protocol::name::EVENT_BRIDGE_GROUP;
 pub(crate) const WORKERS: WorkerGroup =
-    WorkerGroup { name: GROUP, heartbeat_topic: "EVENTBRIDGE_PULSE" };
+    WorkerGroup { name: GROUP, heartbeat_topic: internal::EVENT_HEARTBEAT_TOPIC };
 pub(crate) const CONFIG: ConfigNames = ConfigNames {
     topic: protocol::name::EVENT_RULES_TOPIC,
-    marker_topic: "EVENTBRIDGE_RULES_ELSEWHERE",
-    probe_prefix: "EVENTBRIDGE_PROBE",
+    marker_topic: internal::RULES_MARKER_TOPIC,
+    probe_prefix: internal::EVENT_PROBE_PREFIX,
     group: GROUP,
 };
 /// The topic of deliveries that wait for a retry.
-pub(crate) const RETRY_TOPIC: &str = "EVENTBRIDGE_RETRY";
+pub(crate) const RETRY_TOPIC: &str = internal::EVENT_RETRY_TOPIC;
 /// The prefix of each bus's dead-letter topic.
-const DEAD_PREFIX: &str = "EVENTBRIDGE_DLQ_";
+const DEAD_PREFIX: &str = internal::EVENT_DEAD_PREFIX;
 /// The number of queues per broker in a new bus, retry or dead-letter topic.
 pub(crate) const QUEUES: i32 = 4;
 

@@ -15,6 +15,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::client::GetConsumerConnectionList;
 use protocol::json::{self, Dialect};
+use protocol::name::CLIENT_INNER_PRODUCER;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::{RequestCode, Server};
 use remoting::audit;
@@ -45,8 +46,6 @@ const REGISTRATION_PERIOD: Duration = Duration::from_secs(5);
 /// How long an unreachable broker may delay a producer's heartbeat, or a message that expects a reply.
 const REGISTRATION_MAX: Duration = Duration::from_secs(1);
 const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// The producer group that every Java client has, also one that only consumes.
-const INNER_PRODUCER: &str = "CLIENT_INNER_PRODUCER";
 /// The maximum number of broker connections for one client.
 const LINKS_MAX: usize = 1024;
 /// The maximum number of distinct queries for which one client's repetitions are counted.
@@ -179,7 +178,7 @@ impl Client {
         let mut brokers = self.linked();
         // A producer that has only reconnected may have open transactions on any broker.
         let is_idle_producer = brokers.is_empty()
-            && data.producer_data_set.iter().any(|it| it.group_name != INNER_PRODUCER);
+            && data.producer_data_set.iter().any(|it| it.group_name != CLIENT_INNER_PRODUCER);
         let mut wanted = BTreeSet::new();
         {
             let mut heard = self.heard.lock();

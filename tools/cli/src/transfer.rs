@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::events::print::counted;
 use crate::events::server::Server;
 use crate::failure::Failure;
-use crate::manage::common::{Common, hiding_action, warn_of_other_keys, warn_of_skipped};
+use crate::manage::common::{Common, effects};
 use crate::output::{Format, Table};
 use crate::progress::{self, Progress};
 use crate::terminal::{notice, report};
@@ -214,8 +214,7 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the plan's warnings, and asks for confirmation if it deletes anything, hides messages, moves order keys
-/// or drops events.
+/// Prints the plan's warnings, and asks for confirmation if it deletes anything, has hazards or drops events.
 fn confirm(
     common: &Common,
     plan: &ImportPlan,
@@ -225,11 +224,8 @@ fn confirm(
     for warning in &plan.warnings {
         notice(warning);
     }
-    warn_of_skipped(&plan.skipped);
-    warn_of_other_keys(&plan.moved_keys);
     let deleted: Vec<_> = plan.changes.iter().filter(|it| it.action == Action::Delete).collect();
-    let mut losses: Vec<String> = hiding_action(&plan.hidden).into_iter().collect();
-    losses.extend(plan.moved_keys.action());
+    let mut losses: Vec<String> = Vec::new();
     if let Some(proxy) = proxy {
         losses.extend(bridge::dropped_events(proxy, plan)?);
         losses.extend(archives::check(proxy, plan)?);
@@ -248,12 +244,12 @@ fn confirm(
             format!("delete {} that the file lacks (--dry-run lists all)", counts.join(", "));
         losses.insert(0, deletion);
     }
-    if !losses.is_empty() {
-        let action = losses.join(" and ");
-        if common.dry_run || common.yes {
-            notice(&format!("warning: this import will {action}"));
-        }
-        common.confirm(&action)?;
+    let action = (!losses.is_empty()).then(|| losses.join(" and "));
+    // With `--yes`, the guard prints the hazards.
+    let warning = effects(action.as_deref(), if common.dry_run { &plan.hazards } else { &[] });
+    if let Some(warning) = warning.filter(|_| common.dry_run || common.yes) {
+        notice(&format!("warning: this import will {warning}"));
     }
+    common.guard(action.as_deref(), &plan.hazards)?;
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::body::ClusterInfo;
 use protocol::body::history::{BrokerHealth, FailingTarget};
+use protocol::internal::RULES_MARKER_TOPIC;
 use protocol::name::EVENT_RULES_TOPIC;
 use serde_json::{Value, json};
 
@@ -13,9 +14,6 @@ use crate::cluster::Cluster;
 
 /// A flow that lags by more than this gets a warning.
 const LAG_SECONDS_MAX: f64 = 60.0;
-
-/// The proxies create this topic on the broker groups that do not store the rules.
-const RULES_MARKER_TOPIC: &str = "EVENTBRIDGE_RULES_ELSEWHERE";
 
 /// The state of the topic that stores buses, rules, connections, schemas and flows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use protocol::body::{
     ClusterInfo, GroupFigures, Progress, STUCK_MS, SubscriptionFigures, TopicFigures,
 };
-use protocol::name;
+use protocol::{internal, name};
 
 use super::rows::{GroupRow, GroupState, Lag, SubscriptionRow, TopicKind, TopicRow};
 use crate::query::{is_internal, known_time};
@@ -30,28 +30,7 @@ pub(super) struct Source {
 
 /// Whether a topic belongs to the brokers, the event bridge, a flow or a mirror, or holds retries or dead letters.
 pub fn is_system_topic(info: &ClusterInfo, topic: &str) -> bool {
-    const PREFIXES: [&str; 6] = [
-        "EVENTBRIDGE_RULES",
-        "EVENTBRIDGE_PULSE",
-        "EVENTBRIDGE_PROBE",
-        "EVENTBRIDGE_RETRY",
-        "EVENTBRIDGE_HISTORY",
-        "EVENTBRIDGE_DLQ_",
-    ];
-    is_internal(info, topic)
-        || protocol::flows::is_of_flows(topic)
-        || protocol::mirrors::is_of_mirrors(topic)
-        || protocol::archives::is_of_archives(topic)
-        || PREFIXES.iter().any(|prefix| topic.starts_with(prefix))
-}
-
-/// Whether a group belongs to the brokers, the event bridge, a flow or a mirror.
-pub fn is_system_group(group: &str) -> bool {
-    const PREFIXES: [&str; 4] = ["EVENTBRIDGE%", "FLOW_GROUP_", "FLOW_REDRIVE_", "FLOW_WORKERS"];
-    name::is_system_group(group)
-        || group == name::EVENT_BRIDGE_GROUP
-        || protocol::mirrors::is_of_mirrors(group)
-        || PREFIXES.iter().any(|prefix| group.starts_with(prefix))
+    is_internal(info, topic) || internal::contents(topic).is_some()
 }
 
 fn per_second(per_minute: i64) -> f64 {
@@ -178,7 +157,7 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
     let any = |of: fn(&GroupFigures) -> bool| parts.iter().any(|it| of(it.1));
     let name = parts[0].1.name.clone();
     let (system, paused, ordered) =
-        (is_system_group(&name), any(|it| it.paused), any(|it| it.ordered));
+        (internal::is_group(&name), any(|it| it.paused), any(|it| it.ordered));
     let mut row = GroupRow { name, system, paused, ordered, ..GroupRow::default() };
     let broadcasting = any(|it| it.broadcasting).then_some(GroupState::Broadcasting);
     let fixed_state = paused.then_some(GroupState::Paused).or(broadcasting);

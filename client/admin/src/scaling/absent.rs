@@ -7,7 +7,7 @@ use protocol::body::scaling::{Dependents, Unread};
 
 use super::group::Group;
 use crate::error::Error;
-use crate::figures::{is_system_group, is_system_topic};
+use crate::figures::is_system_topic;
 use crate::query::message_count;
 
 pub(super) async fn add_unread(
@@ -24,7 +24,8 @@ pub(super) async fn add_unread(
     for peer in Group::peers(info, &source.name)? {
         for (topic, groups) in Group::of(&source.cluster, info, &peer)?.offsets().await? {
             let Some(here) = known.get_mut(&topic) else { continue };
-            let is_absent = |group: &String| !is_system_group(group) && !here.contains_key(group);
+            let is_absent =
+                |group: &String| !protocol::internal::is_group(group) && !here.contains_key(group);
             let absent: Vec<_> = groups.into_keys().filter(is_absent).collect();
             if absent.is_empty() {
                 continue;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use protocol::body::ClusterInfo;
-use protocol::{flows, mirrors, name};
+use protocol::internal::{is_of_group, is_of_proxies};
 use serde::Serialize;
 
 use super::Progress;
@@ -12,7 +12,8 @@ use super::group::{Group, TIMEOUT};
 use super::spread::Spread;
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::order_keys::is_declared_ordered;
+use crate::hazard::Hazard;
+use crate::order_keys::{is_declared_ordered, moved_keys};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AddOptions {
@@ -35,6 +36,7 @@ pub struct AddPlan {
     pub compacted_topics: Vec<String>,
     pub static_topics: Vec<String>,
     pub warnings: Vec<String>,
+    pub hazards: Vec<Hazard>,
     #[serde(skip)]
     parts: (ClusterInfo, Vec<Group>, Group, Spread),
 }
@@ -72,9 +74,12 @@ impl Admin {
             Some(it) if it.drained_ms > 0 => warnings.push(format!("{broker} is drained; resume it afterwards")),
             Some(_) => {}
         }
+        let topics = of_users(spread.topics.keys());
+        let (moved, others) = topics.iter().cloned().partition(|it| ordered.contains(it));
         Ok(AddPlan {
+            hazards: moved_keys(moved, others),
             broker: broker.to_owned(),
-            topics: of_users(spread.topics.keys()),
+            topics,
             groups: of_users(spread.groups.keys()),
             users: spread.users.keys().cloned().collect(),
             ordered_topics: ordered.into_iter().collect(),
@@ -113,11 +118,5 @@ impl AddPlan {
 
 /// The names that do not belong to a consumer group, the event bridge, a flow or a mirror.
 pub(super) fn of_users<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
-    let prefixes = [name::RETRY_PREFIX, name::DEAD_LETTER_PREFIX, name::EVENT_BRIDGE_GROUP];
-    let is_internal = |it: &str| {
-        flows::is_of_flows(it)
-            || mirrors::is_of_mirrors(it)
-            || prefixes.iter().any(|start| it.starts_with(start))
-    };
-    names.filter(|it| !is_internal(it)).cloned().collect()
+    names.filter(|it| !is_of_group(it) && !is_of_proxies(it)).cloned().collect()
 }

@@ -86,7 +86,7 @@ impl Mover {
         record: &Record<'_>,
         known: &mut BTreeMap<String, i64>,
     ) -> Result<bool, Error> {
-        if !record.topic.starts_with("EVENTBRIDGE_DLQ_") {
+        if !record.topic.starts_with(protocol::internal::EVENT_DEAD_PREFIX) {
             return Ok(false);
         }
         let text = |name| properties::get_str(record.properties, name).unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::body::ClusterInfo;
+use protocol::internal::RULES_MARKER_TOPIC;
 use protocol::name::{EVENT_RULES_TOPIC, GROUP_BYTES_MAX};
 use protocol::perm;
 use serde::Deserialize;
@@ -12,14 +13,13 @@ use super::group::Group;
 use crate::cluster::Cluster;
 use crate::error::Error;
 
-/// The topic that exists on the groups that do not store the configuration.
-const MARKER_TOPIC: &str = "EVENTBRIDGE_RULES_ELSEWHERE";
-
 #[derive(Debug, Default)]
-pub(super) struct Configuration {
-    pub(super) flows: Vec<Flow>,
-    /// The record of each mirror.
-    pub(super) mirrors: BTreeMap<String, Value>,
+pub(crate) struct Configuration {
+    pub(crate) flows: Vec<Flow>,
+    /// The record of each mirror, bus and archive.
+    pub(crate) mirrors: BTreeMap<String, Value>,
+    pub(crate) buses: BTreeMap<String, Value>,
+    pub(crate) archives: BTreeMap<String, Value>,
     /// The number of records of each kind, such as `rule`.
     pub(super) counts: BTreeMap<String, usize>,
     /// `BUS` and `BUS%RULE` for each rule, as in the names of consumer groups. `None` if the records were not read.
@@ -28,9 +28,9 @@ pub(super) struct Configuration {
 
 /// The record of one flow.
 #[derive(Debug)]
-pub(super) struct Flow {
-    pub(super) name: String,
-    pub(super) identity: Identity,
+pub(crate) struct Flow {
+    pub(crate) name: String,
+    pub(crate) identity: Identity,
     pub(super) record: Value,
     holder: Group,
     offset: i64,
@@ -39,9 +39,9 @@ pub(super) struct Flow {
 /// The fields of the runner's `Identity` that a retirement needs.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Identity {
-    pub(super) id: String,
-    pub(super) state_resets: u32,
+pub(crate) struct Identity {
+    pub(crate) id: String,
+    pub(crate) state_resets: u32,
     pub(super) homes: Vec<String>,
     pub(super) state_homes: Vec<String>,
     pub(super) retiring: Vec<String>,
@@ -49,9 +49,9 @@ pub(super) struct Identity {
 }
 
 impl Configuration {
-    pub(super) async fn read(cluster: &Cluster, info: &ClusterInfo) -> Result<Self, Error> {
+    pub(crate) async fn read(cluster: &Cluster, info: &ClusterInfo) -> Result<Self, Error> {
         let Some(route) = cluster.route_if_any(EVENT_RULES_TOPIC).await? else {
-            if cluster.route_if_any(MARKER_TOPIC).await?.is_none() {
+            if cluster.route_if_any(RULES_MARKER_TOPIC).await?.is_none() {
                 return Ok(Self::default());
             }
             let (broker, reason) =
@@ -71,18 +71,24 @@ impl Configuration {
             if let ("rule", Some((bus, rule))) = (kind, name.replace('.', "|").split_once('/')) {
                 readers.extend([bus.to_owned(), format!("{bus}%{rule}")]);
             }
-            if !matches!(kind, "flow" | "mirror") {
+            if !matches!(kind, "flow" | "mirror" | "bus" | "archive") {
                 continue;
             }
             let malformed = |error| Error::unreadable(&holder.address, format!("{key}: {error}"));
             let record = serde_json::from_slice::<Value>(&body).map_err(malformed)?["value"].take();
-            if kind == "mirror" && !record.is_null() {
-                all.mirrors.insert(name.to_owned(), record);
-            } else if !record.is_null() {
-                let identity = Identity::deserialize(&record["identity"]).map_err(malformed)?;
-                let (name, holder) = (name.to_owned(), holder.clone());
-                all.flows.push(Flow { name, identity, record, holder, offset });
-            }
+            let records = match kind {
+                _ if record.is_null() => continue,
+                "mirror" => &mut all.mirrors,
+                "bus" => &mut all.buses,
+                "archive" => &mut all.archives,
+                _ => {
+                    let identity = Identity::deserialize(&record["identity"]).map_err(malformed)?;
+                    let (name, holder) = (name.to_owned(), holder.clone());
+                    all.flows.push(Flow { name, identity, record, holder, offset });
+                    continue;
+                }
+            };
+            records.insert(name.to_owned(), record);
         }
         Ok(Self { readers: Some(readers), ..all })
     }

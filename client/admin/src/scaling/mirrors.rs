@@ -7,22 +7,6 @@ use serde_json::Value;
 use super::flows::Configuration;
 use super::group::Group;
 use crate::error::Error;
-use crate::handle::Admin;
-
-impl Admin {
-    /// Refuses to remove the messages of a topic that belongs to a mirror of this cluster. The mirrors that other
-    /// clusters store are unknown here.
-    pub(crate) async fn refuse_state_of_mirror(&self, topic: &str) -> Result<(), Error> {
-        let Some(id) = mirror_id(topic) else { return Ok(()) };
-        let stored = Configuration::read(&self.cluster, &self.cluster.info().await?).await?;
-        let owner = stored.mirrors.iter().find(|(_, record)| record["identity"]["id"] == id);
-        let Some((name, _)) = owner else { return Ok(()) };
-        Err(Error::Invalid(format!(
-            "{topic} holds the checkpoints or the delayed messages of the mirror `{name}`; \
-             `ferromq mirror delete {name}` deletes the mirror together with this topic"
-        )))
-    }
-}
 
 /// Refuses to begin the retirement of a group that a mirror uses, because the drain alone would stop the mirror.
 pub(super) async fn refuse_users(group: &Group, info: &ClusterInfo) -> Result<(), Error> {

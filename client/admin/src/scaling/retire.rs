@@ -18,6 +18,7 @@ use super::{Progress, absent, compacted, static_topics};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 
 /// Clients refresh their routes every 30 seconds, and a proxy's copy can be 20 seconds older.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(60);
@@ -32,6 +33,8 @@ pub struct RetireOptions {
     pub grace: Duration,
     /// Leaves the messages that no consumer group reads behind.
     pub skip_unconsumed: bool,
+    /// The plan is made for [`RetirePlan::cancel`].
+    pub cancel: bool,
 }
 
 /// A retirement that may have begun earlier.
@@ -41,6 +44,7 @@ pub struct RetirePlan {
     pub broker: String,
     pub target: String,
     pub has_begun: bool,
+    pub hazards: Vec<Hazard>,
     options: RetireOptions,
     admin: Admin,
     cluster: Cluster,
@@ -99,7 +103,13 @@ impl Admin {
             }),
         };
         let (broker, target) = (broker.to_owned(), target.map_err(Error::Invalid)?.clone());
+        let mut hazards = Vec::new();
+        // The start of a retirement and its cancellation change the queues that producers use.
+        if options.cancel == earlier.is_some() {
+            hazards.extend(self.rerouted_keys(&broker).await);
+        }
         Ok(RetirePlan {
+            hazards,
             broker,
             target,
             has_begun: earlier.is_some(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::attributes::MESSAGE_TYPE;
+use protocol::attributes::{MESSAGE_TYPE, reserved_ms};
 use protocol::header::topic::{GetTopicSize, PurgeTopic};
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
@@ -10,10 +10,12 @@ use protocol::request::RequestCode;
 use serde::Serialize;
 
 use super::access::Access;
+use super::review;
 use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::figures::is_system_topic;
 use crate::handle::Admin;
+use crate::hazard::Hazard;
 use crate::masters::{Answers, ask_each};
 use crate::query::{backlog, is_compacted, known_time, message_count};
 
@@ -52,6 +54,7 @@ pub struct TopicPurge {
     pub messages: i64,
     /// For each group that has not consumed all of these messages, the number that it will lose.
     pub unread: BTreeMap<String, i64>,
+    pub hazards: Vec<Hazard>,
     /// Each master with the end offsets of its queues, encoded for the request.
     #[serde(skip)]
     brokers: Vec<(Master, Vec<u8>)>,
@@ -68,7 +71,6 @@ impl Admin {
 
     /// Plans to remove all messages of a topic. The topic, its settings and its groups remain, and its offsets continue.
     pub async fn plan_purge_topic(&self, topic: &str) -> Result<TopicPurge, Error> {
-        Box::pin(self.refuse_state_of_mirror(topic)).await?;
         let (cluster, info) = (self.cluster(), self.cluster.info().await?);
         if is_system_topic(&info, topic) && !topic.starts_with('%') {
             return Err(Error::Invalid(format!(
@@ -100,7 +102,9 @@ impl Admin {
             let lag: i64 = queues.map(|(_, offsets)| backlog(offsets)).sum();
             unread.extend((lag > 0).then_some((group, lag)));
         }
-        Ok(TopicPurge { topic: topic.to_owned(), messages, unread, brokers, admin: self.clone() })
+        let hazards = review::emptying(cluster, &info, &[topic]).await?;
+        let (topic, admin) = (topic.to_owned(), self.clone());
+        Ok(TopicPurge { topic, messages, unread, hazards, brokers, admin })
     }
 }
 
@@ -136,7 +140,7 @@ async fn describe(
     let is_tiered = ["objectStoreBucket", "tieredStoreFilePath"].iter().any(is_set);
     let broker_ms = hours("tieredStoreFileReservedTime").unwrap_or(TIERED_RETENTION_MS);
     let tiered_retention_ms =
-        is_tiered.then(|| own_retention_ms(&config.attributes).unwrap_or(broker_ms));
+        is_tiered.then(|| reserved_ms(&config.attributes).unwrap_or(broker_ms));
     let kind = config.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str).to_lowercase();
     Ok(Some(TopicDescription {
         kind,
@@ -152,10 +156,4 @@ async fn describe(
         tiered_retention_ms,
         last_stored_ms: queues.values().filter_map(|it| known_time(it.last_update_timestamp)).max(),
     }))
-}
-
-/// The retention that a topic sets for itself in the object store. A negative value selects that of the broker.
-fn own_retention_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
-    let hours: i64 = attributes.get("reserve.time")?.parse().ok()?;
-    (hours >= 0).then(|| hours.saturating_mul(HOUR_MS))
 }

@@ -6,6 +6,7 @@ use protocol::header::pop::PopMessage;
 use remoting::clock;
 use serde_json::{Value, json};
 
+use super::hazards::run;
 use super::shop::{Shop, assert_has, commit, send};
 
 #[test]
@@ -139,4 +140,19 @@ fn a_member_that_stops_committing_is_stuck_until_it_commits() {
     assert_has(&shop.get("groups/mailer"), json!({"subscriptionsDiffer": true}));
     drop(other);
     shop.wait_for("groups/mailer", json!({"subscriptionsDiffer": false}));
+}
+
+#[test]
+fn the_command_line_tracks_a_message_in_a_group_that_pops() {
+    let shop = Shop::start(&["a"], &[]);
+    shop.change("PUT", "groups/billing", json!({}));
+    let mut wire = shop.wire(0);
+    let id = send(&mut wire, "orders", 0, "paid", "one");
+    let pop = PopMessage { invisible_time: 600_000, ..PopMessage::plain("billing", "orders") };
+    wait_until("the message to be in flight", || {
+        wire.call(ask::request(&pop)).unwrap();
+        let output = run(&shop, &format!("message track orders {id}"));
+        let rows: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        rows[0]["group"] == "billing" && rows[0]["state"] == "in-flight"
+    });
 }

@@ -128,3 +128,16 @@ fn an_open_transaction_is_listed_and_its_producer_is_asked_on_request() {
     });
     http.refused("POST", &check("payments", 0), Value::Null, 409, "no producer");
 }
+
+#[test]
+fn the_command_line_cancels_all_messages_with_a_key() {
+    let site = Site::start(&["a"], &[]);
+    let (http, due_ms) = (&site.http, clock::now_ms() + 3_600_000);
+    site.create_topic("later", "delay");
+    for _ in 0..150 {
+        http.publish("later", &format!("key=all&deliverAtMs={due_ms}"), b"x");
+    }
+    wait_until("all timers", || keys(http, "timers?limit=50").len() == 150);
+    assert_eq!(site.cli(&["timer", "cancel", "--topic", "later", "all"]), "150 cancelled\n");
+    wait_until("the cancellations", || keys(http, "timers?topic=later").is_empty());
+}

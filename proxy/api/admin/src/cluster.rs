@@ -4,6 +4,7 @@ mod brokers;
 mod changes;
 mod clients;
 mod groups;
+mod guard;
 mod lists;
 mod partial;
 mod search;

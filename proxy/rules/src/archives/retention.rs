@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The topic attribute with the retention. Only tiered storage observes it.
-pub(crate) const ATTRIBUTE: &str = "reserve.time";
+pub(crate) const ATTRIBUTE: &str = protocol::attributes::RESERVE_TIME;
 /// The default of `fileReservedTime` and of `tieredStoreFileReservedTime`.
 const DEFAULT_HOURS: i64 = 72;
 

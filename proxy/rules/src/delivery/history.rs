@@ -22,7 +22,7 @@ use worker::topics;
 
 use super::job::Job;
 
-pub(crate) const TOPIC: &str = "EVENTBRIDGE_HISTORY";
+pub(crate) const TOPIC: &str = protocol::internal::EVENT_HISTORY_TOPIC;
 /// The maximum number of entries that wait to be written. Further entries are dropped.
 const WAITING_MAX: usize = 100_000;
 /// The limits of one message: the number of entries, and the total size of their keys.

@@ -152,17 +152,6 @@ pub(crate) fn losses_of(server: &Server, name: &str, body: Option<&str>) -> Resu
     Ok(losses(&planned))
 }
 
-/// The names of the visible archives that have no copies, and whose bus has this topic.
-pub(crate) fn stored_in(server: &Server, topic: &str) -> Result<Vec<String>> {
-    let (archives, buses) = (server.get(VISIBLE)?, server.get("/v1/buses?visible=true")?);
-    let topic_of = |name: &Value| {
-        let bus = list(&buses["buses"]).find(|it| it["name"] == *name);
-        bus.and_then(|it| it["topic"].as_str()).map_or_else(|| text(name), str::to_owned)
-    };
-    let is_stored = |it: &&Value| it["copyTopic"].is_null() && topic_of(&it["bus"]) == topic;
-    Ok(list(&archives["archives"]).filter(is_stored).map(|it| text(&it["name"])).collect())
-}
-
 fn confirm(server: &Server, planned: &Value) -> Result<()> {
     let losses = losses(planned);
     if losses.is_empty() { Ok(()) } else { server.confirm(&format!("drop {}", losses.join(", "))) }

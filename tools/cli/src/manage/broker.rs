@@ -7,7 +7,7 @@ use admin::Admin;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
-use super::common::{Common, Output, warn_of_keys_on};
+use super::common::{Common, Output};
 use super::scaling;
 use crate::complete;
 use crate::failure::Failure;
@@ -87,8 +87,8 @@ pub async fn run(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
             set(admin, args, key, value).await
         }
         Command::Config { args, key, .. } => settings(admin, &args.broker, key.as_deref()).await,
-        Command::Drain(args) => drain(admin, args).await,
-        Command::Resume(args) => resume(admin, args).await,
+        Command::Drain(args) => set_writable(admin, args, false).await,
+        Command::Resume(args) => set_writable(admin, args, true).await,
         Command::Add(_) | Command::Retire(_) => {
             unreachable!("these commands print their own output")
         }
@@ -132,53 +132,32 @@ async fn settings(admin: &Admin, broker: &str, key: Option<&str>) -> Result<Outp
 async fn set(admin: &Admin, args: &BrokerArgs, key: &str, value: &str) -> Result<Output, Failure> {
     let plan = admin.plan_broker_setting(&args.broker, key, value).await?;
     let change = format!("set {key}={value} on {} ({})", args.broker, plan.addresses.join(", "));
-    if key == "brokerPermission" {
-        warn_of_keys_on(admin, &args.broker).await;
-    }
-    if args.common.dry_run {
+    if !args.common.guard(None, &plan.hazards)? {
         plan.validate().await?;
-        return Ok(Output::dry_run(&change));
+        return Ok(Output::dry_run(&change, &plan.hazards));
     }
     report(plan.apply().await)?;
     Ok(Output::Change(change))
 }
 
-async fn drain(admin: &Admin, args: &BrokerArgs) -> Result<Output, Failure> {
-    let plan = admin.plan_broker_writable(&args.broker, false).await?;
+async fn set_writable(admin: &Admin, args: &BrokerArgs, writable: bool) -> Result<Output, Failure> {
+    let plan = admin.plan_broker_writable(&args.broker, writable).await?;
     let broker = plan.broker.clone();
-    let action = format!("stop producers from sending to {broker}");
-    let mut only_here = admin.topics().await.unwrap_or_default();
-    only_here.retain(|topic| topic.brokers == [broker.as_str()]);
-    if let Some(first) = only_here.first() {
-        crate::terminal::notice(&format!(
-            "warning: sends will fail for the topics that exist only on {broker}: {} in all, such as {}",
-            only_here.len(),
-            first.name
-        ));
-    }
-    warn_of_keys_on(admin, &broker).await;
-    if !args.common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    let action = match writable {
+        true => format!("let producers send to {broker} again"),
+        false => format!("stop producers from sending to {broker}"),
+    };
+    if !args.common.guard((!writable).then_some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
     }
     let (outcome, topics) = plan.apply().await;
     report(outcome)?;
-    Ok(Output::Change(format!(
-        "drained {broker} ({topics} topics); producers stop sending to it within 30 seconds"
-    )))
-}
-
-async fn resume(admin: &Admin, args: &BrokerArgs) -> Result<Output, Failure> {
-    let plan = admin.plan_broker_writable(&args.broker, true).await?;
-    let broker = plan.broker.clone();
-    warn_of_keys_on(admin, &broker).await;
-    if args.common.dry_run {
-        return Ok(Output::dry_run(&format!("let producers send to {broker} again")));
-    }
-    let (outcome, topics) = plan.apply().await;
-    report(outcome)?;
-    Ok(Output::Change(format!(
-        "resumed {broker} ({topics} topics); producers can send to it again"
-    )))
+    Ok(Output::Change(match writable {
+        true => format!("resumed {broker} ({topics} topics); producers can send to it again"),
+        false => format!(
+            "drained {broker} ({topics} topics); producers stop sending to it within 30 seconds"
+        ),
+    }))
 }
 
 async fn replicas(admin: &Admin) -> Result<Output, Failure> {
@@ -208,8 +187,8 @@ async fn elect(
     let plan = admin.plan_election(broker, address).await?;
     let previous = plan.master.as_ref().map(|it| format!(" instead of {it}")).unwrap_or_default();
     let action = format!("make {address} the master of {broker}{previous}");
-    if !common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    if !common.guard(Some(&action), &[])? {
+        return Ok(Output::dry_run(&action, &[]));
     }
     plan.apply().await?;
     Ok(Output::Change(format!("elected {address} as the master of {broker}{previous}")))

@@ -3,8 +3,8 @@
 use std::io::Write;
 
 use admin::Admin;
+use admin::hazard::{Hazard, Severity, Summary};
 use admin::masters::MissingBroker;
-use admin::order_keys::{self, MovedKeys};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -53,6 +53,8 @@ pub(crate) enum Output {
     Table(Table, Vec<String>),
     /// A sentence that describes a change.
     Change(String),
+    /// A sentence that describes a planned change, and the hazards of that change.
+    DryRun(String, Vec<Hazard>),
 }
 
 impl Output {
@@ -72,8 +74,10 @@ impl Output {
     }
 
     /// Describes a change that was not applied because of `--dry-run`.
-    pub(crate) fn dry_run(change: &str) -> Self {
-        Self::Change(format!("dry run, nothing was changed: {change}"))
+    pub(crate) fn dry_run(change: &str, hazards: &[Hazard]) -> Self {
+        let effects =
+            effects(None, hazards).map(|it| format!("; this would {it}")).unwrap_or_default();
+        Self::DryRun(format!("dry run, nothing was changed: {change}{effects}"), hazards.to_vec())
     }
 }
 
@@ -89,40 +93,71 @@ impl Common {
             let output = command(&admin).await?;
             // Clear the screen only when the new output is ready.
             self.watch.clear(out)?;
-            let (table, warnings) = match output {
-                Output::Change(text) => {
-                    return Ok(self.output.print_change(!self.dry_run, &text, out)?);
-                }
-                Output::Table(table, warnings) => (table, warnings),
+            self.print(&output, out)?;
+            let (Output::Table(..), Some(pause)) = (output, self.watch.pause()) else {
+                return Ok(());
             };
-            table.print(self.output, out)?;
-            out.flush()?;
-            for warning in &warnings {
-                terminal::notice(warning);
-            }
-            let Some(pause) = self.watch.pause() else { return Ok(()) };
             tokio::time::sleep(pause).await;
+        }
+    }
+
+    pub(crate) fn print(&self, output: &Output, out: &mut dyn Write) -> std::io::Result<()> {
+        match output {
+            Output::DryRun(text, hazards) if self.output == Format::Json && !hazards.is_empty() => {
+                let mut table = Table::new("changed message hazards");
+                table.row([false.into(), text.as_str().into(), serde_json::json!(hazards)]);
+                table.print(self.output, out)
+            }
+            Output::Change(text) | Output::DryRun(text, _) => {
+                self.output.print_change(!self.dry_run, text, out)
+            }
+            Output::Table(table, warnings) => {
+                table.print(self.output, out)?;
+                out.flush()?;
+                warnings.iter().for_each(|warning| terminal::notice(warning));
+                Ok(())
+            }
         }
     }
 
     /// Whether a listing without `--all` has this topic or group. Only tables hide those of event rules and flows,
     /// because programs may rely on the rows of the other formats.
     pub(crate) fn lists(&self, name: &str) -> bool {
-        !self.output.is_for_people() || !admin::setup::is_of_event_runtime(name)
+        !self.output.is_for_people() || !protocol::internal::is_of_proxies(name)
     }
 
-    /// Asks the user to confirm a destructive `action`, such as "delete the topic orders". Returns false for a dry run.
+    /// Decides whether a plan is applied, and prints its warnings. Returns false for a dry run.
     ///
-    /// Fails if the user declines, or if there is no terminal and `--yes` is missing.
-    pub(crate) fn confirm(&self, action: &str) -> Result<bool, Failure> {
-        if self.dry_run {
-            return Ok(false);
+    /// The user must confirm a `destructive` action, such as "delete the topic orders", and each hazard that is more
+    /// than a warning. This fails if the user declines, or if there is no terminal and `--yes` is missing.
+    pub(crate) fn guard(
+        &self,
+        destructive: Option<&str>,
+        hazards: &[Hazard],
+    ) -> Result<bool, Failure> {
+        let summaries = Vec::from_iter(hazards.iter().map(Hazard::summary));
+        if let Some(refusal) = summaries.iter().find(|it| it.severity == Severity::Refusal) {
+            return Err(Failure::Wrong(format!("this command would {}", refusal.effect)));
         }
-        if self.yes {
-            return Ok(true);
+        for Summary { severity, effect, .. } in summaries {
+            // The question or the result of a dry run names the other hazards.
+            if severity == Severity::Warning || self.yes && !self.dry_run {
+                terminal::notice(&format!("warning: this change will {effect}"));
+            }
         }
-        terminal::require_confirmation(action).map(|()| true)
+        if let Some(question) = effects(destructive, hazards).filter(|_| !self.dry_run && !self.yes)
+        {
+            terminal::require_confirmation(&question)?;
+        }
+        Ok(!self.dry_run)
     }
+}
+
+/// Joins an action and the effects of the hazards that are more than warnings; `None` if there are neither.
+pub(crate) fn effects(action: Option<&str>, hazards: &[Hazard]) -> Option<String> {
+    let serious = hazards.iter().map(Hazard::summary).filter(|it| it.severity != Severity::Warning);
+    let all = action.map(str::to_owned).into_iter().chain(serious.map(|it| it.effect));
+    all.reduce(|all, it| format!("{all}, and {it}"))
 }
 
 /// Prints one object with nested values in a format for programs. CSV has a row for each field.
@@ -142,44 +177,6 @@ pub(crate) fn print_record(
     let mut table = Table::new("name value");
     fields.into_iter().for_each(|(name, value)| table.row([name.into(), value]));
     table.print(format, out)
-}
-
-/// Warns about the broker groups that a change of users will not reach.
-pub(crate) fn warn_of_skipped(groups: &[String]) {
-    for name in groups {
-        terminal::notice(&format!(
-            "{name} is skipped because it has no master. Its users are unchanged; repeat the command when it has a master"
-        ));
-    }
-}
-
-/// Warns about the topics whose keys move without a confirmation.
-pub(crate) fn warn_of_other_keys(moved: &MovedKeys) {
-    if let Some(warning) = moved.warning() {
-        terminal::notice(&format!("warning: {warning}"));
-    }
-}
-
-/// Warns about the ordered topics of a broker group that stops or starts to accept messages. A cluster that cannot list
-/// them must not prevent such a change.
-pub(crate) async fn warn_of_keys_on(admin: &Admin, broker: &str) {
-    let action = match Box::pin(admin.ordered_topics_on(broker)).await {
-        Ok(topics) if topics.is_empty() => return,
-        Ok(topics) => order_keys::describe(&topics),
-        Err(_) => order_keys::describe(&[format!("any ordered topics of {broker}")]),
-    };
-    terminal::notice(&format!("warning: this change will {action}"));
-}
-
-/// Describes, for a prompt, the messages that a change would hide; `None` if there are none.
-pub(crate) fn hiding_action(hidden: &[String]) -> Option<String> {
-    const LISTED_MAX: usize = 10;
-    let more = match hidden.len().saturating_sub(LISTED_MAX) {
-        0 => String::new(),
-        more => format!("; {more} more"),
-    };
-    let listed = hidden[..hidden.len().min(LISTED_MAX)].join("; ");
-    (!hidden.is_empty()).then(|| format!("hide messages from consumers ({listed}{more})"))
 }
 
 #[cfg(test)]

@@ -145,8 +145,8 @@ pub(super) async fn settle(
         plan.selected, plan.pending
     );
     // A redrive loses nothing, so only a purge asks for confirmation.
-    if common.dry_run || !redrive && plan.selected > 0 && !common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    if !common.guard((!redrive && plan.selected > 0).then_some(&action), &[])? {
+        return Ok(Output::dry_run(&action, &[]));
     }
     let progress =
         Progress::start(format!("{} dead letters", if redrive { "redriving" } else { "purging" }));

@@ -135,9 +135,9 @@ async fn members(admin: &Admin, group: &str) -> Result<Output, Failure> {
 async fn save(common: &Common, plan: GroupPlan, verb: &str) -> Result<Output, Failure> {
     let brokers: Vec<_> = plan.masters.iter().map(|it| it.name.as_str()).collect();
     let change = format!("{verb} {} on {}", plan.config.group_name, brokers.join(", "));
-    if common.dry_run {
+    if !common.guard(None, &plan.hazards)? {
         plan.validate().await?;
-        return Ok(Output::dry_run(&format!("would have {change}")));
+        return Ok(Output::dry_run(&format!("would have {change}"), &plan.hazards));
     }
     report(plan.apply().await)?;
     Ok(Output::Change(change))
@@ -149,8 +149,8 @@ async fn delete(admin: &Admin, common: &Common, group: &str) -> Result<Output, F
         "delete the group {group} and its offsets ({} connected members, {} unread messages)",
         plan.members, plan.lag
     );
-    if !common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    if !common.guard(Some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
     }
     report(plan.apply().await)?;
     Ok(Output::Change(format!("deleted {group}")))

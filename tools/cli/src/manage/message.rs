@@ -2,8 +2,9 @@
 
 use std::io::Write;
 
-use admin::Admin;
-use admin::search::{Selector, Track};
+use admin::search::Selector;
+use admin::trace::{GroupTrace, State};
+use admin::{Admin, Partial};
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
@@ -109,8 +110,22 @@ async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
 
 async fn track(admin: &Admin, topic: &str, id: &str) -> Result<Output, Failure> {
     let mut table = Table::new("group state | reason");
-    for Track { group, state, reason } in admin.track_message(topic, id).await? {
-        table.row([json!(group), json!(state.to_lowercase().replace('_', "-")), json!(reason)]);
+    let Partial { value, warnings, .. } = Box::pin(admin.track_message(topic, id)).await?;
+    for GroupTrace { group, state, detail, .. } in value {
+        // Scripts rely on the names that RocketMQ has for the first four states.
+        let state = match state {
+            State::Consumed => "consumed",
+            State::Filtered => "consumed-but-filtered",
+            State::Waiting => "not-consume-yet",
+            State::Broadcast => "consume-broadcasting",
+            State::InFlight => "in-flight",
+            State::Passed => "passed",
+            State::Retrying => "retrying",
+            State::Dead => "dead",
+            State::Purged => "purged",
+            State::Unknown => "unknown",
+        };
+        table.row([json!(group), json!(state), json!(detail)]);
     }
-    Ok(Output::Table(table, Vec::new()))
+    Ok(Output::Table(table, warnings))
 }

@@ -53,10 +53,11 @@ pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<O
         plan => Some(plan?.effect),
     };
     let action = action(args, &position, effect.as_ref());
-    if !common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    let plan = admin.plan_reset_offsets(group, topic, timestamp);
+    if !common.guard(Some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
     }
-    let outcome = admin.plan_reset_offsets(group, topic, timestamp).apply().await;
+    let outcome = plan.apply().await;
     match outcome.error {
         Some(error) => Err(error.without_route_remark().into()),
         None => Ok(Output::table(COLUMNS, &outcome.queues)),
@@ -93,8 +94,8 @@ async fn to_offset(admin: &Admin, common: &Common, args: &Args) -> Result<Output
     let chosen = QueueOffset { broker: queue.broker.clone(), queue: queue.queue, offset };
     let plan = admin.plan_move_offsets(group, topic, &Target::Offsets(vec![chosen])).await?;
     let action = action(args, &position, Some(&plan.effect));
-    if !common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    if !common.guard(Some(&action), &plan.effect.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.effect.hazards));
     }
     let moved = plan.apply().await?.queues.into_iter().map(|it| QueueReset {
         broker: it.broker,

@@ -3,14 +3,14 @@
 use std::io::Write;
 use std::time::Duration;
 
-use admin::order_keys::MovedKeys;
+use admin::hazard::listed;
 use admin::scaling::{AddOptions, AddPlan, DEFAULT_GRACE, RetireOptions, RetirePlan, RetireReport};
 use admin::{Admin, ErrorKind};
 use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
 use serde_json::json;
 
-use super::common::{Common, print_record, warn_of_keys_on, warn_of_other_keys};
+use super::common::{Common, Output, print_record};
 use crate::failure::Failure;
 use crate::output::{Format, Table, text};
 use crate::progress::Progress;
@@ -19,7 +19,7 @@ use crate::{complete, time};
 
 /// The shortest pause between two rounds of `--wait`.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
-/// The number of names in a sentence, and of rows of one kind in a table.
+/// The number of rows of one kind in a table.
 const LISTED_MAX: usize = 10;
 
 #[derive(Debug, clap::Args)]
@@ -74,59 +74,49 @@ pub(super) async fn add(args: &AddArgs, out: &mut dyn Write) -> Result<(), Failu
         ("ordered", skipped),
     ] {
         if !names.is_empty() {
-            notice(&format!("{kind} topics stay where they are: {}", listed(names)));
+            notice(&format!("{kind} topics stay where they are: {}", listed(names, ", ")));
         }
     }
     let what =
         format!("{} topics, {} groups and {} users", topics.len(), groups.len(), users.len());
-    let others = topics.iter().filter(|it| ordered.binary_search(it).is_err()).cloned().collect();
-    warn_of_other_keys(&MovedKeys { others, ..MovedKeys::default() });
     if !args.skip_ordered && !ordered.is_empty() {
         notice(&format!(
-            "order keys will move to other queues in {}, so a new message can overtake an unread one with the same \
-             key; use --skip-ordered to leave these topics alone",
-            listed(ordered)
+            "order keys will move to other queues in {}; use --skip-ordered to leave these topics alone",
+            listed(ordered, ", ")
         ));
-        common.confirm(&format!("give {broker} {what}"))?;
     }
-    let mut message = format!("dry run, nothing was changed: give {broker} {what}");
-    if !common.dry_run {
+    let mut output = Output::dry_run(&format!("give {broker} {what}"), &plan.hazards);
+    if common.guard(None, &plan.hazards)? {
         let progress = Progress::start("adding the broker group");
         Box::pin(plan.apply(&|step| progress.label(step))).await?;
-        message = format!("gave {broker} {what}");
+        output = Output::Change(format!("gave {broker} {what}"));
     }
     match common.output {
         Format::Json => Ok(print_record(&plan, Format::Json, out)?),
-        format => Ok(format.print_change(!common.dry_run, &message, out)?),
+        _ => Ok(common.print(&output, out)?),
     }
 }
 
 pub(super) async fn retire(args: &RetireArgs, out: &mut dyn Write) -> Result<(), Failure> {
     let (common, admin) = (&args.common, Admin::from(args.common.target.cluster()?));
     let (target, grace) = (args.target.clone(), args.grace.unwrap_or(DEFAULT_GRACE));
-    let options = RetireOptions { target, grace, skip_unconsumed: args.skip_unconsumed };
+    let options =
+        RetireOptions { target, grace, skip_unconsumed: args.skip_unconsumed, cancel: args.cancel };
     let plan = Box::pin(admin.plan_retire_broker(&args.broker, options)).await?;
     let RetirePlan { broker, target, has_begun, .. } = &plan;
-    // The start of a retirement and its cancellation change the queues that producers use.
-    if args.cancel == *has_begun {
-        warn_of_keys_on(&admin, broker).await;
-    }
     if args.cancel {
         return cancel(&plan, common, out).await;
     }
-    if common.dry_run || !has_begun && !common.yes {
-        let report = Box::pin(plan.report()).await?;
-        let action = format!("stop new writes to {broker} and move its data to {target}");
-        if common.dry_run || common.output.is_for_people() {
-            print(&report, common.output, out)?;
-            out.flush()?;
+    if common.dry_run || !has_begun && !common.yes && common.output.is_for_people() {
+        print(&Box::pin(plan.report()).await?, common.output, out)?;
+        out.flush()?;
+    }
+    let action = format!("stop new writes to {broker} and move its data to {target}");
+    if !common.guard((!has_begun).then_some(&action), &plan.hazards)? {
+        if common.output.is_for_people() {
+            common.print(&Output::dry_run(&action, &plan.hazards), out)?;
         }
-        if !common.confirm(&action)? {
-            if common.output.is_for_people() {
-                writeln!(out, "dry run, nothing was changed: {action}")?;
-            }
-            return Ok(());
-        }
+        return Ok(());
     }
     let report = Box::pin(advance(&plan, args)).await?;
     print(&report, common.output, out)?;
@@ -155,7 +145,7 @@ async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, F
                 let name = |it: &admin::scaling::Dependent| {
                     format!("{} {}", text(&json!(it.kind)), it.name).trim().to_owned()
                 };
-                listed(&Vec::from_iter(report.dependents.iter().map(name)))
+                listed(&Vec::from_iter(report.dependents.iter().map(name)), ", ")
             }
             Err(error)
                 if is_last
@@ -180,13 +170,14 @@ async fn cancel(plan: &RetirePlan, common: &Common, out: &mut dyn Write) -> Resu
     if !plan.has_begun {
         return Err(Failure::NotFound(format!("{broker} is not being retired")));
     }
-    let mut message = format!("dry run, nothing was changed: return {broker} to service");
-    if !common.dry_run {
+    let mut output = Output::dry_run(&format!("return {broker} to service"), &plan.hazards);
+    if common.guard(None, &plan.hazards)? {
         Box::pin(plan.cancel()).await?;
-        message =
-            format!("returned {broker} to service; the data that has moved stays on {target}");
+        output = Output::Change(format!(
+            "returned {broker} to service; the data that has moved stays on {target}"
+        ));
     }
-    Ok(common.output.print_change(!common.dry_run, &message, out)?)
+    Ok(common.print(&output, out)?)
 }
 
 fn print(report: &RetireReport, format: Format, out: &mut dyn Write) -> std::io::Result<()> {
@@ -205,12 +196,5 @@ fn print(report: &RetireReport, format: Format, out: &mut dyn Write) -> std::io:
                 more => writeln!(out, "and {more} more; -o wide lists all"),
             }
         }
-    }
-}
-
-fn listed(names: &[String]) -> String {
-    match names.split_at_checked(LISTED_MAX).filter(|(_, rest)| !rest.is_empty()) {
-        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
-        None => names.join(", "),
     }
 }

@@ -38,8 +38,8 @@ pub(super) async fn create(
     let brokers = plan.queues.iter().map(|(broker, count)| format!("{broker} ({count} queues)"));
     let text =
         format!("the static topic {} on {}", spec.name, brokers.collect::<Vec<_>>().join(", "));
-    if common.dry_run {
-        return Ok(Output::dry_run(&format!("would have created {text}")));
+    if !common.guard(None, &plan.hazards)? {
+        return Ok(Output::dry_run(&format!("would have created {text}"), &plan.hazards));
     }
     plan.apply().await?;
     Ok(Output::Change(format!("created {text}")))
@@ -64,10 +64,8 @@ pub(super) async fn run(
         return Ok(Output::Change(format!("no queue of {topic} has to move")));
     }
     if common.dry_run {
-        return Ok(Output::dry_run(&format!(
-            "would have moved {topic}: {}",
-            describe(&plan.moves)
-        )));
+        let moves = describe(&plan.moves);
+        return Ok(Output::dry_run(&format!("would have moved {topic}: {moves}"), &[]));
     }
     let moves = plan.apply().await.inspect_err(|_| {
         notice("a queue whose move is incomplete accepts no messages; repeat the command to complete it");
@@ -99,8 +97,8 @@ async fn forget(
         None => "an unknown number of".to_owned(),
     };
     let what = format!("{segments} segments of {topic} on {group}, with {unread} unread messages");
-    if !common.confirm(&format!("forget {what}"))? {
-        return Ok(Output::dry_run(&format!("forget {what}")));
+    if !common.guard(Some(&format!("forget {what}")), &[])? {
+        return Ok(Output::dry_run(&format!("forget {what}"), &[]));
     }
     admin.forget_segments_of(topic, group, false).await?;
     Ok(Output::Change(format!("forgot {what}")))

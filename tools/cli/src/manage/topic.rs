@@ -6,11 +6,11 @@ use admin::Admin;
 use admin::topics::{self, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 
-use super::common::{Attributes, Common, Output, hiding_action, warn_of_other_keys};
+use super::common::{Attributes, Common, Output};
 use super::contents;
 use crate::complete;
 use crate::failure::Failure;
-use crate::terminal::{notice, report};
+use crate::terminal::report;
 
 /// Manage topics.
 #[derive(Debug, clap::Args)]
@@ -169,19 +169,12 @@ async fn save(
     let describe =
         |it: &Placement| format!("{} ({} queues)", it.master.name, it.config.write_queue_nums);
     let brokers = plan.brokers.iter().map(describe).collect::<Vec<_>>().join(", ");
-    let (hiding, moving) = (hiding_action(&plan.hidden), plan.moved_keys.action());
-    let action = hiding.into_iter().chain(moving).reduce(|all, it| format!("{all} and {it}"));
-    warn_of_other_keys(&plan.moved_keys);
-    if common.dry_run {
+    if !common.guard(None, &plan.hazards)? {
         plan.validate().await?;
-        let warning = action.map(|it| format!("; this would {it}")).unwrap_or_default();
-        return Ok(Output::dry_run(&format!("would have {verb} {topic} on {brokers}{warning}")));
-    }
-    if let Some(action) = action {
-        if common.yes {
-            notice(&format!("warning: this change will {action}"));
-        }
-        common.confirm(&action)?;
+        return Ok(Output::dry_run(
+            &format!("would have {verb} {topic} on {brokers}"),
+            &plan.hazards,
+        ));
     }
     report(plan.apply().await)?;
     Ok(Output::Change(format!("{verb} {topic} on {brokers}")))
@@ -189,17 +182,13 @@ async fn save(
 
 async fn delete(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
     let plan = admin.plan_delete_topic(topic).await?;
-    if let Some(warning) = contents::system_warning(admin, topic).await? {
-        notice(&warning);
-    }
     plan.validate().await?;
     let (messages, groups) = (plan.messages, plan.groups.len());
-    let archives = contents::archives_clause(admin, common, topic).await;
     let action = format!(
-        "delete the topic {topic}, which has {messages} messages and {groups} consumer groups{archives}"
+        "delete the topic {topic}, which has {messages} messages and {groups} consumer groups"
     );
-    if !common.confirm(&action)? {
-        return Ok(Output::dry_run(&action));
+    if !common.guard(Some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
     }
     report(plan.apply().await)?;
     Ok(Output::Change(format!("deleted {topic}")))

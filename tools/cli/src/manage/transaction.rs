@@ -103,7 +103,7 @@ async fn check(admin: &Admin, topic: &str, key: &str, dry_run: bool) -> Result<O
     let rest = if page.next.is_some() { "; more may match, so repeat the command" } else { "" };
     let subject = format!("for the outcome of {count} of {all} transactions{rest}");
     if dry_run {
-        return Ok(Output::dry_run(&format!("ask {subject}")));
+        return Ok(Output::dry_run(&format!("ask {subject}"), &[]));
     }
     for it in answerable {
         match admin.check_transaction(&it.broker, topic, it.offset).await {

@@ -9,7 +9,7 @@ use admin::{Admin, Partial};
 use auth::{Action, Secret};
 use serde_json::json;
 
-use super::common::{Common, Output, warn_of_skipped};
+use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::{self, notice, report};
@@ -167,16 +167,12 @@ async fn apply(
         UserChange::Allow(it) => format!("allowed {user} access to {}", it.resources.join(" ")),
         UserChange::Deny(it) => format!("denied {user} access to {}", it.resources.join(" ")),
     };
-    let is_deletion = matches!(change, UserChange::Delete);
+    let deletion = matches!(change, UserChange::Delete).then(|| format!("delete the user {user}"));
     let plan = admin.plan_user_change(user, change).await?;
-    warn_of_skipped(&plan.skipped);
     let description = format!("{description} on {} brokers", plan.masters.len());
-    if common.dry_run {
+    if !common.guard(deletion.as_deref(), &plan.hazards)? {
         plan.validate().await?;
-        return Ok(Output::dry_run(&format!("would have {description}")));
-    }
-    if is_deletion {
-        common.confirm(&format!("delete the user {user}"))?;
+        return Ok(Output::dry_run(&format!("would have {description}"), &plan.hazards));
     }
     report(plan.apply().await)?;
     Ok(Output::Change(description))
@@ -192,8 +188,8 @@ async fn save(
     user.existing()?;
     user.changed(spec)?;
     let description = format!("changed the user {name} on {} brokers", user.copies.len());
-    if common.dry_run {
-        return Ok(Output::dry_run(&format!("would have {description}")));
+    if !common.guard(None, &user.hazards())? {
+        return Ok(Output::dry_run(&format!("would have {description}"), &user.hazards()));
     }
     report(user.save(spec).await)?;
     Ok(Output::Change(description))

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use admin::hazard::Hazard;
 use admin::replicas::BrokerGroup;
 use admin::settings::{BrokerSetting, SettingValue, is_secret};
 use api::Permission::On;
@@ -13,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::cluster::guard::{ForceQuery, guard};
 use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
@@ -60,6 +62,8 @@ struct SettingChange {
     key: String,
     /// The old value on each broker of the group. Secrets are not shown.
     before: Vec<SettingValue>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hazards: Vec<Hazard>,
 }
 
 /// The result of `drain` or `resume`.
@@ -71,6 +75,8 @@ struct DrainChange {
     other_writable_brokers: Vec<String>,
     /// The number of topics whose routes were changed. It is absent in a dry run.
     topics: Option<i32>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hazards: Vec<Hazard>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -124,7 +130,10 @@ async fn settings(
     Ok(Json(page.with_missing(missing(silent))))
 }
 
-async fn set(context: Arc<Context>, call: Call<(), NewSetting>) -> Result<Json<SettingChange>> {
+async fn set(
+    context: Arc<Context>,
+    call: Call<ForceQuery, NewSetting>,
+) -> Result<Json<SettingChange>> {
     let (admin, broker, key) = (context.admin()?, call.param("broker"), call.param("key").trim());
     // The broker makes this check for its own clients, but it sees only the proxy's credentials here.
     if key == auth::MODE {
@@ -144,40 +153,47 @@ async fn set(context: Arc<Context>, call: Call<(), NewSetting>) -> Result<Json<S
     if is_secret(key) {
         before.clear();
     }
+    let plan = admin.plan_broker_setting(broker, key, &value).await?;
+    let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
-        let outcome = admin.plan_broker_setting(broker, key, &value).await?.apply().await;
+        let outcome = plan.apply().await;
         // A broker reports a key in its `configBlackList` as a missing permission.
         if let Some(error) = outcome.errors.iter().find(|it| it.is(ReplyCode::NoPermission)) {
             return Err(Error::invalid(error.to_string()));
         }
         applied(outcome)?;
     }
-    Ok(Json(SettingChange { dry_run: call.dry_run, key: key.to_owned(), before }))
+    Ok(Json(SettingChange { dry_run: call.dry_run, key: key.to_owned(), before, hazards }))
 }
 
-async fn drain(context: Arc<Context>, call: Call) -> Result<Json<DrainChange>> {
+async fn drain(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<DrainChange>> {
     set_writable(&context, &call, false).await
 }
 
-async fn resume(context: Arc<Context>, call: Call) -> Result<Json<DrainChange>> {
+async fn resume(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<DrainChange>> {
     set_writable(&context, &call, true).await
 }
 
-async fn set_writable(context: &Context, call: &Call, writable: bool) -> Result<Json<DrainChange>> {
+async fn set_writable(
+    context: &Context,
+    call: &Call<ForceQuery>,
+    writable: bool,
+) -> Result<Json<DrainChange>> {
     let (name, groups) = (call.param("broker"), context.admin()?.broker_groups().await?);
     let group =
         groups.iter().find(|it| it.name == name).ok_or_else(|| Error::no_such("broker", name))?;
     let others = groups.iter().filter(|it| it.name != name && it.cluster == group.cluster);
     let other_writable_brokers =
         others.filter(|it| it.is_writable()).map(|it| it.name.clone()).collect();
+    let plan = Box::pin(context.admin()?.plan_broker_writable(name, writable)).await?;
+    let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     let mut topics = None;
     if !call.dry_run {
-        let (outcome, count) =
-            context.admin()?.plan_broker_writable(name, writable).await?.apply().await;
+        let (outcome, count) = plan.apply().await;
         applied(outcome)?;
         topics = Some(count);
     }
-    Ok(Json(DrainChange { dry_run: call.dry_run, other_writable_brokers, topics }))
+    Ok(Json(DrainChange { dry_run: call.dry_run, other_writable_brokers, topics, hazards }))
 }
 
 async fn elect(context: Arc<Context>, call: Call<(), ElectionRequest>) -> Result<Json<Election>> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use admin::Admin;
 use admin::cluster::{Cluster, Master, Outcome};
-use admin::figures::is_system_group;
 use admin::groups::GroupSpec;
 use admin::masters::{Answers, MissingBroker};
 use admin::reset::{OffsetMove, Target};
@@ -18,6 +17,7 @@ use protocol::attributes::{self, Attribute, CLEANUP_POLICY, MESSAGE_TYPE};
 use protocol::name;
 use protocol::reply::ReplyCode;
 
+use crate::cluster::guard::{ForceQuery, guard, warnings};
 use crate::cluster::types::{
     GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted,
 };
@@ -57,7 +57,6 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
 async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<Json<Saved>> {
     let (admin, topic, body) = (context.admin()?, call.param("topic"), &call.body);
     name::check_topic(topic).map_err(|error| Error::invalid(error.to_string()))?;
-    check_topic_is_users(admin, topic).await?;
     let ask = |cluster: Cluster, master: Master| async move {
         Ok(cluster.topic_config(&master.address, topic).await?.map(|it| it.attributes))
     };
@@ -81,44 +80,28 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         attributes,
         every_broker: false,
     };
-    let mut plan = match created {
+    let plan = match created {
         true => Box::pin(admin.plan_create_topic(&spec)).await?,
         false => Box::pin(admin.plan_update_topic(&spec)).await?,
     };
-    let mut warnings = std::mem::take(&mut plan.hidden);
-    if !warnings.is_empty() && !call.caller.may(Kind::Group, "", LIST) {
-        warnings = vec![format!("unread messages in {topic}")];
-    }
-    if !warnings.is_empty() && !body.force && !call.dry_run {
-        let hidden = warnings.join("; ");
-        let error = Error::conflict(format!(
-            "the change would hide {hidden}; set `force` to make it anyway"
-        ));
-        return Err(error.code("hidesMessages").with("warnings", warnings));
-    }
-    let moving = plan.moved_keys.action().map(|action| format!("the change would {action}"));
-    for (code, warning) in [("changesType", plan.retyped.take()), ("movesOrderKeys", moving)] {
-        let Some(warning) = warning else { continue };
-        if !body.force && !call.dry_run {
-            let error = Error::conflict(format!("{warning}; set `force` to make this change"));
-            return Err(error.code(code).with("warnings", vec![warning]));
-        }
-        warnings.push(warning);
-    }
+    let hazards = guard(&call.caller, &plan.hazards, body.force || call.dry_run)?;
+    let warnings = hazards.iter().flat_map(warnings).collect();
     let brokers = plan.brokers.iter().map(|it| it.master.name.clone()).collect();
-    if !call.dry_run {
-        finish(admin, plan.apply().await)?;
+    match call.dry_run {
+        true => plan.validate().await?,
+        false => finish(admin, plan.apply().await)?,
     }
-    Ok(Json(Saved { name: topic.to_owned(), dry_run: call.dry_run, created, brokers, warnings }))
+    Ok(Json(Saved { name: spec.name, dry_run: call.dry_run, created, brokers, warnings, hazards }))
 }
 
-async fn delete_topic(context: Arc<Context>, call: Call) -> Result<Json<TopicDeleted>> {
+async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicDeleted>> {
     let (admin, topic) = (context.admin()?, call.param("topic"));
     let detail = Box::pin(admin.topic_detail(topic)).await?;
-    check_topic_is_users(admin, topic).await?;
     require_all(detail.missing)?;
+    let plan = Box::pin(admin.plan_delete_topic(topic)).await?;
+    let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
-        finish(admin, Box::pin(admin.plan_delete_topic(topic)).await?.apply().await)?;
+        finish(admin, plan.apply().await)?;
     }
     let group_count = detail.group_list.len();
     let groups = detail.group_list.into_iter().map(|it| it.name);
@@ -130,43 +113,50 @@ async fn delete_topic(context: Arc<Context>, call: Call) -> Result<Json<TopicDel
         group_count,
         groups: groups.filter(|name| call.caller.may(Kind::Group, name, LIST)).collect(),
         brokers: detail.brokers.into_iter().map(|it| it.broker).collect(),
+        hazards,
     }))
 }
 
-async fn put_group(context: Arc<Context>, call: Call<(), GroupBody>) -> Result<Json<Saved>> {
+async fn put_group(
+    context: Arc<Context>,
+    call: Call<ForceQuery, GroupBody>,
+) -> Result<Json<Saved>> {
     let (admin, group) = (context.admin()?, call.param("group"));
     let current = group_attributes(admin, group).await?;
     check_creation(&call.caller, Kind::Group, group, call.body.create_only, &current)?;
-    save_group(admin, group, &current, &call.body, call.dry_run).await
+    save_group(admin, &call, &current, &call.body).await
 }
 
-async fn enable(context: Arc<Context>, call: Call, enabled: bool) -> Result<Json<Saved>> {
+async fn enable(
+    context: Arc<Context>,
+    call: Call<ForceQuery>,
+    enabled: bool,
+) -> Result<Json<Saved>> {
     let (admin, group) = (context.admin()?, call.param("group"));
     let current = group_attributes(admin, group).await?;
     if current.is_empty() {
         return Err(Error::no_such("group", group));
     }
     let body = GroupBody { enabled: Some(enabled), ..GroupBody::default() };
-    save_group(admin, group, &current, &body, call.dry_run).await
+    save_group(admin, &call, &current, &body).await
 }
 
-/// The attributes of a user's group on each broker that has it.
+/// The attributes of a group on each broker that has it.
 async fn group_attributes(admin: &Admin, group: &str) -> Result<BTreeMap<String, Attributes>> {
     name::check_group(group).map_err(|error| Error::invalid(error.to_string()))?;
-    check_group_is_users(group)?;
     let ask = |cluster: Cluster, master: Master| async move {
         Ok(cluster.group_if_any(&master.address, group).await?.map(|it| it.attributes))
     };
     existing(admin.ask_masters(ask).await?)
 }
 
-async fn save_group(
+async fn save_group<B: Sync>(
     admin: &Admin,
-    group: &str,
+    call: &Call<ForceQuery, B>,
     current: &BTreeMap<String, Attributes>,
     body: &GroupBody,
-    dry_run: bool,
 ) -> Result<Json<Saved>> {
+    let (group, dry_run) = (call.param("group"), call.dry_run);
     let GroupBody { retries, ordered, enabled, .. } = *body;
     let attributes = edits(&attributes::GROUP, current, body.attributes.clone())?;
     let (spec, created) = (
@@ -177,20 +167,23 @@ async fn save_group(
         true => Box::pin(admin.plan_create_group(&spec)).await?,
         false => Box::pin(admin.plan_update_group(&spec)).await?,
     };
+    let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
+    let warnings = hazards.iter().flat_map(warnings).collect();
     let brokers = plan.masters.iter().map(|it| it.name.clone()).collect();
     if !dry_run {
         finish(admin, plan.apply().await)?;
     }
-    Ok(Json(Saved { name: spec.name, dry_run, created, brokers, warnings: Vec::new() }))
+    Ok(Json(Saved { name: spec.name, dry_run, created, brokers, warnings, hazards }))
 }
 
-async fn delete_group(context: Arc<Context>, call: Call) -> Result<Json<GroupDeleted>> {
+async fn delete_group(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<GroupDeleted>> {
     let (admin, group) = (context.admin()?, call.param("group"));
     let detail = Box::pin(admin.group_detail(group)).await?;
-    check_group_is_users(group)?;
     require_all(detail.missing)?;
+    let plan = Box::pin(admin.plan_delete_group(group)).await?;
+    let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
-        finish(admin, Box::pin(admin.plan_delete_group(group)).await?.apply().await)?;
+        finish(admin, plan.apply().await)?;
     }
     Ok(Json(GroupDeleted {
         name: detail.row.name,
@@ -198,13 +191,16 @@ async fn delete_group(context: Arc<Context>, call: Call) -> Result<Json<GroupDel
         members: detail.row.members.unwrap_or(0),
         lag: detail.row.lag.lag.unwrap_or(0),
         dead_letters: detail.row.dead_letters.unwrap_or(0),
+        hazards,
     }))
 }
 
-async fn reset(context: Arc<Context>, call: Call<(), ResetBody>) -> Result<Json<OffsetMove>> {
+async fn reset(
+    context: Arc<Context>,
+    call: Call<ForceQuery, ResetBody>,
+) -> Result<Json<OffsetMove>> {
     let (admin, group, body) = (context.admin()?, call.param("group"), &call.body);
     call.caller.require(Kind::Topic, &body.topic, UPDATE)?;
-    check_group_is_users(group)?;
     let target = match (body.to, body.time_ms, &body.offsets) {
         (Some(QueueEnd::Start), None, None) => Target::Start,
         (Some(QueueEnd::End), None, None) => Target::End,
@@ -216,7 +212,9 @@ async fn reset(context: Arc<Context>, call: Call<(), ResetBody>) -> Result<Json<
             ));
         }
     };
-    let plan = Box::pin(admin.plan_move_offsets(group, &body.topic, &target)).await?;
+    let mut plan = Box::pin(admin.plan_move_offsets(group, &body.topic, &target)).await?;
+    plan.effect.hazards =
+        guard(&call.caller, &plan.effect.hazards, call.query.force || call.dry_run)?;
     if call.dry_run {
         return Ok(Json(plan.effect));
     }
@@ -274,27 +272,6 @@ fn edits(
         error.code("invalidBody").with("field", "attributes")
     })?;
     Ok(wanted.into_iter().collect())
-}
-
-/// Retry and dead-letter topics belong to a user's group, so they may be changed.
-async fn check_topic_is_users(admin: &Admin, topic: &str) -> Result<()> {
-    let is_of_group =
-        topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX);
-    if !is_of_group && admin::figures::is_system_topic(&admin.cluster().info().await?, topic) {
-        return Err(system_object("topic", topic));
-    }
-    Ok(())
-}
-
-fn check_group_is_users(group: &str) -> Result<()> {
-    if is_system_group(group) { Err(system_object("group", group)) } else { Ok(()) }
-}
-
-fn system_object(kind: &str, name: &str) -> Error {
-    let message = format!(
-        "the {kind} name `{name}` is reserved for the brokers, the event bridge or a flow; this API does not change such a {kind}"
-    );
-    Error::conflict(message).code("systemObject").with("kind", kind).with("name", name)
 }
 
 fn finish(admin: &Admin, outcome: Outcome) -> Result<()> {

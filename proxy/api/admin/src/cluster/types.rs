@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use admin::figures::{GroupRow, GroupState, MessageMatch, TopicKind, TopicRow};
+use admin::hazard::Hazard;
 use admin::masters::MissingBroker;
 use admin::reset::QueueOffset;
 use admin::topics::Access;
@@ -85,8 +86,10 @@ pub(crate) struct Saved {
     pub created: bool,
     /// The broker groups that get the change.
     pub brokers: Vec<String>,
-    /// Descriptions of the messages that consumers can no longer read after the change.
+    /// Descriptions of the hazards that need `force`.
     pub warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
 }
 
 /// The answer to `DELETE /v1/topics/{topic}`.
@@ -102,6 +105,8 @@ pub(crate) struct TopicDeleted {
     pub group_count: usize,
     pub groups: Vec<String>,
     pub brokers: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
 }
 
 /// The answer to `DELETE /v1/groups/{group}`.
@@ -116,6 +121,8 @@ pub(crate) struct GroupDeleted {
     pub lag: i64,
     /// The number of dead letters. They stay in the dead-letter topic.
     pub dead_letters: i64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
 }
 
 /// The body of `POST /v1/groups/{group}/reset`. It has exactly one of `to`, `timeMs` and `offsets`.

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use admin::hazard::Hazard;
 use admin::policies::{PermissionDecision, StoredUser, UserAccount, UserPolicyEntry, UserSpec};
 use api::Permission::On;
 use api::{
@@ -12,6 +13,7 @@ use auth::Secret;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::guard::guard;
 use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
@@ -97,6 +99,8 @@ struct UserChange {
     is_caller: bool,
     /// The broker groups that do not get the change. A request with such groups fails after it has changed the others.
     missing: Vec<Missing>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hazards: Vec<Hazard>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -181,6 +185,7 @@ async fn change(
     if copies.chain(&after).any(|it| it.super_user) {
         caller.require_super()?;
     }
+    let hazards = guard(caller, &user.hazards(), dry_run)?;
     if !dry_run {
         let outcome = match &spec {
             Some(spec) => user.save(spec).await,
@@ -189,7 +194,7 @@ async fn change(
         applied(outcome)?;
     }
     let (before, is_caller) = (user.account().cloned(), caller.name() == Some(user.name.as_str()));
-    Ok(Json(UserChange { dry_run, before, after, is_caller, missing: silent(user) }))
+    Ok(Json(UserChange { dry_run, before, after, is_caller, missing: silent(user), hazards }))
 }
 
 async fn check(

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use admin::figures::is_system_group;
 use api::{Call, Caller, Error, GET, Json, Kind, Missing};
 use protocol::body::history::{
     HistoryReply, HistoryRequest, Point, Selection, SeriesKey, SeriesKind,
@@ -271,7 +270,7 @@ fn restrict(selections: &mut [Selection], replies: &Replies, caller: &Caller, cl
     for (kind, name) in replies.iter().filter_map(|it| it.1.as_ref()).flat_map(|it| &it.names) {
         let (resource, series) = match kind {
             SeriesKind::Topic => (Kind::Topic, name.as_str()),
-            SeriesKind::Subscription if is_system_group(name) => continue,
+            SeriesKind::Subscription if protocol::internal::is_group(name) => continue,
             SeriesKind::Subscription => (Kind::Group, name.as_str()),
             // A bus counts only if the caller may see all of its rules.
             SeriesKind::Target => (Kind::Rule, name.rsplit_once('/').map_or("", |it| it.0)),

@@ -40,7 +40,7 @@ pub(crate) async fn trace(state: Arc<State>, call: Call) -> Result<Json<MessageT
     // Rules and flows read through groups of their own, which would show them a second time.
     let is_wanted = |group: &str| {
         let is_internal =
-            admin::figures::is_system_group(group) || flows.iter().any(|(_, own)| own == group);
+            protocol::internal::is_group(group) || flows.iter().any(|(_, own)| own == group);
         !is_internal && caller.may(Kind::Group, group, READ)
     };
     let (properties, body) =

@@ -1,0 +1,185 @@
+//! The harmful effects that a plan can have. The command line and the HTTP API only display them.
+//!
+//! A new hazard needs a variant, its row in [`Hazard::summary`], and code in a plan that detects it.
+
+use protocol::body::ClusterInfo;
+use protocol::internal;
+use schemars::JsonSchema;
+use serde::Serialize;
+
+use crate::query::is_internal;
+
+/// The number of names in one sentence.
+const LISTED_MAX: usize = 10;
+
+/// A harmful effect of a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(into = "Summary")]
+#[schemars(with = "Summary")]
+pub enum Hazard {
+    /// Each place describes the messages of one topic on one broker that consumers can no longer read.
+    HiddenMessages {
+        topics: Vec<String>,
+        places: Vec<String>,
+    },
+    /// The topic has received messages.
+    ChangedType {
+        topic: String,
+        from: String,
+        to: String,
+    },
+    /// The queues of ordered topics change.
+    MovedOrderKeys {
+        topics: Vec<String>,
+    },
+    /// The queues of other topics change. Remoting producers can use order keys with a topic of any type.
+    MovedOtherKeys {
+        topics: Vec<String>,
+    },
+    /// A broker group with these ordered topics stops or starts to accept messages.
+    ReroutedOrderKeys {
+        topics: Vec<String>,
+    },
+    /// No other broker group has these topics.
+    StoppedSends {
+        broker: String,
+        topics: Vec<String>,
+    },
+    /// `kind` is `topic` or `group`.
+    InternalObject {
+        kind: &'static str,
+        name: String,
+        contents: &'static str,
+    },
+    /// A retry or dead-letter topic is deleted.
+    DiscardedGroupMessages {
+        topic: String,
+        contents: &'static str,
+    },
+    /// `kind` is `flow` or `mirror`.
+    StateInUse {
+        topic: String,
+        kind: &'static str,
+        name: String,
+    },
+    EmptiedArchives {
+        names: Vec<String>,
+    },
+    /// The definitions of the archives could not be read.
+    UncheckedArchives {
+        reason: String,
+    },
+    /// These broker groups keep their old state.
+    SkippedBrokers {
+        brokers: Vec<String>,
+    },
+}
+
+/// The consent that a hazard needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "HazardSeverity")]
+pub enum Severity {
+    /// The change is made.
+    Warning,
+    /// The change needs `force`, or a confirmation on the command line.
+    Confirmation,
+    /// The change is a repair that only the command line makes, after a confirmation.
+    Repair,
+    /// The change is never made.
+    Refusal,
+}
+
+/// A harmful effect of a change.
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "HazardSummary")]
+pub struct Summary {
+    /// A stable name, such as `hidesMessages`. It is also the code of the error that refuses the change.
+    pub kind: &'static str,
+    pub severity: Severity,
+    /// A phrase in English that can follow "the change would".
+    pub effect: String,
+}
+
+impl Hazard {
+    pub fn summary(&self) -> Summary {
+        use Severity::{Confirmation, Refusal, Repair, Warning};
+
+        let keys = |topics| {
+            format!(
+                "move order keys to other queues in {}, so that a new message can overtake an unread one with the same key",
+                listed(topics, ", ")
+            )
+        };
+        #[rustfmt::skip]
+        let (kind, severity, effect) = match self {
+            Self::HiddenMessages { places, .. } => ("hidesMessages", Confirmation,
+                format!("hide messages from consumers ({})", listed(places, "; "))),
+            Self::ChangedType { topic, from, to } => ("changesType", Confirmation,
+                format!("change the type of {topic} from {from} to {to}, so that its gRPC and HTTP producers can send only {to} messages")),
+            Self::MovedOrderKeys { topics } => ("movesOrderKeys", Confirmation, keys(topics)),
+            Self::MovedOtherKeys { topics } => ("mayMoveOrderKeys", Warning,
+                format!("change the queues of {}, so that any order keys move to other queues", listed(topics, ", "))),
+            Self::ReroutedOrderKeys { topics } => ("reroutesOrderKeys", Warning, keys(topics)),
+            Self::StoppedSends { broker, topics } => ("stopsSends", Warning,
+                format!("make sends fail for the topics that exist only on {broker}: {}", listed(topics, ", "))),
+            Self::InternalObject { kind, name, contents } => ("systemObject", Repair,
+                format!("affect the system {kind} `{name}`, which is reserved for {contents}")),
+            Self::DiscardedGroupMessages { topic, contents } => ("discardsGroupMessages", Warning,
+                format!("discard {contents}, because {topic} is a system topic")),
+            Self::StateInUse { topic, kind, name } => ("discardsState", Refusal,
+                format!("discard the state that the {kind} `{name}` keeps in {topic}; first run `ferromq {kind} delete {name}`")),
+            Self::EmptiedArchives { names } => ("emptiesArchives", Confirmation,
+                format!("empty the archive{} `{}`", if names.len() == 1 { "" } else { "s" }, names.join("`, `"))),
+            Self::UncheckedArchives { reason } => ("mayEmptyArchives", Warning,
+                format!("empty any archive that has its events there; the archives cannot be read: {reason}")),
+            Self::SkippedBrokers { brokers } => ("skipsBrokers", Warning,
+                format!("be incomplete: {} is skipped because it has no master that answers; repeat the change when it has one", listed(brokers, " is skipped, "))),
+        };
+        Summary { kind, severity, effect }
+    }
+
+    /// The hazard of changing an internal topic. Retry and dead-letter topics belong to a user's group, and have none.
+    pub(crate) fn of_topic(info: &ClusterInfo, topic: &str) -> Option<Self> {
+        let of_broker = || is_internal(info, topic).then_some(internal::BROKER_DATA);
+        let contents = internal::contents(topic).or_else(of_broker)?;
+        let hazard = Self::InternalObject { kind: "topic", name: topic.to_owned(), contents };
+        (!internal::is_of_group(topic)).then_some(hazard)
+    }
+
+    /// The hazard of changing an internal group or its offsets.
+    pub(crate) fn of_group(group: &str) -> Option<Self> {
+        let contents = "the brokers, the event bridge, a flow or a mirror";
+        let hazard = || Self::InternalObject { kind: "group", name: group.to_owned(), contents };
+        internal::is_group(group).then(hazard)
+    }
+
+    /// The hazard of a change for all broker groups, if some of them have no master.
+    pub(crate) fn of_brokers(info: &ClusterInfo) -> Option<Self> {
+        let without =
+            info.broker_addr_table.iter().filter(|it| !it.1.broker_addrs.contains_key(&0));
+        Self::if_any(without.map(|it| it.0.clone()), |brokers| Self::SkippedBrokers { brokers })
+    }
+
+    /// A hazard for these names, unless there are none.
+    pub(crate) fn if_any(
+        names: impl IntoIterator<Item = String>,
+        hazard: impl FnOnce(Vec<String>) -> Self,
+    ) -> Option<Self> {
+        Some(Vec::from_iter(names)).filter(|it| !it.is_empty()).map(hazard)
+    }
+}
+
+impl From<Hazard> for Summary {
+    fn from(hazard: Hazard) -> Self {
+        hazard.summary()
+    }
+}
+
+/// Joins the first names, and counts the others.
+pub fn listed(names: &[String], separator: &str) -> String {
+    match names.split_at_checked(LISTED_MAX).filter(|(_, rest)| !rest.is_empty()) {
+        Some((first, rest)) => format!("{} and {} more", first.join(separator), rest.len()),
+        None => names.join(separator),
+    }
+}

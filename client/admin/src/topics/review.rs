@@ -1,0 +1,119 @@
+//! Finds the hazards of changing or emptying topics, for single topics and for imports.
+
+use std::collections::BTreeMap;
+
+use protocol::attributes::MESSAGE_TYPE;
+use protocol::body::{ClusterInfo, TopicConfig};
+use protocol::{flows, internal, mirrors};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, Master};
+use crate::error::Error;
+use crate::handle::Admin;
+use crate::hazard::Hazard;
+use crate::hidden;
+use crate::order_keys::QueueChange;
+use crate::query::is_compacted;
+use crate::scaling::flows::{Configuration, Flow};
+
+/// The changes of the settings of existing topics.
+#[derive(Debug, Default)]
+pub(crate) struct Review {
+    /// The descriptions of the hidden messages of each topic.
+    hidden: BTreeMap<String, Vec<String>>,
+    /// The old and the new type of each topic whose type changes.
+    types: BTreeMap<String, (String, String)>,
+    pub(crate) queues: BTreeMap<String, QueueChange>,
+}
+
+impl Review {
+    /// Adds a topic on one master. `old` is `None` if the master lacks the topic, and `new` if it gets no request.
+    pub(crate) async fn add(
+        &mut self,
+        cluster: &Cluster,
+        master: &Master,
+        old: Option<&TopicConfig>,
+        new: Option<&TopicConfig>,
+    ) -> Result<(), Error> {
+        let Some(TopicConfig { topic_name: topic, .. }) = new.or(old) else { return Ok(()) };
+        self.queues.entry(topic.clone()).or_default().add(&master.name, old, new);
+        let Some((old, new)) = old.zip(new) else { return Ok(()) };
+        let remaining = hidden::remaining(old, new.read_queue_nums, new.perm);
+        // The broker will refuse to remove queues of a compacted topic, so that hides nothing.
+        if (remaining == 0 || !is_compacted(&old.attributes))
+            && let Some(place) = hidden::messages(cluster, master, old, remaining).await?
+        {
+            self.hidden.entry(topic.clone()).or_default().push(place);
+        }
+        let from = old.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str);
+        let to = new.attributes.get("+message.type").filter(|to| *to != from && *to != "MIXED");
+        self.types.extend(to.map(|to| (topic.clone(), (from.to_owned(), to.clone()))));
+        Ok(())
+    }
+
+    pub(crate) async fn hazards(self, admin: &Admin) -> Vec<Hazard> {
+        let places = self.hidden.values().flatten().cloned().collect();
+        let hidden = Hazard::if_any(self.hidden.into_keys(), |topics| Hazard::HiddenMessages {
+            topics,
+            places,
+        });
+        let mut hazards = Vec::from_iter(hidden);
+        for (topic, (from, to)) in self.types {
+            if admin.may_have_messages(&topic).await {
+                hazards.push(Hazard::ChangedType { topic, from, to });
+            }
+        }
+        hazards.extend(admin.moved_keys(self.queues).await);
+        hazards
+    }
+}
+
+/// The hazards of removing all messages of these topics. The mirrors that other clusters store are unknown here.
+pub(crate) async fn emptying(
+    cluster: &Cluster,
+    info: &ClusterInfo,
+    topics: &[&str],
+) -> Result<Vec<Hazard>, Error> {
+    let mut hazards = Vec::new();
+    for &topic in topics {
+        hazards.extend(Hazard::of_topic(info, topic));
+        let contents = internal::contents(topic).filter(|_| internal::is_of_group(topic));
+        let topic = topic.to_owned();
+        hazards.extend(contents.map(|contents| Hazard::DiscardedGroupMessages { topic, contents }));
+    }
+    let may_be_state = |topic: &&str| flows::is_of_flows(topic) || mirrors::is_of_mirrors(topic);
+    let stored = match Box::pin(Configuration::read(cluster, info)).await {
+        // A user who may delete a topic need not have the permission to read the definitions.
+        Err(error) if !topics.iter().any(may_be_state) => {
+            hazards.push(Hazard::UncheckedArchives { reason: error.to_string() });
+            return Ok(hazards);
+        }
+        stored => stored?,
+    };
+    hazards.extend(topics.iter().filter_map(|topic| state_in_use(&stored, topic)));
+    let is_emptied = |it: &&Value| events_topic(&stored, it).is_some_and(|it| topics.contains(&it));
+    let archives = stored.archives.values().filter(is_emptied);
+    let names = archives.filter_map(|it| it["name"].as_str().map(str::to_owned));
+    hazards.extend(Hazard::if_any(names, |names| Hazard::EmptiedArchives { names }));
+    Ok(hazards)
+}
+
+fn state_in_use(stored: &Configuration, topic: &str) -> Option<Hazard> {
+    // The names of these topics end with that of a broker group.
+    let is_user = |Flow { identity: it, .. }: &&Flow| {
+        topic.starts_with(&flows::checkpoint_topic(""))
+            || topic.starts_with(&flows::state_topic(&it.id, it.state_resets, ""))
+    };
+    let (kind, name) = match mirrors::mirror_id(topic) {
+        Some(id) => ("mirror", stored.mirrors.iter().find(|it| it.1["identity"]["id"] == id)?.0),
+        None => ("flow", &stored.flows.iter().find(is_user)?.name),
+    };
+    Some(Hazard::StateInUse { topic: topic.to_owned(), kind, name: name.clone() })
+}
+
+/// The topic with the events of an archive: its own, or that of its bus.
+fn events_topic<'a>(stored: &'a Configuration, archive: &'a Value) -> Option<&'a str> {
+    let bus = archive["bus"].as_str()?;
+    let of_bus = stored.buses.get(bus).and_then(|it| it["topic"].as_str());
+    Some(archive["copyTopic"].as_str().or(of_bus).unwrap_or(bus))
+}

@@ -1,0 +1,171 @@
+//! The command line and the HTTP API find the same hazards in the same changes.
+
+use std::path::Path;
+use std::process::Output;
+
+use integration_tests::ask;
+use integration_tests::cluster::{self, wait_until};
+use protocol::header::send::Send;
+use protocol::name::EVENT_RULES_TOPIC;
+use protocol::request::RequestCode;
+use serde_json::{Value, json};
+
+use super::shop::{Shop, assert_has, send};
+
+/// A command, the request with its body that makes the same change, and the kinds of their hazards. `STATE` stands for
+/// the state topic of a flow.
+type Case = (&'static str, &'static str, &'static str, &'static str);
+/// Changes the cluster for the cases that follow.
+type Step = fn(&mut Shop, &Path);
+
+#[rustfmt::skip]
+const CASES: [(Step, &[Case]); 3] = [
+    (add_second_group, &[
+        ("topic update steps --access read-write", "PUT topics/steps", r#"{"access": "read-write"}"#, ""),
+        ("topic update idle --kind delay", "PUT topics/idle", r#"{"kind": "delay"}"#, ""),
+        ("group update billing --retries 3", "PUT groups/billing", r#"{"retries": 3}"#, ""),
+        ("topic update orders --kind delay", "PUT topics/orders", r#"{"kind": "delay"}"#, "changesType"),
+        ("topic update orders --queues 1", "PUT topics/orders", r#"{"queues": 1}"#, "hidesMessages mayMoveOrderKeys"),
+        ("topic update steps --queues 4", "PUT topics/steps", r#"{"queues": 4}"#, "movesOrderKeys"),
+        ("topic update idle --queues 9", "PUT topics/idle", r#"{"queues": 9}"#, "mayMoveOrderKeys"),
+        ("topic delete FLOW_TASKS_a", "DELETE topics/FLOW_TASKS_a", "null", "systemObject discardsState"),
+        ("topic delete STATE", "DELETE topics/STATE", "null", "systemObject discardsState"),
+        ("topic update STATE --access read", "PUT topics/STATE", r#"{"access": "read"}"#, "systemObject"),
+        ("topic delete %DLQ%billing", "DELETE topics/%25DLQ%25billing", "null", "discardsGroupMessages"),
+        ("topic delete shop", "DELETE topics/shop", "null", "emptiesArchives"),
+        ("group update FLOW_GROUP_once --enabled false", "POST groups/FLOW_GROUP_once/pause", "null", "systemObject"),
+        ("group delete FLOW_GROUP_once", "DELETE groups/FLOW_GROUP_once", "null", "systemObject"),
+        ("group reset FLOW_GROUP_once -t orders --to end", "POST groups/FLOW_GROUP_once/reset", r#"{"topic": "orders", "to": "end"}"#, "systemObject"),
+        ("broker drain a", "POST brokers/a/drain", "null", "reroutesOrderKeys stopsSends"),
+        ("broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
+        ("broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
+    ]),
+    (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
+    (add_group_without_master, &[("user delete ann", "DELETE users/ann", "null", "skipsBrokers")]),
+];
+
+#[test]
+fn both_entrances_find_the_same_hazards() {
+    let data = tempfile::tempdir().unwrap();
+    let mut shop = Shop::start(&["a"], &[]);
+    let state = fill(&shop);
+    for (step, cases) in CASES {
+        step(&mut shop, data.path());
+        for (line, request, body, kinds) in cases {
+            let [line, request] = [line, request].map(|it| it.replace("STATE", &state));
+            check(&shop, &line, &request, &serde_json::from_str(body).unwrap(), kinds);
+        }
+    }
+    let topics: Vec<Value> = serde_json::from_slice(&run(&shop, "topic list").stdout).unwrap();
+    let topic = |name: &str| topics.iter().find(|it| it["name"] == name).unwrap();
+    assert_has(topic("steps"), json!({"queues": 2, "brokers": ["a"]}));
+    assert_has(topic("orders"), json!({"queues": 2, "kind": "normal"}));
+    assert_has(topic(&state), json!({"access": "read-write"}));
+}
+
+fn check(shop: &Shop, line: &str, request: &str, body: &Value, kinds: &str) {
+    let (method, path) = request.split_once(' ').unwrap();
+    let call = |query: &str| shop.api.send(method, &format!("/v1/{path}{query}"), body);
+    let plan = call("?dryRun=true");
+    let of_api = match plan.status {
+        409 => list(&plan.json()["values"]["hazards"]),
+        _ => list(&plan.ok()["hazards"]),
+    };
+    assert_eq!(kinds_of(&of_api), kinds, "{request}");
+    let refuses = |flags: &str, hazard: &Value| {
+        let output = run(shop, &format!("{line}{flags}"));
+        let said = String::from_utf8_lossy(&output.stderr);
+        let names_it = said.contains(hazard["effect"].as_str().unwrap());
+        assert!(output.status.code() == Some(2) && names_it, "{line}{flags}: {output:?}");
+    };
+    if let Some(refusal) = of_api.iter().find(|it| it["severity"] == "refusal") {
+        refuses(" --dry-run", refusal);
+        refuses(" --yes", refusal);
+        call("?force=true").error(409, of_api[0]["kind"].as_str().unwrap());
+        return;
+    }
+    let output = run(shop, &format!("{line} --dry-run"));
+    assert!(output.status.success(), "{line}: {output:?}");
+    let plan: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(kinds_of(&list(&plan[0]["hazards"])), kinds, "{line}");
+    if let Some(serious) = of_api.iter().find(|it| it["severity"] != "warning") {
+        refuses("", serious);
+        call("").error(409, serious["kind"].as_str().unwrap());
+    } else if kinds.is_empty() {
+        assert!(run(shop, line).status.success(), "{line}");
+        call("").ok();
+    }
+}
+
+fn list(hazards: &Value) -> Vec<Value> {
+    hazards.as_array().cloned().unwrap_or_default()
+}
+
+fn kinds_of(hazards: &[Value]) -> String {
+    Vec::from_iter(hazards.iter().map(|it| it["kind"].as_str().unwrap())).join(" ")
+}
+
+pub(super) fn run(shop: &Shop, line: &str) -> Output {
+    let mut command = cluster::ferromq();
+    command.args(line.split(' ')).args(["-o", "json", "-n", &shop.nameserver.to_string()]);
+    command.env("FERROMQ_CONTEXTS", "/nonexistent").output().unwrap()
+}
+
+/// Creates the objects of the cases on the first broker group. Returns the state topic of the flow `once`.
+fn fill(shop: &Shop) -> String {
+    let source = json!({"type": "rocketmq", "config": {"topic": "input"}});
+    let targets = json!([{"name": "out", "type": "stdout"}]);
+    for (path, body) in [
+        ("topics/steps", json!({"kind": "fifo", "queues": 2})),
+        ("topics/idle", json!({})),
+        ("topics/input", json!({})),
+        ("topics/%25DLQ%25billing", json!({})),
+        ("groups/billing", json!({})),
+        ("users/ann", json!({"password": "secret"})),
+        ("buses/shop", json!({})),
+        ("archives/whole", json!({"bus": "shop"})),
+        ("flows/copy", json!({"source": source, "targets": targets})),
+        ("flows/once", json!({"source": source, "steps": [{"dedupe": {}}], "targets": targets})),
+    ] {
+        shop.api.send("PUT", &format!("/v1/{path}"), &body).ok();
+    }
+    for topic in ["orders", "steps"] {
+        send(&mut shop.wire(0), topic, 1, "paid", "one");
+    }
+    wait_until("the flows to run", || {
+        let topics: Vec<Value> = serde_json::from_slice(&run(shop, "topic list").stdout).ok()?;
+        let names = Vec::from_iter(topics.iter().filter_map(|it| it["name"].as_str()));
+        let state = names.iter().find(|it| it.starts_with("FLOW_STATE_"))?;
+        let others = ["topic show FLOW_TASKS_a", "topic show shop", "group show FLOW_GROUP_once"];
+        let routed = format!("topic show {state}");
+        let mut lines = others.into_iter().chain([routed.as_str()]);
+        lines.all(|line| run(shop, line).status.success()).then(|| (*state).to_owned())
+    })
+}
+
+fn add_second_group(shop: &mut Shop, data: &Path) {
+    add_broker(shop, data, "b", &[]);
+}
+
+fn add_group_without_master(shop: &mut Shop, data: &Path) {
+    add_broker(shop, data, "c", &[("brokerId", "1"), ("brokerRole", "SLAVE")]);
+}
+
+fn add_broker(shop: &mut Shop, data: &Path, name: &str, more: &[(&str, &str)]) {
+    let usual = [("brokerName", name), ("httpPort", "off"), ("mappedFileSizeCommitLog", "8388608")];
+    let (nameserver, settings) = (shop.nameserver.to_string(), [&usual, more].concat());
+    shop.brokers.push(cluster::broker(&data.join(name), &nameserver, &settings).unwrap());
+    shop.wait_for("brokers", json!({"total": shop.brokers.len()}));
+}
+
+fn damage_definitions(shop: &mut Shop, _: &Path) {
+    // The identity of a flow must be an object.
+    let record = br#"{"value": {"identity": 1}}"#;
+    let properties = Some("KEYS\x01flow/damaged\x02");
+    let header = Send { properties, ..Send::plain("tests", EVENT_RULES_TOPIC, 0) };
+    let request = ask::send(RequestCode::SendMessageV2, &header, record.to_vec());
+    assert_eq!(shop.wire(0).call(request).unwrap().code, 0);
+    wait_until("the record", || {
+        run(shop, "message find EVENTBRIDGE_RULES --key flow/damaged").status.success()
+    });
+}

@@ -1,0 +1,91 @@
+//! The topics and groups that belong to brokers and proxies. Clusters store these names, so they must not change.
+
+use crate::flows::is_of_flows;
+use crate::mirrors::is_of_mirrors;
+use crate::name::{self, EVENT_BRIDGE_GROUP, EVENT_RULES_TOPIC};
+
+/// The topic that exists on the broker groups that do not have [`EVENT_RULES_TOPIC`].
+pub const RULES_MARKER_TOPIC: &str = "EVENTBRIDGE_RULES_ELSEWHERE";
+pub const EVENT_HEARTBEAT_TOPIC: &str = "EVENTBRIDGE_PULSE";
+pub const EVENT_PROBE_PREFIX: &str = "EVENTBRIDGE_PROBE";
+pub const EVENT_RETRY_TOPIC: &str = "EVENTBRIDGE_RETRY";
+pub const EVENT_HISTORY_TOPIC: &str = "EVENTBRIDGE_HISTORY";
+pub const EVENT_DEAD_PREFIX: &str = "EVENTBRIDGE_DLQ_";
+pub const ARCHIVE_PREFIX: &str = "EVENTBRIDGE_ARCHIVE_";
+pub const ARCHIVE_CHECKPOINT_PREFIX: &str = "EVENTBRIDGE_ARCHIVED_";
+
+/// The contents of the topics that a broker needs for itself.
+pub const BROKER_DATA: &str = "data that the brokers or their clients depend on";
+
+enum Names {
+    Prefix(&'static str),
+    Matching(fn(&str) -> bool),
+}
+
+/// All internal topics, with their contents.
+const TOPICS: [(Names, &str); 13] = [
+    (Names::Prefix(name::DEAD_LETTER_PREFIX), "the dead letters of a group"),
+    (Names::Prefix(name::RETRY_PREFIX), "the messages that a group has yet to retry"),
+    (Names::Matching(name::is_system_topic), BROKER_DATA),
+    (Names::Prefix(EVENT_RULES_TOPIC), "the definitions of rules, flows and mirrors"),
+    (Names::Prefix(EVENT_HEARTBEAT_TOPIC), "the heartbeats of proxies"),
+    (Names::Prefix(EVENT_PROBE_PREFIX), "the probes of proxies"),
+    (Names::Prefix(EVENT_RETRY_TOPIC), "the deliveries of events that wait for a retry"),
+    (Names::Prefix(EVENT_HISTORY_TOPIC), "the history of deliveries"),
+    (Names::Prefix(EVENT_DEAD_PREFIX), "the dead letters of a bus"),
+    (Names::Prefix(ARCHIVE_PREFIX), "the events of an archive"),
+    (Names::Prefix(ARCHIVE_CHECKPOINT_PREFIX), "the checkpoints of an archive"),
+    (Names::Matching(is_of_flows), "checkpoints, state or dead letters of flows"),
+    (Names::Matching(is_of_mirrors), "checkpoints or held messages of mirrors"),
+];
+
+/// Describes the contents of an internal topic; `None` for a topic of a user.
+pub fn contents(topic: &str) -> Option<&'static str> {
+    let row = TOPICS.into_iter().find(|(names, _)| match names {
+        Names::Prefix(prefix) => topic.starts_with(prefix),
+        Names::Matching(matches) => matches(topic),
+    });
+    row.map(|(_, contents)| contents)
+}
+
+/// Whether a group belongs to the brokers, the event bridge, a flow or a mirror.
+pub fn is_group(group: &str) -> bool {
+    const PREFIXES: [&str; 4] = ["EVENTBRIDGE%", "FLOW_GROUP_", "FLOW_REDRIVE_", "FLOW_WORKERS"];
+    name::is_system_group(group)
+        || group == EVENT_BRIDGE_GROUP
+        || is_of_mirrors(group)
+        || PREFIXES.iter().any(|prefix| group.starts_with(prefix))
+}
+
+/// Whether a topic or group has a name that is reserved for the event bridge, flows or mirrors.
+#[inline]
+pub fn is_of_proxies(name: &str) -> bool {
+    match name.as_bytes().first() {
+        Some(b'E') => name
+            .strip_prefix(EVENT_BRIDGE_GROUP)
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '%'])),
+        Some(b'F') => is_of_flows(name),
+        Some(b'M') => is_of_mirrors(name),
+        _ => false,
+    }
+}
+
+/// Whether a topic holds the retries or the dead letters of a consumer group.
+pub fn is_of_group(topic: &str) -> bool {
+    topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_similar_name_belongs_to_a_user() {
+        for topic in [RULES_MARKER_TOPIC, "EVENTBRIDGE_DLQ_shop", "FLOW_TASKS_a", "MIRROR_PULSE"] {
+            assert!(contents(topic).is_some() && is_of_proxies(topic), "{topic}");
+        }
+        for topic in ["orders", "EVENTBRIDGES", "FLOW_CONTROL", "MIRROR_STATE_x", ""] {
+            assert!(contents(topic).is_none() && !is_of_proxies(topic), "{topic}");
+        }
+    }
+}

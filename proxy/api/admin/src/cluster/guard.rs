@@ -1,0 +1,69 @@
+//! Turns the hazards of a plan into status 409.
+
+use admin::hazard::{Hazard, Severity, Summary};
+use api::{Caller, Error, Kind, LIST, Result};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::json;
+
+/// The query of a change that can have hazards.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct ForceQuery {
+    /// Accepts the hazards of the severity `confirmation`. Without it, they fail with status 409.
+    #[serde(default)]
+    pub force: bool,
+}
+
+/// Fails unless the hazards allow the change, and returns them without the names that the caller may not list.
+/// `is_confirmed` is true with `force` and in a dry run.
+pub(crate) fn guard(
+    caller: &Caller,
+    hazards: &[Hazard],
+    is_confirmed: bool,
+) -> Result<Vec<Hazard>> {
+    let hazards: Vec<_> = hazards.iter().map(|it| visible(caller, it.clone())).collect();
+    for hazard in &hazards {
+        let Summary { kind, severity, effect } = hazard.summary();
+        let advice = match severity {
+            Severity::Confirmation if !is_confirmed => "set `force` to make it anyway",
+            Severity::Repair | Severity::Refusal => "this API does not make such a change",
+            Severity::Warning | Severity::Confirmation => continue,
+        };
+        let error = Error::conflict(format!("the change would {effect}; {advice}"));
+        let error = error.code(kind).with("hazards", json!(hazards));
+        return Err(match hazard {
+            Hazard::InternalObject { kind, name, .. } => {
+                error.with("kind", *kind).with("name", name.as_str())
+            }
+            _ => error.with("warnings", warnings(hazard)),
+        });
+    }
+    Ok(hazards)
+}
+
+/// The sentences of a hazard that needs `force`, in the form that the console translates.
+pub(crate) fn warnings(hazard: &Hazard) -> Vec<String> {
+    match (hazard, hazard.summary()) {
+        (Hazard::HiddenMessages { places, .. }, _) => places.clone(),
+        (Hazard::ChangedType { topic, from, to }, _) => vec![format!(
+            "the type of {topic} changes from {from} to {to}, so its gRPC and HTTP producers can send only {to} messages"
+        )],
+        (_, Summary { severity: Severity::Warning, .. }) => Vec::new(),
+        (_, Summary { effect, .. }) => vec![format!("the change would {effect}")],
+    }
+}
+
+fn visible(caller: &Caller, mut hazard: Hazard) -> Hazard {
+    match &mut hazard {
+        Hazard::HiddenMessages { topics, places } if !caller.may(Kind::Group, "", LIST) => {
+            *places = topics.iter().map(|topic| format!("unread messages in {topic}")).collect();
+        }
+        Hazard::ReroutedOrderKeys { topics } | Hazard::StoppedSends { topics, .. }
+            if !caller.may(Kind::Topic, "", LIST) =>
+        {
+            *topics = vec!["topics that you may not list".to_owned()];
+        }
+        _ => {}
+    }
+    hazard
+}
