@@ -5,8 +5,8 @@ use crate::name::TOPIC_BYTES_MAX;
 use crate::properties::{self, NAME_END, VALUE_END, name};
 use crate::record::Record;
 
-const TOPIC_PREFIX: &str = protocol::internal::ARCHIVE_PREFIX;
-const CHECKPOINT_PREFIX: &str = protocol::internal::ARCHIVE_CHECKPOINT_PREFIX;
+const TOPIC_PREFIX: &str = crate::internal::ARCHIVE_PREFIX;
+const CHECKPOINT_PREFIX: &str = crate::internal::ARCHIVE_CHECKPOINT_PREFIX;
 
 /// The store time, the offset and the topic of the original message.
 const STORED_MS: &str = "EB_STORED_MS";

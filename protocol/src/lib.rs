@@ -6,6 +6,7 @@ pub mod attributes;
 pub mod body;
 pub mod copies;
 pub mod deliveries;
+pub mod duration;
 pub mod fields;
 pub mod flows;
 pub mod frame;
@@ -26,5 +27,6 @@ pub mod record;
 pub mod reply;
 pub mod request;
 pub mod sql;
+pub mod wildcard;
 
 pub use ferromq_protocol::{compression, grpc, hex, mac, name, properties, text};

@@ -195,8 +195,7 @@ pub struct Example {
 
 impl PartialEq for Example {
     fn eq(&self, other: &Self) -> bool {
-        let compact =
-            |it: &Self| events::json::parse(it.data.get().as_bytes()).ok().map(|it| it.to_text());
+        let compact = |it: &Self| json::parse(it.data.get().as_bytes()).ok().map(|it| it.to_text());
         self.name == other.name && compact(self) == compact(other)
     }
 }

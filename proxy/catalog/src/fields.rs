@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use events::json::{self, Json};
+use json::Json;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;

@@ -45,7 +45,11 @@ impl Mirror {
         let named = self.definition.topics.iter().filter(|it| pattern::is_literal(it));
         named
             .filter(|it| {
-                !self.definition.exclude_topics.iter().any(|out| pattern::matches(out, it))
+                !self
+                    .definition
+                    .exclude_topics
+                    .iter()
+                    .any(|out| protocol::wildcard::matches(out, it))
             })
             .map(|it| namespace::add(side.namespace.as_deref(), it))
             .collect()

@@ -333,7 +333,7 @@ mod tests {
             r#"{"a b":12345678901234567890123,"next":[{"a b":1.5,"next":[{"a b":2,"pin":7}]}]}"#;
         let shape = Shape::of(&[serde_json::from_str(text).unwrap()], 0, 0);
         assert_eq!(shape.differences(&of_schema(&schema)), []);
-        let data = events::json::parse(text.as_bytes()).unwrap();
+        let data = json::parse(text.as_bytes()).unwrap();
         assert_eq!(masked(&schema, &data), text.replace(":7", r#":"***""#));
     }
 }

@@ -34,7 +34,7 @@ pub use dialer::{Dialer, Stream};
 pub use finding::Finding;
 pub use parameter::{Parameter, ValueKind};
 pub use preview::{RequestPreview, preview};
-pub use settings::{Settings, parse_duration};
+pub use settings::Settings;
 pub use sink::{Delivery, Guarantee, Outgoing, Place, Receipt, Sink, SinkError};
 pub use sinks::CONNECTORS;
 pub use sinks::bus::bus_event;

@@ -10,10 +10,6 @@ use serde_json::value::RawValue;
 
 use crate::parameter::{Parameter, ValueKind};
 
-/// The units of a duration in milliseconds. `ms` comes before `m`, because the first match counts.
-const UNITS: [(&str, u64); 5] =
-    [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-
 /// The parameters that are the same for all events. Each value fits the [`ValueKind`] of its parameter.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings(BTreeMap<String, String>);
@@ -64,7 +60,7 @@ impl Settings {
     }
 
     pub fn duration(&self, key: &str) -> Option<Duration> {
-        parse_duration(self.text(key)?)
+        duration_ms(self.text(key)?).map(Duration::from_millis)
     }
 
     /// An absent list is empty.
@@ -163,29 +159,12 @@ fn items(text: &str) -> Option<Vec<String>> {
     items.into_iter().map(item).collect()
 }
 
-/// Parses a duration such as `500ms`, `5m` or `1h30m`.
-pub fn parse_duration(text: &str) -> Option<Duration> {
-    duration_ms(text).map(Duration::from_millis)
-}
-
 fn duration_ms(text: &str) -> Option<u64> {
-    let (mut rest, mut total) = (text, 0_u64);
-    loop {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let (unit, unit_ms) = UNITS.iter().find(|(unit, _)| after.starts_with(unit))?;
-        total = total.checked_add(number.parse::<u64>().ok()?.checked_mul(*unit_ms)?)?;
-        rest = &after[unit.len()..];
-        if rest.is_empty() {
-            return Some(total);
-        }
-    }
+    protocol::duration::parse_ms(text).map(i64::unsigned_abs)
 }
 
-/// A duration in the largest unit that expresses it exactly.
 pub(crate) fn duration_text(ms: u64) -> String {
-    let fits = |(_, unit_ms): &(&str, u64)| ms > 0 && ms.is_multiple_of(*unit_ms);
-    let (unit, unit_ms) = UNITS.into_iter().rfind(fits).unwrap_or(("s", 1000));
-    format!("{}{unit}", ms / unit_ms)
+    protocol::duration::text(i64::try_from(ms).unwrap_or(i64::MAX))
 }
 
 fn invalid(key: &str, reason: impl ToString) -> Invalid {

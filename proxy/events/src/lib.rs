@@ -15,5 +15,3 @@ pub mod schema;
 pub mod transform;
 mod view;
 pub mod webhook;
-
-pub use ::json;

@@ -17,7 +17,6 @@ use crate::pattern::Dialect;
 use crate::view;
 use template::Template;
 
-pub use json::path;
 pub use template::{OUTPUT_BYTES_MAX, TEMPLATE_BYTES_MAX, VARIABLES_MAX, undefined_aws_variable};
 
 /// A parameter of a target as users write it: `{"form": "JSONPATH", "value": "$.data.id"}`.

@@ -10,8 +10,6 @@ pub(crate) type Checked<T> = Result<T, DefinitionError>;
 
 /// The longest duration: ten years.
 const DURATION_MS_MAX: i64 = 3650 * 86_400_000;
-const UNITS: [(&str, i64); 5] =
-    [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
 
 /// A value of a definition with its position.
 #[derive(Debug, Clone)]
@@ -131,7 +129,8 @@ impl<'a> Field<'a> {
 
     /// Reads a duration such as `500ms`, `5m` or `1h30m`. It may be zero.
     pub(crate) fn duration_ms(&self) -> Checked<i64> {
-        self.node.as_str().and_then(duration_ms).ok_or_else(|| {
+        let ms = self.node.as_str().and_then(protocol::duration::parse_ms);
+        ms.filter(|ms| *ms <= DURATION_MS_MAX).ok_or_else(|| {
             self.error(
                 "must be a duration of at most 3650 days, written as a whole number and a unit: `500ms`, `30s`, \
                  `5m`, `1h` or `7d`",
@@ -159,17 +158,4 @@ impl<'a> Field<'a> {
 
 pub(crate) fn listed(words: &[&str]) -> String {
     words.iter().map(|word| format!("`{word}`")).collect::<Vec<_>>().join(", ")
-}
-
-fn duration_ms(text: &str) -> Option<i64> {
-    let (mut rest, mut total) = (text, 0_i64);
-    loop {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let (unit, unit_ms) = UNITS.iter().find(|(unit, _)| after.starts_with(unit))?;
-        total = total.checked_add(number.parse::<i64>().ok()?.checked_mul(*unit_ms)?)?;
-        rest = &after[unit.len()..];
-        if rest.is_empty() {
-            return (total <= DURATION_MS_MAX).then_some(total);
-        }
-    }
 }

@@ -378,7 +378,7 @@ fn is_of_proxies(name: &str) -> bool {
 }
 
 fn selects(included: &[String], excluded: &[String], name: &str) -> bool {
-    let any = |patterns: &[String]| patterns.iter().any(|it| pattern::matches(it, name));
+    let any = |patterns: &[String]| patterns.iter().any(|it| protocol::wildcard::matches(it, name));
     any(included) && !any(excluded)
 }
 

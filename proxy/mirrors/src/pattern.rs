@@ -2,17 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use protocol::wildcard::matches;
+
 /// The number of entries that a warning names.
 const NAMED_MAX: usize = 10;
-
-/// Whether a pattern matches the whole of a name.
-pub fn matches(pattern: &str, name: &str) -> bool {
-    let Some((first, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = name.strip_prefix(first).and_then(|name| name.strip_suffix(last));
-    let find = |name, part| str::split_once(name, part).map(|(_, rest)| rest);
-    inner.is_some_and(|inner| middle.split('*').try_fold(inner, find).is_some())
-}
 
 /// Whether a pattern matches only one name.
 pub fn is_literal(pattern: &str) -> bool {
@@ -63,24 +56,6 @@ pub fn overlap(one: &str, other: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_star_stands_for_any_characters() {
-        for (pattern, name, expected) in [
-            ("orders", "orders", true),
-            ("orders", "orders2", false),
-            ("*", "x", true),
-            ("order*", "order", true),
-            ("order*", "reorder", false),
-            ("*-eu", "orders-eu", true),
-            ("a*a", "a", false),
-            ("a*b*c", "a-c-b-c", true),
-            ("a*b*c*d", "a-c-b-d", false),
-            ("a**b", "ab", true),
-        ] {
-            assert_eq!(matches(pattern, name), expected, "{pattern} {name}");
-        }
-    }
 
     #[test]
     fn patterns_overlap_if_they_share_a_name() {

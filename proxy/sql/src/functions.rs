@@ -115,10 +115,11 @@ fn duration_ms(context: &Context<'_>, index: usize) -> Result<i64> {
         return Ok(*known);
     }
     let text = text(context, index).unwrap_or_default();
+    // Queries may also use ISO 8601 and words, such as `PT5M` and `2 hours`.
     let span = text.parse::<Span>().ok();
     let duration = span.and_then(|it| it.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
     let ms = duration.and_then(|it| i64::try_from(it.as_millis()).ok()).filter(|ms| *ms >= 0);
-    let ms = ms.ok_or_else(|| {
+    let ms = protocol::duration::parse_ms(&text).or(ms).ok_or_else(|| {
         error(format!(
             "'{text:.40}' is not a duration; use a form such as '30s', '5m', '1h30m' or '7d'"
         ))

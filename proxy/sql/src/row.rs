@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use events::event::Event;
-use events::json::write_text;
+use json::write_text;
 use protocol::properties::{self, KEY_SEPARATOR, name};
 use rusqlite::types::{Assign, ToSql, ValueRef};
 

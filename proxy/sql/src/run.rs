@@ -198,7 +198,7 @@ impl Database {
                 return Err(Error::new(ErrorKind::Failed, message));
             }
             ValueRef::Text(text) => {
-                events::json::write_text(&String::from_utf8_lossy(text), json);
+                json::write_text(&String::from_utf8_lossy(text), json);
             }
             ValueRef::Blob(bytes) => {
                 json.push_str("{\"base64\":\"");

@@ -52,13 +52,9 @@ impl Moment {
     }
 }
 
-/// The units of a duration in milliseconds, from the largest to the smallest.
-const UNITS: [(&str, i64); 5] =
-    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
-
 /// Parses a duration such as `500ms`, `10s`, `1h30m` or `7d` into milliseconds.
 pub fn duration_ms(text: &str) -> Result<i64, String> {
-    sum_of_parts(text).ok_or_else(|| {
+    protocol::duration::parse_ms(text).ok_or_else(|| {
         format!("`{text}` is not a valid duration; use a form such as 500ms, 10s, 5m, 1h30m or 7d")
     })
 }
@@ -84,33 +80,9 @@ pub fn milliseconds(text: &str) -> Result<u64, String> {
     text.parse().or_else(|_| duration_ms(text).map(i64::unsigned_abs))
 }
 
-/// Adds up the parts of a duration. Each unit must be smaller than the one before it.
-fn sum_of_parts(mut text: &str) -> Option<i64> {
-    let (mut units, mut sum) = (UNITS.iter(), 0_i64);
-    loop {
-        let (number, rest) = text.split_at(text.find(|it: char| !it.is_ascii_digit())?);
-        let (unit, rest) =
-            rest.split_at(rest.find(|it: char| it.is_ascii_digit()).unwrap_or(rest.len()));
-        let (_, factor) = units.find(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(number.parse::<i64>().ok()?.checked_mul(*factor)?)?;
-        if rest.is_empty() {
-            return Some(sum);
-        }
-        text = rest;
-    }
-}
-
 /// Formats a duration in the form that [`duration`] parses, such as `1h30m`.
 pub fn duration_text(duration: Duration) -> String {
-    let mut rest = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-    let mut text = String::new();
-    for (name, factor) in UNITS {
-        if rest >= factor {
-            text += &format!("{}{name}", rest / factor);
-            rest %= factor;
-        }
-    }
-    if text.is_empty() { "0s".to_owned() } else { text }
+    protocol::duration::text(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
 }
 
 /// Formats a timestamp as local time with a `strftime` pattern. An out-of-range timestamp is printed as a number.
@@ -147,15 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_has_one_or_more_units_in_descending_order() {
-        for (text, ms) in [("0s", 0), ("1h30m", 5_400_000), ("1d1s5ms", 86_401_005)] {
-            assert_eq!(duration_ms(text), Ok(ms));
-            assert_eq!(duration_text(duration(text).unwrap()), text);
-        }
-        assert_eq!(duration_ms("90m"), duration_ms("1h30m"));
-        for wrong in ["", "h", "1h30", "30m1h", "1h1h", "-1s", "1.5h", "106751991167d24h"] {
-            assert!(duration_ms(wrong).is_err(), "{wrong}");
-        }
+    fn a_bare_number_can_mean_seconds() {
         assert_eq!(duration_or_seconds("90"), duration("1m30s"));
     }
 }

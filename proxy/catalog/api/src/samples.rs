@@ -97,7 +97,7 @@ fn shown(
     let (data, text) = match event.data_form() {
         _ if bytes > DATA_BYTES_MAX => (None, None),
         DataForm::Json(text) => {
-            let parsed = events::json::parse(text.as_bytes()).ok();
+            let parsed = json::parse(text.as_bytes()).ok();
             (parsed.map(|it| Raw(catalog::fields::masked(schema, &it))), None)
         }
         DataForm::Text(text) if !has_sensitive => (None, Some(text.to_owned())),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use events::json::{self, Json};
+use json::Json;
 use remoting::clock;
 
 use crate::value::{Field, Value, field, parse_row};

@@ -61,14 +61,6 @@ impl TablePatterns {
 }
 
 fn is_match(pattern: &(String, String), namespace: &str, table: &str) -> bool {
-    glob(&pattern.0, namespace) && glob(&pattern.1, table)
-}
-
-fn glob(pattern: &str, name: &str) -> bool {
-    let Some((prefix, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, suffix) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let inner = name.strip_prefix(prefix).and_then(|name| name.strip_suffix(suffix));
-    let after =
-        |name| middle.split('*').try_fold(name, |name: &str, part| Some(name.split_once(part)?.1));
-    inner.and_then(after).is_some()
+    protocol::wildcard::matches(&pattern.0, namespace)
+        && protocol::wildcard::matches(&pattern.1, table)
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use events::json::{self, Json, Member};
+use json::{Json, Member};
 
 use crate::logical;
 use crate::value::{Envelope, Field, Op, Value, fields, overlay, parse};

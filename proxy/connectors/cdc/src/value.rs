@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use events::json::{self, Json};
+use json::Json;
 
 /// The JSON format of a change event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use events::event::Event;
 use events::event::message::PARTITION_KEY;
-use events::json::write_text;
+use json::write_text;
 use remoting::clock;
 
 use crate::row::Row;

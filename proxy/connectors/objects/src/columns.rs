@@ -5,9 +5,9 @@ use std::collections::HashMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use connector::Settings;
-use events::json::{self, Json};
 use events::rule::Invalid;
 use jiff::tz::TimeZone;
+use json::Json;
 use parquet_writer::{Column, Kind, Value, parse_decimal};
 
 use crate::layout::{self, TIME_FORMS};

@@ -5,7 +5,6 @@ use std::io::{self, BufWriter, Write};
 use bytes::Bytes;
 use connector::Settings;
 use events::event::Event;
-use events::json;
 use events::rule::Invalid;
 use flate2::Compression;
 use flate2::write::GzEncoder;

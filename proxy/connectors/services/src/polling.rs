@@ -16,8 +16,8 @@ use connector::{
 };
 use events::event::Event;
 use events::rule::Invalid;
-use events::transform::path::Path;
 use futures_util::future::BoxFuture;
+use json::path::Path;
 use remoting::clock;
 
 use self::page::{Layout, Page};

@@ -2,9 +2,9 @@
 
 use connector::{CompiledTarget, Dialer, SinkError};
 use events::event::Event;
-use events::json::{self, Value};
 use events::rule::Parameter;
 use events::transform::{Form, Segment};
+use json::Value;
 use ring::digest::{SHA256, digest};
 
 /// An error message quotes at most this many bytes of a response.

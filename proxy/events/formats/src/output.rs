@@ -3,9 +3,9 @@
 use std::fmt::{Debug, Display, Write as _};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use events::json::write_text;
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
+use json::write_text;
 
 use crate::input::Damage;
 

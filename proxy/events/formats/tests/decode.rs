@@ -114,7 +114,7 @@ fn a_damaged_body_gives_an_error_or_valid_json() {
             let result = decoder.decode(&damaged);
             outcomes[usize::from(result.is_ok())] += 1;
             if let Ok(json) = result {
-                assert!(events::json::parse(json.as_bytes()).is_ok(), "{json}");
+                assert!(json::parse(json.as_bytes()).is_ok(), "{json}");
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Converts an event to the object that a function receives, and returned objects to events.
 
 use events::event::{DataForm, Event};
-use events::json;
 
 use crate::engine::{Engine, Type, Value};
 use crate::error::{Failure, Thrown};

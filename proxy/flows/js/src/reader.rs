@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use events::json::DEPTH_MAX;
+use json::DEPTH_MAX;
 
 use crate::engine::{Engine, Slot, Value};
 use crate::error::Thrown;

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use events::json::DEPTH_MAX;
+use json::DEPTH_MAX;
 
 use crate::engine::{Slot, Type, Value};
 use crate::error::{Failure, Thrown};

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use events::event::Event;
-use events::json;
 
 use crate::codec::{self, Reader, Writer};
 use crate::context::Context;

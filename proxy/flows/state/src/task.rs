@@ -138,7 +138,7 @@ impl Task {
     /// Describes at most `count` keys that begin with `prefix`, each as a JSON object.
     pub fn keys(&self, prefix: &str, count: usize) -> Vec<String> {
         let mut quoted = String::from('"');
-        events::json::escape(prefix, &mut quoted);
+        json::escape(prefix, &mut quoted);
         let is_distinct = !quoted.starts_with(prefix);
         let mut described = Vec::new();
         for prefix in is_distinct.then_some(&*quoted).into_iter().chain([prefix]) {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use events::json::{self, Value};
+use json::Value;
 
 use crate::error::Error;
 use crate::layout::KEY_BYTES_MAX;

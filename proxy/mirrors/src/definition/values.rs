@@ -15,8 +15,6 @@ const SIZE_UNITS: [(&str, u64); 7] = [
     ("KB", 1000),
     ("B", 1),
 ];
-const TIME_UNITS: [(&str, i64); 5] =
-    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 /// A smaller number is probably a time in seconds.
 const TIME_MS_MIN: i64 = 100_000_000_000;
 
@@ -109,40 +107,17 @@ impl TryFrom<Value> for Period {
 
     fn try_from(value: Value) -> Result<Self, Self::Error> {
         let text = text_of(&value);
-        let ms = if text == "0" { Some(0) } else { sum_of_parts(&text) };
+        let ms = if text == "0" { Some(0) } else { protocol::duration::parse_ms(&text) };
         ms.map(|ms| Self { ms }).ok_or("must be a duration such as 30s, 15m or 1h30m")
     }
 }
 
 impl From<Period> for String {
-    fn from(Period { mut ms }: Period) -> Self {
-        let mut text = Self::new();
-        for (name, factor) in TIME_UNITS {
-            if ms >= factor {
-                text += &format!("{}{name}", ms / factor);
-                ms %= factor;
-            }
-        }
-        if text.is_empty() { "0s".to_owned() } else { text }
+    fn from(period: Period) -> Self {
+        protocol::duration::text(period.ms)
     }
 }
 
 fn text_of(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned())
-}
-
-/// Adds up the parts of a duration. Each unit must be smaller than the one before it.
-fn sum_of_parts(mut text: &str) -> Option<i64> {
-    let (mut units, mut sum) = (TIME_UNITS.iter(), 0_i64);
-    loop {
-        let (number, rest) = text.split_at(text.find(|it: char| !it.is_ascii_digit())?);
-        let (unit, rest) =
-            rest.split_at(rest.find(|it: char| it.is_ascii_digit()).unwrap_or(rest.len()));
-        let (_, factor) = units.find(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(number.parse::<i64>().ok()?.checked_mul(*factor)?)?;
-        if rest.is_empty() {
-            return Some(sum);
-        }
-        text = rest;
-    }
 }

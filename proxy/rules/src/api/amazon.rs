@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::{Effect, Error, Result};
 use events::event::{Event, RESOURCES};
-use events::json;
 use events::pattern::{Dialect, Pattern};
 use events::rule::{ACCOUNT, Bus, REGION, Rule, State, arn, rule_arn};
 use events::schedule::Missed;

@@ -73,7 +73,7 @@ fn select(connection: &Connection, query: &Query, table: &Table<'_>) -> Result<V
         let mut object = String::new();
         for (index, name) in query.result_columns().iter().enumerate() {
             object.push(if index == 0 { '{' } else { ',' });
-            events::json::write_text(name, &mut object);
+            json::write_text(name, &mut object);
             object.push(':');
             let value = row.get_ref(index).map_err(failed)?;
             table.write(value, query.origins[index], &mut object).map_err(|problem| {

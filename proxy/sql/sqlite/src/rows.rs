@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use events::json::{self, Json, Value};
+use json::{Json, Value};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, Statement};
 

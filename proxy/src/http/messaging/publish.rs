@@ -65,7 +65,7 @@ pub(super) async fn publish(
     query.check()?;
     check_encoding(&call.request)?;
     let (id, delay_ms) = (new_id(now_ms), query.delay_ms()?);
-    let due_ms = delay_ms.map(|it| now_ms + it).or(query.deliver_at_ms);
+    let due_ms = delay_ms.map(|it| now_ms.saturating_add(it)).or(query.deliver_at_ms);
     let system = SystemProperties {
         message_id: id.clone(),
         tag: query.tag.clone(),
@@ -136,10 +136,7 @@ impl PublishQuery {
 
     fn delay_ms(&self) -> Result<Option<i64>> {
         let Some(text) = &self.delay else { return Ok(None) };
-        let units = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-        let delay_ms = units.into_iter().find_map(|(unit, unit_ms)| {
-            Some(i64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) * unit_ms)
-        });
+        let delay_ms = protocol::duration::parse_ms(text.strip_prefix('+').unwrap_or(text));
         let delay_ms = delay_ms.ok_or_else(|| {
             let message = format!("the parameter `delay` must have a form such as 500ms, 10s, 5m, 2h or 1d, not `{text}`");
             Error::invalid_parameter("delay", message)

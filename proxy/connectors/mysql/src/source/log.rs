@@ -332,7 +332,7 @@ impl<'a> Log<'a> {
         let mut log = format!(",\"server_id\":{},\"gtid\":", event.header().server_id());
         log.push_str(&self.open_group().label);
         log.push_str(",\"file\":");
-        events::json::write_text(&self.file.name, &mut log);
+        json::write_text(&self.file.name, &mut log);
         log.push_str(&format!(",\"pos\":{}", self.start_offset(event)));
         self.step(Step::Change(Change { content, changed_ms: self.last_ms, log }));
     }

@@ -1,7 +1,6 @@
 //! Converts the fields of events to the values that are bound to a statement.
 
 use cdc::{Field, Value as Json, field, parse_row};
-use events::json;
 use mysql_async::Value;
 
 use crate::schema::Definition;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, BytesMut};
 use cdc::{Envelope, Field, Value};
-use events::json::{self, Json};
+use json::Json;
 
 use crate::types::{Scalar, Type};
 

@@ -4,7 +4,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Buf, Bytes};
 use connector::SinkError;
-use events::json;
 use remoting::clock;
 
 use crate::message::Message;

@@ -8,7 +8,6 @@ use connector::{
     SourceError, SourceSetup,
 };
 use events::event::Event;
-use events::json;
 use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use redis::{Cmd, Value, cmd};

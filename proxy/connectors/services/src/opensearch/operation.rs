@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use cdc::{Change, Field, Op, field, parse_row, row_to_json};
 use connector::{CompiledTarget, Delivery, Settings, SinkError};
-use events::json::{self, Value};
+use json::Value;
 use serde_json::json;
 
 use crate::text;

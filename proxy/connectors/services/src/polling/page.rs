@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use connector::{Answer, Settings};
 use events::event::Event;
-use events::json::{self, Json, Value};
 use events::rule::Invalid;
-use events::transform::path::Path;
+use json::path::Path;
+use json::{Json, Value};
 use ring::digest::{Context, SHA256};
 
 use crate::text;

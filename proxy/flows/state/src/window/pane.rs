@@ -2,8 +2,6 @@
 
 use std::fmt::Debug;
 
-use events::json;
-
 use super::aggregate::{Aggregate, Function, Partial};
 use crate::codec::{self, Reader, Writer};
 use crate::context::Context;

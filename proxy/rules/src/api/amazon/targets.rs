@@ -53,7 +53,7 @@ fn check_input(given: &Input) -> Result<()> {
     if constant.iter().chain(&path).count() + usize::from(transformer.is_some()) > 1 {
         return bad("only one of `Input`, `InputPath` and `InputTransformer` is allowed");
     }
-    if constant.is_some_and(|text| events::json::parse(text.as_bytes()).is_err()) {
+    if constant.is_some_and(|text| json::parse(text.as_bytes()).is_err()) {
         return bad("`Input` must be valid JSON; put plain text in double quotes");
     }
     let Some(transformer) = transformer else { return Ok(()) };

@@ -147,7 +147,7 @@ pub(super) fn event(
     let Source { bus, name, .. } = source;
     let says_json =
         request.header("content-type").is_some_and(|it| it.contains("application/json"));
-    if says_json && !request.body.is_empty() && events::json::parse(&request.body).is_err() {
+    if says_json && !request.body.is_empty() && json::parse(&request.body).is_err() {
         return Err(Failure::new("JsonAttributeInvalid", "the request body is not valid JSON"));
     }
     // Credentials must not reach the readers of the bus. Gateways copy the URL into headers such as `X-Original-URI`.
