@@ -77,7 +77,7 @@ mod tests {
         );
         let _ = (
             admin.users().await?,
-            admin.user("u").await?,
+            admin.stored_user("u").await?,
             admin.doctor().await,
             admin.export().await?,
         );

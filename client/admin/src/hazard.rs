@@ -7,6 +7,7 @@ use protocol::internal;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::error::MissingBroker;
 use crate::query::is_internal;
 
 /// The number of names in one sentence.
@@ -159,6 +160,12 @@ impl Hazard {
         let without =
             info.broker_addr_table.iter().filter(|it| !it.1.broker_addrs.contains_key(&0));
         Self::if_any(without.map(|it| it.0.clone()), |brokers| Self::SkippedBrokers { brokers })
+    }
+
+    /// The hazard of a change that leaves out these broker groups.
+    pub(crate) fn of_missing(missing: &[MissingBroker]) -> Option<Self> {
+        let brokers = missing.iter().map(|it| it.broker.clone());
+        Self::if_any(brokers, |brokers| Self::SkippedBrokers { brokers })
     }
 
     /// A hazard for these names, unless there are none.

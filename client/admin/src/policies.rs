@@ -1,22 +1,12 @@
-//! Saves a user together with all policy entries, and explains a decision on a permission.
+//! A user with its policy entries: the effect of a change, and the reason for a decision on a permission.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use auth::{Action, Decision, Named, PolicyType, Secret};
-use protocol::header::auth::{DeleteAcl, GetAcl, UpdateAcl};
-use protocol::json::{self, Dialect};
-use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::access::User;
-use crate::cluster::{Cluster, Master, Outcome, body};
 use crate::error::Error;
-use crate::handle::Admin;
-use crate::hazard::Hazard;
-use crate::masters::{Answers, MissingBroker};
-use crate::users::UserSummary;
 
 /// The policy entries that one request may give to a user.
 pub const ENTRIES_MAX: usize = 1000;
@@ -45,7 +35,7 @@ fn allows() -> bool {
 }
 
 impl UserPolicyEntry {
-    fn new(kind: PolicyType, entry: &auth::Entry) -> Self {
+    pub(crate) fn new(kind: PolicyType, entry: &auth::Entry) -> Self {
         Self {
             resource: entry.resource.clone(),
             actions: entry.actions.clone(),
@@ -53,6 +43,24 @@ impl UserPolicyEntry {
             source_ips: entry.source_ips.clone(),
             default: kind == PolicyType::Default,
         }
+    }
+
+    /// Whether both entries are for the same resource in the same policy. A broker replaces such entries together.
+    pub(crate) fn has_place_of(&self, other: &Self) -> bool {
+        self.default == other.default && auth::same_resource(&self.resource, &other.resource)
+    }
+
+    /// `old` are the user's present entries, which may stay although they match nothing.
+    fn check(&self, old: &[Self]) -> Result<(), String> {
+        let entry = self.stored();
+        entry.check().map_err(|error| error.to_string())?;
+        if entry.matches_nothing() && !old.contains(self) {
+            return Err(format!(
+                "`{}` matches nothing, because `*` is a wildcard only at the end of a name",
+                self.resource
+            ));
+        }
+        Ok(())
     }
 
     fn stored(&self) -> auth::Entry {
@@ -65,7 +73,7 @@ impl UserPolicyEntry {
     }
 }
 
-fn acl_of(user: &str, entries: &[UserPolicyEntry]) -> auth::Acl {
+pub(crate) fn acl_of(user: &str, entries: &[UserPolicyEntry]) -> auth::Acl {
     let policy = |policy_type| {
         let own = entries.iter().filter(|it| it.default == (policy_type == PolicyType::Default));
         auth::Policy { policy_type, entries: own.map(UserPolicyEntry::stored).collect() }
@@ -107,6 +115,13 @@ pub enum DecisionReason {
 }
 
 impl UserAccount {
+    /// Compares users without regard to the order of their entries.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (self.super_user, self.enabled) == (other.super_user, other.enabled)
+            && self.policies.iter().all(|it| other.policies.contains(it))
+            && other.policies.iter().all(|it| self.policies.contains(it))
+    }
+
     /// Decides as a broker does on a request of this user that comes from `source`.
     pub fn decide(
         &self,
@@ -136,16 +151,52 @@ pub struct UserSpec {
     pub enabled: Option<bool>,
     /// Replaces all entries.
     pub policies: Option<Vec<UserPolicyEntry>>,
+    /// Replace the entries for their resources, except that a denial keeps earlier denials.
+    pub granted: Vec<UserPolicyEntry>,
     /// Removes the entries for these resources.
     pub revoked: Vec<String>,
 }
 
 impl UserSpec {
-    fn applied_to(&self, name: &str, before: Option<&UserAccount>) -> UserAccount {
+    pub(crate) fn changes_entries(&self) -> bool {
+        self.policies.is_some() || !self.granted.is_empty() || !self.revoked.is_empty()
+    }
+
+    /// Checks the entries. `old` are those of the user on all masters.
+    pub(crate) fn check(&self, name: &str, old: &[UserPolicyEntry]) -> Result<(), Error> {
+        let policies = self.policies.as_deref().unwrap_or_default();
+        let count = policies.len() + self.granted.len();
+        if count > ENTRIES_MAX {
+            let text = format!("`policies` has {count} entries; the limit is {ENTRIES_MAX}");
+            return Err(Error::Invalid(text));
+        }
+        for (index, entry) in policies.iter().enumerate() {
+            entry.check(old).map_err(|why| Error::Invalid(format!("policies[{index}]: {why}")))?;
+        }
+        self.granted.iter().try_for_each(|entry| entry.check(old).map_err(Error::Invalid))?;
+        for resource in &self.revoked {
+            if !old.iter().any(|it| auth::same_resource(resource, &it.resource)) {
+                let text = format!("the user `{name}` has no entry for `{resource}`");
+                return Err(Error::NotFound(text));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn applied_to(&self, name: &str, before: Option<&UserAccount>) -> UserAccount {
         let policies = self.policies.as_ref().or_else(|| before.map(|it| &it.policies));
         let mut policies = policies.cloned().unwrap_or_default();
-        policies
-            .retain(|it| !self.revoked.iter().any(|one| auth::same_resource(one, &it.resource)));
+        policies.retain(|old| {
+            let replaces =
+                |new: &UserPolicyEntry| new.has_place_of(old) && (new.allow || old.allow);
+            !self.granted.iter().any(replaces)
+                && !self.revoked.iter().any(|it| auth::same_resource(it, &old.resource))
+        });
+        for entry in &self.granted {
+            if !policies.contains(entry) {
+                policies.push(entry.clone());
+            }
+        }
         UserAccount {
             name: name.to_owned(),
             super_user: self.super_user.or_else(|| before.map(|it| it.super_user)).unwrap_or(false),
@@ -155,208 +206,30 @@ impl UserSpec {
     }
 }
 
-/// A user as each master stores it.
-#[derive(Debug)]
-#[must_use]
-pub struct StoredUser {
-    pub name: String,
-    /// The user on each master that answered.
-    pub copies: Vec<(Master, Option<UserAccount>)>,
-    /// The broker groups that did not answer.
-    pub missing: Vec<MissingBroker>,
-    admin: Admin,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-impl Admin {
-    /// Lists the users of all masters, which are asked at the same time. It fails only if no master answers.
-    pub async fn user_summaries(&self) -> Result<(Vec<UserSummary>, Vec<MissingBroker>), Error> {
-        let read = |cluster: Cluster, master: Master| async move {
-            cluster.users(&master.address, None).await
+    #[test]
+    fn a_grant_replaces_the_entries_of_its_resource_but_a_denial_keeps_denials() {
+        let entry = |resource: &str, action: &str, allow| UserPolicyEntry {
+            resource: resource.to_owned(),
+            actions: vec![action.to_owned()],
+            allow,
+            source_ips: Vec::new(),
+            default: false,
         };
-        let Answers { found, missing } = self.at_least_one(self.ask_masters(read).await?)?;
-        // The version on the first master replaces the others.
-        let users = found.iter().rev().flat_map(|(_, users)| users);
-        let users: BTreeMap<_, _> = users.map(|it| (&it.username, UserSummary::from(it))).collect();
-        Ok((users.into_values().collect(), missing))
-    }
-
-    /// Reads a user from all masters at the same time. It fails only if no master answers.
-    pub async fn stored_user(&self, name: &str) -> Result<StoredUser, Error> {
-        let read = |cluster: Cluster, master: Master| async move {
-            read_account(&cluster, &master.address, name).await
-        };
-        let Answers { found, missing } = self.at_least_one(self.ask_masters(read).await?)?;
-        Ok(StoredUser { name: name.to_owned(), copies: found, missing, admin: self.clone() })
-    }
-
-    fn at_least_one<T>(&self, mut answers: Answers<T>) -> Result<Answers<T>, Error> {
-        if answers.found.is_empty() {
-            return Err(answers
-                .missing
-                .pop()
-                .map_or_else(|| self.cluster.no_master(), Error::from));
-        }
-        Ok(answers)
-    }
-}
-
-async fn read_account(
-    cluster: &Cluster,
-    address: &str,
-    name: &str,
-) -> Result<Option<UserAccount>, Error> {
-    let user = match cluster.user(address, name).await {
-        // No user can have an invalid name.
-        Err(error) if error.is(ReplyCode::InvalidParameter) => None,
-        user => user?,
-    };
-    let Some(user) = user else { return Ok(None) };
-    let (_, reply) =
-        cluster.ask(address, &GetAcl { subject: Some(format!("User:{name}")) }).await?;
-    let acl = if reply.body.is_empty() { None } else { body::<Option<auth::Acl>>(&reply)? };
-    let mut policies = Vec::new();
-    for auth::Policy { policy_type, entries } in acl.unwrap_or_default().policies {
-        policies.extend(entries.iter().map(|entry| UserPolicyEntry::new(policy_type, entry)));
-    }
-    let (super_user, enabled) = (user.is_admin(), user.is_enabled());
-    Ok(Some(UserAccount { name: user.username, super_user, enabled, policies }))
-}
-
-impl StoredUser {
-    /// The user on the first master that has it.
-    pub fn account(&self) -> Option<&UserAccount> {
-        self.copies.iter().find_map(|(_, account)| account.as_ref())
-    }
-
-    /// Like [`Self::account`], but fails if no master has the user.
-    pub fn existing(&self) -> Result<&UserAccount, Error> {
-        self.account().ok_or_else(|| Error::no_such("user", &self.name))
-    }
-
-    /// The broker groups that lack the user, or store it differently from [`Self::account`].
-    pub fn differing(&self) -> Vec<String> {
-        let same = |one: &UserAccount, other: &UserAccount| {
-            (one.super_user, one.enabled) == (other.super_user, other.enabled)
-                && one.policies.iter().all(|it| other.policies.contains(it))
-                && other.policies.iter().all(|it| one.policies.contains(it))
-        };
-        let Some(first) = self.account() else { return Vec::new() };
-        let others =
-            self.copies.iter().filter(|(_, it)| !it.as_ref().is_some_and(|it| same(it, first)));
-        others.map(|(master, _)| master.name.clone()).collect()
-    }
-
-    /// The hazards of saving or deleting the user.
-    pub fn hazards(&self) -> Vec<Hazard> {
-        let missing = self.missing.iter().map(|it| it.broker.clone());
-        Vec::from_iter(Hazard::if_any(missing, |brokers| Hazard::SkippedBrokers { brokers }))
-    }
-
-    /// Checks a change, and returns the user as it would be afterwards.
-    pub fn changed(&self, spec: &UserSpec) -> Result<UserAccount, Error> {
-        let (name, before) = (&self.name, self.account());
-        if before.is_none() && spec.password.is_none() {
-            return Err(Error::Invalid(format!("the new user `{name}` needs a `password`")));
-        }
-        let entries = spec.policies.as_deref().unwrap_or_default();
-        if entries.len() > ENTRIES_MAX {
-            let count = entries.len();
-            return Err(Error::Invalid(format!(
-                "`policies` has {count} entries; the limit is {ENTRIES_MAX}"
-            )));
-        }
-        for (index, entry) in entries.iter().map(UserPolicyEntry::stored).enumerate() {
-            entry.check().map_err(|error| Error::Invalid(format!("policies[{index}]: {error}")))?;
-            let is_old = before.is_some_and(|it| it.policies.contains(&entries[index]));
-            if entry.matches_nothing() && !is_old {
-                return Err(Error::Invalid(format!(
-                    "policies[{index}]: `{}` matches nothing, because `*` is a wildcard only at the end of a name",
-                    entry.resource
-                )));
-            }
-        }
-        for resource in &spec.revoked {
-            let copies = self.copies.iter().filter_map(|(_, account)| account.as_ref());
-            let mut entries = copies.flat_map(|it| &it.policies);
-            if !entries.any(|it| auth::same_resource(resource, &it.resource)) {
-                let text = format!("the user `{name}` has no entry for `{resource}`");
-                return Err(Error::NotFound(text));
-            }
-        }
-        Ok(spec.applied_to(name, before))
-    }
-
-    /// Makes a change that [`Self::changed`] has accepted on every master that answered. With a password, this also
-    /// creates the user on a master that lacks it.
-    pub async fn save(&self, spec: &UserSpec) -> Outcome {
-        let (mut outcome, password) = (Outcome::default(), spec.password.as_ref());
-        for (Master { address, .. }, before) in &self.copies {
-            // Each copy keeps its other parts, because the first master may be the one that has missed a revocation.
-            let after = spec.applied_to(&self.name, before.as_ref().or_else(|| self.account()));
-            let result = save_on(&self.admin.cluster, address, before.as_ref(), &after, password);
-            outcome.record(address, result.await);
-        }
-        self.with_missing(outcome)
-    }
-
-    /// Deletes the user, with its policies, on every master that has it.
-    pub async fn delete(&self) -> Outcome {
-        let mut outcome = Outcome::default();
-        for (Master { address, .. }, _) in self.copies.iter().filter(|(_, it)| it.is_some()) {
-            outcome.record(address, self.admin.cluster.delete_user(address, &self.name).await);
-        }
-        self.with_missing(outcome)
-    }
-
-    /// A change has failed for each broker group that did not answer.
-    fn with_missing(&self, mut outcome: Outcome) -> Outcome {
-        outcome.errors.extend(self.missing.iter().cloned().map(Error::from));
-        outcome
-    }
-}
-
-async fn save_on(
-    cluster: &Cluster,
-    address: &str,
-    before: Option<&UserAccount>,
-    after: &UserAccount,
-    password: Option<&Secret>,
-) -> Result<(), Error> {
-    if before.is_none() && password.is_none() {
-        let text = format!("the user is missing on {address}; set a password to create it there");
-        return Err(Error::NotFound(text));
-    }
-    let user = User {
-        username: after.name.clone(),
-        password: password.map(|it| it.reveal().to_owned()),
-        user_type: Some(if after.super_user { "Super" } else { "Normal" }.to_owned()),
-        user_status: Some(if after.enabled { "enable" } else { "disable" }.to_owned()),
-    };
-    cluster.put_user(address, &user, before.is_none()).await?;
-    let old = before.map(|it| it.policies.as_slice()).unwrap_or_default();
-    if old == after.policies {
-        return Ok(());
-    }
-    // The new entries come first, so that the user keeps the permissions that both lists have at every moment.
-    let acl = acl_of(&after.name, &after.policies);
-    let subject = Some(acl.subject.clone());
-    if !acl.policies.is_empty() {
-        let request = UpdateAcl { subject: subject.clone() };
-        cluster.ask_with(address, &request, json::write(&acl, Dialect::Fastjson)).await?;
-    }
-    let mut settled: Vec<&UserPolicyEntry> = after.policies.iter().collect();
-    for entry in old {
-        let is_same = |it: &&UserPolicyEntry| {
-            it.default == entry.default && auth::same_resource(&it.resource, &entry.resource)
-        };
-        if !settled.iter().any(is_same) {
-            let policy_type = Some(if entry.default { "Default" } else { "Custom" }.to_owned());
-            let resource = Some(entry.resource.clone());
-            cluster
-                .ask(address, &DeleteAcl { subject: subject.clone(), policy_type, resource })
-                .await?;
-            settled.push(entry);
+        let other = entry("Topic:b", "Pub", true);
+        let default = UserPolicyEntry { default: true, ..entry("Topic:a", "Pub", true) };
+        let denial = entry("Topic:a", "Sub", false);
+        let old =
+            vec![other.clone(), default.clone(), denial.clone(), entry("Topic:a", "Pub", true)];
+        let before = UserSpec { policies: Some(old), ..UserSpec::default() }.applied_to("u", None);
+        for (allow, kept) in [(true, vec![]), (false, vec![denial])] {
+            let granted = vec![entry("Topic:a", "Get", allow)];
+            let expected = [vec![other.clone(), default.clone()], kept, granted.clone()].concat();
+            let spec = UserSpec { granted, ..UserSpec::default() };
+            assert_eq!(spec.applied_to("u", Some(&before)).policies, expected);
         }
     }
-    Ok(())
 }

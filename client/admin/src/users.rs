@@ -1,15 +1,20 @@
-//! Lists and changes users and their permissions. Each broker group stores its own users, so the groups can differ.
+//! Reads and changes users. Each broker group stores its own users, so the groups can differ.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use auth::Secret;
+use protocol::header::auth::{DeleteAcl, GetAcl, UpdateAcl};
+use protocol::json::{self, Dialect};
+use protocol::reply::ReplyCode;
 use serde::Serialize;
 
-use crate::access::{Acl, Policy, PolicyEntry, User};
-use crate::cluster::{Cluster, Master, Outcome};
-use crate::error::Error;
-use crate::handle::{Admin, Partial};
+use crate::access::User;
+use crate::cluster::{Cluster, Master, Outcome, body};
+use crate::error::{Error, ErrorKind};
+use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::masters::{Answers, MissingBroker};
+use crate::policies::{UserAccount, UserPolicyEntry, UserSpec, acl_of};
+use crate::validate;
 
 /// A user in the list of all users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -19,284 +24,353 @@ pub struct UserSummary {
     pub enabled: bool,
 }
 
-/// A user with permissions.
-#[derive(Debug, Clone, Serialize)]
-pub struct UserDetails {
-    #[serde(flatten)]
-    pub summary: UserSummary,
-    pub permissions: Vec<PolicyEntry>,
+/// The users, or one user, as each master stores them.
+#[derive(Debug)]
+pub struct Copies<T> {
+    pub found: Vec<(Master, T)>,
+    /// The broker groups that have no master, or whose master could not be read.
+    pub missing: Vec<MissingBroker>,
+    /// The masters that could not be read.
+    failed: Vec<(Master, Error)>,
 }
 
-/// Compares users without regard to the order of their permissions.
-impl PartialEq for UserDetails {
-    fn eq(&self, other: &Self) -> bool {
-        self.summary == other.summary
-            && self.permissions.iter().all(|it| other.permissions.contains(it))
-            && other.permissions.iter().all(|it| self.permissions.contains(it))
-    }
+/// The users of all masters.
+#[derive(Debug)]
+pub struct UserList {
+    /// Each user as the first master that has it stores it, sorted by name.
+    pub users: Vec<UserSummary>,
+    pub missing: Vec<MissingBroker>,
+    /// A sentence for each broker group that lacks a user, or stores it differently.
+    pub differences: Vec<String>,
 }
 
-impl From<&User> for UserSummary {
-    fn from(user: &User) -> Self {
-        Self { name: user.username.clone(), admin: user.is_admin(), enabled: user.is_enabled() }
-    }
+/// A user as each master stores it.
+#[derive(Debug)]
+pub struct StoredUser {
+    pub name: String,
+    pub copies: Copies<Option<UserAccount>>,
+    admin: Admin,
 }
 
 /// A change of one user.
 #[derive(Debug, Clone)]
 pub enum UserChange {
-    Create {
-        password: Secret,
-        admin: bool,
-    },
-    SetPassword(Secret),
+    /// A master that has the user refuses this.
+    Create(UserSpec),
+    /// The user must exist. With a password, this also creates it on a master that lacks it.
+    Update(UserSpec),
     Delete,
-    /// Replaces the permissions and denials on the grant's resources.
-    Allow(Grant),
-    /// Replaces the permissions on the grant's resources. Earlier denials stay.
-    Deny(Grant),
 }
 
-/// Actions on resources that a user is allowed or denied.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Grant {
-    /// The resources, such as `Topic:orders` or `Group:*`.
-    pub resources: Vec<String>,
-    /// The actions, such as `Pub` or `Sub`.
-    pub actions: Vec<String>,
-    /// Limits the grant to clients with these addresses.
-    pub source_ips: Option<Vec<String>>,
-}
-
-impl Grant {
-    fn entries(&self, decision: &str) -> impl Iterator<Item = PolicyEntry> {
-        self.resources.iter().map(move |resource| PolicyEntry {
-            resource: resource.clone(),
-            actions: self.actions.clone(),
-            source_ips: self.source_ips.clone(),
-            decision: Some(decision.to_owned()),
-        })
-    }
+/// A planned change of a user.
+#[derive(Debug)]
+#[must_use = "a plan changes nothing until it is applied"]
+pub struct UserPlan {
+    pub user: StoredUser,
+    /// The user after the change; `None` if it is deleted.
+    pub after: Option<UserAccount>,
+    /// The masters that get the change.
+    pub masters: Vec<Master>,
+    pub hazards: Vec<Hazard>,
+    change: UserChange,
 }
 
 impl Admin {
-    /// Lists the users of all masters. Warnings name each broker group that could not be read or that differs.
-    pub async fn users(&self) -> Result<Partial<Vec<UserSummary>>, Error> {
-        let cluster = &self.cluster;
-        let read = |address: String| async move { cluster.users(&address, None).await };
-        let Partial { value: replies, mut warnings, errors } = read_masters(cluster, read).await?;
-        let mut brokers = Vec::new();
-        for (broker, users) in &replies {
-            let by_name: BTreeMap<_, _> =
-                users.iter().map(|it| (&it.username, UserSummary::from(it))).collect();
-            brokers.push((broker, by_name));
-        }
-        let (mut value, mut listed) = (Vec::new(), BTreeSet::new());
-        for user in replies.iter().flat_map(|(_, users)| users) {
-            let name = &user.username;
-            if listed.insert(name) {
-                value.push(user.into());
-                let versions: Vec<_> =
-                    brokers.iter().map(|(broker, users)| (*broker, users.get(name))).collect();
-                warnings.extend(differences(name, &versions));
+    /// Lists the users of all masters. It fails only if no master answers.
+    pub async fn users(&self) -> Result<UserList, Error> {
+        let read = |cluster: Cluster, master: Master| async move {
+            let mut users = BTreeMap::new();
+            for it in cluster.users(&master.address, None).await? {
+                let (admin, enabled) = (it.is_admin(), it.is_enabled());
+                users
+                    .insert(it.username.clone(), UserSummary { name: it.username, admin, enabled });
             }
+            Ok(users)
+        };
+        let copies = self.read_masters(read).await?;
+        copies.require_one(&self.cluster)?;
+        // The version on the first master replaces the others.
+        let all: BTreeMap<_, _> = copies.found.iter().rev().flat_map(|(_, it)| it).collect();
+        let mut differences = Vec::new();
+        for &name in all.keys() {
+            let versions = copies.found.iter().map(|(master, users)| (master, users.get(name)));
+            let found = compare(name, &Vec::from_iter(versions), UserSummary::eq);
+            differences.extend(found.into_iter().map(|(_, sentence)| sentence));
         }
-        Ok(Partial { value, warnings, errors })
+        let users = all.into_values().cloned().collect();
+        Ok(UserList { users, missing: copies.missing, differences })
     }
 
-    /// Reads a user from the first master that has that user. The value is `None` if no master that answered has it.
-    pub async fn user(&self, name: &str) -> Result<Partial<Option<UserDetails>>, Error> {
-        let read = |address| details(&self.cluster, address, name);
-        let Partial { value: replies, mut warnings, errors } =
-            read_masters(&self.cluster, read).await?;
-        let versions: Vec<_> = replies.iter().map(|(broker, it)| (broker, it.as_ref())).collect();
-        warnings.extend(differences(name, &versions));
-        Ok(Partial { value: replies.into_iter().find_map(|(_, it)| it), warnings, errors })
+    /// Reads a user from all masters. It fails only if no master answers.
+    pub async fn stored_user(&self, name: &str) -> Result<StoredUser, Error> {
+        let user = self.read_user(name).await?;
+        user.copies.require_one(&self.cluster)?;
+        Ok(user)
     }
 
     /// Plans a change of a user on all masters.
     pub async fn plan_user_change(
         &self,
-        user: &str,
+        name: &str,
         change: UserChange,
     ) -> Result<UserPlan, Error> {
-        let (skipped, mut masters) = (self.cluster.groups_without_master().await?, Vec::new());
-        for master in self.cluster.masters().await? {
-            // Deleting an unknown user succeeds, so look it up first. A master whose lookup fails stays in the plan.
-            if !matches!(change, UserChange::Delete)
-                || !matches!(self.cluster.user(&master.address, user).await, Ok(None))
-            {
-                masters.push(master);
+        let mut user = self.read_user(name).await?;
+        let Copies { found, missing, failed } = &mut user.copies;
+        let is_denied = failed.iter().all(|(_, it)| it.kind() == ErrorKind::PermissionDenied);
+        // Only a change of entries needs the permission to read users. The brokers check the other changes themselves.
+        if found.is_empty() && is_denied && !change.spec().is_some_and(UserSpec::changes_entries) {
+            let exists = !matches!(change, UserChange::Create(_));
+            let assumed = exists.then(|| UserSpec::default().applied_to(name, None));
+            missing.retain(|it| failed.iter().all(|(master, _)| master.name != it.broker));
+            found.extend(failed.drain(..).map(|(master, _)| (master, assumed.clone())));
+        }
+        user.copies.require_one(&self.cluster)?;
+        user.plan(change)
+    }
+
+    async fn read_user(&self, name: &str) -> Result<StoredUser, Error> {
+        let read = |cluster: Cluster, master: Master| async move {
+            read_account(&cluster, &master.address, name).await
+        };
+        let copies = self.read_masters(read).await?;
+        Ok(StoredUser { name: name.to_owned(), copies, admin: self.clone() })
+    }
+
+    /// Like [`Self::ask_masters`], but keeps the errors.
+    async fn read_masters<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        read: impl Fn(Cluster, Master) -> F,
+    ) -> Result<Copies<T>, Error> {
+        let ask = |cluster, master| {
+            let reply = read(cluster, master);
+            async { Ok(reply.await) }
+        };
+        Ok(Copies::new(self.ask_masters(ask).await?))
+    }
+}
+
+impl<T> Copies<T> {
+    fn new(answers: Answers<Result<T, Error>>) -> Self {
+        let (mut found, mut missing, mut failed) = (Vec::new(), answers.missing, Vec::new());
+        for (master, reply) in answers.found {
+            match reply {
+                Ok(copy) => found.push((master, copy)),
+                Err(error) => {
+                    missing.push(MissingBroker::new(&master.name, &error));
+                    failed.push((master, error));
+                }
             }
         }
-        match (masters.is_empty(), skipped.is_empty()) {
-            (true, true) => Err(Error::no_such("user", user)),
-            (true, false) => Err(Error::NotFound(format!(
-                "no master has the user `{user}`; these broker groups have no master and were not checked: {}",
-                skipped.join(", ")
-            ))),
-            _ => Ok(UserPlan {
-                user: user.to_owned(),
-                masters,
-                hazards: Vec::from_iter(Hazard::if_any(skipped, |brokers| {
-                    Hazard::SkippedBrokers { brokers }
-                })),
-                change,
-                admin: self.clone(),
-            }),
+        Self { found, missing, failed }
+    }
+
+    fn error(&self) -> Option<Error> {
+        self.failed.first().map(|(_, error)| error.clone())
+    }
+
+    fn require_one(&self, cluster: &Cluster) -> Result<(), Error> {
+        if !self.found.is_empty() {
+            return Ok(());
         }
+        let absent = || self.missing.first().cloned().map(Error::from);
+        Err(self.error().or_else(absent).unwrap_or_else(|| cluster.no_master()))
     }
 }
 
-/// Calls `read` with each master's address, and returns the replies by broker name. It fails only if no master answers.
-async fn read_masters<T, F: Future<Output = Result<T, Error>>>(
+async fn read_account(
     cluster: &Cluster,
-    read: impl Fn(String) -> F,
-) -> Result<Partial<Vec<(String, T)>>, Error> {
-    let mut all = Partial::<Vec<_>>::default();
-    for (name, mut group) in cluster.info().await?.broker_addr_table {
-        let Some(address) = group.broker_addrs.remove(&0) else {
-            all.warnings.push(format!("cannot read the users of {name}: it has no master"));
-            continue;
-        };
-        add_reply(&mut all, name, read(address).await);
-    }
-    if all.value.is_empty() {
-        return Err(all.errors.pop().unwrap_or_else(|| cluster.no_master()));
-    }
-    Ok(all)
-}
-
-fn add_reply<T>(all: &mut Partial<Vec<(String, T)>>, broker: String, reply: Result<T, Error>) {
-    match reply {
-        Ok(reply) => all.value.push((broker, reply)),
-        Err(error) => {
-            all.warnings.push(format!("cannot read the users of {broker}: {error}"));
-            all.errors.push(error);
-        }
-    }
-}
-
-async fn details(
-    cluster: &Cluster,
-    address: String,
+    address: &str,
     name: &str,
-) -> Result<Option<UserDetails>, Error> {
-    let Some(user) = cluster.user(&address, name).await? else { return Ok(None) };
-    let acl = cluster.acl(&address, &format!("User:{name}")).await?.unwrap_or_default();
-    let permissions = acl.policies.into_iter().flat_map(|it| it.entries).collect();
-    Ok(Some(UserDetails { summary: UserSummary::from(&user), permissions }))
+) -> Result<Option<UserAccount>, Error> {
+    let user = match cluster.user(address, name).await {
+        // No user can have an invalid name.
+        Err(error) if error.is(ReplyCode::InvalidParameter) => None,
+        user => user?,
+    };
+    let Some(user) = user else { return Ok(None) };
+    let (_, reply) =
+        cluster.ask(address, &GetAcl { subject: Some(format!("User:{name}")) }).await?;
+    let acl = if reply.body.is_empty() { None } else { body::<Option<auth::Acl>>(&reply)? };
+    let mut policies = Vec::new();
+    for auth::Policy { policy_type, entries } in acl.unwrap_or_default().policies {
+        policies.extend(entries.iter().map(|entry| UserPolicyEntry::new(policy_type, entry)));
+    }
+    let (super_user, enabled) = (user.is_admin(), user.is_enabled());
+    Ok(Some(UserAccount { name: user.username, super_user, enabled, policies }))
 }
 
-/// A warning for each broker that lacks a user, or that stores it differently from the first broker that has it.
-fn differences<T: PartialEq>(user: &str, versions: &[(&String, Option<T>)]) -> Vec<String> {
-    let Some((first, shown)) = versions.iter().find(|(_, it)| it.is_some()) else {
+/// Each broker group that lacks a user or stores it differently from the first group that has it, with a sentence.
+fn compare<T>(
+    user: &str,
+    versions: &[(&Master, Option<&T>)],
+    is_same: fn(&T, &T) -> bool,
+) -> Vec<(String, String)> {
+    let Some((first, shown)) = versions.iter().find_map(|(at, it)| Some((&at.name, (*it)?))) else {
         return Vec::new();
     };
-    let mut warnings = Vec::new();
-    for (broker, version) in versions {
-        if version.is_none() {
-            warnings.push(format!("the user `{user}` is missing on {broker}"));
-        } else if version != shown {
-            warnings.push(format!(
-                "the user `{user}` differs on {broker}; the output shows the version on {first}"
-            ));
-        }
-    }
-    warnings
+    let describe = |(Master { name, .. }, version): &(&Master, Option<&T>)| {
+        let state = match version {
+            None => format!("is missing on {name}"),
+            Some(it) if is_same(it, shown) => return None,
+            Some(_) => format!("differs on {name}; the output shows the version on {first}"),
+        };
+        Some((name.clone(), format!("the user `{user}` {state}")))
+    };
+    versions.iter().filter_map(describe).collect()
 }
 
-/// A planned change of a user.
-#[derive(Debug, Serialize)]
-#[must_use = "a plan changes nothing until it is applied"]
-pub struct UserPlan {
-    pub user: String,
-    pub masters: Vec<Master>,
-    pub hazards: Vec<Hazard>,
-    #[serde(skip)]
-    change: UserChange,
-    #[serde(skip)]
-    admin: Admin,
+impl StoredUser {
+    /// The user on each master that has it.
+    pub fn accounts(&self) -> impl Iterator<Item = &UserAccount> {
+        self.copies.found.iter().filter_map(|(_, account)| account.as_ref())
+    }
+
+    /// The user on the first master that has it. If there is none, the error says whether it may exist elsewhere.
+    pub fn existing(&self) -> Result<&UserAccount, Error> {
+        self.accounts().next().ok_or_else(|| {
+            let skipped = Vec::from_iter(self.copies.missing.iter().map(|it| it.broker.as_str()));
+            self.copies.error().unwrap_or_else(|| match skipped.is_empty() {
+                true => Error::no_such("user", &self.name),
+                false => Error::NotFound(format!(
+                    "no master has the user `{}`; these broker groups have no master and were not checked: {}",
+                    self.name,
+                    skipped.join(", ")
+                )),
+            })
+        })
+    }
+
+    /// The broker groups that lack the user or differ from [`Self::existing`], each with a sentence that says so.
+    pub fn differing(&self) -> Vec<(String, String)> {
+        let versions = self.copies.found.iter().map(|(master, it)| (master, it.as_ref()));
+        compare(&self.name, &Vec::from_iter(versions), UserAccount::is_same)
+    }
+
+    /// Like [`Admin::plan_user_change`], for a user that has been read.
+    pub fn plan(self, change: UserChange) -> Result<UserPlan, Error> {
+        let (name, found) = (&self.name, &self.copies.found);
+        let before = match &change {
+            UserChange::Create(UserSpec { password: None, .. }) => {
+                return Err(Error::Invalid(format!("the new user `{name}` needs a `password`")));
+            }
+            UserChange::Create(_) => None,
+            _ => Some(self.existing()?),
+        };
+        if let Some(spec) = change.spec() {
+            spec.check(name, &Vec::from_iter(self.accounts().flat_map(|it| it.policies.clone())))?;
+        }
+        let after = change.spec().map(|spec| spec.applied_to(name, before));
+        let changed = found.iter().filter(|(_, copy)| copy.is_some() || after.is_some());
+        let masters = changed.map(|(master, _)| master.clone()).collect();
+        let hazards = Vec::from_iter(Hazard::of_missing(&self.copies.missing));
+        Ok(UserPlan { user: self, after, masters, hazards, change })
+    }
+}
+
+impl UserChange {
+    fn spec(&self) -> Option<&UserSpec> {
+        match self {
+            Self::Create(spec) | Self::Update(spec) => Some(spec),
+            Self::Delete => None,
+        }
+    }
 }
 
 impl UserPlan {
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].
     pub async fn validate(&self) -> Result<(), Error> {
-        if let UserChange::Allow(grant) | UserChange::Deny(grant) = &self.change {
-            for entry in grant.entries("Allow") {
-                crate::validate::permission(&entry).map_err(crate::validate::refusal)?;
-            }
-        }
-        let is_new = matches!(self.change, UserChange::Create { .. });
+        let StoredUser { name, admin, .. } = &self.user;
         for Master { address, .. } in &self.masters {
-            match self.admin.cluster.user(address, &self.user).await? {
-                Some(_) if is_new => {
-                    return Err(crate::validate::refusal(format!(
-                        "User:{} already exists",
-                        self.user
-                    )));
+            match (&self.change, admin.cluster.user(address, name).await?) {
+                (UserChange::Create(_), Some(_)) => {
+                    return Err(validate::refusal(format!("User:{name} already exists")));
                 }
-                None if !is_new => return Err(Error::no_such("user", &self.user)),
+                (UserChange::Update(UserSpec { password: None, .. }), None) => {
+                    return Err(missing_on(address));
+                }
                 _ => {}
             }
         }
         Ok(())
     }
 
-    /// Sends the change to every master. It continues after an error, so that a broker that is down or lacks the user does not
-    /// block the others.
+    /// Sends the change to every master that answered. It continues after an error, so that a broker that is down or
+    /// lacks the user does not block the others.
     pub async fn apply(self) -> Outcome {
-        let mut outcome = Outcome::default();
-        for Master { address, .. } in &self.masters {
-            outcome.record(address, self.apply_on(address).await);
+        let StoredUser { name, copies, admin } = &self.user;
+        let (cluster, mut outcome) = (&*admin.cluster, Outcome::default());
+        for (Master { address, .. }, copy) in &copies.found {
+            let (spec, before, base) = match (&self.change, copy.as_ref()) {
+                (UserChange::Delete, None) => continue,
+                (UserChange::Delete, Some(_)) => {
+                    outcome.record(address, cluster.delete_user(address, name).await);
+                    continue;
+                }
+                (UserChange::Create(spec), _) => (spec, None, None),
+                // Each copy keeps its other parts, because the first master may be the one that has missed a revocation.
+                (UserChange::Update(spec), copy) => (spec, copy, copy.or(self.after.as_ref())),
+            };
+            let after = spec.applied_to(name, base);
+            outcome.record(address, save(cluster, address, spec, before, &after).await);
         }
+        outcome.errors.extend(copies.failed.iter().map(|(_, error)| error.clone()));
         outcome
-    }
-
-    async fn apply_on(&self, address: &str) -> Result<(), Error> {
-        let cluster = &self.admin.cluster;
-        let user = |password: &Secret| User {
-            username: self.user.clone(),
-            password: Some(password.reveal().to_owned()),
-            ..User::default()
-        };
-        match &self.change {
-            UserChange::Create { password, admin } => {
-                let user_type = Some(if *admin { "Super" } else { "Normal" }.to_owned());
-                cluster.put_user(address, &User { user_type, ..user(password) }, true).await
-            }
-            UserChange::SetPassword(password) => {
-                cluster.put_user(address, &user(password), false).await
-            }
-            UserChange::Delete => cluster.delete_user(address, &self.user).await,
-            UserChange::Allow(grant) => self.put_grant(address, grant, "Allow").await,
-            UserChange::Deny(grant) => self.put_grant(address, grant, "Deny").await,
-        }
-    }
-
-    async fn put_grant(&self, address: &str, grant: &Grant, decision: &str) -> Result<(), Error> {
-        let (cluster, subject) = (&self.admin.cluster, format!("User:{}", self.user));
-        let current = cluster.acl(address, &subject).await?;
-        let is_new = current.is_none();
-        // A broker replaces all entries of a resource, so a new denial must repeat the earlier ones.
-        let mut entries = match current {
-            Some(acl) if decision == "Deny" => denials(acl, &grant.resources),
-            _ => Vec::new(),
-        };
-        entries.extend(grant.entries(decision));
-        let policies = vec![Policy { policy_type: None, entries }];
-        cluster.put_acl(address, &Acl { subject, policies }, is_new).await
     }
 }
 
-/// The denials of an ACL on these resources, without those of its default policy.
-fn denials(acl: Acl, resources: &[String]) -> Vec<PolicyEntry> {
-    let custom = acl.policies.into_iter().filter(|it| it.policy_type.as_deref() != Some("Default"));
-    custom
-        .flat_map(|it| it.entries)
-        .filter(|it| it.decision.as_deref() == Some("Deny"))
-        .filter(|it| resources.iter().any(|named| auth::same_resource(named, &it.resource)))
-        .collect()
+fn missing_on(address: &str) -> Error {
+    Error::NotFound(format!("the user is missing on {address}; set a password to create it there"))
+}
+
+/// Sends only the parts that `spec` names, so that concurrent changes of other parts are kept.
+async fn save(
+    cluster: &Cluster,
+    address: &str,
+    spec: &UserSpec,
+    before: Option<&UserAccount>,
+    after: &UserAccount,
+) -> Result<(), Error> {
+    let is_new = before.is_none();
+    if is_new && spec.password.is_none() {
+        return Err(missing_on(address));
+    }
+    if spec.password.is_some() || spec.super_user.is_some() || spec.enabled.is_some() {
+        let super_user = if is_new { Some(after.super_user) } else { spec.super_user };
+        let enabled = spec.enabled.or((is_new && !after.enabled).then_some(false));
+        let user = User {
+            username: after.name.clone(),
+            password: spec.password.as_ref().map(|it| it.reveal().to_owned()),
+            user_type: super_user.map(|it| if it { "Super" } else { "Normal" }.to_owned()),
+            user_status: enabled.map(|it| if it { "enable" } else { "disable" }.to_owned()),
+        };
+        cluster.put_user(address, &user, is_new).await?;
+    }
+    let old = before.map(|it| it.policies.as_slice()).unwrap_or_default();
+    if old == after.policies && spec.granted.is_empty() {
+        return Ok(());
+    }
+    // The new entries come first, so that the user keeps the permissions that both lists have at every moment.
+    let mut sent = after.policies.clone();
+    if !is_new && spec.policies.is_none() {
+        sent.retain(|entry| spec.granted.iter().any(|it| it.has_place_of(entry)));
+    }
+    let acl = acl_of(&after.name, &sent);
+    let subject = Some(acl.subject.clone());
+    if !sent.is_empty() {
+        let request = UpdateAcl { subject: subject.clone() };
+        cluster.ask_with(address, &request, json::write(&acl, Dialect::Fastjson)).await?;
+    }
+    let mut settled: Vec<&UserPolicyEntry> = after.policies.iter().collect();
+    for entry in old {
+        if !settled.iter().any(|it| it.has_place_of(entry)) {
+            let policy_type = Some(if entry.default { "Default" } else { "Custom" }.to_owned());
+            let resource = Some(entry.resource.clone());
+            let request = DeleteAcl { subject: subject.clone(), policy_type, resource };
+            cluster.ask(address, &request).await?;
+            settled.push(entry);
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -304,11 +378,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_that_fails_gets_a_warning_and_the_others_are_read() {
-        let mut all = Partial::default();
-        add_reply(&mut all, "a".to_owned(), Err(Error::Invalid("timed out".to_owned())));
-        add_reply(&mut all, "b".to_owned(), Ok(1));
-        assert_eq!(all.warnings, ["cannot read the users of a: timed out"]);
-        assert_eq!(all.value, [("b".to_owned(), 1)]);
+    fn a_broker_that_fails_is_named_and_the_others_are_read() {
+        let master = |name: &str| Master { name: name.to_owned(), address: String::new() };
+        let found =
+            vec![(master("a"), Err(Error::Invalid("timed out".to_owned()))), (master("b"), Ok(1))];
+        let copies = Copies::new(Answers { found, missing: Vec::new() });
+        assert_eq!(copies.missing, [MissingBroker::new("a", &"timed out")]);
+        assert_eq!(copies.found, [(master("b"), 1)]);
     }
 }

@@ -3,16 +3,17 @@
 use std::io::Write;
 use std::net::IpAddr;
 
-use admin::policies::UserSpec;
-use admin::users::{Grant, UserChange};
-use admin::{Admin, Partial};
+use admin::Admin;
+use admin::masters::MissingBroker;
+use admin::policies::{UserPolicyEntry, UserSpec};
+use admin::users::UserChange;
 use auth::{Action, Secret};
 use serde_json::json;
 
 use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::output::Table;
-use crate::terminal::{self, notice, report};
+use crate::terminal::{self, report};
 
 /// Manage users and their permissions.
 #[derive(Debug, clap::Args)]
@@ -112,87 +113,76 @@ struct GrantArgs {
 }
 
 impl GrantArgs {
-    fn grant(&self) -> Grant {
-        let (resources, actions) = (self.resources.clone(), self.actions.clone());
-        Grant { resources, actions, source_ips: self.from.clone() }
+    fn change(&self, allow: bool) -> (&String, UserChange, String) {
+        let entry = |resource: &String| UserPolicyEntry {
+            resource: resource.clone(),
+            actions: self.actions.clone(),
+            allow,
+            source_ips: self.from.clone().unwrap_or_default(),
+            default: false,
+        };
+        let granted = self.resources.iter().map(entry).collect();
+        let verb = if allow { "allowed" } else { "denied" };
+        let text = format!("{verb} {} access to {}", self.user, self.resources.join(" "));
+        (&self.user, UserChange::Update(UserSpec { granted, ..UserSpec::default() }), text)
     }
 }
 
 pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
     let Args { common, command } = args;
-    let password = Secret::new(match command {
-        Command::Create { .. } | Command::Password(_) if !common.dry_run => terminal::first_line()?,
-        _ => String::new(),
-    });
+    let password = match command {
+        Command::Create { .. } | Command::Password(_) if common.dry_run => Some(Secret::new("")),
+        Command::Create { .. } | Command::Password(_) => Some(Secret::new(terminal::first_line()?)),
+        _ => None,
+    };
     let execute = async |admin: &Admin| {
-        let (user, change) = match &command {
+        let spec = UserSpec { password: password.clone(), ..UserSpec::default() };
+        let (user, change, text) = match &command {
             Command::List => {
-                let Partial { value, warnings, .. } = admin.users().await?;
-                return Ok(Output::Table(Table::of("name admin enabled", &value), warnings));
+                let list = admin.users().await?;
+                let warnings = [unread(&list.missing), list.differences].concat();
+                return Ok(Output::Table(Table::of("name admin enabled", &list.users), warnings));
             }
             Command::Show(it) => return show(admin, &it.user).await,
             Command::Check(it) => return check(admin, it).await,
-            Command::Update { name, enabled, admin: super_user } => {
-                let spec =
-                    UserSpec { enabled: *enabled, super_user: *super_user, ..UserSpec::default() };
-                return save(admin, &common, &name.user, &spec).await;
+            Command::Create { name: UserName { user }, admin } => {
+                let spec = UserSpec { super_user: Some(*admin), ..spec };
+                (user, UserChange::Create(spec), format!("created the user {user}"))
             }
-            Command::Revoke { name, resources } => {
-                let spec = UserSpec { revoked: resources.clone(), ..UserSpec::default() };
-                return save(admin, &common, &name.user, &spec).await;
+            Command::Password(UserName { user }) => {
+                (user, UserChange::Update(spec), format!("changed the password of {user}"))
             }
-            Command::Create { name, admin } => {
-                (&name.user, UserChange::Create { password: password.clone(), admin: *admin })
+            Command::Update { name: UserName { user }, enabled, admin } => {
+                let spec = UserSpec { enabled: *enabled, super_user: *admin, ..spec };
+                (user, UserChange::Update(spec), format!("changed the user {user}"))
             }
-            Command::Password(it) => (&it.user, UserChange::SetPassword(password.clone())),
-            Command::Delete(it) => (&it.user, UserChange::Delete),
-            Command::Allow(it) => (&it.user, UserChange::Allow(it.grant())),
-            Command::Deny(it) => (&it.user, UserChange::Deny(it.grant())),
+            Command::Revoke { name: UserName { user }, resources } => {
+                let spec = UserSpec { revoked: resources.clone(), ..spec };
+                (user, UserChange::Update(spec), format!("changed the user {user}"))
+            }
+            Command::Delete(UserName { user }) => {
+                (user, UserChange::Delete, format!("deleted {user}"))
+            }
+            Command::Allow(it) => it.change(true),
+            Command::Deny(it) => it.change(false),
         };
-        apply(admin, &common, user, change).await
+        let plan = admin.plan_user_change(user, change).await?;
+        let text = format!("{text} on {} brokers", plan.masters.len());
+        let deletion = plan.after.is_none().then(|| format!("delete the user {user}"));
+        if !common.guard(deletion.as_deref(), &plan.hazards)? {
+            plan.validate().await?;
+            return Ok(Output::dry_run(&format!("would have {text}"), &plan.hazards));
+        }
+        report(plan.apply().await)?;
+        Ok(Output::Change(text))
     };
     common.run(out, execute).await
 }
 
-async fn apply(
-    admin: &Admin,
-    common: &Common,
-    user: &str,
-    change: UserChange,
-) -> Result<Output, Failure> {
-    let description = match &change {
-        UserChange::Create { .. } => format!("created the user {user}"),
-        UserChange::SetPassword(_) => format!("changed the password of {user}"),
-        UserChange::Delete => format!("deleted {user}"),
-        UserChange::Allow(it) => format!("allowed {user} access to {}", it.resources.join(" ")),
-        UserChange::Deny(it) => format!("denied {user} access to {}", it.resources.join(" ")),
-    };
-    let deletion = matches!(change, UserChange::Delete).then(|| format!("delete the user {user}"));
-    let plan = admin.plan_user_change(user, change).await?;
-    let description = format!("{description} on {} brokers", plan.masters.len());
-    if !common.guard(deletion.as_deref(), &plan.hazards)? {
-        plan.validate().await?;
-        return Ok(Output::dry_run(&format!("would have {description}"), &plan.hazards));
-    }
-    report(plan.apply().await)?;
-    Ok(Output::Change(description))
-}
-
-async fn save(
-    admin: &Admin,
-    common: &Common,
-    name: &str,
-    spec: &UserSpec,
-) -> Result<Output, Failure> {
-    let user = admin.stored_user(name).await?;
-    user.existing()?;
-    user.changed(spec)?;
-    let description = format!("changed the user {name} on {} brokers", user.copies.len());
-    if !common.guard(None, &user.hazards())? {
-        return Ok(Output::dry_run(&format!("would have {description}"), &user.hazards()));
-    }
-    report(user.save(spec).await)?;
-    Ok(Output::Change(description))
+fn unread(missing: &[MissingBroker]) -> Vec<String> {
+    let warning =
+        |it: &MissingBroker| format!("cannot read the users of {}: {}", it.broker, it.error);
+    missing.iter().map(warning).collect()
 }
 
 async fn check(admin: &Admin, args: &CheckArgs) -> Result<Output, Failure> {
@@ -212,27 +202,19 @@ async fn check(admin: &Admin, args: &CheckArgs) -> Result<Output, Failure> {
         json!(entry.map(|it| &it.source_ips)),
     ]);
     let differs =
-        |broker| format!("the user `{user}` differs on {broker}, which may decide otherwise");
+        |(broker, _)| format!("the user `{user}` differs on {broker}, which may decide otherwise");
     Ok(Output::Table(table, stored.differing().into_iter().map(differs).collect()))
 }
 
 async fn show(admin: &Admin, user: &str) -> Result<Output, Failure> {
-    let Partial { value, warnings, mut errors } = admin.user(user).await?;
-    let Some(details) = value else {
-        // Print the warnings first: the user may exist on a broker that could not be read.
-        for warning in &warnings {
-            notice(warning);
-        }
-        return Err(errors.pop().unwrap_or_else(|| admin::Error::no_such("user", user)).into());
-    };
+    let stored = admin.stored_user(user).await?;
     let mut table = Table::new("resource actions decision from");
-    for it in details.permissions {
-        table.row([
-            json!(it.resource),
-            json!(it.actions),
-            json!(it.decision),
-            json!(it.source_ips),
-        ]);
+    for it in &stored.existing()?.policies {
+        let decision = if it.allow { "Allow" } else { "Deny" };
+        let from = Some(&it.source_ips).filter(|all| !all.is_empty());
+        table.row([json!(it.resource), json!(it.actions), json!(decision), json!(from)]);
     }
+    let mut warnings = unread(&stored.copies.missing);
+    warnings.extend(stored.differing().into_iter().map(|(_, sentence)| sentence));
     Ok(Output::Table(table, warnings))
 }

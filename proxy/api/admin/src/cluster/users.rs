@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use admin::hazard::Hazard;
-use admin::policies::{PermissionDecision, StoredUser, UserAccount, UserPolicyEntry, UserSpec};
+use admin::policies::{PermissionDecision, UserAccount, UserPolicyEntry, UserSpec};
+use admin::users::{self, UserList, UserPlan};
 use api::Permission::On;
 use api::{
     Action, Call, Context, Error, GET, Json, Kind, ListQuery, Missing, Page, Result, Routes, UPDATE,
@@ -115,7 +116,7 @@ struct PermissionQuestion {
 }
 
 async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<UserRow>>> {
-    let (users, silent) = context.admin()?.user_summaries().await?;
+    let UserList { users, missing: silent, .. } = context.admin()?.users().await?;
     let rows = users.into_iter().map(|it| UserRow {
         name: it.name,
         super_user: it.admin,
@@ -128,7 +129,8 @@ async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<UserDetail>> {
     let user = context.admin()?.stored_user(call.param("user")).await?;
     let account = user.existing()?.clone();
-    Ok(Json(UserDetail { account, differing: user.differing(), missing: silent(&user) }))
+    let differing = user.differing().into_iter().map(|(broker, _)| broker).collect();
+    Ok(Json(UserDetail { account, differing, missing: missing(user.copies.missing) }))
 }
 
 async fn policies(context: Arc<Context>, call: Call) -> Result<Json<UserPolicies>> {
@@ -141,7 +143,8 @@ async fn save(
     call: Call<SaveUserQuery, UserBody>,
 ) -> Result<Json<UserChange>> {
     let user = context.admin()?.stored_user(call.param("user")).await?;
-    if call.query.create && user.account().is_some() {
+    let exists = user.accounts().next().is_some();
+    if call.query.create && exists {
         return Err(admin::Error::AlreadyExists { kind: "user", name: user.name }.into());
     }
     let UserBody { password, super_user, enabled, policies } = &call.body;
@@ -153,7 +156,8 @@ async fn save(
         policies: policies.clone(),
         ..UserSpec::default()
     };
-    change(&call.caller, call.dry_run, &user, Some(spec)).await
+    let wanted = if exists { users::UserChange::Update } else { users::UserChange::Create };
+    change(&call.caller, call.dry_run, user.plan(wanted(spec))?).await
 }
 
 async fn save_policies(
@@ -161,40 +165,33 @@ async fn save_policies(
     call: Call<(), UserPolicies>,
 ) -> Result<Json<UserChange>> {
     let user = context.admin()?.stored_user(call.param("user")).await?;
-    user.existing()?;
     let spec = UserSpec { policies: Some(call.body.policies), ..UserSpec::default() };
-    change(&call.caller, call.dry_run, &user, Some(spec)).await
+    change(&call.caller, call.dry_run, user.plan(users::UserChange::Update(spec))?).await
 }
 
 async fn delete(context: Arc<Context>, call: Call) -> Result<Json<UserChange>> {
     let user = context.admin()?.stored_user(call.param("user")).await?;
-    user.existing()?;
-    change(&call.caller, call.dry_run, &user, None).await
+    change(&call.caller, call.dry_run, user.plan(users::UserChange::Delete)?).await
 }
 
-/// Saves the user, or deletes it if there is no `spec`.
-async fn change(
-    caller: &api::Caller,
-    dry_run: bool,
-    user: &StoredUser,
-    spec: Option<UserSpec>,
-) -> Result<Json<UserChange>> {
-    let after = spec.as_ref().map(|spec| user.changed(spec)).transpose()?;
+async fn change(caller: &api::Caller, dry_run: bool, plan: UserPlan) -> Result<Json<UserChange>> {
     // Brokers make this check for their own clients, but they see only the proxy's credentials here.
-    let copies = user.copies.iter().filter_map(|(_, account)| account.as_ref());
-    if copies.chain(&after).any(|it| it.super_user) {
+    if plan.user.accounts().chain(&plan.after).any(|it| it.super_user) {
         caller.require_super()?;
     }
-    let hazards = guard(caller, &user.hazards(), dry_run)?;
-    if !dry_run {
-        let outcome = match &spec {
-            Some(spec) => user.save(spec).await,
-            None => user.delete().await,
-        };
+    let hazards = guard(caller, &plan.hazards, dry_run)?;
+    let (before, after) = (plan.user.accounts().next().cloned(), plan.after.clone());
+    let is_caller = caller.name() == Some(plan.user.name.as_str());
+    let skipped = plan.user.copies.missing.clone();
+    if dry_run {
+        plan.validate().await?;
+    } else {
+        let mut outcome = plan.apply().await;
+        // A program must repeat the request, so a skipped broker group is an error too.
+        outcome.errors.extend(skipped.iter().cloned().map(admin::Error::from));
         applied(outcome)?;
     }
-    let (before, is_caller) = (user.account().cloned(), caller.name() == Some(user.name.as_str()));
-    Ok(Json(UserChange { dry_run, before, after, is_caller, missing: silent(user), hazards }))
+    Ok(Json(UserChange { dry_run, before, after, is_caller, missing: missing(skipped), hazards }))
 }
 
 async fn check(
@@ -221,8 +218,4 @@ async fn check(
     })?;
     let user = context.admin()?.stored_user(call.param("user")).await?;
     Ok(Json(user.existing()?.decide(named, action, source_ip.unwrap_or(call.caller.source()))))
-}
-
-fn silent(user: &StoredUser) -> Vec<Missing> {
-    missing(user.missing.clone())
 }
