@@ -11,6 +11,7 @@ use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::absent::Object;
 use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
@@ -150,46 +151,51 @@ impl Admin {
     /// Plans the creation of a consumer group on all masters.
     pub async fn plan_create_group(&self, spec: &GroupSpec) -> Result<GroupPlan, Error> {
         check(spec)?;
+        let hazards = self.group_hazards(&spec.name).await?;
         if self.find_group(&spec.name).await?.is_some() {
             return Err(Error::AlreadyExists { kind: "group", name: spec.name.clone() });
         }
         let config =
             SubscriptionGroupConfig { group_name: spec.name.clone(), ..Default::default() };
-        self.plan_group(spec, config).await
+        self.plan_group(spec, config, hazards).await
     }
 
     /// Plans a change of a group on all masters.
     pub async fn plan_update_group(&self, spec: &GroupSpec) -> Result<GroupPlan, Error> {
         check(spec)?;
-        self.plan_group(spec, self.existing_group(&spec.name).await?).await
+        let hazards = self.group_hazards(&spec.name).await?;
+        self.plan_group(spec, self.existing_group(&spec.name).await?, hazards).await
     }
 
     /// Plans the deletion of a group with its offsets.
     pub async fn plan_delete_group(&self, group: &str) -> Result<GroupDeletion, Error> {
+        let mut hazards = self.group_hazards(group).await?;
         self.existing_group(group).await?;
         let members = self.cluster.member_count(group).await;
         let progress = self.cluster.progress(group, None).await.unwrap_or_default();
         let lag = progress.offset_table.values().map(backlog).sum();
-        let hazards = self.group_hazards(group).await?;
+        let info = self.cluster.info().await?;
+        hazards.extend(Object::Group(group).revival(&self.cluster, &info).await);
         Ok(GroupDeletion { group: group.to_owned(), members, lag, hazards, admin: self.clone() })
     }
 
     async fn group_hazards(&self, group: &str) -> Result<Vec<Hazard>, Error> {
-        let skipped = Hazard::of_brokers(&self.cluster.info().await?);
-        Ok(Hazard::of_group(group).into_iter().chain(skipped).collect())
+        let info = self.cluster.info().await?;
+        let absent = Object::Group(group).absent_masters(&self.cluster, &info, None).await?;
+        Ok(Hazard::of_group(group).into_iter().chain(absent).collect())
     }
 
     async fn plan_group(
         &self,
         spec: &GroupSpec,
         mut config: SubscriptionGroupConfig,
+        hazards: Vec<Hazard>,
     ) -> Result<GroupPlan, Error> {
         config.attributes = attribute_edits(&spec.attributes);
         config.retry_max_times = spec.retries.unwrap_or(config.retry_max_times);
         config.consume_message_orderly = spec.ordered.unwrap_or(config.consume_message_orderly);
         config.consume_enable = spec.enabled.unwrap_or(config.consume_enable);
-        let (masters, hazards) =
-            (self.cluster.masters().await?, self.group_hazards(&spec.name).await?);
+        let masters = self.cluster.masters().await?;
         Ok(GroupPlan { config, masters, hazards, admin: self.clone() })
     }
 

@@ -87,7 +87,7 @@ mod tests {
         let _ = admin.plan_create_group(&group).await?.apply().await;
         let _ = admin.plan_update_group(&group).await?.apply().await;
         let _ = admin.plan_delete_group("g").await?.apply().await;
-        let _ = admin.plan_reset_offsets("g", "t", 0).apply().await;
+        let _ = admin.plan_move_offsets("g", "t", &crate::reset::Target::End).await?.apply().await;
         let _ = admin.plan_broker_setting("b", "key", "value").await?.apply().await;
         let _ = admin.plan_broker_writable("b", true).await?.apply().await;
         let _ = admin.plan_user_change("u", UserChange::Delete).await?.apply().await;

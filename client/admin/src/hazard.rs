@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::error::MissingBroker;
+use crate::masters;
 use crate::query::is_internal;
 
 /// The number of names in one sentence.
@@ -74,6 +75,24 @@ pub enum Hazard {
     SkippedBrokers {
         brokers: Vec<String>,
     },
+    /// These broker groups have no master, and keep the old state of a topic or group.
+    AbsentMasters {
+        brokers: Vec<MissingBroker>,
+    },
+    /// A broker group without a master may have the topic or group (`kind`) that is deleted.
+    RevivedObject {
+        kind: &'static str,
+        name: String,
+        broker: String,
+    },
+    /// These broker groups have the topic of a reset, but not its group.
+    SkippedQueues {
+        brokers: Vec<String>,
+    },
+    DiscardedDeadLetters {
+        group: String,
+        count: i64,
+    },
 }
 
 /// The consent that a hazard needs.
@@ -83,12 +102,21 @@ pub enum Hazard {
 pub enum Severity {
     /// The change is made.
     Warning,
+    /// The command line makes the change with a warning. The HTTP API answers 503, so that a program repeats it.
+    Incomplete,
     /// The change needs `force`, or a confirmation on the command line.
     Confirmation,
     /// The change is a repair that only the command line makes, after a confirmation.
     Repair,
     /// The change is never made.
     Refusal,
+}
+
+impl Severity {
+    /// Whether the command line only prints a warning.
+    pub fn is_warning(self) -> bool {
+        matches!(self, Self::Warning | Self::Incomplete)
+    }
 }
 
 /// A harmful effect of a change.
@@ -104,12 +132,18 @@ pub struct Summary {
 
 impl Hazard {
     pub fn summary(&self) -> Summary {
-        use Severity::{Confirmation, Refusal, Repair, Warning};
+        use Severity::{Confirmation, Incomplete, Refusal, Repair, Warning};
 
         let keys = |topics| {
             format!(
                 "move order keys to other queues in {}, so that a new message can overtake an unread one with the same key",
                 listed(topics, ", ")
+            )
+        };
+        let skipped = |brokers: &[String]| {
+            format!(
+                "be incomplete: {} is skipped because it has no master that answers; repeat the change when it has one",
+                listed(brokers, " is skipped, ")
             )
         };
         #[rustfmt::skip]
@@ -134,8 +168,15 @@ impl Hazard {
                 format!("empty the archive{} `{}`", if names.len() == 1 { "" } else { "s" }, names.join("`, `"))),
             Self::UncheckedArchives { reason } => ("mayEmptyArchives", Warning,
                 format!("empty any archive that has its events there; the archives cannot be read: {reason}")),
-            Self::SkippedBrokers { brokers } => ("skipsBrokers", Warning,
-                format!("be incomplete: {} is skipped because it has no master that answers; repeat the change when it has one", listed(brokers, " is skipped, "))),
+            Self::SkippedBrokers { brokers } => ("skipsBrokers", Warning, skipped(brokers)),
+            Self::AbsentMasters { brokers } => ("missesMasters", Incomplete,
+                skipped(&Vec::from_iter(brokers.iter().map(|it| it.broker.clone())))),
+            Self::RevivedObject { kind, name, broker } => ("comesBack", Refusal,
+                format!("leave the {kind} `{name}` on {broker}, which has no master, so that it comes back; repeat the deletion when {broker} has a master")),
+            Self::SkippedQueues { brokers } => ("skipsQueues", Warning,
+                format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
+            Self::DiscardedDeadLetters { group, count } => ("discardsDeadLetters", Warning,
+                format!("discard {count} dead letter{} of the group {group}", if *count == 1 { "" } else { "s" })),
         };
         Summary { kind, severity, effect }
     }
@@ -157,9 +198,7 @@ impl Hazard {
 
     /// The hazard of a change for all broker groups, if some of them have no master.
     pub(crate) fn of_brokers(info: &ClusterInfo) -> Option<Self> {
-        let without =
-            info.broker_addr_table.iter().filter(|it| !it.1.broker_addrs.contains_key(&0));
-        Self::if_any(without.map(|it| it.0.clone()), |brokers| Self::SkippedBrokers { brokers })
+        Self::of_missing(&masters::split(info).1)
     }
 
     /// The hazard of a change that leaves out these broker groups.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use protocol::body::SubscriptionGroupConfig;
 use serde::Serialize;
 
+use crate::absent::Object;
 use crate::batch::{Writer, delete_routes, group_config, topic_config};
 use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
@@ -99,6 +100,17 @@ impl Admin {
             plan.hazards.extend(review::emptying(&plan.cluster, &info, &deleted).await?);
         }
         plan.hazards.extend(Hazard::of_brokers(&info));
+        for change in plan.changes.iter().filter(|it| it.action == Action::Delete) {
+            let object = match change.kind {
+                Kind::Topic => Object::Topic(&change.name),
+                Kind::Group => Object::Group(&change.name),
+                _ => continue,
+            };
+            if let Some(hazard) = object.revival(&plan.cluster, &info).await {
+                plan.hazards.push(hazard);
+                break;
+            }
+        }
         Ok(plan)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use protocol::body::{ConsumeStats, MessageQueue, QueueOffsets, TopicList};
+use protocol::body::{ConsumeStats, MessageQueue, QueueOffsets, ResetOffsetBody, TopicList};
 use protocol::header::offset::ResetOffset;
 use protocol::header::stats::GetConsumeStats;
 use protocol::header::topic::QueryTopicsByConsumer;
@@ -13,10 +13,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, Master, body, static_leaders};
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::masters::Answers;
+use crate::masters::{Answers, MissingBroker};
+use crate::offsets::END;
 
 /// The number of queues that are reset at a time. Each reset waits for the broker's disk.
 const CONCURRENT_QUEUES: usize = 16;
@@ -63,7 +64,7 @@ pub struct OffsetMove {
 }
 
 /// The effect of a reset on one queue.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct QueueMove {
     pub broker: String,
     pub queue: i32,
@@ -80,6 +81,8 @@ pub struct QueueMove {
 pub struct MovePlan {
     pub effect: OffsetMove,
     brokers: Vec<(Master, Method)>,
+    /// The error that prevented the preview.
+    denial: Option<Error>,
     admin: Admin,
 }
 
@@ -90,44 +93,77 @@ enum Method {
     Reset,
     /// The offsets are committed, which is enough for a group without members.
     Commit,
-    /// The broker asks the group's members to continue at this time.
+    /// The broker looks up the offsets of this time, and makes the group's members continue there.
     Notify(i64),
 }
 
 impl Admin {
-    /// Plans to move a group in a topic. It fails if a broker that may have one of the queues does not answer.
+    /// Plans to move a group in a topic. It fails if a broker that has one of the queues does not answer.
+    ///
+    /// The preview needs more permissions than a reset to a time. Without them, the plan lists no queues.
     pub async fn plan_move_offsets(
         &self,
         group: &str,
         topic: &str,
         target: &Target,
     ) -> Result<MovePlan, Error> {
-        let (times, time_ms) = match *target {
+        let time_ms = match *target {
             Target::Time(time_ms) if time_ms < 0 => {
                 return Err(Error::Invalid("timeMs must not be negative".to_owned()));
             }
-            Target::Time(time_ms) => (vec![time_ms], Some(time_ms)),
-            Target::Start => (Vec::new(), Some(0)),
-            Target::End => (Vec::new(), Some(crate::offsets::END)),
-            Target::Offsets(_) => (Vec::new(), None),
+            Target::Time(time_ms) => Some(time_ms),
+            Target::Start => Some(0),
+            Target::End => Some(END),
+            Target::Offsets(_) => None,
         };
-        let Answers { found, mut missing } = self.offsets_at(topic, &times).await?;
-        let mut chosen = None;
-        if let Target::Offsets(offsets) = target {
-            missing.retain(|it| offsets.iter().any(|offset| offset.broker == it.broker));
-            chosen = missing.is_empty().then(|| check_offsets(offsets, &found)).transpose()?;
-        }
-        if let Some(missing) = missing.into_iter().next() {
-            return Err(missing.into());
-        }
-        let mut effect = OffsetMove {
+        let effect = OffsetMove {
             group: group.to_owned(),
             topic: topic.to_owned(),
             hazards: Vec::from_iter(Hazard::of_group(group)),
             dry_run: true,
             ..Default::default()
         };
-        let (cluster, mut brokers) = (&*self.cluster, Vec::new());
+        match (Box::pin(self.preview(effect.clone(), target, time_ms)).await, time_ms) {
+            (Err(error), Some(time_ms)) if error.kind() == ErrorKind::PermissionDenied => {
+                let route = self.cluster.route(topic).await.map_err(Error::without_route_remark)?;
+                let mut brokers = Vec::new();
+                for it in &route.broker_datas {
+                    let absent = || MissingBroker::new(&it.broker_name, &"it has no master");
+                    brokers.push((Master::of(it).ok_or_else(absent)?, Method::Notify(time_ms)));
+                }
+                Ok(MovePlan { effect, brokers, denial: Some(error), admin: self.clone() })
+            }
+            (plan, _) => plan,
+        }
+    }
+
+    async fn preview(
+        &self,
+        mut effect: OffsetMove,
+        target: &Target,
+        time_ms: Option<i64>,
+    ) -> Result<MovePlan, Error> {
+        let (cluster, group, topic) =
+            (&*self.cluster, &effect.group.clone(), &effect.topic.clone());
+        let times = Vec::from_iter(time_ms.filter(|_| matches!(target, Target::Time(_))));
+        let Answers { found, mut missing } = self.offsets_at(topic, &times).await?;
+        let mut chosen = None;
+        if let Target::Offsets(offsets) = target {
+            missing.retain(|it| offsets.iter().any(|offset| offset.broker == it.broker));
+            if let Some(missing) = missing.pop() {
+                return Err(missing.into());
+            }
+            chosen = Some(check_offsets(offsets, &found)?);
+        }
+        let route = cluster.route(topic).await?;
+        let has_topic = |name: &str| route.broker_datas.iter().any(|it| it.broker_name == name);
+        if let Some(missing) = missing.iter().find(|it| has_topic(&it.broker)) {
+            return Err(missing.clone().into());
+        }
+        effect
+            .hazards
+            .extend((!missing.is_empty()).then_some(Hazard::AbsentMasters { brokers: missing }));
+        let (mut brokers, mut skipped) = (Vec::new(), Vec::new());
         for (master, queues) in found {
             let after = |queue: &QueueOffsets| match (target, &chosen) {
                 (_, Some(chosen)) => chosen.get(&(master.name.clone(), queue.queue_id)).copied(),
@@ -136,7 +172,11 @@ impl Admin {
                 _ => queue.offsets.first().copied(),
             };
             let moves: Vec<_> = queues.iter().filter_map(|it| Some((it, after(it)?))).collect();
-            if moves.is_empty() || cluster.group_if_any(&master.address, group).await?.is_none() {
+            if moves.is_empty() {
+                continue;
+            }
+            if cluster.group_if_any(&master.address, group).await?.is_none() {
+                skipped.push(master.name);
                 continue;
             }
             let before = committed(cluster, &master.address, group, topic).await?;
@@ -152,10 +192,11 @@ impl Admin {
                 "no broker has both the group `{group}` and the selected queues of `{topic}`; save the group to create it on all brokers"
             )));
         }
-        if let Some(leaders) = static_leaders(&cluster.route(topic).await?) {
+        effect.hazards.extend(Hazard::if_any(skipped, |brokers| Hazard::SkippedQueues { brokers }));
+        if let Some(leaders) = static_leaders(&route) {
             reset_whole_queues(&mut effect.queues, &leaders)?;
         }
-        Ok(MovePlan { effect, brokers, admin: self.clone() })
+        Ok(MovePlan { effect, brokers, denial: None, admin: self.clone() })
     }
 }
 
@@ -262,11 +303,24 @@ impl OffsetMove {
 }
 
 impl MovePlan {
+    /// Fails if the plan has no preview. A dry run calls this instead of [`Self::apply`].
+    pub fn validate(&self) -> Result<(), Error> {
+        self.denial.clone().map_or(Ok(()), Err)
+    }
+
     /// Moves the group to the planned offsets, one broker after another. After an error, the message names the brokers
-    /// that were completed.
-    pub async fn apply(self) -> Result<OffsetMove, Error> {
+    /// that were completed. Without a preview, the result has only the new offset of each queue.
+    pub async fn apply(mut self) -> Result<OffsetMove, Error> {
         for (done, (master, method)) in self.brokers.iter().enumerate() {
-            let Err(error) = self.apply_at(master, *method).await else { continue };
+            let error = match self.apply_at(master, *method).await {
+                Ok(reported) => {
+                    self.effect.queues.extend(reported);
+                    continue;
+                }
+                Err(error) if done == 0 && self.denial.is_some() => return Err(error),
+                Err(error) if done == 0 && error.is(ReplyCode::NoPermission) => return Err(error),
+                Err(error) => error,
+            };
             let done: Vec<_> = self.brokers[..done].iter().map(|(it, _)| &*it.name).collect();
             let completed = if done.is_empty() { "no broker".to_owned() } else { done.join(", ") };
             let reason = format!("{error}. The reset is complete on {completed}; repeat it");
@@ -275,36 +329,51 @@ impl MovePlan {
         Ok(OffsetMove { dry_run: false, ..self.effect })
     }
 
-    async fn apply_at(&self, master: &Master, method: Method) -> Result<(), Error> {
+    /// Returns the queues that the preview lacks.
+    async fn apply_at(&self, master: &Master, method: Method) -> Result<Vec<QueueMove>, Error> {
+        let (cluster, OffsetMove { group, topic, .. }) = (&*self.admin.cluster, &self.effect);
+        let reset = |queue_id, offset, timestamp| {
+            let (group, topic) = (group.clone(), topic.clone());
+            ResetOffset { group, topic, queue_id, offset, timestamp, is_force: true }
+        };
         if let Method::Notify(timestamp) = method {
-            return self.request_reset(master, -1, None, timestamp).await;
+            let mut offsets =
+                request(cluster, &master.address, &reset(-1, None, timestamp)).await?;
+            offsets.retain(|_, _| self.denial.is_some());
+            let moved = |(it, after): (MessageQueue, i64)| QueueMove {
+                broker: it.broker_name,
+                queue: it.queue_id,
+                after,
+                ..QueueMove::default()
+            };
+            return Ok(offsets.into_iter().map(moved).collect());
         }
         let mut moves = Vec::new();
         for it in self.effect.queues.iter().filter(|it| it.broker == master.name) {
+            let header = reset(it.queue, Some(it.after), 0);
             moves.push(async move {
                 if method == Method::Reset {
-                    return self.request_reset(master, it.queue, Some(it.after), 0).await;
+                    return request(cluster, &master.address, &header).await.map(drop);
                 }
-                let queue = MessageQueue::new(&*self.effect.topic, &*master.name, it.queue);
-                self.admin
-                    .cluster
-                    .commit(&master.address, &self.effect.group, &queue, it.after)
-                    .await
+                let queue = MessageQueue::new(&**topic, &*master.name, it.queue);
+                cluster.commit(&master.address, group, &queue, it.after).await
             });
         }
-        stream::iter(moves).buffer_unordered(CONCURRENT_QUEUES).try_collect().await
+        stream::iter(moves).buffer_unordered(CONCURRENT_QUEUES).try_collect::<()>().await?;
+        Ok(Vec::new())
     }
+}
 
-    async fn request_reset(
-        &self,
-        master: &Master,
-        queue_id: i32,
-        offset: Option<i64>,
-        timestamp: i64,
-    ) -> Result<(), Error> {
-        let (group, topic) = (self.effect.group.clone(), self.effect.topic.clone());
-        let request = ResetOffset { group, topic, queue_id, offset, timestamp, is_force: true };
-        let code = RequestCode::InvokeBrokerToResetOffset;
-        self.admin.cluster.with_header(&master.address, code, &request, Vec::new()).await.map(drop)
+/// Makes one broker reset a group, and returns the new offsets.
+pub async fn request(
+    cluster: &Cluster,
+    address: &str,
+    header: &ResetOffset,
+) -> Result<BTreeMap<MessageQueue, i64>, Error> {
+    let code = RequestCode::InvokeBrokerToResetOffset;
+    let reply = cluster.with_header(address, code, header, Vec::new()).await?;
+    if reply.body.is_empty() {
+        return Ok(BTreeMap::new());
     }
+    Ok(body::<ResetOffsetBody>(&reply)?.offset_table)
 }

@@ -14,6 +14,7 @@ use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use crate::absent::Object;
 use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
@@ -138,6 +139,7 @@ impl Admin {
         if self.topic_exists(spec).await? {
             return Err(Error::AlreadyExists { kind: "topic", name: spec.name.clone() });
         }
+        let hazards = self.topic_hazards(&spec.name).await?;
         let (mut masters, config) = (self.cluster.masters().await?, spec.applied_to(None));
         if is_compacted(&config.attributes) {
             masters = self.in_service(masters).await;
@@ -145,7 +147,7 @@ impl Admin {
         }
         let brokers =
             masters.into_iter().map(|master| Placement { master, config: config.clone() });
-        self.topic_plan(&spec.name, brokers.collect(), Review::default()).await
+        Ok(TopicPlan { brokers: brokers.collect(), hazards, admin: self.clone() })
     }
 
     /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
@@ -153,7 +155,7 @@ impl Admin {
         if !self.topic_exists(spec).await? {
             return Err(Error::no_such("topic", &spec.name));
         }
-        let mut current = Vec::new();
+        let (mut hazards, mut current) = (self.topic_hazards(&spec.name).await?, Vec::new());
         for master in self.cluster.masters().await? {
             current.push((self.cluster.topic_config(&master.address, &spec.name).await?, master));
         }
@@ -187,20 +189,15 @@ impl Admin {
             // Producers choose among the logical queues, which stay the same.
             review.queues.clear();
         }
-        self.topic_plan(&spec.name, brokers, review).await
+        hazards.extend(Box::pin(review.hazards(self)).await);
+        Ok(TopicPlan { brokers, hazards, admin: self.clone() })
     }
 
-    async fn topic_plan(
-        &self,
-        topic: &str,
-        brokers: Vec<Placement>,
-        review: Review,
-    ) -> Result<TopicPlan, Error> {
+    /// The hazards that any creation or change of this topic has.
+    async fn topic_hazards(&self, topic: &str) -> Result<Vec<Hazard>, Error> {
         let info = self.cluster.info().await?;
-        let mut hazards = Vec::from_iter(Hazard::of_topic(&info, topic));
-        hazards.extend(Box::pin(review.hazards(self)).await);
-        hazards.extend(Hazard::of_brokers(&info));
-        Ok(TopicPlan { brokers, hazards, admin: self.clone() })
+        let absent = Object::Topic(topic).absent_masters(&self.cluster, &info, None).await?;
+        Ok(Hazard::of_topic(&info, topic).into_iter().chain(absent).collect())
     }
 
     /// The masters whose groups are not drained, or all masters if every group is drained.
@@ -218,18 +215,20 @@ impl Admin {
     /// Plans the deletion of a topic with all its messages.
     pub async fn plan_delete_topic(&self, topic: &str) -> Result<TopicDeletion, Error> {
         let route = self.cluster.route_if_any(topic).await?;
-        let brokers = route.ok_or_else(|| Error::no_such("topic", topic))?.broker_datas;
+        let route = route.ok_or_else(|| Error::no_such("topic", topic))?;
+        let (info, object) = (self.cluster.info().await?, Object::Topic(topic));
+        let absent = object.absent_masters(&self.cluster, &info, Some(&route)).await?;
         let stats = self.cluster.topic_stats(topic).await.unwrap_or_default();
         let groups = self.cluster.groups_of(topic).await.unwrap_or_default();
-        let info = self.cluster.info().await?;
         let mut hazards = review::emptying(&self.cluster, &info, &[topic]).await?;
-        hazards.extend(Hazard::of_brokers(&info));
+        hazards.extend(absent);
+        hazards.extend(object.revival(&self.cluster, &info).await);
         Ok(TopicDeletion {
             hazards,
             topic: topic.to_owned(),
             messages: stats.offset_table.values().map(message_count).sum(),
             groups,
-            masters: brokers.iter().filter_map(Master::of).collect(),
+            masters: route.broker_datas.iter().filter_map(Master::of).collect(),
             admin: self.clone(),
         })
     }

@@ -142,6 +142,9 @@ impl From<admin::Error> for Error {
                 .with("kind", kind)
                 .with("name", name);
         }
+        if let admin::Error::BrokerUnavailable { broker, .. } = error {
+            return Self::unavailable(message).with("broker", broker);
+        }
         match error.kind() {
             ErrorKind::Invalid => Self::invalid(message),
             ErrorKind::AlreadyExists => Self::conflict(message),

@@ -1,6 +1,7 @@
 //! The offsets of a topic at several times, and the number of messages between those times.
 
 use std::ops::RangeInclusive;
+use std::sync::OnceLock;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::body::{
@@ -64,13 +65,18 @@ impl Admin {
         topic: &str,
         times_ms: &[i64],
     ) -> Result<Answers<Vec<QueueOffsets>>, Error> {
+        let denial = &OnceLock::new();
         let ask = |cluster: Cluster, master: Master| async move {
             match offsets(&cluster, &master.address, topic, times_ms).await {
                 Err(error) if error.is(ReplyCode::TopicNotExist) => Ok(None),
+                Err(error) if error.is(ReplyCode::NoPermission) => {
+                    Err(denial.get_or_init(|| error).clone())
+                }
                 result => result.map(Some),
             }
         };
-        self.ask_masters(ask).await?.existing("topic", topic)
+        let answers = self.ask_masters(ask).await?.existing("topic", topic);
+        answers.map_err(|error| denial.get().cloned().unwrap_or(error))
     }
 
     /// The store time of a topic's oldest message, or the current time if it has none.

@@ -2,7 +2,7 @@
 
 use admin::groups::GroupSpec;
 use admin::import::{Action, ImportOptions};
-use admin::offsets::END;
+use admin::reset::Target;
 use admin::setup::Setup;
 use admin::topics::TopicSpec;
 use admin::{Admin, ErrorKind};
@@ -53,10 +53,10 @@ async fn offsets_and_imports_change_only_when_their_plans_are_applied() {
     send(&mut server.wire(), ("orders", 0), &[], "unread");
     commit(&mut server.wire(), "billing", ("orders", 0), 0);
     let lag = async || admin.group_lag("billing", Some("orders")).await.unwrap()[0].lag;
-    let plan = admin.plan_reset_offsets("billing", "orders", END);
+    let plan = admin.plan_move_offsets("billing", "orders", &Target::End).await.unwrap();
     assert_eq!(lag().await, 1);
-    let outcome = plan.apply().await;
-    assert_eq!((outcome.error, outcome.queues[0].offset, lag().await), (None, 1, 0));
+    let outcome = plan.apply().await.unwrap();
+    assert_eq!((outcome.queues[0].after, lag().await), (1, 0));
 
     let mut desired = admin.export().await.unwrap().value;
     desired.groups.remove("billing").unwrap();

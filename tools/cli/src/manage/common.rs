@@ -141,7 +141,7 @@ impl Common {
         }
         for Summary { severity, effect, .. } in summaries {
             // The question or the result of a dry run names the other hazards.
-            if severity == Severity::Warning || self.yes && !self.dry_run {
+            if severity.is_warning() || self.yes && !self.dry_run {
                 terminal::notice(&format!("warning: this change will {effect}"));
             }
         }
@@ -155,7 +155,7 @@ impl Common {
 
 /// Joins an action and the effects of the hazards that are more than warnings; `None` if there are neither.
 pub(crate) fn effects(action: Option<&str>, hazards: &[Hazard]) -> Option<String> {
-    let serious = hazards.iter().map(Hazard::summary).filter(|it| it.severity != Severity::Warning);
+    let serious = hazards.iter().map(Hazard::summary).filter(|it| !it.severity.is_warning());
     let all = action.map(str::to_owned).into_iter().chain(serious.map(|it| it.effect));
     all.reduce(|all, it| format!("{all}, and {it}"))
 }

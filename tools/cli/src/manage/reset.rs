@@ -1,17 +1,15 @@
 //! `ferromq group reset`, which moves a group to a time or to an offset.
 
-use admin::offsets::{END, QueueReset};
-use admin::reset::{OffsetMove, QueueOffset, Target};
-use admin::{Admin, ErrorKind};
+use admin::Admin;
+use admin::reset::{OffsetMove, QueueMove, QueueOffset, Target};
 use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
+use serde_json::json;
 
 use super::common::{Common, Output};
 use crate::failure::Failure;
 use crate::subscribe::From;
 use crate::{complete, time};
-
-const COLUMNS: &str = "broker queue offset | before";
 
 #[derive(Debug, clap::Args)]
 #[group(id = "reset")]
@@ -38,38 +36,34 @@ pub(super) struct Args {
 
 pub(super) async fn run(admin: &Admin, common: &Common, args: &Args) -> Result<Output, Failure> {
     let Args { group, topic, .. } = args;
-    let (target, timestamp, position) = match args.to {
-        None => return to_offset(admin, common, args).await,
-        Some(From::Start) => (Target::Start, 0, "the start".to_owned()),
-        Some(From::End) => (Target::End, END, "the end".to_owned()),
+    let (target, position) = match args.to {
+        None => one_offset(admin, args).await?,
+        Some(From::Start) => (Target::Start, "the start".to_owned()),
+        Some(From::End) => (Target::End, "the end".to_owned()),
         Some(From::At(moment)) => {
             let timestamp = moment.at(clock::now_ms()).max(0);
-            (Target::Time(timestamp), timestamp, time::text(timestamp))
+            (Target::Time(timestamp), time::text(timestamp))
         }
     };
-    let effect = match admin.plan_move_offsets(group, topic, &target).await {
-        // The preview needs more permissions than the reset itself, and an answer from every broker group.
-        Err(error) if !common.dry_run && !is_mistake(&error) => None,
-        plan => Some(plan?.effect),
-    };
-    let action = action(args, &position, effect.as_ref());
-    let plan = admin.plan_reset_offsets(group, topic, timestamp);
-    if !common.guard(Some(&action), &plan.hazards)? {
-        return Ok(Output::dry_run(&action, &plan.hazards));
+    let plan = admin.plan_move_offsets(group, topic, &target).await?;
+    let OffsetMove { skipped, repeated, hazards, .. } = &plan.effect;
+    let mut action =
+        format!("reset the offsets of the group {group} in the topic {topic} to {position}");
+    if plan.validate().is_ok() {
+        action += &format!(", which skips {skipped} messages and delivers {repeated} again");
     }
-    let outcome = plan.apply().await;
-    match outcome.error {
-        Some(error) => Err(error.without_route_remark().into()),
-        None => Ok(Output::table(COLUMNS, &outcome.queues)),
+    if !common.guard(Some(&action), hazards)? {
+        plan.validate()?;
+        return Ok(Output::dry_run(&action, hazards));
     }
+    let row = |it: QueueMove| json!({"broker": it.broker, "queue": it.queue, "offset": it.after, "before": it.before});
+    let rows = Vec::from_iter(plan.apply().await?.queues.into_iter().map(row));
+    Ok(Output::table("broker queue offset | before", &rows))
 }
 
-fn is_mistake(error: &admin::Error) -> bool {
-    matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotFound)
-}
-
-async fn to_offset(admin: &Admin, common: &Common, args: &Args) -> Result<Output, Failure> {
-    let (Args { group, topic, .. }, offset) = (args, args.offset.unwrap_or_default());
+/// The target that `--offset` selects, and its description.
+async fn one_offset(admin: &Admin, args: &Args) -> Result<(Target, String), Failure> {
+    let (topic, offset) = (&args.topic, args.offset.unwrap_or_default());
     let mut queues = admin.topic(topic).await?;
     queues.retain(|it| {
         args.queue.is_none_or(|queue| queue == it.queue)
@@ -92,27 +86,5 @@ async fn to_offset(admin: &Admin, common: &Common, args: &Args) -> Result<Output
     }
     let position = format!("offset {offset} of queue {} on {}", queue.queue, queue.broker);
     let chosen = QueueOffset { broker: queue.broker.clone(), queue: queue.queue, offset };
-    let plan = admin.plan_move_offsets(group, topic, &Target::Offsets(vec![chosen])).await?;
-    let action = action(args, &position, Some(&plan.effect));
-    if !common.guard(Some(&action), &plan.effect.hazards)? {
-        return Ok(Output::dry_run(&action, &plan.effect.hazards));
-    }
-    let moved = plan.apply().await?.queues.into_iter().map(|it| QueueReset {
-        broker: it.broker,
-        queue: it.queue,
-        offset: it.after,
-        before: it.before,
-        ..QueueReset::default()
-    });
-    Ok(Output::table(COLUMNS, &moved.collect::<Vec<_>>()))
-}
-
-fn action(Args { group, topic, .. }: &Args, position: &str, effect: Option<&OffsetMove>) -> String {
-    let effect = effect.map(|OffsetMove { skipped, repeated, .. }| {
-        format!(", which skips {skipped} messages and delivers {repeated} again")
-    });
-    format!(
-        "reset the offsets of the group {group} in the topic {topic} to {position}{}",
-        effect.unwrap_or_default()
-    )
+    Ok((Target::Offsets(vec![chosen]), position))
 }

@@ -1,14 +1,16 @@
 //! `mqadmin` commands that show the progress of consumer groups and set their offsets.
 
+use std::collections::BTreeMap;
+
 use admin::cluster::{Cluster, address_of};
-use admin::offsets::{END, QueueReset, ResetOutcome, assigned_clients};
+use admin::offsets::{END, assigned_clients};
 use admin::query::lag;
-use admin::{Admin, Error};
+use admin::{Error, reset};
 use protocol::body::{Connection, ConsumeType, MessageModel, MessageQueue, OffsetWrapper};
 use protocol::header::offset::{ResetOffset, UpdateConsumerOffset};
 use protocol::language::version;
 use protocol::name;
-use protocol::request::RequestCode;
+use protocol::reply::ReplyCode;
 use remoting::clock;
 
 use super::call::{Call, plain};
@@ -139,7 +141,7 @@ pub(super) async fn reset(call: &mut Call<'_>) -> Result<(), Failure> {
         };
     }
     let outcome = reset_all(&call.cluster, &group, &topic, time, force).await?;
-    let intro = if outcome.offline {
+    let intro = if matches!(outcome, Reset::Offline(_)) {
         "reset consumer offset by specified consumerGroup"
     } else {
         "start reset consumer offset by specified, group"
@@ -165,7 +167,7 @@ async fn reset_queue(
         commit_offset: offset,
     };
     cluster.ask(address, &commit).await?;
-    let reset = ResetOffset {
+    let header = ResetOffset {
         group: group.to_owned(),
         topic: queue.topic.clone(),
         queue_id: queue.queue_id,
@@ -173,9 +175,7 @@ async fn reset_queue(
         timestamp: 0,
         is_force: false,
     };
-    cluster
-        .with_header(address, RequestCode::InvokeBrokerToResetOffset, &reset, Vec::new())
-        .await?;
+    reset::request(cluster, address, &header).await?;
     Ok(())
 }
 
@@ -185,35 +185,84 @@ pub(super) async fn skip(call: &mut Call<'_>) -> Result<(), Failure> {
     print_reset(call, &outcome, "#rollbackOffset")
 }
 
+/// The result of a reset, which `mqadmin` prints differently for a group without members.
+enum Reset {
+    Online(BTreeMap<MessageQueue, i64>),
+    /// For each queue: its end, and the previous, the requested and the new offset.
+    Offline(Vec<(MessageQueue, [i64; 4])>),
+}
+
+/// Resets all queues with the requests of `mqadmin`. Without `is_force`, no offset moves forward.
 async fn reset_all(
     cluster: &Cluster,
     group: &str,
     topic: &str,
-    time: i64,
-    force: bool,
-) -> Result<ResetOutcome, Error> {
-    let mut plan = Admin::from(cluster.clone()).plan_reset_offsets(group, topic, time);
-    plan.may_skip = force;
-    let mut outcome = plan.apply().await;
-    outcome.error.take().map_or(Ok(outcome), Err)
+    timestamp: i64,
+    is_force: bool,
+) -> Result<Reset, Error> {
+    let (route, mut offsets) = (cluster.route(topic).await?, BTreeMap::new());
+    let addresses = Vec::from_iter(route.broker_datas.iter().filter_map(address_of));
+    let (group, topic) = (group.to_owned(), topic.to_owned());
+    let header = ResetOffset { group, topic, queue_id: -1, offset: None, timestamp, is_force };
+    for address in &addresses {
+        match reset::request(cluster, address, &header).await {
+            Err(error) if error.is(ReplyCode::ConsumerNotOnline) => {
+                return commit_all(cluster, &addresses, &header).await;
+            }
+            reply => offsets.extend(reply?),
+        }
+    }
+    Ok(Reset::Online(offsets))
+}
+
+async fn commit_all(
+    cluster: &Cluster,
+    addresses: &[&str],
+    ResetOffset { group, topic, timestamp, is_force, .. }: &ResetOffset,
+) -> Result<Reset, Error> {
+    let mut rows = Vec::new();
+    for address in addresses {
+        let progress = cluster.consume_stats_at(address, group, None).await?.offset_table;
+        let own = progress.into_iter().filter(|(queue, _)| queue.topic == *topic);
+        let mut queues =
+            Vec::from_iter(own.map(|(queue, it)| (queue, it.consumer_offset, it.broker_offset)));
+        if queues.is_empty() {
+            let stored = cluster.topic_stats_at(address, topic).await?.offset_table;
+            queues.extend(
+                stored.into_iter().map(|(queue, it)| (queue, it.min_offset, it.max_offset)),
+            );
+        }
+        for (queue, before, end) in queues {
+            let requested = cluster.offset_at(address, &queue, *timestamp).await?;
+            let is_moved = *is_force || requested <= before;
+            if is_moved {
+                cluster.commit(address, group, &queue, requested).await?;
+            }
+            rows.push((queue, [end, before, requested, if is_moved { requested } else { before }]));
+        }
+    }
+    Ok(Reset::Offline(rows))
 }
 
 /// Prints the new offsets. An offline reset has more columns, of which `last` is the last heading.
-fn print_reset(call: &mut Call<'_>, outcome: &ResetOutcome, last: &str) -> Result<(), Failure> {
-    if !outcome.offline {
-        writeln!(call.out, "{:<40}  {:<40}  {:<40}", "#brokerName", "#queueId", "#offset")?;
-        for QueueReset { broker, queue, offset, .. } in &outcome.queues {
-            writeln!(call.out, "{:<40}  {queue:<40}  {offset:<40}", front(broker, 32))?;
+fn print_reset(call: &mut Call<'_>, outcome: &Reset, last: &str) -> Result<(), Failure> {
+    let rows = match outcome {
+        Reset::Offline(rows) => rows,
+        Reset::Online(offsets) => {
+            writeln!(call.out, "{:<40}  {:<40}  {:<40}", "#brokerName", "#queueId", "#offset")?;
+            for (MessageQueue { broker_name: broker, queue_id: queue, .. }, offset) in offsets {
+                writeln!(call.out, "{:<40}  {queue:<40}  {offset:<40}", front(broker, 32))?;
+            }
+            return Ok(());
         }
-        return Ok(());
-    }
+    };
     writeln!(
         call.out,
         "{:<20}  {:<20}  {:<20}  {:<20}  {:<20}  {last:<20}",
         "#brokerName", "#queueId", "#brokerOffset", "#consumerOffset", "#timestampOffset"
     )?;
-    for QueueReset { broker, queue, offset, before, requested, end } in &outcome.queues {
-        let [end, before, requested] = [end, before, requested].map(|it| it.unwrap_or_default());
+    for (queue, [end, before, requested, offset]) in rows {
+        let MessageQueue { broker_name: broker, queue_id: queue, .. } = queue;
         writeln!(
             call.out,
             "{:<20}  {queue:<20}  {end:<20}  {before:<20}  {requested:<20}  {offset:<20}",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use admin::Admin;
 use admin::cluster::{Cluster, Master, Outcome};
 use admin::groups::GroupSpec;
-use admin::masters::{Answers, MissingBroker};
+use admin::masters::Answers;
 use admin::reset::{OffsetMove, Target};
 use admin::topics::TopicSpec;
 use api::Permission::On;
@@ -17,7 +17,7 @@ use protocol::attributes::{self, Attribute, CLEANUP_POLICY, MESSAGE_TYPE};
 use protocol::name;
 use protocol::reply::ReplyCode;
 
-use crate::cluster::guard::{ForceQuery, guard, warnings};
+use crate::cluster::guard::{ForceQuery, guard, unavailable, warnings};
 use crate::cluster::types::{
     GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted,
 };
@@ -97,7 +97,6 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
 async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<TopicDeleted>> {
     let (admin, topic) = (context.admin()?, call.param("topic"));
     let detail = Box::pin(admin.topic_detail(topic)).await?;
-    require_all(detail.missing)?;
     let plan = Box::pin(admin.plan_delete_topic(topic)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
@@ -179,7 +178,6 @@ async fn save_group<B: Sync>(
 async fn delete_group(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<GroupDeleted>> {
     let (admin, group) = (context.admin()?, call.param("group"));
     let detail = Box::pin(admin.group_detail(group)).await?;
-    require_all(detail.missing)?;
     let plan = Box::pin(admin.plan_delete_group(group)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
@@ -213,6 +211,7 @@ async fn reset(
         }
     };
     let mut plan = Box::pin(admin.plan_move_offsets(group, &body.topic, &target)).await?;
+    plan.validate()?;
     plan.effect.hazards =
         guard(&call.caller, &plan.effect.hazards, call.query.force || call.dry_run)?;
     if call.dry_run {
@@ -223,17 +222,13 @@ async fn reset(
     Ok(Json(result?))
 }
 
-/// Refuses a change while a broker is away, because that broker would keep the old state.
-fn require_all(missing: Vec<MissingBroker>) -> Result<()> {
-    let Some(missing) = missing.into_iter().next() else { return Ok(()) };
-    let broker = missing.broker.clone();
-    let message = format!("{}; nothing was changed", admin::Error::from(missing));
-    Err(Error::unavailable(message).with("broker", broker))
-}
-
-/// The attributes on each broker that has the topic or group.
+/// The attributes on each broker that has the topic or group. Fails if it may exist only on a broker group that is away,
+/// because a route cannot then choose between a creation and a change.
 fn existing(answers: Answers<Option<Attributes>>) -> Result<BTreeMap<String, Attributes>> {
-    require_all(answers.missing)?;
+    let is_unknown = answers.found.iter().all(|(_, it)| it.is_none());
+    if let Some(missing) = answers.missing.first().filter(|_| is_unknown) {
+        return Err(unavailable(missing));
+    }
     Ok(answers.found.into_iter().filter_map(|(master, it)| Some((master.name, it?))).collect())
 }
 

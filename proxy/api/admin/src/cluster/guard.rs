@@ -1,6 +1,7 @@
-//! Turns the hazards of a plan into status 409.
+//! Turns the hazards of a plan into status 409 or 503.
 
 use admin::hazard::{Hazard, Severity, Summary};
+use admin::masters::MissingBroker;
 use api::{Caller, Error, Kind, LIST, Result};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -22,12 +23,20 @@ pub(crate) fn guard(
     is_confirmed: bool,
 ) -> Result<Vec<Hazard>> {
     let hazards: Vec<_> = hazards.iter().map(|it| visible(caller, it.clone())).collect();
+    // This comes first, because `force` does not help.
+    for hazard in &hazards {
+        if let Hazard::AbsentMasters { brokers } = hazard
+            && let Some(first) = brokers.first()
+        {
+            return Err(unavailable(first).with("hazards", json!(hazards)));
+        }
+    }
     for hazard in &hazards {
         let Summary { kind, severity, effect } = hazard.summary();
         let advice = match severity {
             Severity::Confirmation if !is_confirmed => "set `force` to make it anyway",
             Severity::Repair | Severity::Refusal => "this API does not make such a change",
-            Severity::Warning | Severity::Confirmation => continue,
+            Severity::Warning | Severity::Incomplete | Severity::Confirmation => continue,
         };
         let error = Error::conflict(format!("the change would {effect}; {advice}"));
         let error = error.code(kind).with("hazards", json!(hazards));
@@ -39,6 +48,12 @@ pub(crate) fn guard(
         });
     }
     Ok(hazards)
+}
+
+/// The error for a change that is not made, because a broker group is away.
+pub(crate) fn unavailable(missing: &MissingBroker) -> Error {
+    let message = format!("{}; nothing was changed", admin::Error::from(missing.clone()));
+    Error::unavailable(message).with("broker", missing.broker.as_str())
 }
 
 /// The sentences of a hazard that needs `force`, in the form that the console translates.
