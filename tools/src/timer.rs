@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
+use admin::pending::CancelPlan;
 use anyhow::Result;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::failure::Failure;
@@ -84,13 +85,8 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             tokio::time::sleep(pause).await;
         },
         Command::Cancel { topic, key, dry_run } => {
-            // The timers are indexed by their unique ids, so an offset id is converted first.
-            let located = match protocol::id::decode_offset_id(&key) {
-                Ok(_) => admin::Admin::from(cluster).locate_message(&topic, &key).await.ok(),
-                Err(_) => None,
-            };
-            let key = located.map_or(key, |it| it.message.id());
-            let said = cancel(&timers, &topic, key, dry_run).await?;
+            let plan = admin::Admin::from(cluster).plan_cancel_timers(&topic, &key).await;
+            let said = cancel(&timers, &topic, plan.map_err(Failure::from)?, dry_run).await?;
             args.output.print_change(!dry_run, &said, out)?;
         }
     }
@@ -110,13 +106,17 @@ fn due(text: &str) -> Result<Moment, String> {
 }
 
 /// Cancels the messages, and describes the result.
-async fn cancel(timers: &Timers, topic: &str, key: String, dry_run: bool) -> Result<String> {
+async fn cancel(timers: &Timers, topic: &str, plan: CancelPlan, dry_run: bool) -> Result<String> {
+    for hazard in &plan.hazards {
+        cli::notice(&format!("warning: this change will {}", hazard.summary().effect));
+    }
+    let key = plan.key.clone();
     let count = if dry_run {
         let query = Query { topic: Some(topic.to_owned()), ..Query::default() };
         let all = timers.list(&query).await.map_err(with_status)?.timers;
-        all.iter().filter(|it| it.message_id == key || it.keys.contains(&key)).count() as u64
+        all.iter().filter(|it| it.message_id == key || it.keys.contains(&key)).count()
     } else {
-        timers.cancel(topic, &key).await.map_err(with_status)?
+        plan.apply().await.map_err(Failure::from)?
     };
     match count {
         0 => {

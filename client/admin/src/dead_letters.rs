@@ -20,6 +20,7 @@ use serde::Serialize;
 use crate::cluster::{BrokerQueue, Cluster, Master, Outcome, body};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
+use crate::hazard::Hazard;
 use crate::locate::{Located, PATIENCE, Position, brokers_of};
 use crate::message::Message;
 use crate::scan::{Direction, Missing, Reader};
@@ -71,10 +72,13 @@ pub struct DeadLetterPlan {
     admin: Admin,
     group: String,
     brokers: Vec<Share>,
+    redrive: bool,
     /// The number of selected dead letters, and of all pending ones.
     pub selected: i64,
     pub pending: i64,
+    /// Describes the parts of the selection that the plan leaves out.
     pub warnings: Vec<String>,
+    pub hazards: Vec<Hazard>,
 }
 
 /// The dead letters of a group in one queue.
@@ -176,12 +180,16 @@ impl Admin {
         Ok(DeadLetters { letters: page, total, next, missing })
     }
 
-    /// Selects dead letters for a redrive or a purge.
+    /// Plans to deliver dead letters again, to their group only, or else to discard them.
     pub async fn plan_dead_letters(
         &self,
         group: &str,
         selection: &Selection,
+        redrive: bool,
     ) -> Result<DeadLetterPlan, Error> {
+        if selection.to_ms.is_some() && selection.from_ms > selection.to_ms {
+            return Err(Error::Invalid("fromMs must not be later than toMs".to_owned()));
+        }
         let (brokers, missing) = self.shares(group, selection).await?;
         if let Some(stock) = brokers.iter().find(|it| it.is_stock && !it.selected.is_empty()) {
             let remark = format!(
@@ -193,14 +201,21 @@ impl Admin {
         let skipped = |(name, error): &(String, Error)| {
             format!("the dead letters on {name} are not included: {error}")
         };
-        Ok(DeadLetterPlan {
-            admin: self.clone(),
-            group: group.to_owned(),
-            selected: brokers.iter().map(|it| count(&it.selected)).sum(),
-            pending: brokers.iter().map(|it| it.pending).sum(),
-            warnings: missing.iter().map(skipped).collect(),
-            brokers,
-        })
+        let selected: i64 = brokers.iter().map(|it| count(&it.selected)).sum();
+        let mut warnings = Vec::from_iter(missing.iter().map(skipped));
+        warnings.extend((selected < selection.ids.as_ref().map_or(0, Vec::len) as i64).then(
+            || {
+                "not every id names a pending dead letter; it may be redriven, purged or expired"
+                    .to_owned()
+            },
+        ));
+        let group = group.to_owned();
+        let discarded = || Hazard::DiscardedDeadLetters { group: group.clone(), count: selected };
+        let mut hazards = Vec::from_iter((!redrive && selected > 0).then(discarded));
+        let silent = missing.into_iter().map(|(name, _)| name);
+        hazards.extend(Hazard::if_any(silent, |brokers| Hazard::SkippedBrokers { brokers }));
+        let (admin, pending) = (self.clone(), brokers.iter().map(|it| it.pending).sum());
+        Ok(DeadLetterPlan { admin, group, brokers, redrive, selected, pending, warnings, hazards })
     }
 
     async fn shares(
@@ -236,19 +251,10 @@ impl Admin {
 }
 
 impl DeadLetterPlan {
-    /// Delivers the selected dead letters again, to their group only. Returns the number that this call has redriven.
-    pub async fn redrive(self) -> (i64, Outcome) {
-        self.settle(true, &|_| ()).await
-    }
-
-    /// Discards the selected dead letters. Returns the number that this call has purged.
-    pub async fn purge(self) -> (i64, Outcome) {
-        self.settle(false, &|_| ()).await
-    }
-
-    /// Redrives or purges, and reports the number of finished dead letters to `progress` after each request.
-    pub async fn settle(self, redrive: bool, progress: &(dyn Fn(i64) + Sync)) -> (i64, Outcome) {
-        let request = SettleDeadLetters { consumer_group: self.group, redrive };
+    /// Returns the number of dead letters that this call has redriven or purged. `progress` gets the number of finished
+    /// ones after each request.
+    pub async fn apply(self, progress: &(dyn Fn(i64) + Sync)) -> (i64, Outcome) {
+        let request = SettleDeadLetters { consumer_group: self.group, redrive: self.redrive };
         let (mut settled, mut skipped, mut outcome) = (0, 0, Outcome::default());
         for Share { broker: Master { address, .. }, queue, selected, .. } in self.brokers {
             let index = |offset| dead_letter_index(queue, offset);

@@ -14,13 +14,14 @@ use serde::Serialize;
 use crate::cluster::{Cluster, Master, body};
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::masters::{Answers, MissingBroker};
+use crate::hazard::Hazard;
+use crate::masters::{Answers, MissingBroker, split};
 use crate::settings::broker_group;
 
 /// The requests to one broker for one page. A page that still lacks items then ends early, with a cursor.
 const REQUESTS_MAX: usize = 8;
-/// The messages that one plan cancels.
-pub const CANCELLED_MAX: usize = 1000;
+/// The messages in the preview of a cancellation.
+const PREVIEWED_MAX: usize = 1000;
 
 /// A delayed message that is not due yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
@@ -141,18 +142,21 @@ impl Admin {
         self.merged(selection, read).await
     }
 
-    /// Plans to cancel the delayed messages of a topic that have this message id or key.
+    /// Plans to cancel the delayed messages of a topic that have this message id, offset id or key.
     pub async fn plan_cancel_timers(&self, topic: &str, key: &str) -> Result<CancelPlan, Error> {
-        let selection = Selection {
-            topic: Some(topic),
-            key: Some(key),
-            after: None,
-            limit: CANCELLED_MAX,
-            is_visible: &|_| true,
+        // The timers are indexed by their unique ids, so an offset id is converted first.
+        let located = match protocol::id::decode_offset_id(key) {
+            Ok(_) => Box::pin(self.locate_message(topic, key)).await.ok(),
+            Err(_) => None,
         };
-        let PendingPage { items, next, missing, .. } = self.timers(selection, None, None).await?;
-        let (key, admin) = (key.to_owned(), self.clone());
-        Ok(CancelPlan { timers: items, more: next.is_some(), missing, key, admin })
+        let (masters, missing) = split(&self.cluster.info().await?);
+        Ok(CancelPlan {
+            key: located.map_or_else(|| key.to_owned(), |it| it.message.id()),
+            hazards: Vec::from_iter(Hazard::of_missing(&missing)),
+            topic: topic.to_owned(),
+            masters: masters.into_iter().map(|it| (it, usize::MAX)).collect(),
+            admin: self.clone(),
+        })
     }
 
     /// Lists the open transactions, the oldest first. A transaction appears within a second of its half message.
@@ -322,26 +326,42 @@ impl PendingTransaction {
 #[derive(Debug)]
 #[must_use = "a plan changes nothing until it is applied"]
 pub struct CancelPlan {
-    pub timers: Vec<PendingTimer>,
-    /// Whether more messages may have the key than one plan cancels.
-    pub more: bool,
-    /// The broker groups that could not be searched.
-    pub missing: Vec<MissingBroker>,
-    key: String,
+    /// The message id or key that selects the messages.
+    pub key: String,
+    pub hazards: Vec<Hazard>,
+    topic: String,
+    /// Each master with the most messages that it can cancel.
+    masters: Vec<(Master, usize)>,
     admin: Admin,
 }
 
 impl CancelPlan {
+    /// Lists the first selected messages, and limits the plan to the masters that have one of them.
+    pub async fn preview(&mut self) -> Result<PendingPage<PendingTimer>, Error> {
+        let selection = Selection {
+            topic: Some(&self.topic),
+            key: Some(&self.key),
+            after: None,
+            limit: PREVIEWED_MAX,
+            is_visible: &|_| true,
+        };
+        let page = self.admin.timers(selection, None, None).await?;
+        self.masters.retain_mut(|(master, max)| {
+            let count = page.items.iter().filter(|it| it.broker == master.name).count();
+            // A broker also counts the messages that were cancelled earlier, which the list leaves out.
+            *max = if page.next.is_none() { count } else { usize::MAX };
+            count > 0
+        });
+        Ok(page)
+    }
+
     /// Cancels the messages, and returns their number. A message that became due in the meantime is not counted.
-    pub async fn apply(&self) -> Result<usize, Error> {
-        let (cluster, mut cancelled) = (&self.admin.cluster, 0);
-        for master in cluster.masters().await? {
-            for timer in self.timers.iter().filter(|it| it.broker == master.name) {
-                let key = if timer.id.is_empty() { &self.key } else { &timer.id };
-                let request = CancelTimers { topic: timer.topic.clone(), key: key.clone() };
-                let (reply, _) = cluster.ask(&master.address, &request).await?;
-                cancelled += usize::from(reply.cancelled > 0);
-            }
+    pub async fn apply(self) -> Result<usize, Error> {
+        // The request has the key itself, because a message with another key can share the id of a selected one.
+        let (request, mut cancelled) = (CancelTimers { topic: self.topic, key: self.key }, 0);
+        for (Master { address, .. }, max) in self.masters {
+            let (reply, _) = self.admin.cluster.ask(&address, &request).await?;
+            cancelled += max.min(reply.cancelled.unsigned_abs() as usize);
         }
         Ok(cancelled)
     }

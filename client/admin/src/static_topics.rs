@@ -64,6 +64,19 @@ pub struct StaticTopicPlan {
     mappings: Mappings,
 }
 
+/// A planned removal of the earlier segments of one topic on one broker group.
+#[derive(Debug)]
+#[must_use = "a plan changes nothing until it is applied"]
+pub struct ForgetPlan {
+    pub segments: usize,
+    /// The number of unread messages in them; `None` if the broker group has no master to ask.
+    pub unread: Option<i64>,
+    pub hazards: Vec<Hazard>,
+    topic: String,
+    group: String,
+    admin: Admin,
+}
+
 /// Messages of moved queues that a consumer group still needs from their previous broker group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Unread {
@@ -178,17 +191,21 @@ impl Admin {
         Ok(unread)
     }
 
-    /// Like [`Self::unread_in_moved_queues`], for one topic; `None` if the broker group has no master to ask.
-    pub async fn unread_of_topic(
-        &self,
-        topic: &str,
-        group: &str,
-    ) -> Result<Option<Vec<Unread>>, Error> {
-        let mappings = self.existing_mappings(topic).await?;
-        if !mappings.masters.contains_key(group) {
-            return Ok(None);
+    /// Plans [`Self::forget_segments`] for one topic.
+    pub async fn plan_forget(&self, topic: &str, group: &str) -> Result<ForgetPlan, Error> {
+        let segments = self.forget_segments_of(topic, group, true).await?;
+        let (mappings, mut unread) = (self.existing_mappings(topic).await?, None);
+        if mappings.masters.contains_key(group) {
+            let groups = self.unread_segments(&mappings, group).await?;
+            unread = Some(groups.iter().map(|it| it.messages).sum::<i64>());
         }
-        self.unread_segments(&mappings, group).await.map(Some)
+        let (topic, group) = (topic.to_owned(), group.to_owned());
+        let hidden = (segments > 0 && unread != Some(0)).then(|| Hazard::HiddenMessages {
+            topics: vec![topic.clone()],
+            places: vec![format!("the unread messages of {topic} on {group}")],
+        });
+        let hazards = Vec::from_iter(hidden);
+        Ok(ForgetPlan { segments, unread, hazards, topic, group, admin: self.clone() })
     }
 
     async fn unread_segments(
@@ -231,7 +248,7 @@ impl Admin {
     }
 
     /// Like [`Self::forget_segments`], for one topic. Returns the number of segments.
-    pub async fn forget_segments_of(
+    async fn forget_segments_of(
         &self,
         topic: &str,
         group: &str,
@@ -277,6 +294,12 @@ fn check_movable(attributes: &BTreeMap<String, String>) -> Result<(), Error> {
 impl StaticTopicPlan {
     pub async fn apply(mut self) -> Result<(), Error> {
         self.mappings.write_all().await
+    }
+}
+
+impl ForgetPlan {
+    pub async fn apply(self) -> Result<(), Error> {
+        self.admin.forget_segments_of(&self.topic, &self.group, false).await.map(drop)
     }
 }
 

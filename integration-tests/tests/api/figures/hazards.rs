@@ -19,7 +19,7 @@ type Case = (&'static str, &'static str, &'static str, &'static str);
 type Step = fn(&mut Shop, &Path);
 
 #[rustfmt::skip]
-const CASES: [(Step, &[Case]); 3] = [
+const CASES: [(Step, &[Case]); 4] = [
     (add_second_group, &[
         ("topic update steps --access read-write", "PUT topics/steps", r#"{"access": "read-write"}"#, ""),
         ("topic update idle --kind delay", "PUT topics/idle", r#"{"kind": "delay"}"#, ""),
@@ -36,12 +36,24 @@ const CASES: [(Step, &[Case]); 3] = [
         ("group update FLOW_GROUP_once --enabled false", "POST groups/FLOW_GROUP_once/pause", "null", "systemObject"),
         ("group delete FLOW_GROUP_once", "DELETE groups/FLOW_GROUP_once", "null", "systemObject"),
         ("group reset FLOW_GROUP_once -t orders --to end", "POST groups/FLOW_GROUP_once/reset", r#"{"topic": "orders", "to": "end"}"#, "systemObject"),
+        ("group reset early -t both --to end", "POST groups/early/reset", r#"{"topic": "both", "to": "end"}"#, "skipsQueues"),
+        ("group purge-dead billing", "POST groups/billing/purge-dead-letters", "{}", "discardsDeadLetters"),
         ("broker drain a", "POST brokers/a/drain", "null", "reroutesOrderKeys stopsSends"),
         ("broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
         ("broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
     ]),
     (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
-    (add_group_without_master, &[("user delete ann", "DELETE users/ann", "null", "skipsBrokers")]),
+    (add_group_without_master, &[
+        ("user delete ann", "DELETE users/ann", "null", "skipsBrokers"),
+        ("topic update idle --access read", "PUT topics/idle", r#"{"access": "read"}"#, "missesMasters"),
+        ("group update billing --retries 4", "PUT groups/billing", r#"{"retries": 4}"#, "missesMasters"),
+        ("group reset billing -t orders --to end", "POST groups/billing/reset", r#"{"topic": "orders", "to": "end"}"#, "missesMasters"),
+        ("group delete early", "DELETE groups/early", "null", "missesMasters"),
+    ]),
+    (demote_second_group, &[
+        ("topic delete both", "DELETE topics/both", "null", "mayEmptyArchives missesMasters comesBack"),
+        ("group delete billing", "DELETE groups/billing", "null", "missesMasters comesBack"),
+    ]),
 ];
 
 #[test]
@@ -68,7 +80,7 @@ fn check(shop: &Shop, line: &str, request: &str, body: &Value, kinds: &str) {
     let call = |query: &str| shop.api.send(method, &format!("/v1/{path}{query}"), body);
     let plan = call("?dryRun=true");
     let of_api = match plan.status {
-        409 => list(&plan.json()["values"]["hazards"]),
+        409 | 503 => list(&plan.json()["values"]["hazards"]),
         _ => list(&plan.ok()["hazards"]),
     };
     assert_eq!(kinds_of(&of_api), kinds, "{request}");
@@ -78,17 +90,27 @@ fn check(shop: &Shop, line: &str, request: &str, body: &Value, kinds: &str) {
         let names_it = said.contains(hazard["effect"].as_str().unwrap());
         assert!(output.status.code() == Some(2) && names_it, "{line}{flags}: {output:?}");
     };
+    let is_incomplete = of_api.iter().any(|it| it["severity"] == "incomplete");
+    if is_incomplete {
+        call("?force=true").error(503, "unavailable");
+    }
     if let Some(refusal) = of_api.iter().find(|it| it["severity"] == "refusal") {
         refuses(" --dry-run", refusal);
         refuses(" --yes", refusal);
-        call("?force=true").error(409, of_api[0]["kind"].as_str().unwrap());
+        if !is_incomplete {
+            call("?force=true").error(409, of_api[0]["kind"].as_str().unwrap());
+        }
         return;
     }
     let output = run(shop, &format!("{line} --dry-run"));
     assert!(output.status.success(), "{line}: {output:?}");
     let plan: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(kinds_of(&list(&plan[0]["hazards"])), kinds, "{line}");
-    if let Some(serious) = of_api.iter().find(|it| it["severity"] != "warning") {
+    if is_incomplete {
+        let output = run(shop, &format!("{line} --yes"));
+        let warns = String::from_utf8_lossy(&output.stderr).contains("c is skipped");
+        assert!(output.status.success() && warns, "{line}: {output:?}");
+    } else if let Some(serious) = of_api.iter().find(|it| it["severity"] != "warning") {
         refuses("", serious);
         call("").error(409, serious["kind"].as_str().unwrap());
     } else if kinds.is_empty() {
@@ -121,6 +143,7 @@ fn fill(shop: &Shop) -> String {
         ("topics/input", json!({})),
         ("topics/%25DLQ%25billing", json!({})),
         ("groups/billing", json!({})),
+        ("groups/early", json!({})),
         ("users/ann", json!({"password": "secret"})),
         ("buses/shop", json!({})),
         ("archives/whole", json!({"bus": "shop"})),
@@ -129,7 +152,7 @@ fn fill(shop: &Shop) -> String {
     ] {
         shop.api.send("PUT", &format!("/v1/{path}"), &body).ok();
     }
-    for topic in ["orders", "steps"] {
+    for topic in ["orders", "steps", "%DLQ%billing"] {
         send(&mut shop.wire(0), topic, 1, "paid", "one");
     }
     wait_until("the flows to run", || {
@@ -145,6 +168,15 @@ fn fill(shop: &Shop) -> String {
 
 fn add_second_group(shop: &mut Shop, data: &Path) {
     add_broker(shop, data, "b", &[]);
+    shop.change("PUT", "topics/both", json!({}));
+    wait_until("the route", || run(shop, "topic show both").status.success());
+}
+
+/// Restarts the master of `b` as a replica.
+fn demote_second_group(shop: &mut Shop, data: &Path) {
+    shop.brokers.remove(1).0.kill();
+    shop.wait_for("brokers", json!({"total": shop.brokers.len()}));
+    add_broker(shop, data, "b", &[("brokerId", "1"), ("brokerRole", "SLAVE")]);
 }
 
 fn add_group_without_master(shop: &mut Shop, data: &Path) {

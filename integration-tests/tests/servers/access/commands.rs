@@ -57,6 +57,26 @@ fn a_denial_does_not_lift_an_earlier_one() {
 }
 
 #[test]
+fn a_reset_does_not_need_the_permissions_of_its_preview() {
+    let roles = Roles::start(&More::default());
+    for line in ["topic create orders --queues 1", "pub orders x", "group create billing"] {
+        roles.run(line, "");
+    }
+    roles.run("user create ops", "sesame");
+    roles.run("user allow ops Group:billing -a Update", "");
+    roles.run("user allow ops Topic:orders -a Update,Get", "");
+    let as_ops = |line: &str| {
+        let mut ops = ferromq();
+        ops.env_clear().envs([("FERROMQ_ACCESS_KEY", "ops"), ("FERROMQ_SECRET_KEY", "sesame")]);
+        ops.args(line.split(' ')).args(["-n", &roles.nameserver.to_string()]);
+        outcome(&mut ops, "")
+    };
+    let (is_done, said) = as_ops("group reset billing -t orders --to end -y -o csv");
+    assert!(is_done && said.contains(",0,1"), "{said}");
+    assert!(!as_ops("group reset billing -t orders --to end --dry-run").0);
+}
+
+#[test]
 fn commands_about_events_print_for_programs_and_have_a_dry_run() {
     let roles = Roles::start(&More::default());
     assert!(roles.run("bus create shop --dry-run", "").starts_with("dry run"));

@@ -167,6 +167,7 @@ fn a_moved_queue_keeps_its_offsets_locks_and_delayed_messages() {
     assert_eq!(wire.ask(&search).unwrap().0.offset, 0);
     let forget = "topic move t --forget a --dry-run";
     assert!(stage.run(forget).contains("with 1 unread"));
+    assert!(stage.run(forget).contains("hide messages"));
     wire.ask(&ask::update_offset(&consumed(), 3)).unwrap();
     wait_until("the report of the offset", || stage.run(forget).contains("with 0 unread"));
 

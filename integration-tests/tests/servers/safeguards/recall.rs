@@ -85,6 +85,22 @@ fn handles_work_after_a_restart_over_grpc_and_in_the_released_format() {
     expect_pending(&server, &[]);
 }
 
+#[tokio::test]
+async fn a_previewed_cancellation_by_key_keeps_other_messages_with_the_same_id() {
+    let server = Server::start(&[]);
+    let mut wire = server.wire();
+    wire.ask(&ask::topic(TOPIC, 1)).unwrap();
+    for key in ["a", "b"] {
+        remind(&mut wire, key, clock::now_ms() + HOUR_MS);
+    }
+    expect_pending(&server, &["a", "b"]);
+    let admin = admin::Admin::new(&[server.standalone.nameserver.to_string()], None, None).unwrap();
+    let mut plan = admin.plan_cancel_timers(TOPIC, "a").await.unwrap();
+    assert_eq!(plan.preview().await.unwrap().items.len(), 1);
+    assert_eq!(plan.apply().await.unwrap(), 1);
+    expect_pending(&server, &["b"]);
+}
+
 #[test]
 fn a_handle_works_on_the_replica_that_replaces_its_master() {
     let server = Server::start(&[]);

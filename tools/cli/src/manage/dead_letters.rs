@@ -3,6 +3,7 @@
 use admin::Admin;
 use admin::dead_letters::Selection;
 use admin::groups::GroupSummary;
+use admin::hazard::Hazard;
 use admin::locate::{Located, Position};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap_complete::engine::ArgValueCompleter;
@@ -134,25 +135,21 @@ pub(super) async fn settle(
     redrive: bool,
 ) -> Result<Output, Failure> {
     let (group, verb) = (&args.group, if redrive { "redrive" } else { "purge" });
-    let plan = admin.plan_dead_letters(group, &args.selection.selection()?).await?;
+    let plan = admin.plan_dead_letters(group, &args.selection.selection()?, redrive).await?;
     plan.warnings.iter().for_each(|warning| notice(warning));
-    let (ids, is_incomplete) = (args.selection.ids.len(), !plan.warnings.is_empty());
-    if plan.selected < ids as i64 {
-        notice("not every --id names a pending dead letter; it may be redriven, purged or expired");
-    }
+    let is_incomplete = plan.hazards.iter().any(|it| matches!(it, Hazard::SkippedBrokers { .. }));
     let action = format!(
         "{verb} {} of the {} dead letters of the group {group}",
         plan.selected, plan.pending
     );
     // A redrive loses nothing, so only a purge asks for confirmation.
-    if !common.guard((!redrive && plan.selected > 0).then_some(&action), &[])? {
-        return Ok(Output::dry_run(&action, &[]));
+    if !common.guard((!redrive && plan.selected > 0).then_some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
     }
     let progress =
         Progress::start(format!("{} dead letters", if redrive { "redriving" } else { "purging" }));
     let total = Some(plan.selected.unsigned_abs());
-    let (count, outcome) =
-        plan.settle(redrive, &|done| progress.set(done.unsigned_abs(), total)).await;
+    let (count, outcome) = plan.apply(&|done| progress.set(done.unsigned_abs(), total)).await;
     let plural = if count == 1 { "" } else { "s" };
     let change = format!(
         "{} {count} dead letter{plural} of {group}",

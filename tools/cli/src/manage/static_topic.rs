@@ -88,18 +88,16 @@ async fn forget(
     topic: &str,
     group: &str,
 ) -> Result<Output, Failure> {
-    let segments = admin.forget_segments_of(topic, group, true).await?;
+    let plan = admin.plan_forget(topic, group).await?;
+    let segments = plan.segments;
     if segments == 0 {
         return Ok(Output::Change(format!("{topic} has no segments on {group}")));
     }
-    let unread = match admin.unread_of_topic(topic, group).await? {
-        Some(unread) => unread.iter().map(|it| it.messages).sum::<i64>().to_string(),
-        None => "an unknown number of".to_owned(),
-    };
+    let unread = plan.unread.map_or_else(|| "an unknown number of".to_owned(), |it| it.to_string());
     let what = format!("{segments} segments of {topic} on {group}, with {unread} unread messages");
-    if !common.guard(Some(&format!("forget {what}")), &[])? {
-        return Ok(Output::dry_run(&format!("forget {what}"), &[]));
+    if !common.guard(Some(&format!("forget {what}")), &plan.hazards)? {
+        return Ok(Output::dry_run(&format!("forget {what}"), &plan.hazards));
     }
-    admin.forget_segments_of(topic, group, false).await?;
+    plan.apply().await?;
     Ok(Output::Change(format!("forgot {what}")))
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use admin::masters::MissingBroker;
 use admin::pending::{PendingPage, PendingTimer, PendingTransaction, Selection};
 use api::Permission::{AnyUser, On};
 use api::{
@@ -11,6 +10,8 @@ use api::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::cluster::partial::missing;
 
 pub(crate) fn routes(context: &Context) -> Table {
     let (mut routes, update) = (Routes::new(Arc::new(context.clone())), || On(Kind::Topic, UPDATE));
@@ -80,7 +81,7 @@ struct TimerCancellation {
     cancelled: usize,
     /// The selected messages.
     timers: Vec<PendingTimer>,
-    /// A request cancels at most 1,000 messages. If this is true, repeat it.
+    /// `timers` lists at most 1,000 messages. If this is true, some may remain, so repeat the request.
     more: bool,
     /// The brokers that did not answer. Their messages were not cancelled.
     missing: Vec<Missing>,
@@ -123,8 +124,9 @@ async fn transactions(
 
 async fn cancel(context: Arc<Context>, call: Call<CancelQuery>) -> Result<Json<TimerCancellation>> {
     let CancelQuery { topic, key } = &call.query;
-    let plan = context.admin()?.plan_cancel_timers(topic, key).await?;
-    if plan.timers.is_empty() {
+    let mut plan = context.admin()?.plan_cancel_timers(topic, key).await?;
+    let PendingPage { items: timers, next, missing: silent, .. } = plan.preview().await?;
+    if timers.is_empty() {
         let message = format!(
             "no delayed message of `{topic}` has the id or key `{key}`; it may have been delivered"
         );
@@ -132,21 +134,11 @@ async fn cancel(context: Arc<Context>, call: Call<CancelQuery>) -> Result<Json<T
             .code("noSuchTimer")
             .with("topic", topic.as_str())
             .with("key", key.as_str());
-        return Err(plan
-            .missing
-            .into_iter()
-            .next()
-            .map_or(none, |it| admin::Error::from(it).into()));
+        return Err(silent.into_iter().next().map_or(none, |it| admin::Error::from(it).into()));
     }
-    let cancelled = if call.dry_run { plan.timers.len() } else { plan.apply().await? };
-    let (more, missing) = (plan.more, missing(plan.missing));
-    Ok(Json(TimerCancellation {
-        dry_run: call.dry_run,
-        cancelled,
-        timers: plan.timers,
-        more,
-        missing,
-    }))
+    let (dry_run, more, missing) = (call.dry_run, next.is_some(), missing(silent));
+    let cancelled = if dry_run { timers.len() } else { plan.apply().await? };
+    Ok(Json(TimerCancellation { dry_run, cancelled, timers, more, missing }))
 }
 
 async fn check(
@@ -187,8 +179,4 @@ impl<T> OrderedPage<T> {
         };
         Self { items: page.items, next: page.next, total, missing: missing(page.missing) }
     }
-}
-
-fn missing(brokers: Vec<MissingBroker>) -> Vec<Missing> {
-    brokers.into_iter().map(|MissingBroker { broker, error }| Missing { broker, error }).collect()
 }

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use admin::dead_letters::{DeadLetterPlan, Selection};
+use admin::cluster::Outcome;
+use admin::dead_letters::Selection;
 use admin::locate::{Located, Position};
 use api::{Call, Caller, Error, Json, Kind, Missing, READ, Result};
 use protocol::properties::name::RETRY_TOPIC;
 use protocol::reply::ReplyCode;
 
+use crate::cluster::guard::guard;
 use crate::messages::state::{State, may_read_dead_letter};
 use crate::messages::types::dead_letters::{
     DeadLetterChange, DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection,
@@ -92,17 +94,12 @@ async fn settle(
 ) -> Result<Json<DeadLetterChange>> {
     let DeadLetterSelection { ids, from_ms, to_ms } = call.body.clone();
     let selection = Selection { ids, from_ms, to_ms };
-    let plan = state.context.admin()?.plan_dead_letters(call.param("group"), &selection).await?;
-    let (DeadLetterPlan { selected, pending, .. }, mut warnings) = (&plan, plan.warnings.clone());
-    let (selected, pending) = (*selected, *pending);
-    if call.dry_run {
-        return Ok(Json(DeadLetterChange {
-            count: selected,
-            remaining: pending - selected,
-            warnings,
-        }));
-    }
-    let (count, outcome) = if redrive { plan.redrive().await } else { plan.purge().await };
+    let plan =
+        state.context.admin()?.plan_dead_letters(call.param("group"), &selection, redrive).await?;
+    let hazards = guard(&call.caller, &plan.hazards, call.dry_run)?;
+    let (selected, pending, mut warnings) = (plan.selected, plan.pending, plan.warnings.clone());
+    let (count, outcome) =
+        if call.dry_run { (selected, Outcome::default()) } else { plan.apply(&|_| ()).await };
     if let Some(error) = outcome.errors.into_iter().next() {
         let cause = match error.is(ReplyCode::IllegalOperation) {
             true => Error::conflict(error.to_string()),
@@ -113,5 +110,5 @@ async fn settle(
         return Err(Error::new(cause.status, message).with("count", count));
     }
     warnings.extend(outcome.warnings);
-    Ok(Json(DeadLetterChange { count, remaining: pending - count, warnings }))
+    Ok(Json(DeadLetterChange { count, remaining: pending - count, warnings, hazards }))
 }

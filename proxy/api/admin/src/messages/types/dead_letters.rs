@@ -134,4 +134,6 @@ pub(crate) struct DeadLetterChange {
     /// The number of dead letters that the group has afterwards.
     pub(crate) remaining: i64,
     pub(crate) warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hazards: Vec<admin::hazard::Hazard>,
 }
