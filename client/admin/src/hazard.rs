@@ -171,7 +171,7 @@ impl Hazard {
             Self::SkippedBrokers { brokers } => ("skipsBrokers", Warning, skipped(brokers)),
             Self::AbsentMasters { brokers } => ("missesMasters", Incomplete,
                 skipped(&Vec::from_iter(brokers.iter().map(|it| it.broker.clone())))),
-            Self::RevivedObject { kind, name, broker } => ("comesBack", Refusal,
+            Self::RevivedObject { kind, name, broker } => ("comesBack", Confirmation,
                 format!("leave the {kind} `{name}` on {broker}, which has no master, so that it comes back; repeat the deletion when {broker} has a master")),
             Self::SkippedQueues { brokers } => ("skipsQueues", Warning,
                 format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
