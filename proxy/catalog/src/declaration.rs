@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use events::rule::{Invalid, LABEL_NAME_MAX, LABEL_VALUE_MAX, LABELS_MAX};
 use events::schema::{Checker, Compatibility, Schema};
 use formats::Format;
+use json::Exact;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -162,7 +163,7 @@ pub struct TypeDeclaration {
     pub examples: Vec<Example>,
     /// A JSON Schema, which becomes the newest version. Without this field, the versions stay as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schema: Option<Value>,
+    pub schema: Option<Exact>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compatibility: Option<Compatibility>,
     /// The Protobuf or Avro schema with which its bodies are decoded for reading.
@@ -357,7 +358,7 @@ impl Declaration for TypeDeclaration {
         {
             return Err(Invalid::new("sunset", "must be a date such as 2027-03-31"));
         }
-        self.schema.as_ref().map(Checker::new).transpose()?;
+        self.schema.as_deref().map(Checker::new).transpose()?;
         self.format.as_ref().map(Format::compile).transpose()?;
         check_common(
             &Self { schema: None, format: None, ..self.clone() },

@@ -97,7 +97,7 @@ fn declare(inputs: &mut Inputs, name: &str, state: &str) {
 }
 
 fn sample(inputs: &mut Inputs, data: Value, hops: u32) {
-    let schema = Some(json!({"properties": {"id": {"type": "number"}, "note": {}}}));
+    let schema = Some(json!({"properties": {"id": {"type": "number"}, "note": {}}}).into());
     let schema =
         Saving { bus: "shop".to_owned(), kind: "paid".to_owned(), schema, ..Saving::default() }
             .apply(None, 0)

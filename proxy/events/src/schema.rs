@@ -7,6 +7,7 @@ pub mod impact;
 pub mod infer;
 mod work;
 
+use json::Exact;
 use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -57,7 +58,7 @@ pub struct Version {
     pub version: u32,
     /// The hash of the schema: the same one has the same id on every bus.
     pub id: String,
-    pub schema: Value,
+    pub schema: Exact,
     #[serde(default)]
     pub created_ms: i64,
 }
@@ -125,7 +126,7 @@ pub struct Saving {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compatibility: Option<Compatibility>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub schema: Option<Value>,
+    pub schema: Option<Exact>,
     /// The newest version that the author has seen; if there is a newer one, nothing is saved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
@@ -216,8 +217,13 @@ impl Saving {
             after.description.clone_from(description);
         }
         if let Some(schema) = &self.schema {
-            let id = id(schema);
-            if after.versions.last().is_none_or(|newest| newest.id != id) {
+            let id = exact_id(schema);
+            // An older proxy that rewrites the record rounds the schema, but keeps its id.
+            if after
+                .versions
+                .last()
+                .is_none_or(|newest| newest.id != id || newest.schema != *schema)
+            {
                 let (version, schema) = (newest + 1, schema.clone());
                 let compatibility = after.compatibility;
                 if let Some((old, faults)) = after.broken_by(compatibility, &schema) {
@@ -272,6 +278,25 @@ impl Schema {
 pub fn id(schema: &Value) -> String {
     let mut text = String::new();
     write_sorted(schema, &mut text);
+    hash(&text)
+}
+
+/// Like [`id`], with every digit of long numbers.
+pub fn exact_id(schema: &Exact) -> String {
+    schema.long_text().map_or_else(|| id(schema), hash)
+}
+
+/// The warning about a schema whose numbers validation rounds.
+pub fn precision_warning(kind: &str, schema: &Exact) -> Option<String> {
+    schema.long_text().map(|_| {
+        format!(
+            "the schema of `{kind}` has a number that a 64-bit float cannot represent; it is saved exactly, but \
+             validation compares only its first 15 to 17 digits"
+        )
+    })
+}
+
+fn hash(text: &str) -> String {
     let hash = digest(&SHA256, text.as_bytes());
     protocol::hex::lower(&hash.as_ref()[..16])
 }

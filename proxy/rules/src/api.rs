@@ -17,7 +17,6 @@ mod code;
 mod connections;
 mod counters;
 mod encoding;
-mod exact;
 mod handler;
 mod needs;
 mod preview;

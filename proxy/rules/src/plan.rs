@@ -19,7 +19,7 @@ use events::matcher::Matcher;
 use events::pattern::Dialect;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State};
 use events::schema::Schema;
-use serde_json::Value;
+use json::Exact;
 use tracing::warn;
 
 use crate::archives::definition::{Archive, CompiledArchive};
@@ -106,7 +106,7 @@ impl Plan {
     }
 
     /// Applies one changed record (`None` if it was deleted). Returns the targets that were created or changed.
-    pub(crate) fn change(&mut self, key: &str, value: Option<Value>) -> Vec<Arc<CompiledTarget>> {
+    pub(crate) fn change(&mut self, key: &str, value: Option<Exact>) -> Vec<Arc<CompiledTarget>> {
         let parts: Vec<&str> = key.split('/').collect();
         // The time at which a schedule last fired does not affect the plan.
         if parts[0] == CLAIM {
@@ -138,7 +138,7 @@ impl Plan {
             }),
             [ARCHIVE, name] => self.change_archive(name, value),
             ["source", _, _] => {
-                self.source_tokens.change(key, value.as_ref());
+                self.source_tokens.change(key, value.as_deref());
                 Ok(())
             }
             // Ignore other keys: they belong to the Amazon or Apache API, or to a newer release.
@@ -168,12 +168,12 @@ impl Plan {
         compiled.map(|compiled| compiled.targets.clone()).unwrap_or_default()
     }
 
-    fn change_connection(&mut self, name: &str, value: Option<Value>) -> Result<(), String> {
+    fn change_connection(&mut self, name: &str, value: Option<Exact>) -> Result<(), String> {
         let Some(value) = value else {
             self.connections.remove(name);
             return Ok(());
         };
-        let decrypted = self.vault.decrypt(name, value).map(Arc::new);
+        let decrypted = self.vault.decrypt(name, value.rounded).map(Arc::new);
         let decrypted =
             decrypted.map_err(|error| format!("cannot load the connection `{name}`: {error:#}"));
         let outcome = decrypted.as_ref().map(|_| ()).map_err(String::clone);
@@ -181,10 +181,10 @@ impl Plan {
         outcome
     }
 
-    fn change_archive(&mut self, name: &str, value: Option<Value>) -> Result<(), String> {
+    fn change_archive(&mut self, name: &str, value: Option<Exact>) -> Result<(), String> {
         self.archives.remove(name);
         let Some(value) = value else { return Ok(()) };
-        let archive = Archive::from_record(value).map_err(|error| error.to_string())?;
+        let archive = Archive::from_record(value.rounded).map_err(|error| error.to_string())?;
         let compiled = CompiledArchive::new(archive).map_err(|invalid| invalid.to_string())?;
         self.archives.insert(name.to_owned(), Arc::new(compiled));
         Ok(())
@@ -454,13 +454,13 @@ pub(crate) fn filter_of(replay: &Replay) -> Result<Option<Filter>, Invalid> {
     filter.map(Some).map_err(|error| invalid(error.to_string()))
 }
 
-fn read<T: serde::de::DeserializeOwned>(value: Option<Value>) -> Result<Option<T>, String> {
-    value.map(serde_json::from_value).transpose().map_err(|error| error.to_string())
+fn read<T: serde::de::DeserializeOwned>(value: Option<Exact>) -> Result<Option<T>, String> {
+    value.map(|it| it.read()).transpose().map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::plan::keys::key;
@@ -469,7 +469,7 @@ mod tests {
         let mut plan = Plan::new(connector::CONNECTORS, Vault::default());
         for rule in rules {
             let name = rule["name"].as_str().unwrap();
-            plan.change(&key("rule", &["default", name]), Some(rule.clone()));
+            plan.change(&key("rule", &["default", name]), Some(rule.clone().into()));
         }
         plan
     }
@@ -555,7 +555,7 @@ mod tests {
         };
         let crm =
             |url: &str| json!({"name": "crm", "url": url, "connection": "c", "ratePerSecond": 9});
-        let changed = plan.change("destination/crm", Some(crm("http://a/")));
+        let changed = plan.change("destination/crm", Some(crm("http://a/").into()));
         assert_eq!(url(&changed), [Some("http://a/".to_owned())]);
         assert_eq!(changed[0].target.connection.as_deref(), Some("c"));
         assert_eq!(
@@ -564,7 +564,7 @@ mod tests {
             "the target's own rate takes precedence"
         );
         assert_eq!(
-            url(&plan.change("destination/crm", Some(crm("http://b/")))),
+            url(&plan.change("destination/crm", Some(crm("http://b/").into()))),
             [Some("http://b/".to_owned())]
         );
         assert_eq!(plan.rules_using("crm"), ["default/one"]);
@@ -588,7 +588,7 @@ mod tests {
         let mut plan = plan(&[rule("one", json!({"pattern": null}))]);
         let replay =
             json!({"name": "again", "fromMs": 0, "untilMs": 9, "pattern": {"type": ["a"]}});
-        plan.change("replay/default/again", Some(replay));
+        plan.change("replay/default/again", Some(replay.into()));
         let reader = Reader::Replay { bus: "default".to_owned(), replay: "again".to_owned() };
         let count = |kind: &str| plan.matching(&reader, &Event::new("1", "/s", kind)).len();
         assert_eq!((count("a"), count("b")), (1, 0));
@@ -600,7 +600,7 @@ mod tests {
         assert!(plan.has_shared_reader("default"));
         plan.change("rule/default/one", None);
         assert!(!plan.has_shared_reader("default") && plan.readers().is_empty());
-        plan.change("rule/default/bad", Some(json!({"name": "bad", "pattern": "{"})));
+        plan.change("rule/default/bad", Some(json!({"name": "bad", "pattern": "{"}).into()));
         assert!(plan.rules("default").is_empty(), "an invalid rule is skipped");
     }
 }

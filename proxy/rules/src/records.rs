@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::{Error, Result};
+use json::Exact;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -47,7 +48,7 @@ impl Records {
     }
 
     /// The records whose names start with `prefix`, each with the rest of its name.
-    pub fn under(&self, prefix: &str) -> Vec<(String, Value)> {
+    pub fn under(&self, prefix: &str) -> Vec<(String, Exact)> {
         self.configuration.records.entries_under(&self.key(prefix))
     }
 
@@ -59,7 +60,7 @@ impl Records {
     pub async fn replace(
         &self,
         name: &str,
-        value: Option<Value>,
+        value: Option<Exact>,
         revision: Option<i64>,
     ) -> Result<bool> {
         self.configuration.replace(&self.key(name), value, revision).await

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use backend::route::Route;
 use backend::{Backend, Failed, PullResult, SendRequest};
+use json::Exact;
 use parking_lot::Mutex;
 use protocol::header::pull::PullMessage;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::reply::ReplyCode;
 use remoting::clock;
-use serde_json::Value;
 use tracing::{debug, warn};
 
 use crate::topics::{self, Queue};
@@ -77,18 +77,18 @@ impl ConfigStore {
     }
 
     /// Returns the values whose keys start with `prefix`, ordered by key.
-    pub fn under(&self, prefix: &str) -> Vec<Value> {
+    pub fn under(&self, prefix: &str) -> Vec<Exact> {
         self.table.lock().under(prefix).cloned().collect()
     }
 
     /// Like [`ConfigStore::under`], with the part of each key that follows `prefix`.
-    pub fn entries_under(&self, prefix: &str) -> Vec<(String, Value)> {
+    pub fn entries_under(&self, prefix: &str) -> Vec<(String, Exact)> {
         let table = self.table.lock();
         table.entries_under(prefix).map(|(rest, value)| (rest.to_owned(), value.clone())).collect()
     }
 
     /// Returns the first result of `select` for the values whose keys start with `prefix`.
-    pub fn find<T>(&self, prefix: &str, select: impl FnMut(&Value) -> Option<T>) -> Option<T> {
+    pub fn find<T>(&self, prefix: &str, select: impl FnMut(&Exact) -> Option<T>) -> Option<T> {
         self.table.lock().under(prefix).find_map(select)
     }
 
@@ -105,7 +105,7 @@ impl ConfigStore {
 
     /// Returns the keys that changed since the last call, with their current values; `None` means deleted. Returns
     /// nothing until the topic has been read to its end, so that callers never act on a partial configuration.
-    pub fn changes(&self) -> Vec<(String, Option<Value>)> {
+    pub fn changes(&self) -> Vec<(String, Option<Exact>)> {
         let mut table = self.table.lock();
         if !table.is_loaded {
             return Vec::new();
@@ -127,7 +127,7 @@ impl ConfigStore {
     pub async fn put(
         &self,
         key: &str,
-        value: Option<Value>,
+        value: Option<Exact>,
         expected: Option<i64>,
     ) -> Result<i64, PutError> {
         self.write(&Change { key: key.to_owned(), after: expected, renewed: false, value }).await

@@ -34,8 +34,8 @@ async fn a_mirror_loses_nothing_when_a_worker_is_killed() {
     let (source, target) = tokio::join!(TestCluster::start(), TestCluster::start());
     let (survivor, victim) = (Worker::start(&source, &target), Worker::start(&source, &target));
     let config = ConfigStore::new(source.backend.clone(), CONFIG);
-    config.put(MIRROR, Some(json!(TOPIC)), None).await.unwrap();
-    let second = config.put(MIRROR, Some(json!("other")), None).await;
+    config.put(MIRROR, Some(json!(TOPIC).into()), None).await.unwrap();
+    let second = config.put(MIRROR, Some(json!("other").into()), None).await;
     assert!(matches!(second, Err(PutError::Conflict)), "{second:?}");
 
     let mut sent = source.send(0..200).await;
@@ -100,7 +100,7 @@ impl Workload for Mirrors {
 
     fn tasks(&mut self) -> Arc<BTreeMap<String, Task>> {
         for (name, value) in self.config.changes() {
-            match value.map(|topic| serde_json::from_value(topic).unwrap()) {
+            match value.map(|topic| topic.read().unwrap()) {
                 Some(topic) => {
                     self.tasks.insert(name.clone(), Task { name, topic, create_queues: None })
                 }

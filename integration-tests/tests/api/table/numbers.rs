@@ -1,12 +1,16 @@
 //! Resources that hold the JSON of users keep long numbers, through manifests and through their own routes.
 
+use integration_tests::cluster::wait_until;
+use serde_json::{Value, json};
+
 use super::start;
 
+const CLOUD_EVENT: &str = "application/cloudevents+json";
 const NUMBERS: [&str; 2] = ["12345678901234567890.123", "123456789012345678901234"];
 
 /// The list of a manifest, the route that saves one entry, the routes that show it, and the entry. `@` stands for the
 /// name and `#` for the number.
-const CASES: [(&str, &str, &[&str], &str); 5] = [
+const CASES: [(&str, &str, &[&str], &str); 9] = [
     (
         "rules",
         "/v1/buses/default/rules/@",
@@ -18,6 +22,31 @@ const CASES: [(&str, &str, &[&str], &str); 5] = [
         "/v1/buses/default/rules/@",
         &["/v1/buses/default/rules/@", "/v1/buses/default/rules"],
         r#"{"name": "@", "targets": [{"name": "t", "type": "rocketmq", "config": {"topic": "out", "body": {"amount": #}}}]}"#,
+    ),
+    (
+        "rules",
+        "/v1/buses/default/rules/@",
+        &["/v1/buses/default/rules/@", "/v1/buses/default/rules"],
+        r#"{"name": "@", "targets": [{"name": "t", "type": "rocketmq", "config": {"topic": "out"},
+            "edits": [{"op": "insert", "path": "$.data.n", "value": {"amount": #}}]}]}"#,
+    ),
+    (
+        "schemas",
+        "/v1/buses/default/schemas/@",
+        &["/v1/buses/default/schemas/@", "/v1/buses/default/schemas/@/versions/1"],
+        r#"{"type": "@", "schema": {"properties": {"amount": {"const": #}}}}"#,
+    ),
+    (
+        "types",
+        "/v1/catalog/types",
+        &["/v1/catalog/declarations"],
+        r#"{"channel": "topic:orders", "type": "@", "schema": {"maximum": #}}"#,
+    ),
+    (
+        "types",
+        "/v1/catalog/types",
+        &["/v1/catalog/declarations", "/v1/buses/default/schemas/@"],
+        r#"{"channel": "bus:default", "type": "@", "schema": {"enum": [#]}}"#,
     ),
     (
         "archives",
@@ -42,7 +71,7 @@ const CASES: [(&str, &str, &[&str], &str); 5] = [
 ];
 
 #[test]
-fn patterns_constants_steps_and_examples_keep_every_digit() {
+fn patterns_constants_edits_schemas_steps_and_examples_keep_every_digit() {
     let (_server, api, _data) = start(&[]);
     // Each resource has its own number, so that a list cannot pass through an earlier resource.
     let mut count = 10;
@@ -55,8 +84,7 @@ fn patterns_constants_steps_and_examples_keep_every_digit() {
                 true => ("POST", "/v1/apply".to_owned(), format!(r#"{{"{list}": [{entry}]}}"#)),
                 false => ("PUT", put.replace('@', &name), entry),
             };
-            let answer = api.send_bytes(method, &path, "application/json", body).ok();
-            assert!(!answer.to_string().contains("not saved exactly"), "{answer}");
+            api.send_bytes(method, &path, "application/json", body).ok();
             for path in shows.iter().map(|it| it.replace('@', &name)) {
                 let text = api.get(&path).text();
                 assert!(text.contains(&number), "{path} lacks {number}: {text}");
@@ -81,14 +109,75 @@ fn a_change_of_the_last_digit_is_an_update() {
 }
 
 #[test]
-fn a_schema_or_an_edit_that_is_rounded_gets_a_warning() {
+fn a_delivered_event_has_every_digit_of_an_edit() {
     let (_server, api, _data) = start(&[]);
-    let manifest = r#"{"schemas": [{"type": "paid", "schema": {"maximum": #}}],
-        "rules": [{"name": "r", "targets": [{"name": "t", "type": "rocketmq", "config": {"topic": "out"},
-            "edits": [{"op": "insert", "path": "$.data.n", "value": #}]}]}]}"#;
-    for (number, count) in [(NUMBERS[0], 2), (NUMBERS[1], 2), ("19.90", 0)] {
-        let body = manifest.replace('#', number);
-        let answer = api.send_bytes("POST", "/v1/apply?dryRun=true", "application/json", body).ok();
-        assert_eq!(answer.to_string().matches("not saved exactly").count(), count, "{answer}");
+    let send =
+        |method, path, body: String| api.send_bytes(method, path, "application/json", body).ok();
+    let (rule, numbers) = ("/v1/buses/default/rules/r", NUMBERS.join(","));
+    send("PUT", "/v1/buses/out", "{}".to_owned());
+    send("PUT", rule, "{}".to_owned());
+    let target = r#"{"type": "bus", "config": {"bus": "out"}, "edits": [{"op": "insert", "path": "$.data.n", "value": [#]}]}"#;
+    send("PUT", "/v1/buses/default/rules/r/targets/t", target.replace('#', &numbers));
+    // The rule can be saved as it is shown, and other changes rewrite its record.
+    send("PUT", rule, api.get(rule).text());
+    send("POST", "/v1/buses/default/rules/r/enable", String::new());
+    let event = r#"{"specversion": "1.0", "id": "1", "source": "/s", "type": "paid", "data": {}}"#;
+    api.send_bytes("POST", "/v1/buses/default/events", CLOUD_EVENT, event).ok();
+    let delivered = || api.get("/v1/buses/out/events").text();
+    wait_until("the delivery", || delivered().contains("paid"));
+    assert!(delivered().contains(&format!(r#"{{"n":[{numbers}]}}"#)), "{}", delivered());
+}
+
+#[test]
+fn a_constant_from_the_api_of_apache_keeps_every_digit() {
+    let (_server, api, _data) = start(&[]);
+    api.send_bytes("PUT", "/v1/buses/default/rules/r", "application/json", "{}").ok();
+    let body = r#"{"eventBusName": "default", "eventRuleName": "r", "eventTargets": [
+        {"eventTargetName": "t", "className": "rocketmq", "config": {"topic": "out", "body": [#]}}]}"#;
+    let body = body.replace('#', &NUMBERS.join(", "));
+    let answer = api.open("POST", "/target/createEventTargets", "application/json", body.into());
+    assert_eq!(answer.status(), 200, "{:?}", answer.text());
+    let text = api.get("/v1/buses/default/rules/r").text();
+    assert!(text.contains(&format!(r#""body":"[{}]""#, NUMBERS.join(","))), "{text}");
+}
+
+#[test]
+fn the_schema_registry_keeps_every_digit() {
+    let (_server, api, _data) = start(&[]);
+    let call = |method, path: &str, body: String| -> Value {
+        let path = format!("/v1/registry/default/{path}");
+        let answer = api.open(method, &path, "application/json", body.into());
+        serde_json::from_str(&answer.text().unwrap()).unwrap()
+    };
+    for digit in [1, 2] {
+        let schema = format!(r#"{{"maximum":{}{digit}}}"#, NUMBERS[0]);
+        let body = json!({"schemaType": "JSON", "schema": schema}).to_string();
+        let id = call("POST", "subjects/paid/versions", body)["id"].to_string();
+        for path in [format!("schemas/ids/{id}"), format!("subjects/paid/versions/{digit}")] {
+            assert_eq!(call("GET", &path, String::new())["schema"], schema, "{path}");
+        }
+    }
+}
+
+#[test]
+fn a_schema_with_a_long_constant_gets_a_warning_and_accepts_the_constant() {
+    let (_server, api, _data) = start(&[]);
+    let manifest = r#"{"schemas": [{"type": "@", "enforce": "reject", "schema": {"const": [#]}}],
+        "types": [{"channel": "topic:orders", "type": "@", "schema": {"const": [#]}}]}"#;
+    let event = r#"{"specversion": "1.0", "id": "1", "source": "/s", "type": "@", "data": [#]}"#;
+    for (name, number, count) in [("a", NUMBERS[0], 2), ("b", NUMBERS[1], 2), ("c", "19.90", 0)] {
+        let fill = |text: &str, number| text.replace('@', name).replace('#', number);
+        let answer =
+            api.send_bytes("POST", "/v1/apply", "application/json", fill(manifest, number)).ok();
+        assert_eq!(
+            answer.to_string().matches("validation compares only").count(),
+            count,
+            "{answer}"
+        );
+        for (sent, status) in [(number, 202), ("1", 400)] {
+            let answer =
+                api.send_bytes("POST", "/v1/buses/default/events", CLOUD_EVENT, fill(event, sent));
+            assert_eq!(answer.status, status, "{sent}: {}", answer.text());
+        }
     }
 }

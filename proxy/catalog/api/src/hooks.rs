@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use api::{Caller, Change, List, Manifest, Plan, Resource, Result};
 use catalog::consumer::Consumer;
+use catalog::declaration::TypeDeclaration;
 use catalog::loops::{self, Loop, Step};
 use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
 use events::rule::{Bus, Rule};
+use events::schema::precision_warning;
 use formats::Formats;
 use rules::{Bridge, Extension};
 
@@ -44,9 +46,14 @@ pub fn resource(catalogs: &Arc<Catalogs>) -> Resource {
 
 async fn apply(catalogs: Arc<Catalogs>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Plan> {
     let saved = save::apply(catalogs.current_store().await?, &manifest.text, dry_run).await?;
+    let warning = |it: &Saved| {
+        let declared: TypeDeclaration = serde_json::from_str(&it.texts.1).ok()?;
+        precision_warning(&it.name, &declared.schema?)
+    };
+    let warnings = saved.iter().filter_map(warning).collect();
     // The texts are compared, because a `Value` cannot hold every number of an example.
     let change = |Saved { kind, name, texts }| Change::new(kind, name, texts, |it| save::shown(it));
-    Ok(Plan { changes: saved.into_iter().map(change).collect(), ..Plan::default() })
+    Ok(Plan { changes: saved.into_iter().map(change).collect(), warnings, ..Plan::default() })
 }
 
 /// Gives the event bridge the declared formats, and a warning for each loop that a rule closes.

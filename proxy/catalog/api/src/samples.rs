@@ -132,7 +132,7 @@ pub(crate) async fn list(
     let (view, SamplesQuery { of, limit }) = (catalogs.view().await?, &call.query);
     let (_, entry, it) = Access(&call.caller).find(&view.catalog, &of.channel, &of.name)?;
     let messages = reader::newest(&catalogs, &entry.topic, it, limit.unwrap_or(5)).await?;
-    let schema = it.schema.as_ref().and_then(|it| it.newest()).map(|it| it.schema.clone());
+    let schema = it.schema.as_ref().and_then(|it| it.newest()).map(|it| it.schema.rounded.clone());
     let has_sensitive = it.fields.iter().any(|it| it.is_sensitive);
     blocking(move || {
         let checker = schema.as_ref().and_then(|it| Checker::new(it).ok());

@@ -10,6 +10,7 @@ use catalog::declaration::{
 };
 use catalog::viewer::Viewer as _;
 use events::schema::{Saving, Schema};
+use json::Exact;
 use remoting::clock;
 use rules::ATTEMPTS_MAX;
 use schemars::JsonSchema;
@@ -111,7 +112,7 @@ async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Res
             return Ok((before, saved));
         }
         *saved.revision() = Some(revision + 1);
-        let value = Some(store::encode(&after, revision + 1));
+        let value = Some(store::encode(&after, revision + 1).into());
         if dry_run || store.replace(kind, &key, value, record.map(|it| it.revision)).await? {
             return Ok((before, saved));
         }
@@ -152,14 +153,15 @@ async fn save_schema(
     }
     for _ in 0..ATTEMPTS_MAX {
         let record = store.record(SCHEMA, &key);
-        let before = record.as_ref().map(|it| Schema::deserialize(&it.value));
+        let before = record.as_ref().map(|it| it.value.read::<Schema>());
         let before = before.transpose().map_err(|error| kept(SCHEMA, &key, &error))?;
         let revision = record.map(|it| it.revision);
         let after = saving.apply(before.clone(), clock::now_ms());
         let after = after.map_err(|error| Error::from(error).of("type", &key))?;
+        let value = Exact::of(&after).map_err(|error| Error::internal(error.to_string()))?;
         if dry_run
             || is_same(&before, &after)
-            || store.replace(SCHEMA, &key, Some(json!(after)), revision).await?
+            || store.replace(SCHEMA, &key, Some(value), revision).await?
         {
             return Ok(Some((before, after)));
         }
@@ -333,9 +335,9 @@ fn described<D: Declaration>((mut before, mut after): Change<D>) -> Saved {
     Saved { kind: D::KIND, name: after.key(), texts: (before, text(&after)) }
 }
 
-/// A declaration for the description of a change, in which the numbers of examples may be rounded.
+/// A declaration for the description of a change.
 pub(crate) fn shown(text: &str) -> Value {
-    serde_json::from_str(text).unwrap_or_default()
+    Exact::parse(text.as_bytes()).map(|it| it.marked()).unwrap_or_default()
 }
 
 /// The other lists of a manifest on which its declarations depend.

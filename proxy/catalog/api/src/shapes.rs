@@ -91,7 +91,7 @@ async fn sample(
     let messages = reader::newest(catalogs, topic, it, MESSAGES).await?;
     let (now_ms, old) = (clock::now_ms(), it.shape.clone().unwrap_or_default());
     let opened_ms = if is_opened { now_ms } else { old.opened_ms };
-    let schema = it.schema.as_ref().and_then(|it| it.newest()).map(|it| it.schema.clone());
+    let schema = it.schema.as_ref().and_then(|it| it.newest()).map(|it| it.schema.rounded.clone());
     let shape = blocking(move || {
         // The last shape is still of use when retention has deleted all messages.
         if messages.is_empty() {

@@ -8,6 +8,7 @@ use catalog::declaration::{
     ChannelDeclaration, Declaration, Declarations, Service, Team, TypeDeclaration, Unreadable,
 };
 use events::schema::Schema;
+use json::Exact;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rules::{Bridge, Records, Versioned};
 use serde::Deserialize as _;
@@ -29,7 +30,7 @@ impl Store {
     }
 
     /// The records of one kind, such as `team`.
-    pub(crate) fn records(&self, kind: &str) -> impl Iterator<Item = Value> + use<> {
+    pub(crate) fn records(&self, kind: &str) -> impl Iterator<Item = Exact> + use<> {
         self.records.under(&key(kind, "")).into_iter().map(|(_, record)| record)
     }
 
@@ -47,7 +48,7 @@ impl Store {
         &self,
         kind: &str,
         name: &str,
-        value: Option<Value>,
+        value: Option<Exact>,
         revision: Option<i64>,
     ) -> Result<bool> {
         self.records.replace(&key(kind, name), value, revision).await
@@ -135,13 +136,13 @@ pub(crate) fn declarations(store: &Store) -> Declarations {
 pub(crate) fn schema(store: &Store, of: &TypeDeclaration) -> Option<Schema> {
     match &of.channel {
         Channel::Bus(bus) => store.bridge.schema(bus, &of.name),
-        Channel::Topic(_) => serde_json::from_value(store.record(SCHEMA, &of.key())?.value).ok(),
+        Channel::Topic(_) => store.record(SCHEMA, &of.key())?.value.read().ok(),
     }
 }
 
 /// The schemas of topics come first, so that the schema of a bus on the same topic replaces them.
 pub(crate) fn schemas(store: &Store) -> Vec<(Channel, Schema)> {
-    let of_topics = store.records(SCHEMA).filter_map(|it| serde_json::from_value(it).ok());
+    let of_topics = store.records(SCHEMA).filter_map(|it| it.read().ok());
     let of_topics = of_topics.map(|it: Schema| (Channel::Topic(it.bus.clone()), it));
     of_topics
         .chain(store.bridge.all_schemas().into_iter().map(|it| (Channel::Bus(it.bus.clone()), it)))

@@ -63,7 +63,7 @@ pub(crate) fn digits(value: &Value) -> Option<&str> {
     members.get("$number")?.as_str().filter(|text| json::number::is_json(text))
 }
 
-/// A copy with ordinary numbers, as stored schemas have them.
+/// A copy with ordinary numbers, as validation needs them.
 pub(crate) fn rounded(value: &Value) -> Value {
     if let Some(Ok(number)) = digits(value).map(serde_json::from_str) {
         return number;

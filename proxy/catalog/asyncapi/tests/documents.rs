@@ -90,8 +90,8 @@ fn awkward_schemas_keep_their_verdicts_and_their_documents() {
             if form.0 == Format::OpenApi && it.name == "format.checked" {
                 continue;
             }
-            let [old, new] =
-                [&case["schema"], it.schema.as_ref().unwrap()].map(|it| Checker::new(it).unwrap());
+            let [old, new] = [&case["schema"], it.schema.as_deref().unwrap()]
+                .map(|it| Checker::new(it).unwrap());
             for value in data.iter().chain([&json!({"day": "soon"})]) {
                 let [old, new] = [&old, &new].map(|it| it.check_data(value).is_empty());
                 assert_eq!(old, new, "{}: {value}", it.name);
@@ -105,6 +105,24 @@ fn awkward_schemas_keep_their_verdicts_and_their_documents() {
             let plan = import(&document, &Options::default(), stored).unwrap();
             assert_eq!((&plan.declarations, &plan.notes), (&Declarations::default(), &Vec::new()));
         }
+    }
+}
+
+#[test]
+fn schemas_keep_every_digit_through_an_export_and_an_import() {
+    let schema = r#"{"default":123456789012345678901234,"enum":[1.1,123456789012345678901234],"minimum":-12345678901234567890.123}"#;
+    let manifest =
+        format!(r#"{{"types":[{{"channel":"bus:shop","type":"a","schema":{schema}}}]}}"#);
+    let stored = assemble(serde_json::from_str(&manifest).unwrap());
+    for form in [(Format::AsyncApi30, Syntax::Yaml), (Format::OpenApi, Syntax::Json)] {
+        let scope = Scope::Channel(shop());
+        let exported = asyncapi::export(&stored, &Unrestricted, &BTreeMap::new(), &scope, form);
+        let document = exported.unwrap().content;
+        let found = fresh(&document).declarations.types.remove(0).schema.unwrap();
+        assert_eq!(found.to_string(), schema);
+        let plan = |text: &str| import(text, &Options::default(), &stored).unwrap();
+        assert_eq!(notes(&plan(&document)), [""; 0]);
+        assert_eq!(notes(&plan(&document.replace("890.123", "890.124"))), ["Kept schema"]);
     }
 }
 
@@ -186,7 +204,7 @@ fn payloads_are_read_in_their_dialects() {
     ] {
         let text = format!("\u{feff}{}{components}", with_message(&format!("payload: {payload}")));
         let plan = fresh(&text.replace('\n', "\r\n"));
-        assert_eq!(plan.declarations.types[0].schema, Some(expected), "{payload}");
+        assert_eq!(plan.declarations.types[0].schema, Some(expected.into()), "{payload}");
     }
 }
 
@@ -294,12 +312,12 @@ fn openapi_gives_the_bodies_of_requests_or_else_its_schemas() {
     ));
     let service = json!(found.services[0]);
     assert_eq!([&service["receives"][0]["type"], &service["sends"][0]["type"]], ["order", "done"]);
-    assert_eq!(found.types[0].schema, Some(json!({"type": ["string", "null"]})));
+    assert_eq!(found.types[0].schema, Some(json!({"type": ["string", "null"]}).into()));
 
     let found = read(
         "paths: {}\ncomponents: {schemas: {Paid: {type: object}, AWSEvent: {x-amazon-events-detail-type: Order Paid, \
          properties: {detail: {$ref: '#/components/schemas/Paid'}}}}}",
     );
     let types = Vec::from_iter(found.types.iter().map(|it| (it.name.as_str(), it.schema.clone())));
-    assert_eq!(types, [("Order Paid", Some(json!({"type": "object"})))]);
+    assert_eq!(types, [("Order Paid", Some(json!({"type": "object"}).into()))]);
 }

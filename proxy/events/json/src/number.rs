@@ -1,11 +1,24 @@
 //! Decimal numbers as text, of any length.
 
+use crate::decimal::Decimal;
+
 /// Whether the text is a number in JSON's syntax.
 pub fn is_json(text: &str) -> bool {
     let is_digit = |c: char| c.is_ascii_digit();
     text.starts_with(|c| c == '-' || is_digit(c))
         && text.ends_with(is_digit)
         && crate::check(text).is_ok()
+}
+
+/// Whether a token of valid JSON is a number whose value `serde_json` would change.
+pub fn is_long(token: &str) -> bool {
+    if !token.starts_with(|c: char| c == '-' || c.is_ascii_digit()) {
+        return false;
+    }
+    let reread = |text: &str| Some(text.parse::<serde_json::Number>().ok()?.to_string());
+    // Once in the request, and again when the stored record is loaded.
+    let last = reread(token).and_then(|stored| reread(&stored));
+    last.is_none_or(|last| Decimal::parse(&last) != Decimal::parse(token))
 }
 
 /// Converts a number as people write it, such as `+5`, `007` or `.5`, to JSON's syntax. All digits are kept.

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use json::Exact;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use super::{Invalid, check_name, invalid, is_default};
 use crate::delivery::Retry;
 use crate::pattern::Dialect;
-use crate::transform::edit::Edit;
+use crate::transform::edit::{Edit, read_exactly};
 use crate::transform::{self, Form, Transform, TransformError};
 
 /// The maximum number of parameters of one target.
@@ -35,7 +36,7 @@ pub struct Target {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub config: BTreeMap<String, Parameter>,
     /// Changes that are applied to the event before the parameters are computed.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "read_exactly")]
     pub edits: Vec<Edit>,
     /// The name of the connection that provides the credentials.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -140,11 +141,22 @@ fn default_window_ms() -> u64 {
 
 /// A parameter of a target: a constant, or a transform that computes a value from each event.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(untagged, from = "Value")]
+#[serde(untagged, from = "Exact")]
 #[schemars(!from)]
 pub enum Parameter {
     Made(transform::Parameter),
     Constant(Value),
+}
+
+impl From<Exact> for Parameter {
+    /// A constant with a long number becomes a string that contains its JSON. Targets receive the text of a constant,
+    /// so the string has the same meaning, also for older releases.
+    fn from(given: Exact) -> Self {
+        match given.long_text().filter(|_| Self::made(&given).is_none()) {
+            Some(text) => Self::Constant(text.into()),
+            None => given.rounded.into(),
+        }
+    }
 }
 
 impl From<Value> for Parameter {

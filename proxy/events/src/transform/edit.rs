@@ -1,12 +1,13 @@
 //! The edits of a rule's target: they insert, update, delete, rename and mask the fields of an event.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use json::edit::{self, Change, Convert, mask};
 use json::path::Path;
-use json::scan;
+use json::{Exact, scan};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{OUTPUT_BYTES_MAX, TransformError};
 use crate::event::{DataForm, Event};
@@ -21,12 +22,14 @@ pub enum Edit {
     /// Sets a field, whether it is there or not.
     Insert {
         path: String,
-        value: serde_json::Value,
+        #[serde(deserialize_with = "rounded")]
+        value: Exact,
     },
     /// Sets a field only where it is there.
     Update {
         path: String,
-        value: serde_json::Value,
+        #[serde(deserialize_with = "rounded")]
+        value: Exact,
     },
     Delete {
         path: String,
@@ -42,6 +45,29 @@ pub enum Edit {
         #[serde(default)]
         keep: usize,
     },
+}
+
+/// Serde buffers the fields of a tagged enum, which rounds their numbers. [`read_exactly`] restores them.
+fn rounded<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Exact, D::Error> {
+    serde_json::Value::deserialize(deserializer).map(Exact::from)
+}
+
+/// Deserializes a list of edits with every digit of their values.
+pub(crate) fn read_exactly<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<Edit>, D::Error> {
+    let read = |given: &Exact| -> serde_json::Result<Edit> {
+        let mut edit = given.read()?;
+        if let Edit::Insert { value, .. } | Edit::Update { value, .. } = &mut edit
+            && given.long_text().is_some()
+            && let Some(exact) = given.read::<BTreeMap<String, Exact>>()?.remove("value")
+        {
+            *value = exact;
+        }
+        Ok(edit)
+    };
+    let given = Vec::<Exact>::deserialize(deserializer)?;
+    given.iter().map(|it| read(it).map_err(serde::de::Error::custom)).collect()
 }
 
 /// Validated edits, in their order.
@@ -194,7 +220,7 @@ fn attribute(event: &mut Event, name: &str, edit: &Edit) -> Result<(), Transform
     Ok(())
 }
 
-fn plain(value: &serde_json::Value) -> String {
+fn plain(value: &Exact) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 

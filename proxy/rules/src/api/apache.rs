@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use api::Permission::SuperUser;
 use api::{Error, Result};
 use events::rule::{Bus, Parameter, Rule, State, Target, check_name};
+use json::Exact;
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Map, Value, json};
 
@@ -93,7 +94,7 @@ fn answer(bridge: &Bridge, outcome: Result<Value, Failure>) -> Reply {
 async fn manage(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     // An operation without parameters may be sent with an empty body.
     let body: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
-    let outcome = match serde_json::from_slice(body) {
+    let outcome = match Exact::parse(body).map(|it| it.marked()) {
         Ok(Value::Object(input)) => serve(&bridge, &request, &Input(input)).await,
         _ => Err(Error::invalid("the request body must be a JSON object").into()),
     };
@@ -372,7 +373,10 @@ fn parameter_in(name: &str, value: &Value) -> Value {
     }
     match text.strip_prefix("~/") {
         Some(file) if name == "path" => file.into(),
-        _ => value.clone(),
+        _ => match Exact::from_marked(value) {
+            Ok(long) if long.long_text().is_some() => json!(Parameter::from(long)),
+            _ => value.clone(),
+        },
     }
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use api::{Error, List, Manifest, Plan, Resource, Result};
 use events::rule::{Bus, Connection, Destination, Rule};
-use events::schema::{Saving, Schema};
+use events::schema::{Saving, Schema, precision_warning};
 use events::webhook::Source;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{exact, handler};
+use super::handler;
 use crate::archives::changes;
 use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
@@ -48,7 +48,7 @@ pub fn resources(bridge: &Arc<Bridge>) -> Vec<Resource> {
 }
 
 fn list<T: DeserializeOwned + JsonSchema>(name: &'static str) -> List {
-    List { check: |entry| exact::parse::<T>(entry).map(drop), ..List::of::<T>(name) }
+    List { check: |entry| handler::parse_resource::<T>(entry).map(drop), ..List::of::<T>(name) }
 }
 
 fn entries<T: DeserializeOwned>(manifest: &Manifest, list: &str) -> Result<Vec<T>> {
@@ -111,11 +111,11 @@ async fn save_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Resu
 async fn plan_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
     let (schemas, mut plan) = (entries::<Saving>(&manifest, SCHEMAS)?, Plan::default());
     let new_buses = HashSet::<String>::from_iter(manifest.names(BUSES));
-    for (schema @ Saving { bus, kind, .. }, text) in schemas.iter().zip(manifest.entries(SCHEMAS)) {
+    for schema @ Saving { bus, kind, .. } in &schemas {
         let trial = bridge.control.try_schema(schema, new_buses.contains(bus));
         let trial = trial.map_err(|it| it.of("schema", kind))?;
         plan.changes.push(trial.change("schema", format!("{bus}/{kind}"), newest));
-        plan.warnings.extend(exact::warning("schema", kind, text));
+        plan.warnings.extend(schema.schema.as_ref().and_then(|it| precision_warning(kind, it)));
     }
     let names = schemas.iter().map(|it| (it.bus.as_str(), it.kind.as_str()));
     bridge.control.check_room(&Vec::from_iter(names)).map(|()| plan)
@@ -126,7 +126,7 @@ fn newest(schema: &Schema) -> Value {
     let Schema { description, enforce, compatibility, .. } = schema;
     let newest = schema.newest();
     json!({"description": description, "enforce": enforce, "compatibility": compatibility,
-        "version": newest.map(|it| it.version), "schema": newest.map(|it| &it.schema)})
+        "version": newest.map(|it| it.version), "schema": newest.map(|it| it.schema.marked())})
 }
 
 async fn save_schemas(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
@@ -150,7 +150,6 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
     for (rule, text) in rules.iter().zip(Vec::from_iter(manifest.entries(RULES))) {
         let given = handler::parse(text)?;
         plan.warnings.extend(checks.of_rule(rule, &given).await);
-        plan.warnings.extend(exact::warning("rule", &rule.name, text));
     }
     plan.warnings.extend(bridge.rule_warnings(&rules, &buses, None));
     Ok(plan)

@@ -76,6 +76,6 @@ fn event(bridge: &Bridge, bus: &str, kind: &str, version: Option<u32>) -> Result
         description: schema.description,
         version: version.version,
         id: version.id,
-        schema: version.schema,
+        schema: version.schema.rounded,
     })
 }

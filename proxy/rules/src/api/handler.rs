@@ -1,18 +1,22 @@
 //! Code that the handlers share: adding them to the route table, size limits, and parsing of requests.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use api::{Call, Error, Json, Permission, Result, Route, Routes};
 use connector::Connector;
+use events::pattern::keep_exact;
+use json::Exact;
 use remoting::clock;
 use remoting::http::{Method, Request};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use super::{encoding, exact};
+use super::encoding;
 use crate::bridge::Bridge;
 use crate::bus::past::TimeRange;
 
@@ -29,6 +33,9 @@ const DAY_MS: i64 = 86_400_000;
 const LISTED_MAX: usize = 1000;
 
 pub(super) type Answer<T> = Result<Json<T>>;
+
+/// The fields of a JSON object.
+pub(super) type Fields = BTreeMap<String, Exact>;
 
 /// The routes of the event bridge.
 ///
@@ -175,38 +182,58 @@ pub(super) struct RangeQuery {
     until_ms: Option<i64>,
 }
 
-pub(super) fn body<T: serde::de::DeserializeOwned>(request: &Request) -> Result<T> {
-    parse(request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body))
+pub(super) fn body<T: DeserializeOwned>(request: &Request) -> Result<T> {
+    parse(without_mark(request))
 }
 
-pub(super) fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> Result<T> {
-    exact::parse(json)
-        .map_err(|error| Error::invalid(format!("the request body is invalid: {error}")))
+/// The body without a byte order mark.
+fn without_mark(request: &Request) -> &[u8] {
+    request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body)
+}
+
+pub(super) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
+    parse_resource(json).map_err(invalid_body)
+}
+
+/// A pattern that `serde_json` would change is passed as a string that contains its JSON, which has the same meaning.
+pub(super) fn parse_resource<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    // If parsing fails, parse the original, so that the line number in the error is correct.
+    let read = keep_exact(json).and_then(|text| serde_json::from_str(&text).ok());
+    read.map_or_else(|| serde_json::from_slice(json), Ok)
+}
+
+fn invalid_body(error: serde_json::Error) -> Error {
+    Error::invalid(format!("the request body is invalid: {error}"))
 }
 
 /// Parses the body and fills in the names from the URL path. The body may omit these names, but must not contradict
 /// them.
-pub(super) fn named<T: serde::de::DeserializeOwned>(
-    request: &Request,
-    names: &[(&str, &str)],
-) -> Result<T> {
-    let mut value: Value = match request.body.is_empty() {
-        true => json!({}),
-        false => body(request)?,
-    };
-    let Some(object) = value.as_object_mut() else {
-        return Err(Error::invalid("the request body must be a JSON object"));
-    };
+pub(super) fn named<T: DeserializeOwned>(request: &Request, names: &[(&str, &str)]) -> Result<T> {
+    from_fields(&named_fields(request, names)?)
+}
+
+/// The first half of [`named`], for a handler that changes the fields.
+pub(super) fn named_fields(request: &Request, names: &[(&str, &str)]) -> Result<Fields> {
+    let json = if request.body.is_empty() { b"{}" } else { without_mark(request) };
+    let quoted = keep_exact(json);
+    let given =
+        Exact::parse(quoted.as_ref().map_or(json, String::as_bytes)).map_err(invalid_body)?;
+    let mut fields: Fields =
+        given.read().map_err(|_| Error::invalid("the request body must be a JSON object"))?;
     for (field, name) in names {
-        let given = object.entry((*field).to_owned()).or_insert_with(|| (*name).into());
-        if given != name {
+        let given = fields.entry((*field).to_owned()).or_insert_with(|| Value::from(*name).into());
+        if given.as_str() != Some(name) {
             let message = format!(
                 "`{field}` is {given} in the body but `{name}` in the URL path; they must be the same"
             );
             return Err(Error::invalid(message));
         }
     }
-    serde_json::from_value(value).map_err(|error| Error::invalid(error.to_string()))
+    Ok(fields)
+}
+
+pub(super) fn from_fields<T: DeserializeOwned>(fields: &Fields) -> Result<T> {
+    Exact::of(fields).and_then(|it| it.read()).map_err(|error| Error::invalid(error.to_string()))
 }
 
 pub(super) fn number(request: &Request, name: &str) -> Result<Option<i64>> {

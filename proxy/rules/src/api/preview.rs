@@ -20,7 +20,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use worker::topics::Queue;
 
-use super::handler::{Answer, BYTES_MAX, Named, RangeQuery, Rows, limit, named, parse, time_range};
+use super::handler::{
+    Answer, BYTES_MAX, Fields, Named, RangeQuery, Rows, from_fields, limit, named, parse,
+    time_range,
+};
 use super::{needs, put};
 use crate::bridge::Bridge;
 use crate::bus::past::{RuleDryRun, Selection, TimeRange};
@@ -155,14 +158,12 @@ async fn preview(
 /// Compiles a draft, which needs no name yet.
 fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule> {
     bridge.configuration.bus(bus)?;
-    let mut fields: serde_json::Map<String, Value> = parse(draft.get().as_bytes())?;
-    fields.insert("bus".to_owned(), bus.into());
-    if fields.get("name").is_none_or(|name| name == "") {
-        fields.insert("name".to_owned(), "preview".into());
+    let mut fields: Fields = parse(draft.get().as_bytes())?;
+    fields.insert("bus".to_owned(), Value::from(bus).into());
+    if fields.get("name").is_none_or(|name| **name == "") {
+        fields.insert("name".to_owned(), Value::from("preview").into());
     }
-    let rule =
-        serde_json::from_value(fields.into()).map_err(|error| Error::invalid(error.to_string()))?;
-    let mut rule = CompiledRule::new(bridge.configuration.connectors, rule)?;
+    let mut rule = CompiledRule::new(bridge.configuration.connectors, from_fields(&fields)?)?;
     let stored = bridge.configuration.plan().rule(bus, &rule.rule.name);
     for (at, target) in rule.rule.targets.iter().enumerate() {
         let old = stored.iter().flat_map(|it| &it.rule.targets).find(|old| old.name == target.name);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use api::Permission::On;
 use api::{Effect, Error, Kind, Result, UPDATE};
 use events::schema::{
-    Checker, Compatibility, Fault, Saving, Schema, Version, id, incompatibilities,
+    Checker, Compatibility, Fault, Saving, Schema, Version, exact_id, id, incompatibilities,
 };
+use json::Exact;
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Value, json};
 
@@ -99,8 +100,10 @@ async fn answer(bridge: &Arc<Bridge>, request: &Request) -> Result<Value, Refusa
             Ok(shown(&schema, found))
         }
         ("POST", ["subjects", subject]) => {
-            let (schema, wanted) = (control.schema(bus, subject)?, id(&submitted_schema(request)?));
-            let found = schema.versions.iter().rfind(|version| version.id == wanted);
+            let (schema, sent) = (control.schema(bus, subject)?, submitted_schema(request)?);
+            let with_id = |id: String| schema.versions.iter().rfind(|version| version.id == id);
+            // Older releases rounded a schema before they computed its id.
+            let found = with_id(exact_id(&sent)).or_else(|| with_id(id(&sent)));
             let missing = || {
                 refuse(
                     NO_SCHEMA,
@@ -170,7 +173,7 @@ async fn register(
     request: &Request,
 ) -> Result<Value, Refusal> {
     let schema = submitted_schema(request)?;
-    let wanted = id(&schema);
+    let wanted = exact_id(&schema);
     let other = |known: &str| known != wanted && numeric_id(known) == numeric_id(&wanted);
     if bridge.control.schema_with_id(bus, other)?.is_some() {
         let message = "the id computed for this schema collides with the id of another schema on this bus; edit the schema's \
@@ -184,19 +187,19 @@ async fn register(
     Ok(json!({"id": numeric_id(&wanted)}))
 }
 
-fn saving(bus: &str, subject: &str, schema: Option<Value>) -> Saving {
+fn saving(bus: &str, subject: &str, schema: Option<Exact>) -> Saving {
     Saving { bus: bus.to_owned(), kind: subject.to_owned(), schema, ..Saving::default() }
 }
 
 /// Parses the schema in a request, which is sent as a JSON string.
-fn submitted_schema(request: &Request) -> Result<Value, Refusal> {
+fn submitted_schema(request: &Request) -> Result<Exact, Refusal> {
     let sent: Value = body(request)?;
     let kind = sent["schemaType"].as_str().unwrap_or("AVRO");
     if kind != "JSON" {
         return Err(refuse(INVALID, format!("`schemaType` must be JSON, not {kind}")));
     }
     let text = sent["schema"].as_str().unwrap_or_default();
-    serde_json::from_str(text)
+    Exact::parse(text.as_bytes())
         .map_err(|error| refuse(INVALID, format!("`schema` is not valid JSON: {error}")))
 }
 

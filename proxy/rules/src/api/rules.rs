@@ -7,11 +7,11 @@ use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, ListQuery, READ, 
 use events::rule::{Progress, Replay, Rule, State, Target};
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
-use serde::{Deserialize as _, Serialize};
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
 
-use super::handler::{Answer, Named, Rows, is_dry_run, named, number};
-use super::{exact, needs};
+use super::handler::{Answer, Named, Rows, from_fields, is_dry_run, named, named_fields, number};
+use super::needs;
 use crate::bridge::Bridge;
 use crate::control::references::References;
 use crate::control::waiting::{self, Waiting};
@@ -103,15 +103,15 @@ async fn waiting(bridge: Arc<Bridge>, request: Request) -> Answer<Waiting> {
 async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
     let request = &call.request;
     let names = [("bus", request.param("bus")), ("name", request.param("rule"))];
-    let mut given: Value = named(request, &names)?;
+    let mut given = named_fields(request, &names)?;
     // A program may send back the answer to its last change.
-    given.as_object_mut().and_then(|fields| fields.remove("warnings"));
-    let rule = Rule::deserialize(&given).map_err(|error| Error::invalid(error.to_string()))?;
+    given.remove("warnings");
+    let rule = from_fields(&given)?;
     let rule = match is_dry_run(request) {
         true => try_saving(&bridge, rule)?.0,
         false => bridge.control.save_rule(rule).await?.rule.clone(),
     };
-    with_warnings(&bridge, rule, &given, &call).await
+    with_warnings(&bridge, rule, &json!(given), &call).await
 }
 
 async fn with_warnings(
@@ -123,7 +123,6 @@ async fn with_warnings(
     let checks = bridge.control.warnings(References::stored(&bridge.configuration), &[]);
     let mut warnings = checks.of_rule(&rule, given).await;
     warnings.extend(bridge.rule_warnings(std::slice::from_ref(&rule), &[], Some(&call.caller)));
-    warnings.extend(exact::warning("rule", &rule.name, &call.request.body));
     Ok(Json(SavedRule { rule, warnings }))
 }
 

@@ -6,10 +6,10 @@ use api::Permission::On;
 use api::{Deleted, Error, Json, Kind, READ, Result, UPDATE};
 use events::schema::infer::EVENTS_MAX;
 use events::schema::{Compatibility, Enforce, Saving, Schema, Version};
+use json::Exact;
 use remoting::http::{Method, Request};
 use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::handler::{Answer, Named, RangeQuery, Rows, is_dry_run, named, number, time_range};
 use crate::bridge::Bridge;
@@ -54,7 +54,7 @@ struct Shown {
     id: Option<String>,
     /// The newest JSON Schema of the data. Lists omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    schema: Option<Value>,
+    schema: Option<Exact>,
     /// Lists omit the versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     versions: Vec<SchemaVersionSummary>,

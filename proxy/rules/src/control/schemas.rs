@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::{Error, Result};
 use events::schema::{Fault, SCHEMAS_MAX, Saving, Schema, impact};
+use json::Exact;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use remoting::clock;
 use schemars::JsonSchema;
@@ -52,13 +53,14 @@ impl Control {
         &self,
         bus: &str,
         accepts: impl Fn(&str) -> bool,
-    ) -> Result<Option<(String, Value)>> {
+    ) -> Result<Option<(String, Exact)>> {
         self.configuration.bus(bus)?;
-        let version = |version: &Value| {
-            let id = version["id"].as_str().filter(|id| accepts(id))?;
-            Some((id.to_owned(), version["schema"].clone()))
+        let of = |schema: &Exact| {
+            let mut versions = schema["versions"].as_array()?.iter();
+            let at = versions.position(|it| it["id"].as_str().is_some_and(&accepts))?;
+            let found = schema.read::<Schema>().ok()?.versions.into_iter().nth(at)?;
+            Some((found.id, found.schema))
         };
-        let of = |schema: &Value| schema["versions"].as_array()?.iter().find_map(version);
         Ok(self.configuration.records.find(&key("schema", &[bus, ""]), of))
     }
 
@@ -88,7 +90,7 @@ impl Control {
         let new = saved.newest().filter(|new| old.as_ref().is_none_or(|old| old.id != new.id));
         let broken = match new {
             Some(new) => {
-                let old = old.as_ref().map(|old| &old.schema);
+                let old = old.as_ref().map(|old| &*old.schema);
                 self.broken_rules(&saving.bus, &saving.kind, old, &new.schema).await
             }
             None => Vec::new(),
@@ -135,7 +137,7 @@ impl Control {
             return Err(Error::invalid("`schema` is missing; set it to the JSON Schema to check"));
         };
         let known: Option<Schema> = self.configuration.get(&record(&saving.bus, &saving.kind))?.0;
-        let old = known.as_ref().and_then(Schema::newest).map(|newest| &newest.schema);
+        let old = known.as_ref().and_then(Schema::newest).map(|newest| &*newest.schema);
         let broken = known.as_ref().and_then(|known| {
             known.broken_by(saving.compatibility.unwrap_or(known.compatibility), new)
         });

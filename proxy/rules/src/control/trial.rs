@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use api::{Change, Error, Result};
 use events::rule::{Bus, Connection, topic_name};
+use json::Exact;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Control;
 
@@ -36,7 +37,7 @@ impl<T: Serialize> Trial<T> {
 
 /// The fields of a resource that users set.
 fn settings(resource: &impl Serialize) -> Value {
-    let mut value = json!(resource);
+    let mut value = Exact::of(resource).map(|it| it.marked()).unwrap_or_default();
     let strip = |value: &mut Value| {
         if let Some(fields) = value.as_object_mut() {
             fields.retain(|name, _| !MAINTAINED.contains(&name.as_str()));

@@ -105,12 +105,12 @@ impl Control {
 
     fn webhook_record(&self, bus: &str, name: &str) -> Result<Value> {
         let record = self.configuration.records.get(&key(KIND, &[bus, name]));
-        record.map(|record| record.value).ok_or_else(|| missing(bus, name))
+        record.map(|record| record.value.rounded).ok_or_else(|| missing(bus, name))
     }
 
     fn masked_webhooks(&self, prefix: &str) -> Vec<Source> {
         let records = self.configuration.records.under(prefix).into_iter();
-        records.filter_map(|record| Vault::masked_source(record).ok()).collect()
+        records.filter_map(|record| Vault::masked_source(record.rounded).ok()).collect()
     }
 }
 

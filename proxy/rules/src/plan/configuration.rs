@@ -10,6 +10,7 @@ use api::{Error, Result};
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector};
 use events::rule::{Bus, Connection, Destination, Progress, Replay};
+use json::Exact;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use remoting::clock;
 use serde::Serialize;
@@ -154,7 +155,9 @@ impl Configuration {
     pub(crate) fn watch(&self, kind: &'static str) -> watch::Receiver<Snapshot> {
         let known = || {
             let records = self.records.entries_under(&key(kind, &[])).into_iter();
-            watch::Sender::new(records.map(|(name, value)| (name, Arc::new(value))).collect())
+            watch::Sender::new(
+                records.map(|(name, value)| (name, Arc::new(value.rounded))).collect(),
+            )
         };
         self.other_kinds.lock().entry(kind).or_default().get_or_insert_with(known).subscribe()
     }
@@ -162,14 +165,14 @@ impl Configuration {
     /// The value of a record and its revision.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<(Option<T>, Option<i64>)> {
         let Some(record) = self.records.get(key) else { return Ok((None, None)) };
-        let value = serde_json::from_value(record.value).map_err(|error| malformed(key, &error))?;
+        let value = record.value.read().map_err(|error| malformed(key, &error))?;
         Ok((Some(value), Some(record.revision)))
     }
 
     /// The values of all records whose keys start with `prefix`. Malformed records are skipped.
     pub(crate) fn list<T: DeserializeOwned>(&self, prefix: &str) -> Vec<T> {
         let values = self.records.under(prefix).into_iter();
-        values.filter_map(|value| serde_json::from_value(value).ok()).collect()
+        values.filter_map(|value| value.read().ok()).collect()
     }
 
     /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a conflict.
@@ -179,7 +182,7 @@ impl Configuration {
         value: Option<T>,
         revision: Option<i64>,
     ) -> Result<bool> {
-        let value = value.map(serde_json::to_value).transpose();
+        let value = value.map(|it| Exact::of(&it)).transpose();
         let value = value.map_err(|error| malformed(key, &error))?;
         if value.is_none() && revision.is_none() {
             return Ok(true);
@@ -302,7 +305,9 @@ impl Configuration {
             if let Some(snapshot) = self.other_kinds.lock().get(kind) {
                 if let Some(snapshot) = snapshot {
                     snapshot.send_modify(|records| match value {
-                        Some(value) => drop(records.insert(name.to_owned(), Arc::new(value))),
+                        Some(value) => {
+                            drop(records.insert(name.to_owned(), Arc::new(value.rounded)))
+                        }
                         None => drop(records.remove(name)),
                     });
                 }

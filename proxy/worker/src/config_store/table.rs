@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 
 use backend::Entry;
+use json::Exact;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// How many rejected changes are remembered, so that their writers can detect the conflict.
 const REJECTED_MAX: usize = 1024;
@@ -24,8 +24,8 @@ pub(super) struct Change {
     /// True if the record only repeats the current value to protect it from retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) renewed: bool,
-    /// The new value; `None` deletes the key.
-    pub(super) value: Option<Value>,
+    /// The new value; `None` deletes the key. Long numbers are stored with every digit, and older releases round them.
+    pub(super) value: Option<Exact>,
 }
 
 impl Change {
@@ -58,7 +58,7 @@ impl Change {
 pub struct Versioned {
     pub revision: i64,
     stored_ms: i64,
-    pub value: Value,
+    pub value: Exact,
 }
 
 /// One proxy's in-memory copy of the configuration store.
@@ -87,12 +87,12 @@ pub(super) struct Table {
 
 impl Table {
     /// Iterates over the values whose keys start with `prefix`.
-    pub(super) fn under(&self, prefix: &str) -> impl Iterator<Item = &Value> {
+    pub(super) fn under(&self, prefix: &str) -> impl Iterator<Item = &Exact> {
         self.entries_under(prefix).map(|(_, value)| value)
     }
 
     /// The values whose keys start with `prefix`, each with the rest of its key.
-    pub(super) fn entries_under(&self, prefix: &str) -> impl Iterator<Item = (&str, &Value)> {
+    pub(super) fn entries_under(&self, prefix: &str) -> impl Iterator<Item = (&str, &Exact)> {
         let from = self.entries.range::<str, _>((Included(prefix), Unbounded));
         from.map_while(move |(key, entry)| Some((key.strip_prefix(prefix)?, &entry.value)))
     }
@@ -188,7 +188,7 @@ mod tests {
             key: key.to_owned(),
             after,
             renewed: false,
-            value: (value > 0).then(|| json!(value)),
+            value: (value > 0).then(|| json!(value).into()),
         }
     }
 
@@ -201,6 +201,13 @@ mod tests {
     }
 
     #[test]
+    fn a_long_number_is_stored_as_a_number_that_older_releases_can_read() {
+        let body = r#"{"value":{"n":123456789012345678901234}}"#;
+        let change: Change = serde_json::from_str(body).unwrap();
+        assert_eq!(change.encode(false).body, body.as_bytes());
+    }
+
+    #[test]
     fn of_two_changes_to_the_same_revision_the_first_counts() {
         let mut table = Table::default();
         table.apply(0, 0, change("a", None, 1));
@@ -209,12 +216,15 @@ mod tests {
         table.apply(3, 0, change("a", Some(0), 4));
         // A concurrent read applies the same offset again.
         table.apply(2, 0, change("a", Some(2), 5));
-        assert_eq!(table.entries["a"].value, 3);
+        assert_eq!(*table.entries["a"].value, 3);
         assert_eq!(table.rejected, [1, 3]);
         table.apply(4, 0, change("a", Some(2), 0));
         assert!(table.entries.is_empty());
         table.apply(5, 0, change("a", None, 6));
-        assert_eq!(table.entries["a"], Versioned { revision: 5, stored_ms: 0, value: json!(6) });
+        assert_eq!(
+            table.entries["a"],
+            Versioned { revision: 5, stored_ms: 0, value: json!(6).into() }
+        );
     }
 
     #[test]

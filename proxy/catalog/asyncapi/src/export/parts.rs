@@ -99,7 +99,7 @@ impl Schemas {
         if let Some((schema, newest)) =
             entry.schema.as_ref().and_then(|it| Some((it, it.newest()?)))
         {
-            self.add(&name, key, &newest.schema, target)?;
+            self.add(&name, key, &newest.schema.marked(), target)?;
             out.schema = json!({"$ref": format!("#/components/schemas/{key}")});
             if schema.compatibility != Compatibility::default() {
                 out.extension["compatibility"] = schema.compatibility.name().into();

@@ -187,9 +187,11 @@ impl Merger {
         let name =
             format!("type `{channel}/{}`", found.fields["type"].as_str().unwrap_or_default());
         let versions = entry.and_then(|it| it.schema.as_ref());
-        let newest = versions.and_then(|it| it.newest()).map(|it| &it.schema);
-        let schema =
-            found.schema.take().and_then(|it| self.new_schema(&name, &found.place, &it, newest));
+        let newest = versions.and_then(|it| it.newest()).map(|it| it.schema.marked());
+        let schema = found
+            .schema
+            .take()
+            .and_then(|it| self.new_schema(&name, &found.place, &it, newest.as_ref()));
         let mode = found.fields.as_object_mut().and_then(|it| it.remove("compatibility"));
         let mode = mode.filter(|mode| versions.is_none_or(|it| mode != it.compatibility.name()));
         match mode {
@@ -236,7 +238,7 @@ impl Merger {
             return None;
         }
         let schema = given.to_stored();
-        if let Err(invalid) = Checker::new(&schema) {
+        if let Err(invalid) = Checker::new(&tree::rounded(&schema)) {
             self.notes.add(Kind::InvalidSchema, &invalid.to_string(), &place);
             return None;
         }

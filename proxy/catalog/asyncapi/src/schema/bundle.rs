@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use validator::Validator;
 
 use super::dialect::{Role, is_checked_format, keyword};
-use crate::tree::{items, misleads_tools};
+use crate::tree::{items, misleads_tools, rounded};
 
 type Schema = Map<String, Value>;
 /// The error is a keyword that the target cannot express.
@@ -208,10 +208,10 @@ fn to_openapi(schema: &mut Schema) {
     restore_format(schema);
     // Validators refuse a default that does not fit its schema.
     if let Some(default) = schema.get("default") {
-        let mut whole = Value::Object(schema.clone());
+        let mut whole = rounded(&Value::Object(schema.clone()));
         let is_simple = !misleads_tools(&whole) && !schema.contains_key("properties");
         whole["$schema"] = "http://json-schema.org/draft-07/schema#".into();
-        if !(is_simple && Validator::new(&whole).is_ok_and(|it| it.fits(default))) {
+        if !(is_simple && Validator::new(&whole).is_ok_and(|it| it.fits(&rounded(default)))) {
             rename(schema, "default", "x-default");
         }
     }

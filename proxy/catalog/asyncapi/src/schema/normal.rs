@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
+use json::Exact;
 use serde_json::{Map, Value, json};
 
 use super::bundle::{Bundle, also, rename};
@@ -156,7 +157,8 @@ impl<'a> Normalizer<'_, 'a> {
 
     fn copy(&self, place: &Place<'a>) -> Result<Value> {
         self.budget.spend(place.key.len() + tree::bytes(place.value), place)?;
-        Ok(tree::rounded(place.value))
+        // As in a stored schema, only long numbers keep their spelling.
+        Ok(Exact::from_marked(place.value).map_or_else(|_| place.value.clone(), |it| it.marked()))
     }
 
     /// The name of a reference's target.
