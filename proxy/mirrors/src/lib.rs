@@ -10,6 +10,7 @@ pub mod search;
 pub mod translate;
 pub mod window;
 
+pub mod api;
 pub mod definition;
 pub mod lag;
 pub mod names;

@@ -1,7 +1,8 @@
 //! The phases of a mirror, and the actions that change them.
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// The stage of a mirror's life. It is stored with the definition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -25,6 +26,13 @@ pub enum Action {
     Promote,
     Failover,
     Restart,
+}
+
+/// Reads a phase in a response, where one of a later release is no error. A stored phase must be known.
+pub(crate) fn or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(serde_json::Value::deserialize(deserializer)?).unwrap_or_default())
 }
 
 impl Phase {

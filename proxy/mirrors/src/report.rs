@@ -13,6 +13,7 @@ pub const UNASSIGNED: &str = "no proxy runs mirrors now";
 #[serde(rename_all = "camelCase", default)]
 #[schemars(rename = "MirrorStatus")]
 pub struct Status {
+    #[serde(deserialize_with = "crate::phase::or_default")]
     pub phase: Phase,
     pub state: State,
     /// The messages at the source that the mirror has not handled yet.
@@ -50,6 +51,10 @@ pub enum State {
     Paused,
     Switching,
     Ended,
+    /// A value of a later release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The progress of one topic.
@@ -119,6 +124,10 @@ pub enum GroupState {
     ActiveAtTarget,
     /// The offsets cannot be translated. `note` has the reason.
     Failed,
+    /// A value of a later release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The delayed messages that wait at the source and are held at the target.
@@ -132,9 +141,11 @@ pub struct HeldStatus {
 }
 
 /// A reason why a part of a mirror does not make progress.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[schemars(rename = "MirrorProblem")]
+#[derive(
+    Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(!default, rename = "MirrorProblem")]
 pub struct Problem {
     pub kind: ProblemKind,
     /// The topic without a namespace, if the problem concerns only one.
@@ -146,7 +157,7 @@ pub struct Problem {
 
 /// The kinds of problems, beginning with the most serious.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "camelCase")]
 #[schemars(rename = "MirrorProblemKind")]
@@ -161,6 +172,11 @@ pub enum ProblemKind {
     Target,
     /// The mirror continues, but leaves something out.
     Warning,
+    /// A value of a later release.
+    #[default]
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The progress or the result of a `promote` or a `failover`.
@@ -206,12 +222,16 @@ pub enum SwitchStep {
     Done,
     /// The promotion has timed out, and the mirror continues to run.
     TimedOut,
+    /// A value of a later release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
 }
 
 /// The result of testing one thing that a mirror needs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[schemars(rename = "MirrorCheck")]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(!default, rename = "MirrorCheck")]
 pub struct Check {
     /// The subject of the test, such as `source` or `topics`.
     pub subject: String,

@@ -1,6 +1,6 @@
 //! The figures of flows for the history and the findings of the cluster.
 
-use flow_runner::Counts;
+use flow::api::Counts;
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 

@@ -16,7 +16,7 @@ mod service;
 mod settings;
 mod tracking;
 
-pub use flow_runner::DeadLetter;
+pub use flow::api::DeadLetter;
 pub use metrics::METRICS;
 pub use resource::{FlowReferences, resource};
 pub use routes::routes;

@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use flow_runner::{Counts, Metrics};
+use flow::api::Counts;
+use flow_runner::Metrics;
 use telemetry::{Metric, Page, Unit};
 
 use crate::service::Flows;

@@ -11,11 +11,12 @@ use api::Permission::On;
 use api::{Action, DELETE, GET, Kind, Need, Permission, Routes, SUBSCRIBE, Table, UPDATE};
 use connector::{Connector, SourceConnector};
 use flow::Definition;
+use flow::api::FlowDefinition;
 use serde_json::{Value, json};
 
 use crate::needs;
 use crate::service::Flows;
-use request::{FlowCheck, FlowDefinition, FlowDraft, FlowManifest};
+use request::{FlowCheck, FlowDraft, FlowManifest};
 
 /// The size limit of a request.
 const BYTES_MAX: usize = 4 * 1024 * 1024;

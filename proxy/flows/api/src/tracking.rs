@@ -1,7 +1,8 @@
 //! The history of a stored message in flows, and their dead letters, for the message browser.
 
 use bytes::Bytes;
-use flow_runner::{DeadLetter, Error};
+use flow::api::DeadLetter;
+use flow_runner::Error;
 use protocol::record::Record;
 
 use crate::service::Flows;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use connector::{CompiledTarget, Context, Finding};
 use events::rule::Target;
 use flow::Plan;
+use flow::api::Check;
 use futures_util::future::join_all;
 use worker::Error::Invalid;
 use worker::Queue;
 
 use crate::host::Identity;
 use crate::outside::{INSPECTION_TIMEOUT, Outside, limited};
-use crate::report::Check;
 use crate::shared::{Shared, is_inside};
 use crate::source::Source;
 use crate::topology::refusal_of_stock;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use flow::api::Counts;
 use flow_state::Progress;
 use serde::{Deserialize, Serialize};
 
-use crate::report::Counts;
 use crate::tally::Tally;
 
 /// The offset of an input that begins at the oldest message of its queue.

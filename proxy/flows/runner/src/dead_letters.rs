@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
+use flow::api::DeadLetter;
 use worker::{Error, offsets, topics};
 
 use crate::journal::Halt;
-use crate::report::DeadLetter;
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::topology::{Spec, Topology};

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use connector::{CompiledTarget, Delivery, Guarantee, Sink, SinkError};
 use events::rule::Order;
+use flow::api::Failure;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -17,7 +18,6 @@ use crate::draft::Draft;
 use crate::meter::{PAUSE_MAX, TaskMeter};
 use crate::outside;
 use crate::parcel::Parcel;
-use crate::report::Failure;
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
 

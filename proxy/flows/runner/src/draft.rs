@@ -4,11 +4,10 @@ use backend::Entry;
 use bytes::Bytes;
 use events::event::Event;
 use events::event::message::PLAIN;
+use flow::api::Failure;
 use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use serde::{Deserialize, Serialize};
-
-use crate::report::Failure;
 
 /// The property of a dead letter that describes the failure, as JSON.
 const FAILURE: &str = "EB_FLOW_FAILURE";

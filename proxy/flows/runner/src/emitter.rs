@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use connector::{CompiledTarget, Delivery, SinkError};
 use events::event::Event;
+use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
 use protocol::properties::{self, name};
 
 use crate::draft::{self, Choice, Destination, Draft, Origin};
-use crate::report::{Counts, Failure};
 use crate::shared::{Instance, is_built_in, is_inside};
 use crate::tally::Tally;
 use crate::{names, parcel, shuffle};

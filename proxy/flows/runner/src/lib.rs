@@ -49,10 +49,7 @@ mod wire;
 
 pub use host::{BusMessage, Flow, Host, Identity, Settings};
 pub use names::{consumer_group, dead_letter_topic};
-pub use report::{
-    Check, Counts, DeadLetter, Failure, Metrics, PartitionStatus, QueuePosition, State, Status,
-    StepCounts, TargetCounts, TaskStatus,
-};
+pub use report::{Metrics, Status};
 pub use runner::Runner;
 pub use shared::is_inside;
 pub use worker::Error;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use backend::append::{AppendError, GroupEntry};
 use backend::{Backend, Failed};
 use bytes::Bytes;
+use flow::api::Failure;
 use parking_lot::Mutex;
 use protocol::reply::ReplyCode;
 use worker::{CheckpointTable, Commit, CommitError, Outcome, Output};
@@ -15,7 +16,6 @@ use crate::draft;
 use crate::journal::{self, Log, Message, NotAppended};
 use crate::meter::Retry;
 use crate::names;
-use crate::report::Failure;
 use crate::shared::Instance;
 use crate::topology::{Kind, Spec, needs_append};
 

@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flow::api::Counts;
 use parking_lot::Mutex;
 use remoting::clock;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::report::{Counts, Metrics};
+use crate::report::Metrics;
 
 /// A task that has received nothing for this long has read all of its input.
 const CAUGHT_UP_MS: i64 = 1000;

@@ -7,6 +7,7 @@ use connector::{CompiledTarget, Context};
 use events::event::Event;
 use events::rule::Target;
 use flow::OnError;
+use flow::api::Failure;
 use parking_lot::Mutex;
 use protocol::properties::{self, name};
 use worker::{Error, Queue};
@@ -18,7 +19,6 @@ use crate::lookup::Tables;
 use crate::meter::FlowMeter;
 use crate::names;
 use crate::outside::Outside;
-use crate::report::Failure;
 use crate::source::{Cluster, Source};
 use crate::threads::Threads;
 

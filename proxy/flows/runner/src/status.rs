@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backend::Failed;
+use flow::api::{Counts, PartitionStatus, QueuePosition, State, TaskStatus};
 use futures_util::{StreamExt as _, stream};
 use remoting::clock;
 use worker::offsets;
 
 use crate::checkpoint::{Bookmark, Layout, Position};
 use crate::feed::complete_positions;
-use crate::report::{Counts, PartitionStatus, QueuePosition, State, Status, TaskStatus};
+use crate::report::Status;
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::tally::Tally;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use backend::Entry;
 use bytes::Bytes;
+use flow::api::{Counts, Failure};
 use worker::offsets;
 
 use crate::batch::Batch;
@@ -16,7 +17,6 @@ use crate::log::BrokerLog;
 use crate::meter::{BROKER_PAUSE_MAX, TaskMeter};
 use crate::names;
 use crate::parcel::Parcel;
-use crate::report::{Counts, Failure};
 use crate::router::Router;
 use crate::send::send_all;
 use crate::shared::Instance;

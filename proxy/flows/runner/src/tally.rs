@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use flow::Plan;
+use flow::api::{StepCounts, TargetCounts};
 use serde::{Deserialize, Serialize};
 
 use crate::names;
-use crate::report::{StepCounts, TargetCounts};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

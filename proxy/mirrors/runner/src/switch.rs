@@ -84,7 +84,9 @@ async fn finish(
     loop {
         let report = &mut journal.report;
         let outcome = match report.step {
-            SwitchStep::Draining => return Err("the stored report has lost a step".into()),
+            SwitchStep::Draining | SwitchStep::Unknown => {
+                return Err("the stored report has lost a step".into());
+            }
             SwitchStep::TimedOut => return Ok(Phase::Running),
             SwitchStep::Done if report.is_failover => return Ok(Phase::FailedOver),
             SwitchStep::Done => return Ok(Phase::Promoted),

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use api::{Call, Deleted, Error, Json, Result};
 use events::rule::Start;
+use flow::api::{FlowLosses, FlowRedrive, FlowSummary};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::reports::{Answer, FlowSummary};
+use super::reports::{Answer, summary};
 use super::request;
 use crate::control::Rewind;
 use crate::control::save::{Options, Outcome};
@@ -46,26 +47,11 @@ pub(super) struct FlowChangeList {
     flows: Vec<Outcome>,
 }
 
-/// The result of a dry run.
-#[derive(Serialize, JsonSchema)]
-pub(super) struct FlowLosses {
-    /// The data that the change would drop.
-    losses: Vec<String>,
-}
-
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum FlowReset {
     Done(FlowSummary),
     DryRun(FlowLosses),
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct FlowRedrive {
-    redriven: u64,
-    /// In a dry run, the data that the redriven events would overwrite.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    losses: Vec<String>,
 }
 
 fn options(call: &Call<SaveQuery>) -> Options {
@@ -114,7 +100,7 @@ async fn set_paused(flows: &Flows, call: &Call, paused: bool) -> Answer<FlowSumm
     if !call.dry_run {
         flows.control.set_paused(name, paused).await?;
     }
-    Ok(Json(FlowSummary::new(name, &flows.catalog.entry(name)?.record)))
+    Ok(Json(summary(name, &flows.catalog.entry(name)?.record)))
 }
 
 pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<FlowReset> {
@@ -140,7 +126,7 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
         return Ok(Json(FlowReset::DryRun(FlowLosses { losses })));
     }
     flows.control.reset(name, to).await?;
-    Ok(Json(FlowReset::Done(FlowSummary::new(name, &flows.catalog.entry(name)?.record))))
+    Ok(Json(FlowReset::Done(summary(name, &flows.catalog.entry(name)?.record))))
 }
 
 pub(super) async fn redrive(flows: Arc<Flows>, call: Call) -> Answer<FlowRedrive> {

@@ -6,13 +6,14 @@ use api::{Call, Error, Json, Result};
 use connector::RequestPreview;
 use events::event::Event;
 use events::rule::Connection;
+use flow::api::{DeadLetterPreview, FlowChecks, FlowPreview, StepPreview, TargetPreview};
 use flow::{Dead, Evaluation, Plan};
-use flow_runner::{Check, Identity};
+use flow_runner::Identity;
 use remoting::clock;
 use remoting::http::Request;
 use rules::{CloudEvent, sample_event};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::reports::Answer;
@@ -26,6 +27,8 @@ const EVENTS_MAX: usize = 1000;
 const REQUESTS_MAX: usize = 100;
 /// The number of newest events among which a preview looks for those before `untilMs`.
 const SEARCHED_MAX: usize = 100_000;
+
+type Preview = FlowPreview<CloudEvent, RequestPreview>;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -41,57 +44,6 @@ pub(super) struct PreviewQuery {
 #[derive(Deserialize)]
 struct Sample {
     sample: Option<Vec<Box<RawValue>>>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct FlowChecks {
-    ok: bool,
-    checks: Vec<Check>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct FlowPreview {
-    name: String,
-    /// Whether events are missing, because the preview reached a limit on its size or on repeating timers.
-    truncated: bool,
-    /// The input, oldest first.
-    source: Vec<CloudEvent>,
-    /// The store time of each event in `source`.
-    stored_ms: Vec<i64>,
-    /// The value of the parameter `untilMs` that selects the same messages again.
-    until_ms: i64,
-    steps: Vec<StepPreview>,
-    targets: Vec<TargetPreview>,
-    dead_letters: Vec<DeadLetterPreview>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct StepPreview {
-    /// The number of the step, starting at 1.
-    step: usize,
-    kind: &'static str,
-    /// The output of the step.
-    events: Vec<CloudEvent>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct TargetPreview {
-    name: String,
-    events: Vec<CloudEvent>,
-    /// The requests for the first 100 events.
-    requests: Vec<RequestPreview>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct DeadLetterPreview {
-    /// Null if the event failed after the last step.
-    step: Option<usize>,
-    kind: &'static str,
-    /// The line in the step's JavaScript or SQL.
-    line: Option<u32>,
-    reason: String,
-    event: CloudEvent,
 }
 
 /// The plan of the draft in the body, or of the saved flow if the body has none.
@@ -116,10 +68,7 @@ pub(super) async fn check(flows: Arc<Flows>, call: Call) -> Answer<FlowChecks> {
     Ok(Json(FlowChecks { ok: checks.iter().all(|check| check.ok), checks }))
 }
 
-pub(super) async fn preview(
-    flows: Arc<Flows>,
-    call: Call<PreviewQuery>,
-) -> Result<Json<FlowPreview>> {
+pub(super) async fn preview(flows: Arc<Flows>, call: Call<PreviewQuery>) -> Answer<Preview> {
     let plan = plan(&flows, &call.request).await?;
     // A `call` step sends real requests.
     if !plan.calls().is_empty() {
@@ -128,7 +77,7 @@ pub(super) async fn preview(
     evaluate(flows, plan, call).await
 }
 
-async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> Answer<FlowPreview> {
+async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> Answer<Preview> {
     let inputs = match given_sample(&call.request.body)? {
         Some(inputs) => inputs,
         None => {
@@ -143,8 +92,11 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
         flows.runner.evaluate(&plan, inputs).await.map_err(refusal)?;
     let shown = |events: &[Event]| events.iter().map(CloudEvent::from).collect();
     let steps = steps.iter().zip(1..);
-    let steps =
-        steps.map(|(it, step)| StepPreview { step, kind: it.kind, events: shown(&it.events) });
+    let steps = steps.map(|(it, step)| StepPreview {
+        step,
+        kind: it.kind.into(),
+        events: shown(&it.events),
+    });
     let mut targets = Vec::new();
     for (index, (target, events)) in plan.targets().iter().zip(&outputs).enumerate() {
         let requests = flows
@@ -158,7 +110,7 @@ async fn evaluate(flows: Arc<Flows>, plan: Plan, call: Call<PreviewQuery>) -> An
         });
     }
     let dead = dead.into_iter().map(|Dead { event, step, kind, line, reason, .. }| {
-        DeadLetterPreview { step, kind, line, reason, event: (&event).into() }
+        DeadLetterPreview { step, kind: kind.into(), line, reason, event: (&event).into() }
     });
     let (name, steps, dead_letters) = (plan.name().to_owned(), steps.collect(), dead.collect());
     Ok(Json(FlowPreview {

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 
 use api::{Call, Json, Kind, LIST, Raw, Result};
-use flow_runner::{Counts, DeadLetter, State, StepCounts, TargetCounts, TaskStatus};
+use flow::api::{
+    DeadLetter, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey, FlowKeyList, FlowList,
+    FlowStatus, FlowSummary, State,
+};
 use futures_util::{StreamExt as _, stream};
 use rules::CloudEvent;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::request::FlowDefinition;
 use crate::catalog::Entry;
 use crate::problem::refusal;
 use crate::record::Record;
@@ -46,102 +48,10 @@ pub(super) struct StateQuery {
     limit: LimitQuery,
 }
 
-#[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct FlowSummary {
-    name: String,
-    /// A flow that is deleted and created again has a new id.
-    id: String,
-    revision: i64,
-    paused: bool,
-    created_ms: i64,
-    modified_ms: i64,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct Flow {
-    #[serde(flatten)]
-    summary: FlowSummary,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<FlowStatus>,
-    #[schemars(with = "FlowDefinition")]
-    definition: Raw,
-}
-
-/// The state of a flow in the whole cluster. A flow that this proxy cannot compile has no figures.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct FlowStatus {
-    state: State,
-    /// The distinct reasons for which tasks wait.
-    waiting: Vec<String>,
-    #[serde(flatten)]
-    figures: Option<Figures>,
-    /// Lists omit the tasks.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tasks: Option<Vec<TaskStatus>>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-struct Figures {
-    /// The age of the oldest message that a task has not processed.
-    lag_seconds: f64,
-    /// The number of source messages that are not processed, including those that the source's filter will skip.
-    lag_messages: i64,
-    state_bytes: u64,
-    /// False if a broker lacks the conditional group append. The flow then runs at least once.
-    exactly_once: bool,
-    /// What an outside source promises about repeated and lost events.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    source_promise: Option<&'static str>,
-    /// The names of the outside targets that get each event exactly once.
-    exact_targets: Vec<String>,
-    #[serde(flatten)]
-    counts: Counts,
-    steps: Vec<StepCounts>,
-    targets: Vec<TargetCounts>,
-    /// The dead letters that have not been redriven. It is absent if the flow never had one, and null if it is unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    dead_letters: Option<Option<u64>>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct FlowList {
-    flows: Vec<Flow>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct FlowDeadLetterList {
-    total: u64,
-    dead_letters: Vec<FlowDeadLetter>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct FlowDeadLetter {
-    #[serde(flatten)]
-    letter: DeadLetter,
-    event: CloudEvent,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct FlowKeyList {
-    keys: Vec<FlowKey>,
-}
-
-/// A key of a stateful step.
-#[derive(Serialize, JsonSchema)]
-struct FlowKey {
-    step: usize,
-    state: Raw,
-}
-
-impl FlowSummary {
-    pub(super) fn new(name: &str, record: &Record) -> Self {
-        let Record { revision, paused, created_ms, modified_ms, .. } = *record;
-        let (name, id) = (name.to_owned(), record.identity.id.clone());
-        Self { name, id, revision, paused, created_ms, modified_ms }
-    }
+pub(super) fn summary(name: &str, record: &Record) -> FlowSummary {
+    let Record { revision, paused, created_ms, modified_ms, .. } = *record;
+    let (name, id) = (name.to_owned(), record.identity.id.clone());
+    FlowSummary { name, id, revision, paused, created_ms, modified_ms }
 }
 
 pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> FlowStatus {
@@ -157,7 +67,7 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
                 lag_messages: status.lag_messages,
                 state_bytes: status.state_bytes,
                 exactly_once: status.exactly_once,
-                source_promise: status.source_promise,
+                source_promise: status.source_promise.map(str::to_owned),
                 exact_targets: status.exact_targets,
                 counts: status.counts,
                 steps: status.steps,
@@ -175,16 +85,16 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
     FlowStatus { state, waiting, figures, tasks: with_tasks.then_some(tasks) }
 }
 
-fn shown(name: &str, entry: &Entry, status: Option<FlowStatus>) -> Flow {
+fn shown(name: &str, entry: &Entry, status: Option<FlowStatus>) -> Flow<Raw> {
     let definition = Raw(entry.record.definition.clone());
-    Flow { summary: FlowSummary::new(name, &entry.record), status, definition }
+    Flow { summary: summary(name, &entry.record), status, definition }
 }
 
-async fn listed(flows: &Flows, name: &str, entry: &Entry, with_status: bool) -> Flow {
+async fn listed(flows: &Flows, name: &str, entry: &Entry, with_status: bool) -> Flow<Raw> {
     shown(name, entry, if with_status { Some(status(flows, entry, false).await) } else { None })
 }
 
-pub(super) async fn list(flows: Arc<Flows>, call: Call<ListQuery>) -> Answer<FlowList> {
+pub(super) async fn list(flows: Arc<Flows>, call: Call<ListQuery>) -> Answer<FlowList<Raw>> {
     let with_status = call.query.status.unwrap_or(true);
     let entries = flows.catalog.entries();
     let visible = entries.iter().filter(|(name, _)| call.caller.may(Kind::Flow, name, LIST));
@@ -193,7 +103,7 @@ pub(super) async fn list(flows: Arc<Flows>, call: Call<ListQuery>) -> Answer<Flo
     Ok(Json(FlowList { flows: stream::iter(reads).buffered(STATUSES_IN_FLIGHT).collect().await }))
 }
 
-pub(super) async fn show(flows: Arc<Flows>, call: Call) -> Answer<Flow> {
+pub(super) async fn show(flows: Arc<Flows>, call: Call) -> Answer<Flow<Raw>> {
     let entry = flows.catalog.entry(call.param("flow"))?;
     Ok(Json(shown(call.param("flow"), &entry, Some(status(&flows, &entry, true).await))))
 }
@@ -201,7 +111,7 @@ pub(super) async fn show(flows: Arc<Flows>, call: Call) -> Answer<Flow> {
 pub(super) async fn dead_letters(
     flows: Arc<Flows>,
     call: Call<LimitQuery>,
-) -> Answer<FlowDeadLetterList> {
+) -> Answer<FlowDeadLetterList<CloudEvent>> {
     let entry = flows.catalog.entry(call.param("flow"))?;
     let limit = call.query.limit.unwrap_or(LIMIT_DEFAULT);
     let (letters, total) =
@@ -210,7 +120,7 @@ pub(super) async fn dead_letters(
     Ok(Json(FlowDeadLetterList { total, dead_letters: letters.into_iter().map(one).collect() }))
 }
 
-pub(super) async fn state(flows: Arc<Flows>, call: Call<StateQuery>) -> Answer<FlowKeyList> {
+pub(super) async fn state(flows: Arc<Flows>, call: Call<StateQuery>) -> Answer<FlowKeyList<Raw>> {
     let entry = flows.catalog.entry(call.param("flow"))?;
     let limit = call.query.limit.limit.unwrap_or(LIMIT_DEFAULT);
     let keys =

@@ -2,6 +2,7 @@
 
 use api::{Error, Result};
 use events::rule::Connection;
+use flow::api::FlowDefinition;
 use flow::{Definition, Node, Value};
 use remoting::http::Request;
 use schemars::JsonSchema;
@@ -13,24 +14,6 @@ use crate::problem::{invalid, invalid_field};
 const CONNECTIONS_MAX: usize = 100;
 
 type Object = serde_json::Map<String, serde_json::Value>;
-
-/// One entry of the list `flows` in a manifest. The manual's pages on flows describe all fields.
-#[derive(JsonSchema)]
-#[schemars(extend("additionalProperties" = true))]
-#[expect(dead_code, reason = "the type only describes a body")]
-pub(super) struct FlowDefinition {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<String>,
-    source: Object,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    time: Option<Object>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    steps: Option<Vec<Object>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    targets: Option<Vec<Object>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tests: Option<Vec<Object>>,
-}
 
 #[derive(JsonSchema)]
 #[expect(dead_code, reason = "the type only describes a body")]

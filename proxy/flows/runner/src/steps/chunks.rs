@@ -1,12 +1,12 @@
 //! Runs the first stage on the chunks of an outside source. A job ends only between two chunks.
 
 use connector::{Chunk, POSITION_BYTES_MAX};
+use flow::api::Failure;
 use remoting::clock;
 
 use super::Steps;
 use crate::checkpoint::Bookmark;
 use crate::names;
-use crate::report::Failure;
 
 /// The limit on the output of one chunk, which must be kept in memory for one commit.
 const OUTPUT_BYTES_MAX: usize = 256 << 20;

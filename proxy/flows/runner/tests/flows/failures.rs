@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use flow_runner::State;
+use flow::api::State;
 use parking_lot::Mutex;
 use protocol::header::topic::CreateTopic;
 use serde_json::{Value, json};

@@ -1,6 +1,7 @@
 //! Flows that read another system.
 
-use flow_runner::{Flow, State, Status};
+use flow::api::State;
+use flow_runner::{Flow, Status};
 use serde_json::{Value, json};
 use worker::offsets;
 

@@ -1,7 +1,7 @@
 //! Other clusters, start positions, and topics that change.
 
 use events::rule::Start;
-use flow_runner::State;
+use flow::api::State;
 use protocol::header::topic::DeleteTopic;
 use remoting::clock;
 use serde_json::{Value, json};

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use flow_runner::{State, Status};
+use flow::api::State;
+use flow_runner::Status;
 use serde_json::{Value, json};
 use worker::offsets;
 

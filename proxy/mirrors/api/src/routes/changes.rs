@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::{Call, Deleted, Error, Json, Result};
+use mirror::api::{Mirror, MirrorLosses};
 use mirror::definition::Definition;
 use mirror::report::{Action, Phase, Problem, ProblemKind, SwitchReport};
 use mirror_runner::Switch;
@@ -11,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::reports::Mirror;
+use super::reports::{with_status, without_status};
 use crate::parse;
 use crate::record::{Record, refusal};
 use crate::save::{Options, Outcome, save};
@@ -56,16 +57,6 @@ pub(super) struct MirrorManifest {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct MirrorChangeList {
     mirrors: Vec<Outcome>,
-}
-
-/// The result of a dry run, or of a deletion that has left topics behind.
-#[derive(Serialize, JsonSchema)]
-pub(super) struct MirrorLosses {
-    /// The data that the deletion would drop.
-    losses: Vec<String>,
-    /// The internal topics that could not be deleted.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
 }
 
 fn options(call: &Call<SaveQuery>) -> Options<'static> {
@@ -227,9 +218,9 @@ async fn change<Q>(
     if call.dry_run {
         let record = mirrors.store.get(name)?;
         change(record.clone())?;
-        return Ok(Json(Mirror::with_status(mirrors, name, record).await));
+        return Ok(Json(with_status(mirrors, name, record).await));
     }
-    Ok(Json(Mirror::without_status(name, mirrors.store.update(name, change).await?)))
+    Ok(Json(without_status(name, mirrors.store.update(name, change).await?)))
 }
 
 fn after(record: Record, action: Action) -> Result<Record> {
@@ -262,7 +253,7 @@ pub(super) async fn skip_gap(mirrors: Arc<Mirrors>, call: Call<GapQuery>) -> Res
     let record = mirrors.store.get(name)?;
     let mirror = record.mirror()?;
     let (mut plan, missing) = tokio::join!(
-        Mirror::with_status(&mirrors, name, record.clone()),
+        with_status(&mirrors, name, record.clone()),
         mirrors.runner.missing_brokers(&mirror, topic)
     );
     let problems = &mut plan.status.get_or_insert_default().problems;
@@ -278,5 +269,5 @@ pub(super) async fn skip_gap(mirrors: Arc<Mirrors>, call: Call<GapQuery>) -> Res
         return Ok(Json(plan));
     }
     mirrors.runner.skip_gap(&mirror, topic).await.map_err(refusal)?;
-    Ok(Json(Mirror::with_status(&mirrors, name, record).await))
+    Ok(Json(with_status(&mirrors, name, record).await))
 }

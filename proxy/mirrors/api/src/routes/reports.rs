@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use api::{Call, Json, Kind, LIST, Result};
 use futures_util::{StreamExt as _, stream};
-use mirror::definition::Definition;
-use mirror::report::{Check, Phase, Status};
+use mirror::api::{Mirror, MirrorCheckList, MirrorList};
+use mirror::report::Status;
 use remoting::http::Request;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::Deserialize;
 
 use crate::parse;
 use crate::record::Record;
@@ -27,79 +26,37 @@ pub(super) struct ListQuery {
     visible: Option<bool>,
 }
 
-/// A saved mirror.
-#[derive(Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Mirror {
-    name: String,
-    /// A mirror that is deleted and created again has a new id.
-    id: String,
-    revision: i64,
-    phase: Phase,
-    created_ms: i64,
-    modified_ms: i64,
-    /// The time of the last request to promote or to fail over. The report of that switch has it in `requestedMs`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    switch_requested_ms: Option<i64>,
-    #[schemars(with = "Definition")]
-    definition: Value,
-    /// The reason why this proxy cannot run the mirror. The mirror then has no status.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    topic_count: Option<usize>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group_count: Option<usize>,
-    /// In a list, the lists of topics, groups and queues are empty.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) status: Option<Status>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct MirrorList {
-    mirrors: Vec<Mirror>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct MirrorCheckList {
-    /// Whether all checks have passed.
-    ok: bool,
-    checks: Vec<Check>,
-}
-
-impl Mirror {
-    pub(super) fn without_status(name: &str, record: Record) -> Self {
-        Self {
-            name: name.to_owned(),
-            error: record.mirror().err().map(|error| error.message),
-            id: record.identity.id,
-            revision: record.revision,
-            phase: record.phase,
-            created_ms: record.identity.created_ms,
-            modified_ms: record.modified_ms,
-            switch_requested_ms: record.switch.map(|switch| switch.requested_ms),
-            definition: record.definition,
-            topic_count: None,
-            group_count: None,
-            status: None,
-        }
+pub(super) fn without_status(name: &str, record: Record) -> Mirror {
+    Mirror {
+        name: name.to_owned(),
+        error: record.mirror().err().map(|error| error.message),
+        id: record.identity.id,
+        revision: record.revision,
+        phase: Some(record.phase),
+        created_ms: record.identity.created_ms,
+        modified_ms: record.modified_ms,
+        switch_requested_ms: record.switch.map(|switch| switch.requested_ms),
+        definition: record.definition,
+        topic_count: None,
+        group_count: None,
+        status: None,
     }
+}
 
-    pub(super) async fn with_status(mirrors: &Mirrors, name: &str, record: Record) -> Self {
-        let status = match record.mirror() {
-            Ok(mirror) => Some(mirrors.runner.status(&mirror).await),
-            Err(_) => None,
-        };
-        let topic_count = status.as_ref().map(Status::topic_count);
-        let group_count = status.as_ref().map(|status| status.groups.len());
-        Self { topic_count, group_count, status, ..Self::without_status(name, record) }
-    }
+pub(super) async fn with_status(mirrors: &Mirrors, name: &str, record: Record) -> Mirror {
+    let status = match record.mirror() {
+        Ok(mirror) => Some(mirrors.runner.status(&mirror).await),
+        Err(_) => None,
+    };
+    let topic_count = status.as_ref().map(Status::topic_count);
+    let group_count = status.as_ref().map(|status| status.groups.len());
+    Mirror { topic_count, group_count, status, ..without_status(name, record) }
 }
 
 /// Reads the status of several mirrors, and drops its long lists.
 pub(crate) async fn summaries(mirrors: &Mirrors, records: Vec<(String, Record)>) -> Vec<Mirror> {
     let summary = |(name, record): (String, Record)| async move {
-        let mut mirror = Mirror::with_status(mirrors, &name, record).await;
+        let mut mirror = with_status(mirrors, &name, record).await;
         if let Some(status) = &mut mirror.status {
             (status.topics, status.groups) = (Vec::new(), Vec::new());
             if let Some(switch) = &mut status.switch {
@@ -116,14 +73,14 @@ pub(super) async fn list(mirrors: Arc<Mirrors>, call: Call<ListQuery>) -> Result
     records.retain(|(name, _)| call.caller.may(Kind::Mirror, name, LIST));
     let mirrors = match call.query.status.unwrap_or(true) {
         true => summaries(&mirrors, records).await,
-        false => records.into_iter().map(|(name, it)| Mirror::without_status(&name, it)).collect(),
+        false => records.into_iter().map(|(name, it)| without_status(&name, it)).collect(),
     };
     Ok(Json(MirrorList { mirrors }))
 }
 
 pub(super) async fn show(mirrors: Arc<Mirrors>, call: Call) -> Result<Json<Mirror>> {
     let name = call.param("mirror");
-    Ok(Json(Mirror::with_status(&mirrors, name, mirrors.store.get(name)?).await))
+    Ok(Json(with_status(&mirrors, name, mirrors.store.get(name)?).await))
 }
 
 pub(super) fn has_draft(request: &Request) -> bool {

@@ -75,6 +75,9 @@ pub(crate) async fn read(context: &Context) -> worker::Result<Option<Entry>> {
     let Some(row) = context.home.read(KEY).await? else { return Ok(None) };
     let entry: Entry = serde_json::from_slice(&row.value)
         .map_err(|error| format!("the stored report of the switch is invalid: {error}"))?;
+    if entry.report.step == SwitchStep::Unknown {
+        return Err("the stored report of the switch is invalid: its step is unknown".into());
+    }
     Ok(Some(Entry { offset: Some(row.offset), ..entry }))
 }
 
