@@ -8,6 +8,9 @@ use serde_json::{Map, Value};
 use crate::printable::{csv_cell, one_line};
 use crate::time;
 
+/// The width up to which a column is padded. A longer value exceeds its column.
+const PADDING_CHARS_MAX: usize = 1000;
+
 /// The output format of a table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -47,9 +50,12 @@ pub struct Table {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Column {
-    name: &'static str,
+    name: String,
+    heading: String,
     /// Whether the default table format omits the column.
     wide: bool,
+    /// Whether the column is aligned to the right even if its numbers are given as text.
+    numeric: bool,
 }
 
 impl Table {
@@ -57,9 +63,25 @@ impl Table {
     pub fn new(columns: &'static str) -> Self {
         let (short, wide) = columns.split_once('|').unwrap_or((columns, ""));
         let named = |text: &'static str, wide| {
-            text.split_whitespace().map(move |name| Column { name, wide })
+            text.split_whitespace().map(move |name| Column {
+                name: name.to_owned(),
+                heading: title(name),
+                wide,
+                numeric: false,
+            })
         };
         Self { columns: named(short, false).chain(named(wide, true)).collect(), rows: Vec::new() }
+    }
+
+    /// An empty table whose headings are printed as they are given. The column names are the headings in lower case.
+    pub(crate) fn headed(headings: impl IntoIterator<Item = String>) -> Self {
+        let column = |heading: String| Column {
+            name: heading.to_lowercase(),
+            heading,
+            wide: false,
+            numeric: false,
+        };
+        Self { columns: headings.into_iter().map(column).collect(), rows: Vec::new() }
     }
 
     /// A table of these records. Each column shows the field of the same name. A column such as `stored` can also show the
@@ -68,7 +90,7 @@ impl Table {
         let mut table = Self::new(columns);
         let row = |record| {
             let mut fields = serde_json::json!(record);
-            let cell = |column: &Column| match fields.get_mut(column.name) {
+            let cell = |column: &Column| match fields.get_mut(&column.name) {
                 Some(value) => value.take(),
                 None => {
                     let ms = fields.get(format!("{}Ms", column.name));
@@ -83,9 +105,15 @@ impl Table {
     }
 
     /// Adds a row: one value for each column.
-    pub fn row<const N: usize>(&mut self, values: [Value; N]) {
-        debug_assert_eq!(N, self.columns.len(), "a value for each column");
-        self.rows.push(values.into());
+    pub fn row(&mut self, values: impl Into<Vec<Value>>) {
+        let values = values.into();
+        debug_assert_eq!(values.len(), self.columns.len(), "a value for each column");
+        self.rows.push(values);
+    }
+
+    /// Aligns a column to the right. This is for numbers that are given as text in order to keep them exact.
+    pub(crate) fn set_numeric(&mut self, column: usize) {
+        self.columns[column].numeric = true;
     }
 
     pub fn len(&self) -> usize {
@@ -99,7 +127,7 @@ impl Table {
     /// The rows as objects.
     pub fn records(&self) -> Vec<Map<String, Value>> {
         let record = |row: &Vec<Value>| {
-            let named = self.columns.iter().map(|column| column.name.to_owned());
+            let named = self.columns.iter().map(|column| column.name.clone());
             named.zip(row.iter().cloned()).collect()
         };
         self.rows.iter().map(record).collect()
@@ -115,8 +143,7 @@ impl Table {
             }
             Format::Yaml => self.print_yaml(out),
             Format::Csv => {
-                let names: Vec<_> =
-                    self.columns.iter().map(|column| column.name.to_owned()).collect();
+                let names: Vec<_> = self.columns.iter().map(|column| column.name.clone()).collect();
                 writeln!(out, "{}", names.join(","))?;
                 for row in &self.rows {
                     let cells: Vec<_> = row.iter().map(|value| csv_cell(&text(value))).collect();
@@ -128,29 +155,25 @@ impl Table {
     }
 
     fn print_columns(&self, wide: bool, out: &mut dyn Write) -> io::Result<()> {
-        let shown: Vec<usize> =
-            (0..self.columns.len()).filter(|at| wide || !self.columns[*at].wide).collect();
-        let head: Vec<String> = shown.iter().map(|at| title(self.columns[*at].name)).collect();
-        let mut lines = vec![head];
-        lines.extend(
-            self.rows.iter().map(|row| shown.iter().map(|at| one_line(&text(&row[*at]))).collect()),
-        );
-        let width =
-            |at: usize| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0);
-        let widths: Vec<usize> = (0..shown.len()).map(width).collect();
-        let numeric: Vec<bool> =
-            shown.iter().map(|at| self.rows.iter().any(|row| row[*at].is_number())).collect();
-        for line in &lines {
-            let mut text = String::new();
-            for (at, cell) in line.iter().enumerate() {
-                let width = widths[at];
-                text += &if numeric[at] {
+        let head: Vec<Value> = self.columns.iter().map(|it| it.heading.as_str().into()).collect();
+        let lines = || std::iter::once(&head).chain(&self.rows);
+        let mut layout = Vec::new();
+        for (at, column) in self.columns.iter().enumerate().filter(|(_, it)| wide || !it.wide) {
+            let width = lines().map(|line| text(&line[at]).chars().count()).max().unwrap_or(0);
+            let numeric = column.numeric || self.rows.iter().any(|row| row[at].is_number());
+            layout.push((at, width.min(PADDING_CHARS_MAX), numeric));
+        }
+        for line in lines() {
+            let mut padded = String::new();
+            for &(at, width, numeric) in &layout {
+                let cell = one_line(&text(&line[at]));
+                padded += &if numeric {
                     format!("{cell:>width$}  ")
                 } else {
                     format!("{cell:<width$}  ")
                 };
             }
-            writeln!(out, "{}", text.trim_end())?;
+            writeln!(out, "{}", padded.trim_end())?;
         }
         Ok(())
     }
@@ -171,7 +194,7 @@ impl Table {
 }
 
 /// Converts a column name such as `lastConsumed` to its heading, `LAST CONSUMED`.
-fn title(name: &str) -> String {
+pub(crate) fn title(name: &str) -> String {
     let mut title = String::new();
     for letter in name.chars() {
         if letter.is_uppercase() {
@@ -204,6 +227,23 @@ mod tests {
         let mut out = Vec::new();
         table.print(format, &mut out).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn given_headings_are_kept_and_padding_is_limited() {
+        let mut table = Table::headed(["WAITING FOR", "n"].map(str::to_owned));
+        table.row([json!("7"), json!("1.10")]);
+        table.set_numeric(1);
+        let printed = |table: &Table, format| {
+            let mut out = Vec::new();
+            table.print(format, &mut out).unwrap();
+            String::from_utf8(out).unwrap()
+        };
+        assert_eq!(printed(&table, Format::Table), "WAITING FOR     n\n7            1.10\n");
+        assert_eq!(printed(&table, Format::Csv), "waiting for,n\n7,1.10\n");
+        table.row([json!("x".repeat(70_000)), json!("")]);
+        let head = printed(&table, Format::Table).lines().next().unwrap().len();
+        assert_eq!(head, PADDING_CHARS_MAX + "  1.10".len());
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Corrects the findings about groups that consume at the source of a mirror. Consumers must not start here.
 
 use admin::doctor::{Finding, FindingCode as Code};
-use serde_json::Value;
+use mirror::api::{Mirror, MirrorList, Outline};
+use mirror::report::{GroupState, Phase};
 
 use crate::events::mirrors::mirror_path;
-use crate::events::server::Server;
+use crate::events::server::{Server, read};
 
 /// Replaces the advice to start or fix the consumers of a group whose offsets a mirror sets in this cluster.
 pub(super) fn explain(proxy: &Server, findings: &mut [Finding]) {
@@ -15,20 +16,27 @@ pub(super) fn explain(proxy: &Server, findings: &mut [Finding]) {
         return;
     }
     // The check of the mirrors reports a proxy that does not answer.
-    let Ok(listed) = proxy.get("/v1/mirrors?status=false") else { return };
-    for mirror in listed["mirrors"].as_array().into_iter().flatten().filter(|it| writes_here(it)) {
-        let (name, definition) =
-            (mirror["name"].as_str().unwrap_or_default(), &mirror["definition"]);
-        let Ok(shown) = proxy.get(&mirror_path(name)) else { continue };
-        let prefix =
-            definition["to"]["namespace"].as_str().map(|it| format!("{it}%")).unwrap_or_default();
-        let site = definition["from"]["site"].as_str().unwrap_or_default();
-        let groups = shown["status"]["groups"].as_array().into_iter().flatten();
-        for group in groups.filter(|it| it["state"] != "activeAtTarget") {
-            let subject = format!("group {prefix}{}", group["group"].as_str().unwrap_or_default());
+    let Ok(MirrorList { mirrors }) = proxy.get("/v1/mirrors?status=false").and_then(|it| read(&it))
+    else {
+        return;
+    };
+    for mirror in mirrors {
+        let (Outline { from, to, .. }, name, phase) = (mirror.outline(), mirror.name, mirror.phase);
+        let is_copying = matches!(phase, Some(Phase::Running | Phase::Paused | Phase::Promoting));
+        if !is_copying || to.nameserver.is_some() || to.proxy.is_some() {
+            continue;
+        }
+        let Ok(Mirror { status, .. }) = proxy.get(&mirror_path(&name)).and_then(|it| read(&it))
+        else {
+            continue;
+        };
+        let (site, prefix) = (from.site, to.namespace.map(|it| it + "%").unwrap_or_default());
+        let groups = status.unwrap_or_default().groups;
+        for group in groups.iter().filter(|it| it.state != GroupState::ActiveAtTarget) {
+            let subject = format!("group {prefix}{}", group.group);
             // A paused mirror does not notice consumers that have started here.
             let is_expected =
-                |it: &Finding| mirror["phase"] != "paused" || it.code == Code::GroupWithoutMembers;
+                |it: &Finding| phase != Some(Phase::Paused) || it.code == Code::GroupWithoutMembers;
             for finding in findings.iter_mut() {
                 if finding.subject == subject && is_of_consumers(finding) && is_expected(finding) {
                     let message = format!(
@@ -39,11 +47,4 @@ pub(super) fn explain(proxy: &Server, findings: &mut [Finding]) {
             }
         }
     }
-}
-
-fn writes_here(mirror: &Value) -> bool {
-    let to = &mirror["definition"]["to"];
-    to["nameserver"].is_null()
-        && to["proxy"].is_null()
-        && ["running", "paused", "promoting"].iter().any(|phase| mirror["phase"] == *phase)
 }

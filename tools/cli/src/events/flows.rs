@@ -10,12 +10,13 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use flow::api::{FlowLosses, FlowRedrive};
 use remoting::clock;
 use serde_json::json;
 
 use super::change;
-use super::print::{list, say, text};
-use super::server::{DryRun, JSON, Server, encoded};
+use super::print::say;
+use super::server::{DryRun, JSON, Server, encoded, read};
 use crate::time::Moment;
 use draft::Subject;
 
@@ -139,22 +140,23 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
         Command::Resume { name } => post(server, name, "resume", "resumed"),
         Command::Reset { name, to } => reset(server, name, to),
         Command::Delete { name, force } => delete(server, name, *force),
-        Command::Redrive { name } => {
-            let path = format!("{}/redrive", flow_path(name));
-            let planned = change::dry_run(server, "POST", &path, JSON, "")?;
-            for loss in list(&planned["losses"]) {
-                server.confirm(&format!("apply old changes, which overwrite {}", text(loss)))?;
-            }
-            if server.is_dry_run() {
-                let count = &planned["redriven"];
-                return Err(DryRun::new(format!("redrive {count} dead letters")).into());
-            }
-            let answer = server.ask("POST", &path, JSON, "")?;
-            server
-                .out
-                .tell(&answer, || say(&format!("redrove {} dead letters", answer["redriven"])))
-        }
+        Command::Redrive { name } => redrive(server, name),
     }
+}
+
+fn redrive(server: &Server, name: &str) -> Result<()> {
+    let path = format!("{}/redrive", flow_path(name));
+    let planned: Option<FlowRedrive> = read(&change::dry_run(server, "POST", &path, JSON, "")?)?;
+    for loss in planned.iter().flat_map(|it| &it.losses) {
+        server.confirm(&format!("apply old changes, which overwrite {loss}"))?;
+    }
+    if server.is_dry_run() {
+        let count = planned.map_or_else(|| "the".to_owned(), |it| it.redriven.to_string());
+        return Err(DryRun::new(format!("redrive {count} dead letters")).into());
+    }
+    let answer = server.ask("POST", &path, JSON, "")?;
+    let FlowRedrive { redriven, .. } = read(&answer)?;
+    server.out.tell(&answer, || say(&format!("redrove {redriven} dead letters")))
 }
 
 fn post(server: &Server, name: &str, action: &str, done: &str) -> Result<()> {
@@ -177,9 +179,9 @@ fn reset(server: &Server, name: &str, to: &str) -> Result<()> {
         }
     };
     let path = format!("{}/reset?to={to}&dryRun=true", flow_path(name));
-    let planned = exact::send(server, "POST", &path, "")?;
+    let FlowLosses { losses } = exact::send(server, "POST", &path, "")?.read()?;
     let mut discarded = vec![format!("the state of the flow `{name}`")];
-    discarded.extend(list(&planned.value["losses"]).map(text));
+    discarded.extend(losses);
     server.confirm(&format!("discard {}{effect}", discarded.join(" and ")))?;
     post(server, name, &format!("reset?to={to}"), "reset")
 }
@@ -200,5 +202,5 @@ fn delete(server: &Server, name: &str, is_forced: bool) -> Result<()> {
 /// Describes the data that deleting a flow would drop.
 pub(crate) fn losses_of_deletion(server: &Server, name: &str) -> Result<Vec<String>> {
     let answer = exact::send(server, "DELETE", &format!("{}?dryRun=true", flow_path(name)), "")?;
-    Ok(list(&answer.value["losses"]).map(text).collect())
+    Ok(answer.read::<FlowLosses>()?.losses)
 }

@@ -1,21 +1,22 @@
 //! `ferromq mirror`: its subcommands, and the simple changes.
 
 mod create;
-mod restart;
 mod show;
 mod switch;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use mirror::api::{Mirror, MirrorCheckList, MirrorLosses};
+use mirror::report::Phase;
+use serde_json::json;
 
 use super::apply::files::Files;
 use super::change;
-use super::print::{counted, list, say, text};
-use super::server::{JSON, Server, encoded};
+use super::print::{counted, labelled, say, text};
+use super::server::{JSON, Server, encoded, read};
 use crate::progress::Progress;
 use crate::terminal::notice;
 
@@ -108,21 +109,20 @@ pub(crate) fn mirror_path(name: &str) -> String {
 }
 
 pub(super) fn run(MirrorArgs { server, command }: &MirrorArgs) -> Result<()> {
-    let path = |name: &str| mirror_path(name);
     match command {
         Command::List => show::mirrors(server),
         Command::Show { name, all, limit } => {
-            show::mirror(server, &server.get(&path(name))?, *all, *limit)
+            show::mirror(server, &server.get(&mirror_path(name))?, *all, *limit)
         }
         Command::Check { name, file } => check(server, name.as_deref(), file.as_deref()),
-        Command::Create(args) => create::run(server, args, &path(&args.name)),
+        Command::Create(args) => create::run(server, args, &mirror_path(&args.name)),
         Command::Pause { name } => set_phase(server, name, "pause"),
         Command::Resume { name } => set_phase(server, name, "resume"),
         Command::Promote { name, timeout, ignore_clients } => {
-            switch::promote(server, &path(name), *timeout, *ignore_clients)
+            switch::promote(server, name, *timeout, *ignore_clients)
         }
-        Command::Failover { name } => switch::failover(server, &path(name)),
-        Command::Restart { name } => restart::run(server, name, &path(name)),
+        Command::Failover { name } => switch::failover(server, name),
+        Command::Restart { name } => switch::restart(server, name),
         Command::SkipGap { name, topic } => skip_gap(server, name, topic.as_deref()),
         Command::Delete { name } => {
             let mut losses = losses_of_deletion(server, name)?;
@@ -130,7 +130,7 @@ pub(super) fn run(MirrorArgs { server, command }: &MirrorArgs) -> Result<()> {
             losses.reverse();
             server.confirm(&format!("delete {}", losses.join(" and ")))?;
             let action = format!("delete the mirror `{name}`");
-            change::warn(&change::send(server, "DELETE", &path(name), "", &action)?);
+            change::warn(&change::send(server, "DELETE", &mirror_path(name), "", &action)?);
             let line = format!("deleted the mirror `{name}`");
             server.out.tell(&json!({ "deleted": name }), || say(&line))
         }
@@ -140,7 +140,7 @@ pub(super) fn run(MirrorArgs { server, command }: &MirrorArgs) -> Result<()> {
 fn set_phase(server: &Server, name: &str, verb: &str) -> Result<()> {
     let path = format!("{}/{verb}", mirror_path(name));
     let mirror = change::send(server, "POST", &path, "", &format!("{verb} the mirror `{name}`"))?;
-    server.out.tell(&mirror, || match mirror["phase"] == "promoting" {
+    server.out.tell(&mirror, || match read::<Mirror>(&mirror)?.phase == Some(Phase::Promoting) {
         true => say(&format!(
             "the promotion of the mirror `{name}` is cancelled, unless it has already begun to stop the queues"
         )),
@@ -152,10 +152,10 @@ fn skip_gap(server: &Server, name: &str, topic: Option<&str>) -> Result<()> {
     let query = topic.map(|topic| format!("?topic={}", encoded(topic))).unwrap_or_default();
     let path = format!("{}/skip-gap{query}", mirror_path(name));
     let before = server.validate("POST", &path, JSON, "")?.unwrap_or_default();
-    for problem in list(&before["status"]["problems"]) {
-        let stops = problem["kind"] == "gap" || problem["kind"] == "stopped";
-        if stops && topic.is_none_or(|topic| problem["topic"] == topic) {
-            notice(&text(&problem["message"]));
+    let status = read::<Option<Mirror>>(&before)?.and_then(|it| it.status);
+    for problem in status.unwrap_or_default().problems {
+        if problem.kind.stops() && (topic.is_none() || problem.topic.as_deref() == topic) {
+            notice(&problem.message);
         }
     }
     server.confirm("continue without these messages, which will never reach the target")?;
@@ -175,29 +175,25 @@ fn check(server: &Server, name: Option<&str>, file: Option<&Path>) -> Result<()>
         ensure!(!subjects.is_empty(), "{} has no mirror{named}", file.display());
         ensure!(subjects.iter().all(|it| !it.0.is_empty()), "each mirror needs a `name`");
     }
-    let (progress, mut checks) = (Progress::start("checking both sites"), Vec::new());
+    let progress = Progress::start("checking both sites");
+    let (mut rows, mut items, mut failed) = (Vec::new(), Vec::new(), 0);
     for (name, body) in subjects {
         let response = server.query(&format!("{}/check", mirror_path(&name)), &body)?;
-        for mut check in list(&response["checks"]).cloned() {
-            check["mirror"] = name.as_str().into();
-            checks.push(check);
+        items.extend(labelled(&response["checks"], "mirror", &name));
+        for check in read::<MirrorCheckList>(&response)?.checks {
+            failed += usize::from(!check.ok);
+            let result = if check.ok { "ok" } else { "problem" };
+            rows.push([name.clone(), result.to_owned(), check.subject, check.message]);
         }
     }
     drop(progress);
-    let failed = checks.iter().filter(|check| check["ok"] == false).count();
-    let row = |check: &Value| {
-        let result = if check["ok"] == true { "ok" } else { "problem" }.to_owned();
-        [text(&check["mirror"]), result, text(&check["subject"]), text(&check["message"])]
-    };
-    server.out.table(["MIRROR", "RESULT", "SUBJECT", "DETAIL"], &checks.into(), row)?;
-    if failed > 0 {
-        bail!("{} failed", counted(&failed.into(), "check"));
-    }
+    server.out.listing(["MIRROR", "RESULT", "SUBJECT", "DETAIL"], &items.into(), rows)?;
+    ensure!(failed == 0, "{} failed", counted(&failed.into(), "check"));
     Ok(())
 }
 
 /// Describes the data that deleting a mirror would drop.
 pub(crate) fn losses_of_deletion(server: &Server, name: &str) -> Result<Vec<String>> {
     let planned = server.validate("DELETE", &mirror_path(name), JSON, "")?.unwrap_or_default();
-    Ok(list(&planned["losses"]).map(text).collect())
+    Ok(read::<Option<MirrorLosses>>(&planned)?.unwrap_or_default().losses)
 }

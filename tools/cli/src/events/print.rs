@@ -6,7 +6,7 @@ use anyhow::Result;
 use remoting::clock;
 use serde_json::Value;
 
-use crate::output::Format;
+use crate::output::{Format, Table, title};
 use crate::printable::{Printable, csv_cell, one_line};
 use crate::progress::Stdout;
 
@@ -63,18 +63,27 @@ impl Output {
         self.tell(answer, || say_lines(&format!("{answer:#}")))
     }
 
+    /// Prints an array of a response: unchanged as JSON or YAML, and otherwise with a row for each item.
     pub(super) fn table<const N: usize>(
         &self,
         head: [&str; N],
         items: &Value,
         row: impl Fn(&Value) -> [String; N],
     ) -> Result<()> {
-        let mut rows = list(items).map(row);
-        if self.format() == Format::Csv {
-            csv(head.map(str::to_lowercase))?;
-            return rows.try_for_each(csv);
+        self.listing(head, items, list(items).map(row))
+    }
+
+    /// Like [`Self::table`], for rows that were made from the types of the response.
+    pub(super) fn listing<const N: usize>(
+        &self,
+        head: [&str; N],
+        items: &Value,
+        rows: impl IntoIterator<Item = [String; N]>,
+    ) -> Result<()> {
+        match self.format() {
+            Format::Json | Format::Yaml => self.show(items),
+            format => table(format, head, rows),
         }
-        self.tell(items, || table(head, rows))
     }
 }
 
@@ -99,6 +108,25 @@ pub(super) fn text(value: &Value) -> String {
     }
 }
 
+/// An optional value as a table cell.
+pub(super) fn or_empty(value: Option<impl ToString>) -> String {
+    value.map(|it| it.to_string()).unwrap_or_default()
+}
+
+/// The name of an enum's value in words, such as `failed over`.
+pub(super) fn words(value: impl serde::Serialize) -> String {
+    title(serde_json::json!(value).as_str().unwrap_or("unknown")).to_lowercase()
+}
+
+/// The items of an array, each with one more field.
+pub(super) fn labelled(items: &Value, field: &str, label: &str) -> Vec<Value> {
+    let mut items: Vec<Value> = list(items).cloned().collect();
+    for item in items.iter_mut().filter_map(Value::as_object_mut) {
+        item.insert(field.to_owned(), label.into());
+    }
+    items
+}
+
 pub(super) fn time(value: &Value) -> String {
     value.as_i64().map(clock::rfc3339).unwrap_or_default()
 }
@@ -114,19 +142,13 @@ pub(super) fn say_lines(text: &str) -> Result<()> {
 }
 
 pub(super) fn table<const N: usize>(
+    format: Format,
     head: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
+    rows: impl IntoIterator<Item = [String; N]>,
 ) -> Result<()> {
-    let mut all: Vec<[String; N]> = vec![head.map(str::to_owned)];
-    all.extend(rows);
-    let width =
-        |column: usize| all.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    for row in &all {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
-        say(cells.collect::<Vec<_>>().join("  ").trim_end())?;
-    }
-    Ok(())
+    let mut table = Table::headed(head.map(str::to_owned));
+    rows.into_iter().for_each(|row| table.row(row.map(Value::from)));
+    Ok(table.print(format, &mut Printable(Stdout))?)
 }
 
 /// A number with its noun, such as `1 bus` or `2 buses`.

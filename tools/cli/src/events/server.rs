@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use admin::Admin;
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::http::Endpoint;
@@ -83,6 +84,20 @@ pub(crate) fn has_status(error: &anyhow::Error, statuses: &[u16]) -> bool {
 }
 
 pub(crate) const JSON: &str = "application/json";
+pub(super) const UNREADABLE: &str = "cannot read the response of the proxy";
+
+/// Reads a response as the type that its route returns.
+pub(crate) fn read<T: DeserializeOwned>(response: &Value) -> Result<T> {
+    T::deserialize(response).context(UNREADABLE)
+}
+
+/// The error for a response with this status.
+pub(super) fn refusal(status: u16, response: &Value) -> anyhow::Error {
+    let said = response["error"].as_str().or_else(|| response["events"][0]["error"].as_str());
+    let said = said
+        .map_or_else(|| format!("the proxy responded with HTTP status {status}"), str::to_owned);
+    Failure::Http { status, said }.into()
+}
 
 impl Server {
     /// The proxy for a command that otherwise talks to brokers; `None` if neither the flag nor the context names one.
@@ -263,12 +278,7 @@ impl Server {
         let (status, body) = self.send(method, path, kind, body)?;
         let value: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
         if status >= 300 || status == 207 {
-            let error = value["error"].as_str().or_else(|| value["events"][0]["error"].as_str());
-            let said = error.map_or_else(
-                || format!("the proxy responded with HTTP status {status}"),
-                str::to_owned,
-            );
-            return Err(Failure::Http { status, said }.into());
+            return Err(refusal(status, &value));
         }
         if let Some(error) = value["events"][0]["error"].as_str() {
             bail!("{error}");

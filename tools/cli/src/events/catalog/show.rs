@@ -82,7 +82,7 @@ fn section<const N: usize>(head: [&str; N], rows: Vec<[String; N]>) -> Result<()
         return Ok(());
     }
     say("")?;
-    table(head, rows.into_iter())
+    table(crate::output::Format::Table, head, rows)
 }
 
 /// The fields of the schema and of the shape, side by side.

@@ -2,19 +2,19 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use events::rule::HIDDEN;
+use flow::api::{FlowChecks, FlowPreview};
 use flow::{Definition, Plan, TEMPLATES};
-use json::Json;
 use serde_json::{Value, json};
 
-use super::exact::{self, Mistake, Response, cell, items, member};
+use super::exact::{self, Mistake, Raw, Response};
 use super::{flow_path, show};
 use crate::events::flags::read_text;
 use crate::events::manifest::connections_in;
-use crate::events::print::{list, say, say_lines, text};
-use crate::events::server::{Server, has_status};
+use crate::events::print::{counted, labelled, list, say, say_lines, text};
+use crate::events::server::{Server, has_status, read};
 use crate::failure::Failure;
 use crate::output::Format;
 use crate::terminal::notice;
@@ -166,89 +166,76 @@ pub(super) fn preview(server: &Server, subject: &Subject, limit: usize) -> Resul
     let responses = responses.into_iter().map(|(_, it)| it).collect::<Result<Vec<_>>>()?;
     let texts: Vec<&str> = responses.iter().map(|response| response.text.as_str()).collect();
     exact::print(server, &format!("[{}]", texts.join(",")), || {
-        responses.iter().try_for_each(|response| print_preview(server, &response.json()?))
+        responses.iter().try_for_each(|response| print_preview(server, &response.read()?))
     })
 }
 
-fn print_preview(server: &Server, preview: &Json<'_>) -> Result<()> {
+fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<()> {
     let is_wide = server.out.format() == Format::Wide;
-    let show = |event: &Json<'_>| if is_wide { event.to_text() } else { show::data(event) };
-    let section = |title: String, events: &[Json<'_>]| {
+    let show = if is_wide { show::compact } else { show::data };
+    let section = |title: &str, events: &[Raw]| {
         say(&format!("  {title}: {} events", events.len()))?;
         events.iter().try_for_each(|event| say(&format!("    {}", show(event))))
     };
-    say(&format!("flow {}", cell(preview, "name")))?;
-    section("source".to_owned(), items(preview, "source"))?;
-    for step in items(preview, "steps") {
-        section(show::place(step), items(step, "events"))?;
+    say(&format!("flow {}", preview.name))?;
+    section("source", &preview.source)?;
+    for it in &preview.steps {
+        section(&show::place(Some(it.step), &it.kind, None, None), &it.events)?;
     }
-    for target in items(preview, "targets") {
-        section(format!("target {}", cell(target, "name")), items(target, "events"))?;
-        for (number, request) in (1..).zip(items(target, "requests")) {
-            match member(request, "error") {
-                Some(_) => say(&format!(
-                    "    event {number} would be refused: {}",
-                    cell(request, "error")
-                ))?,
-                None if is_wide => {
-                    say(&format!("    event {number} goes to: {}", cell(request, "head")))?
-                }
-                None => {}
+    for target in &preview.targets {
+        section(&format!("target {}", target.name), &target.events)?;
+        for (number, request) in (1..).zip(&target.requests) {
+            if let Some(error) = request["error"].as_str() {
+                say(&format!("    event {number} would be refused: {error}"))?;
+            } else if is_wide {
+                say(&format!("    event {number} goes to: {}", text(&request["head"])))?;
             }
         }
     }
-    for letter in items(preview, "deadLetters") {
-        say(&format!("  dead letter at {}: {}", show::place(letter), cell(letter, "reason")))?;
-        say(&format!("    {}", member(letter, "event").map(show).unwrap_or_default()))?;
+    for it in &preview.dead_letters {
+        let place = show::place(it.step, &it.kind, None, it.line);
+        say(&format!("  dead letter at {place}: {}", it.reason))?;
+        say(&format!("    {}", show(&it.event)))?;
     }
-    if cell(preview, "truncated") == "true" {
+    if preview.truncated {
         notice("the output is incomplete, because it is too large; use a smaller `--limit`");
     }
     Ok(())
 }
 
 pub(super) fn check(server: &Server, subject: &Subject) -> Result<()> {
-    let (mut checks, mut refusal) = (Vec::new(), None);
+    let (mut checks, mut items, mut refusal) = (Vec::new(), Vec::new(), None);
     for (flow, response) in subject.send(server, "check")? {
-        let of_flow = match response {
-            Ok(mut response) => response.value["checks"].take(),
+        let response = match response {
+            Ok(response) => response.value,
             Err(error) if has_status(&error, &[403]) => {
-                let check =
-                    json!({"subject": "permissions", "ok": false, "detail": error.to_string()});
-                refusal = Some(error);
-                json!([check])
+                let detail = refusal.insert(error).to_string();
+                json!({"checks": [{"subject": "permissions", "ok": false, "detail": detail}]})
             }
             Err(error) => return Err(error),
         };
-        for mut check in list(&of_flow).cloned() {
-            check["flow"] = flow.as_str().into();
-            checks.push(check);
-        }
+        items.extend(labelled(&response["checks"], "flow", &flow));
+        checks
+            .extend(read::<FlowChecks>(&response)?.checks.into_iter().map(|it| (flow.clone(), it)));
     }
-    let failed = checks.iter().filter(|check| check["ok"] == false).count();
-    let row = |check: &Value| {
-        let result = match (check["ok"] == true, check["warning"] == true) {
+    let rows = checks.iter().map(|(flow, check)| {
+        let result = match (check.ok, check.warning) {
             (true, true) => "warning",
             (true, false) => "ok",
             (false, _) => "problem",
         };
-        [text(&check["flow"]), result.to_owned(), text(&check["subject"]), text(&check["detail"])]
-    };
-    let checks = Value::from(checks);
-    server.out.table(["FLOW", "RESULT", "SUBJECT", "DETAIL"], &checks, row)?;
-    let has_room = matches!(server.out.format(), Format::Table | Format::Wide);
-    for check in list(&checks).filter(|check| has_room && check["fix"].is_string()) {
-        let [subject, detail, fix] = ["subject", "detail", "fix"].map(|field| text(&check[field]));
+        [flow.clone(), result.to_owned(), check.subject.clone(), check.detail.clone()]
+    });
+    server.out.listing(["FLOW", "RESULT", "SUBJECT", "DETAIL"], &items.into(), rows)?;
+    for (_, check) in checks.iter().filter(|_| server.out.format().is_for_people()) {
+        let Some(fix) = &check.fix else { continue };
         say("")?;
-        say(&format!("{subject}: {detail}"))?;
+        say(&format!("{}: {}", check.subject, check.detail))?;
         say("to fix this:")?;
         fix.lines().try_for_each(|line| say(&format!("    {line}")))?;
     }
-    match refusal {
-        Some(error) => Err(error),
-        None if failed > 0 => {
-            bail!("{} failed", crate::events::print::counted(&failed.into(), "check"))
-        }
-        None => Ok(()),
-    }
+    refusal.map_or(Ok(()), Err)?;
+    let failed = checks.iter().filter(|(_, check)| !check.ok).count();
+    ensure!(failed == 0, "{} failed", counted(&failed.into(), "check"));
+    Ok(())
 }

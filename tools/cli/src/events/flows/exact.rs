@@ -1,11 +1,11 @@
 //! Responses whose numbers and field order must be kept, because they contain events, state or definitions.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use json::{Json, Value, indented};
+use serde::de::DeserializeOwned;
 
 use crate::events::print::say_lines;
-use crate::events::server::{JSON, Server};
-use crate::failure::Failure;
+use crate::events::server::{JSON, Server, UNREADABLE, refusal};
 use crate::output::Format;
 
 /// A response as text, and parsed for the fields that need not be exact.
@@ -35,12 +35,18 @@ pub(crate) fn send(server: &Server, method: &str, path: &str, body: &str) -> Res
     if let Ok(mistake) = serde_json::from_slice::<Mistake>(&body) {
         return Err(mistake.into());
     }
-    let said = value["error"].as_str().map(str::to_owned);
-    let said = said.unwrap_or_else(|| format!("the proxy responded with HTTP status {status}"));
-    Err(Failure::Http { status, said }.into())
+    Err(refusal(status, &value))
 }
 
+/// An event, a state or a definition in the type of a response.
+pub(super) type Raw = Box<serde_json::value::RawValue>;
+
 impl Response {
+    /// The response as the type that its route returns.
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T> {
+        serde_json::from_str(&self.text).context(UNREADABLE)
+    }
+
     pub(crate) fn json(&self) -> Result<Json<'_>> {
         Ok(json::parse(self.text.as_bytes())?)
     }

@@ -1,135 +1,141 @@
 //! Prints saved flows with their tasks, dead letters and state.
 
 use anyhow::Result;
+use flow::api::{
+    Counts, DeadLetter, Failure, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey,
+    FlowKeyList, FlowList, TaskStatus,
+};
 use json::{Json, indented};
-use serde_json::Value;
 
-use super::exact::{self, cell, items, member};
+use super::exact::{self, Raw, Response, cell, member};
 use super::flow_path;
-use crate::events::print::{list, say, say_lines, text, time};
+use crate::events::print::{self, or_empty, say, say_lines, time, words};
 use crate::events::server::{Server, encoded};
 use crate::output::Format;
 use crate::terminal::notice;
 
-/// Prints the array `key` of a response as a table, or exactly as JSON.
+/// Prints the rows, or the array `key` of the response exactly as JSON.
 fn table<const N: usize>(
     server: &Server,
-    (response, key): (&Json<'_>, &str),
+    (response, key): (&Response, &str),
     head: [&str; N],
-    row: impl Fn(&Json<'_>) -> [String; N],
+    rows: impl IntoIterator<Item = [String; N]>,
 ) -> Result<()> {
-    exact::print(server, &cell(response, key), || {
-        let rows: Value = items(response, key).iter().map(|item| row(item).to_vec()).collect();
-        server.out.table(head, &rows, |row| std::array::from_fn(|at| text(&row[at])))
-    })
-}
-
-fn seconds(value: &Value) -> String {
-    value.as_f64().map(|seconds| format!("{seconds:.1}s")).unwrap_or_default()
+    let json = cell(&response.json()?, key);
+    exact::print(server, &json, || print::table(server.out.format(), head, rows))
 }
 
 pub(super) fn flows(server: &Server) -> Result<()> {
     let response = exact::send(server, "GET", "/v1/flows", "")?;
+    let FlowList { flows } = response.read()?;
     let head = ["FLOW", "STATE", "LAG", "BACKLOG", "READ", "WRITTEN", "DEAD", "WAITING FOR"];
-    let row = |flow: &Value| {
-        let status = &flow["status"];
-        let [state, backlog, read, written, dead] =
-            ["state", "lagMessages", "read", "written", "dead"].map(|field| text(&status[field]));
-        let (lag, reason) = (seconds(&status["lagSeconds"]), text(&status["waiting"][0]));
-        [text(&flow["name"]), state, lag, backlog, read, written, dead, reason]
+    let row = |flow: Flow<Raw>| {
+        let status = flow.status.unwrap_or_default();
+        let figures = status.figures.map(|it| {
+            let [read, written, dead] =
+                [it.counts.read, it.counts.written, it.counts.dead].map(|it| it.to_string());
+            [format!("{:.1}s", it.lag_seconds), it.lag_messages.to_string(), read, written, dead]
+        });
+        let [lag, backlog, read, written, dead] = figures.unwrap_or_default();
+        let (state, reason) = (words(status.state), or_empty(status.waiting.first()));
+        [flow.summary.name, state, lag, backlog, read, written, dead, reason]
     };
-    let flows = cell(&response.json()?, "flows");
-    exact::print(server, &flows, || server.out.table(head, &response.value["flows"], row))
+    table(server, (&response, "flows"), head, flows.into_iter().map(row))
 }
 
 pub(super) fn flow(server: &Server, name: &str) -> Result<()> {
     let response = exact::send(server, "GET", &flow_path(name), "")?;
-    let (flow, status) = (&response.value, &response.value["status"]);
     exact::print(server, &response.text, || {
+        let Flow::<Raw> { summary, status, definition } = response.read()?;
+        let status = status.unwrap_or_default();
+        let tasks = status.tasks.unwrap_or_default();
         if server.out.format() == Format::Csv {
-            return tasks(server, &status["tasks"]);
+            return print_tasks(server, tasks);
         }
-        let modified = time(&flow["modifiedMs"]);
-        say(&format!("flow:       {name} (revision {}, changed {modified})", flow["revision"]))?;
-        say(&format!("state:      {}", text(&status["state"])))?;
-        list(&status["waiting"]).try_for_each(|it| say(&format!("reason:     {}", text(it))))?;
-        if let Some(is_exact) = status["exactlyOnce"].as_bool() {
-            let [read, written, dead, late, skipped] =
-                ["read", "written", "dead", "late", "skipped"].map(|field| &status[field]);
-            let lag = seconds(&status["lagSeconds"]);
-            say(&format!("lag:        {lag}, {} messages", status["lagMessages"]))?;
-            say(&format!(
-                "events:     {read} read, {written} written, {dead} dead ({late} late), {skipped} skipped"
-            ))?;
-            say(&format!("state size: {} bytes", status["stateBytes"]))?;
-            let guarantee = if is_exact { "exactly once" } else { "at least once" };
-            match status["sourcePromise"].as_str() {
-                Some(promise) => say(&format!("guarantee:  from the source: {promise}"))?,
-                None => {
-                    say(&format!("guarantee:  {guarantee} into topics and buses of this cluster"))?
-                }
-            }
-            for target in list(&status["exactTargets"]).map(text) {
-                say(&format!("guarantee:  no repeated deliveries to the target `{target}`"))?;
-            }
-        }
-        for source in list(&status["tasks"]).filter_map(|task| task.get("source")) {
-            let position = source["position"].as_str().unwrap_or("none");
-            let end = if source["atEnd"] == true { " (at the end)" } else { "" };
-            say(&format!("position:   partition {}: {position}{end}", text(&source["partition"])))?;
+        let modified = time(&summary.modified_ms.into());
+        say(&format!("flow:       {name} (revision {}, changed {modified})", summary.revision))?;
+        say(&format!("state:      {}", words(status.state)))?;
+        status.waiting.iter().try_for_each(|it| say(&format!("reason:     {it}")))?;
+        status.figures.iter().try_for_each(print_figures)?;
+        for source in tasks.iter().filter_map(|task| task.source.as_ref()) {
+            let position = source.position.as_deref().unwrap_or("none");
+            let end = if source.at_end { " (at the end)" } else { "" };
+            say(&format!("position:   partition {}: {position}{end}", source.partition))?;
         }
         say("")?;
-        tasks(server, &status["tasks"])?;
-        say_lines(&format!("\n{}", indented(&cell(&response.json()?, "definition"))))
+        print_tasks(server, tasks)?;
+        say_lines(&format!("\n{}", indented(definition.get())))
     })
 }
 
-fn tasks(server: &Server, tasks: &Value) -> Result<()> {
-    let row = |task: &Value| {
-        let unread = |queue: &Value| Some(queue["end"].as_i64()? - queue["offset"].as_i64()?);
-        let backlog: i64 = list(&task["positions"]).filter_map(unread).filter(|it| *it > 0).sum();
-        let [name, proxy, waiting] = ["name", "proxy", "waiting"].map(|field| text(&task[field]));
-        let (lag, watermark) = (seconds(&task["lagSeconds"]), time(&task["watermarkMs"]));
-        let backlog =
-            task.get("source").map_or_else(|| backlog.to_string(), |it| text(&it["backlog"]));
-        [name, proxy, lag, backlog, watermark, waiting]
+fn print_figures(it: &Figures) -> Result<()> {
+    let Counts { read, written, dead, late, skipped } = it.counts;
+    say(&format!("lag:        {:.1}s, {} messages", it.lag_seconds, it.lag_messages))?;
+    say(&format!(
+        "events:     {read} read, {written} written, {dead} dead ({late} late), {skipped} skipped"
+    ))?;
+    say(&format!("state size: {} bytes", it.state_bytes))?;
+    let guarantee = if it.exactly_once { "exactly once" } else { "at least once" };
+    match &it.source_promise {
+        Some(promise) => say(&format!("guarantee:  from the source: {promise}"))?,
+        None => say(&format!("guarantee:  {guarantee} into topics and buses of this cluster"))?,
+    }
+    let exact =
+        |target| say(&format!("guarantee:  no repeated deliveries to the target `{target}`"));
+    it.exact_targets.iter().try_for_each(exact)
+}
+
+fn print_tasks(server: &Server, tasks: Vec<TaskStatus>) -> Result<()> {
+    let row = |task: TaskStatus| {
+        let unread: i64 = task.positions.iter().map(|it| (it.end - it.offset).max(0)).sum();
+        let backlog = task.source.map_or_else(|| unread.to_string(), |it| or_empty(it.backlog));
+        let (lag, watermark) =
+            (format!("{:.1}s", task.lag_seconds), time(&task.watermark_ms.into()));
+        [task.name, or_empty(task.proxy), lag, backlog, watermark, or_empty(task.waiting)]
     };
-    server.out.table(["TASK", "PROXY", "LAG", "BACKLOG", "WATERMARK", "WAITING FOR"], tasks, row)
+    let head = ["TASK", "PROXY", "LAG", "BACKLOG", "WATERMARK", "WAITING FOR"];
+    print::table(server.out.format(), head, tasks.into_iter().map(row))
 }
 
 /// The place at which an event failed, such as `step 2 (js), line 3`.
-pub(super) fn place(letter: &Json<'_>) -> String {
-    let [step, kind, target, line] = ["step", "kind", "target", "line"].map(|it| cell(letter, it));
-    let place = match (step.is_empty(), target.is_empty()) {
-        (false, _) => format!("step {step} ({kind})"),
-        (true, false) => format!("target {target}"),
-        (true, true) => kind,
+pub(super) fn place(
+    step: Option<usize>,
+    kind: &str,
+    target: Option<&str>,
+    line: Option<u32>,
+) -> String {
+    let place = match (step, target) {
+        (Some(step), _) => format!("step {step} ({kind})"),
+        (None, Some(target)) => format!("target {target}"),
+        (None, None) => kind.to_owned(),
     };
-    if line.is_empty() { place } else { format!("{place}, line {line}") }
+    place + &or_empty(line.map(|line| format!(", line {line}")))
 }
 
 /// The data of an event as JSON, or in Base64 if it is binary.
-pub(super) fn data(event: &Json<'_>) -> String {
-    let data = member(event, "data").or_else(|| member(event, "data_base64"));
+pub(super) fn data(event: &Raw) -> String {
+    let Ok(event) = json::parse(event.get().as_bytes()) else { return event.to_string() };
+    let data = member(&event, "data").or_else(|| member(&event, "data_base64"));
     data.map_or_else(|| "(no data)".to_owned(), Json::to_text)
 }
 
 pub(super) fn dead_letters(server: &Server, name: &str, limit: usize) -> Result<()> {
     let path = format!("{}/dead-letters?limit={limit}", flow_path(name));
     let response = exact::send(server, "GET", &path, "")?;
-    let json = response.json()?;
-    let row = |letter: &Json<'_>| {
-        let stored = time(&cell(letter, "storedMs").parse::<i64>().ok().into());
-        let data = member(letter, "event").map(data).unwrap_or_default();
+    let FlowDeadLetterList { total, dead_letters } = response.read()?;
+    let row = |FlowDeadLetter { letter: DeadLetter { stored_ms, failure, .. }, event }| {
+        let Failure { step, kind, target, line, position, reason, .. } = failure;
+        let data = data(&event);
         let data = match data.char_indices().nth(60) {
             Some((end, _)) if server.out.format() == Format::Table => format!("{}…", &data[..end]),
             _ => data,
         };
-        [stored, place(letter), cell(letter, "position"), cell(letter, "reason"), data]
+        let place = place(step, &kind, target.as_deref(), line);
+        [time(&stored_ms.into()), place, or_empty(position), reason, data]
     };
-    table(server, (&json, "deadLetters"), ["TIME", "FAILED AT", "SOURCE", "REASON", "DATA"], row)?;
-    let (shown, total) = (items(&json, "deadLetters").len(), &response.value["total"]);
-    if total.as_u64().is_some_and(|total| total > shown as u64) {
+    let (head, shown) = (["TIME", "FAILED AT", "SOURCE", "REASON", "DATA"], dead_letters.len());
+    table(server, (&response, "deadLetters"), head, dead_letters.into_iter().map(row))?;
+    if total > shown as u64 {
         notice(&format!(
             "these are the oldest {shown} of {total} dead letters; `--limit` lists more"
         ));
@@ -140,12 +146,18 @@ pub(super) fn dead_letters(server: &Server, name: &str, limit: usize) -> Result<
 pub(super) fn state(server: &Server, name: &str, prefix: &str, limit: usize) -> Result<()> {
     let path = format!("{}/state?limit={limit}&prefix={}", flow_path(name), encoded(prefix));
     let response = exact::send(server, "GET", &path, "")?;
-    let json = response.json()?;
-    table(server, (&json, "keys"), ["STEP", "STATE"], |it| [cell(it, "step"), cell(it, "state")])?;
-    if items(&json, "keys").len() >= limit {
+    let FlowKeyList { keys } = response.read()?;
+    let row = |key: &FlowKey<Raw>| [key.step.to_string(), compact(&key.state)];
+    table(server, (&response, "keys"), ["STEP", "STATE"], keys.iter().map(row))?;
+    if keys.len() >= limit {
         notice(&format!(
             "the list ends after {limit} keys; use `--limit` or `--prefix` to see others"
         ));
     }
     Ok(())
+}
+
+/// JSON without white space.
+pub(super) fn compact(json: &Raw) -> String {
+    json::parse(json.get().as_bytes()).map_or_else(|_| json.to_string(), |it| it.to_text())
 }

@@ -3,123 +3,110 @@
 use std::cmp::Reverse;
 
 use anyhow::Result;
+use mirror::api::{Mirror, MirrorList, Outline, Site};
+use mirror::report::{
+    GroupState, GroupStatus, Phase, Problem, ProblemKind, QueueStatus, State, Status, SwitchReport,
+    SwitchStep, TopicStatus,
+};
+use remoting::clock::rfc3339;
 use serde_json::Value;
 
-use crate::events::print::{joined, list, say, text, time};
-use crate::events::server::Server;
+use crate::events::print::{self, or_empty, say, words};
+use crate::events::server::{Server, read};
 use crate::output::Format;
 use crate::terminal::notice;
 
 pub(super) const ROWS_DEFAULT: usize = 20;
 
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
-}
-
-/// Turns a name such as `failedOver` into words.
-pub(super) fn words(name: &Value) -> String {
-    let mut words = String::new();
-    for letter in text(name).chars() {
-        words.extend(letter.is_uppercase().then_some(' '));
-        words.push(letter.to_ascii_lowercase());
-    }
-    words
-}
-
 /// The state of a running mirror, and the phase of any other.
-fn state(mirror: &Value) -> String {
-    match (&mirror["phase"], &mirror["status"]["state"]) {
-        (phase, Value::Null) if phase == "running" => "stopped".to_owned(),
-        (phase, state) if phase == "running" => words(state),
+fn state(mirror: &Mirror) -> String {
+    match (mirror.phase, &mirror.status) {
+        (Some(Phase::Running), None) => "stopped".to_owned(),
+        (Some(Phase::Running), Some(status)) => words(status.state),
         (phase, _) => words(phase),
     }
 }
 
-fn has_ended(mirror: &Value) -> bool {
-    mirror["status"]["state"] == "ended"
-}
-
 pub(super) fn mirrors(server: &Server) -> Result<()> {
+    let response = server.get("/v1/mirrors")?;
     let head = ["MIRROR", "FROM", "TO", "STATE", "TOPICS", "LAG", "BACKLOG", "COPIED", "PROBLEM"];
-    let row = |mirror: &Value| {
-        let (status, site) =
-            (&mirror["status"], |side: &str| text(&mirror["definition"][side]["site"]));
-        let (mut lag, mut backlog) = (String::new(), String::new());
-        if status.is_object() && !has_ended(mirror) {
-            let mark = if status["isLagCurrent"] == true { "" } else { "?" };
-            lag = format!("{}s{mark}", status["lagSeconds"]);
-            backlog = format!("{}{mark}", status["lagMessages"]);
-        }
-        let problem = mirror.get("error").unwrap_or_else(|| &status["problems"][0]["message"]);
-        let [name, topics, copied, problem] =
-            [&mirror["name"], &mirror["topicCount"], &status["copiedMessages"], problem].map(text);
-        [name, site("from"), site("to"), state(mirror), topics, lag, backlog, copied, problem]
-    };
-    server.out.table(head, &server.get("/v1/mirrors")?["mirrors"], row)
+    let rows = read::<MirrorList>(&response)?.mirrors.into_iter().map(|mirror| {
+        let (Outline { from, to, .. }, state) = (mirror.outline(), state(&mirror));
+        let (status, topics) = (mirror.status.as_ref(), or_empty(mirror.topic_count));
+        let lag = status.filter(|it| it.state != State::Ended).map(|it| {
+            let mark = if it.is_lag_current { "" } else { "?" };
+            (format!("{}s{mark}", it.lag_seconds), format!("{}{mark}", it.lag_messages))
+        });
+        let (lag, backlog) = lag.unwrap_or_default();
+        let copied = or_empty(status.map(|it| it.copied_messages));
+        let problem =
+            or_empty(mirror.error.or_else(|| Some(status?.problems.first()?.message.clone())));
+        [mirror.name, from.site, to.site, state, topics, lag, backlog, copied, problem]
+    });
+    server.out.listing(head, &response["mirrors"], rows)
 }
 
-fn side(side: &Value) -> String {
-    let address =
-        side["nameserver"].as_str().or_else(|| side["proxy"].as_str()).unwrap_or("this cluster");
-    let namespace = side["namespace"].as_str().map(|it| format!(", namespace {it}"));
-    format!("{} ({address}{})", text(&side["site"]), namespace.unwrap_or_default())
+fn side(side: &Site) -> String {
+    let address = side.nameserver.as_deref().or(side.proxy.as_deref()).unwrap_or("this cluster");
+    let namespace = side.namespace.as_ref().map(|it| format!(", namespace {it}"));
+    format!("{} ({address}{})", side.site, namespace.unwrap_or_default())
 }
 
-fn patterns(included: &Value, excluded: &Value) -> String {
-    match joined(excluded).as_str() {
-        "" => joined(included),
-        excluded => format!("{}, except {excluded}", joined(included)),
-    }
+fn patterns(included: &[String], excluded: &[String]) -> String {
+    let except = if excluded.is_empty() { "" } else { ", except " };
+    format!("{}{except}{}", included.join(", "), excluded.join(", "))
 }
 
 /// The lag, which is only a lower bound while the source does not answer.
-pub(super) fn lag(status: &Value) -> String {
-    let lag = format!("{} messages, {} seconds", status["lagMessages"], status["lagSeconds"]);
-    match (status["isLagCurrent"] == true, time(&status["sourceSeenMs"]).as_str()) {
+pub(super) fn lag(status: &Status) -> String {
+    let lag = format!("{} messages, {} seconds", status.lag_messages, status.lag_seconds);
+    match (status.is_lag_current, status.source_seen_ms.map(rfc3339)) {
         (true, _) => lag,
-        (false, "") => "unknown, because the source has not answered".to_owned(),
-        (false, seen) => format!("at least {lag}; the source last answered at {seen}"),
+        (false, None) => "unknown, because the source has not answered".to_owned(),
+        (false, Some(seen)) => format!("at least {lag}; the source last answered at {seen}"),
     }
 }
 
-pub(super) fn mirror(server: &Server, mirror: &Value, all: bool, limit: usize) -> Result<()> {
-    let (status, definition) = (&mirror["status"], &mirror["definition"]);
+pub(super) fn severity(problem: &Problem) -> &'static str {
+    if problem.kind == ProblemKind::Warning { "warning" } else { "problem" }
+}
+
+pub(super) fn mirror(server: &Server, response: &Value, all: bool, limit: usize) -> Result<()> {
     if server.out.format() == Format::Csv {
-        return topics(server, status, true, usize::MAX);
+        let status = read::<Mirror>(response)?.status.unwrap_or_default();
+        return topics(server, status.topics, true, usize::MAX);
     }
-    server.out.tell(mirror, || {
+    server.out.tell(response, || {
+        let mirror: Mirror = read(response)?;
         let line = |label: &str, value: &str| say(&format!("{:10}{value}", format!("{label}:")));
-        let (name, modified) = (text(&mirror["name"]), time(&mirror["modifiedMs"]));
-        line("mirror", &format!("{name} (revision {}, changed {modified})", mirror["revision"]))?;
-        line("from", &side(&definition["from"]))?;
-        line("to", &side(&definition["to"]))?;
-        line("topics", &patterns(&definition["topics"], &definition["excludeTopics"]))?;
-        line("groups", &patterns(&definition["groups"], &definition["excludeGroups"]))?;
-        line("state", &state(mirror))?;
-        if let Some(error) = mirror["error"].as_str() {
+        let (outline, modified) = (mirror.outline(), rfc3339(mirror.modified_ms));
+        line(
+            "mirror",
+            &format!("{} (revision {}, changed {modified})", mirror.name, mirror.revision),
+        )?;
+        line("from", &side(&outline.from))?;
+        line("to", &side(&outline.to))?;
+        line("topics", &patterns(&outline.topics, &outline.exclude_topics))?;
+        line("groups", &patterns(&outline.groups, &outline.exclude_groups))?;
+        line("state", &state(&mirror))?;
+        if let Some(error) = &mirror.error {
             return line("problem", error);
         }
-        if !has_ended(mirror) {
-            line("lag", &lag(status))?;
+        let status = mirror.status.unwrap_or_default();
+        if status.state != State::Ended {
+            line("lag", &lag(&status))?;
         }
-        let (copied, skipped) = (&status["copiedMessages"], &status["skippedMessages"]);
-        let held = &status["held"]["messages"];
-        line("messages", &format!("{copied} copied, {skipped} skipped, {held} held"))?;
-        for problem in list(&status["problems"]).take(limit) {
-            let label = if problem["kind"] == "warning" { "warning" } else { "problem" };
-            line(
-                label,
-                &format!("{} (since {})", text(&problem["message"]), time(&problem["sinceMs"])),
-            )?;
+        let Status { copied_messages: copied, skipped_messages: skipped, held, .. } = status;
+        line("messages", &format!("{copied} copied, {skipped} skipped, {} held", held.messages))?;
+        for it in status.problems.iter().take(limit) {
+            line(severity(it), &format!("{} (since {})", it.message, rfc3339(it.since_ms)))?;
         }
-        note_omitted(list(&status["problems"]).count(), limit, "problems");
-        topics(server, status, all, limit)?;
-        groups(server, &status["groups"], limit)?;
-        if status["switch"].is_object() {
-            say("")?;
-            report(server, &status["switch"], limit)?;
-        }
-        Ok(())
+        note_omitted(status.problems.len(), limit, "problems");
+        topics(server, status.topics, all, limit)?;
+        groups(server, &status.groups, limit)?;
+        let Some(switch) = &status.switch else { return Ok(()) };
+        say("")?;
+        report(server, switch, limit)
     })
 }
 
@@ -133,92 +120,80 @@ fn note_omitted(count: usize, limit: usize, noun: &str) {
 }
 
 /// Prints the first rows of a table after an empty line. For people, an empty table is left out.
-fn table<const N: usize>(
+fn table<T, const N: usize>(
     server: &Server,
-    (rows, limit): (Vec<&Value>, usize),
+    (items, limit): (Vec<T>, usize),
     head: [&str; N],
-    row: impl Fn(&Value) -> [String; N],
+    row: impl Fn(T) -> [String; N],
 ) -> Result<()> {
-    if server.out.format().is_for_people() {
-        if rows.is_empty() {
+    let (format, count) = (server.out.format(), items.len());
+    if format.is_for_people() {
+        if count == 0 {
             return Ok(());
         }
         say("")?;
     }
-    server.out.table(head, &rows.iter().take(limit).map(|it| (*it).clone()).collect(), row)?;
-    note_omitted(rows.len(), limit, "rows");
+    print::table(format, head, items.into_iter().take(limit).map(row))?;
+    note_omitted(count, limit, "rows");
     Ok(())
 }
 
-fn topics(server: &Server, status: &Value, all: bool, limit: usize) -> Result<()> {
-    let urgency = |topic: &Value| (topic["isStopped"] == true, number(&topic["lagMessages"]));
-    let is_of_group = |topic: &Value| text(&topic["topic"]).starts_with('%');
-    let mut rows: Vec<&Value> = list(&status["topics"]).collect();
-    rows.retain(|topic| all || !is_of_group(topic) || urgency(topic) > (false, 0));
-    rows.sort_by_key(|topic| Reverse(urgency(topic)));
+fn topics(server: &Server, mut topics: Vec<TopicStatus>, all: bool, limit: usize) -> Result<()> {
+    topics.retain(|it| all || !it.topic.starts_with('%') || it.is_stopped || it.lag_messages > 0);
+    topics.sort_by_key(|it| Reverse((it.is_stopped, it.lag_messages)));
     let head = ["TOPIC", "QUEUES", "LAG", "BACKLOG", "COPIED", "SKIPPED", "STOPPED"];
-    table(server, (rows, limit), head, |topic| {
-        let [name, backlog, copied, skipped] =
-            ["topic", "lagMessages", "copiedMessages", "skippedMessages"]
-                .map(|it| text(&topic[it]));
-        let (queues, lag) = (list(&topic["queues"]).count(), format!("{}s", topic["lagSeconds"]));
-        let stopped = if topic["isStopped"] == true { "yes" } else { "no" };
-        [name, queues.to_string(), lag, backlog, copied, skipped, stopped.to_owned()]
+    table(server, (topics, limit), head, |it| {
+        let [backlog, copied, skipped] =
+            [it.lag_messages, it.copied_messages, it.skipped_messages].map(|it| it.to_string());
+        let (queues, lag) = (it.queues.len().to_string(), format!("{}s", it.lag_seconds));
+        let stopped = if it.is_stopped { "yes" } else { "no" };
+        [it.topic, queues, lag, backlog, copied, skipped, stopped.to_owned()]
     })
 }
 
-pub(super) fn groups(server: &Server, groups: &Value, limit: usize) -> Result<()> {
-    let mut rows: Vec<&Value> = list(groups).collect();
-    rows.sort_by_key(|group| (group["state"] == "synchronized", group["note"].is_null()));
-    table(server, (rows, limit), ["GROUP", "STATE", "TOPICS", "UPDATED", "NOTE"], |group| {
-        let (topics, updated) = (list(&group["topics"]).count(), time(&group["updatedMs"]));
-        let (name, note) = (text(&group["group"]), text(&group["note"]));
-        [name, words(&group["state"]), topics.to_string(), updated, note]
+pub(super) fn groups(server: &Server, groups: &[GroupStatus], limit: usize) -> Result<()> {
+    let mut groups = groups.to_vec();
+    groups.sort_by_key(|it| (it.state == GroupState::Synchronized, it.note.is_none()));
+    table(server, (groups, limit), ["GROUP", "STATE", "TOPICS", "UPDATED", "NOTE"], |it| {
+        let updated = or_empty(it.updated_ms.map(rfc3339));
+        [it.group, words(it.state), it.topics.len().to_string(), updated, or_empty(it.note)]
     })
 }
 
 /// Prints the queues that have uncopied messages. With `all`, only the queues that are known to be empty are left out.
-fn queues(server: &Server, mut rows: Vec<&Value>, all: bool, limit: usize) -> Result<()> {
-    rows.retain(|queue| all && queue["sourceEnd"] != 0 || number(&queue["lagMessages"]) > 0);
-    rows.sort_by_key(|queue| {
-        let is_of_group = text(&queue["topic"]).starts_with('%');
-        (
-            Reverse(number(&queue["lagMessages"])),
-            Reverse(number(&queue["copiedMessages"])),
-            is_of_group,
-        )
+fn queues(server: &Server, mut queues: Vec<QueueStatus>, all: bool, limit: usize) -> Result<()> {
+    queues.retain(|it| all && it.source_end != Some(0) || it.lag_messages > 0);
+    queues.sort_by_key(|it| {
+        (Reverse((it.lag_messages, it.copied_messages)), it.topic.starts_with('%'))
     });
     let head = ["TOPIC", "BROKER", "QUEUE", "COPIED UP TO", "SOURCE END", "KNOWN AT", "NOT COPIED"];
-    table(server, (rows, limit), head, |queue| {
-        let [topic, broker, id, position, end, lag] =
-            ["topic", "broker", "queueId", "position", "sourceEnd", "lagMessages"]
-                .map(|it| text(&queue[it]));
-        [topic, broker, id, position, end, time(&queue["sourceEndMs"]), lag]
+    table(server, (queues, limit), head, |it| {
+        let [position, end] = [it.position, it.source_end].map(or_empty);
+        let (id, known) = (it.queue_id.to_string(), or_empty(it.source_end_ms.map(rfc3339)));
+        [it.topic, it.broker, id, position, end, known, it.lag_messages.to_string()]
     })
 }
 
 /// Prints the progress or the result of a switch.
-pub(super) fn report(server: &Server, report: &Value, limit: usize) -> Result<()> {
-    let is_failover = report["isFailover"] == true;
-    let (kind, requested) =
-        (if is_failover { "failover" } else { "promotion" }, time(&report["requestedMs"]));
-    say(&format!("{kind} requested at {requested}: {}", words(&report["step"])))?;
-    list(&report["blockers"]).try_for_each(|it| say(&format!("blocked by: {}", text(it))))?;
-    list(&report["warnings"]).try_for_each(|it| say(&format!("warning:    {}", text(it))))?;
-    if report["step"] != "done" {
+pub(super) fn report(server: &Server, report: &SwitchReport, limit: usize) -> Result<()> {
+    let kind = if report.is_failover { "failover" } else { "promotion" };
+    say(&format!("{kind} requested at {}: {}", rfc3339(report.requested_ms), words(report.step)))?;
+    report.blockers.iter().try_for_each(|it| say(&format!("blocked by: {it}")))?;
+    report.warnings.iter().try_for_each(|it| say(&format!("warning:    {it}")))?;
+    if report.step != SwitchStep::Done {
         return Ok(());
     }
-    let uncopied = &report["uncopiedMessages"];
-    say(&match (is_failover, time(&report["sourceSeenMs"]).as_str()) {
+    let uncopied = report.uncopied_messages;
+    say(&match (report.is_failover, report.source_seen_ms.map(rfc3339)) {
         (false, _) => format!("not copied: {uncopied} messages"),
-        (true, "") => "not copied: unknown, because the source has never answered".to_owned(),
-        (true, seen) => {
+        (true, None) => "not copied: unknown, because the source has never answered".to_owned(),
+        (true, Some(seen)) => {
             format!("not copied: {uncopied} messages, and any that the source stored after {seen}")
         }
     })?;
-    say(&format!("scheduled:  {} delayed messages", report["scheduledMessages"]))?;
-    queues(server, list(&report["queues"]).collect(), is_failover, limit)?;
-    if let omitted @ 1.. = number(&report["queuesOmitted"]) {
+    say(&format!("scheduled:  {} delayed messages", report.scheduled_messages))?;
+    queues(server, report.queues.clone(), report.is_failover, limit)?;
+    if let omitted @ 1.. = report.queues_omitted {
         notice(&format!(
             "the report omits {omitted} queues; `ferromq mirror show -o json` lists all under `topics`"
         ));

@@ -1,14 +1,17 @@
-//! `ferromq mirror promote` and `failover`. A proxy does the work, and the command follows its progress.
+//! `ferromq mirror promote` and `failover`, which follow the work of a proxy, and `restart`, which continues after them.
 
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use mirror::api::{Mirror, Outline};
+use mirror::report::{Phase, State, Status, SwitchStep};
 use remoting::clock;
 use serde_json::Value;
 
-use super::show::{self, ROWS_DEFAULT, words};
-use crate::events::print::{counted, list, say, text};
-use crate::events::server::{DryRun, JSON, Server, has_status};
+use super::mirror_path;
+use super::show::{self, ROWS_DEFAULT};
+use crate::events::print::{counted, say, words};
+use crate::events::server::{DryRun, JSON, Server, has_status, read};
 use crate::progress::Progress;
 use crate::terminal::notice;
 
@@ -16,133 +19,159 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the command waits for a proxy that does not answer, or for any proxy to begin the switch.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-pub(super) fn promote(server: &Server, path: &str, timeout: Duration, force: bool) -> Result<()> {
+pub(super) fn promote(server: &Server, name: &str, timeout: Duration, force: bool) -> Result<()> {
     let seconds = timeout.as_millis().div_ceil(1000);
-    let request = format!("{path}/promote?timeoutSeconds={seconds}&force={force}");
+    let request = format!("{}/promote?timeoutSeconds={seconds}&force={force}", mirror_path(name));
     let effect =
         "as soon as nothing lags; messages that are sent to the source later will not be copied";
-    switch(server, path, &request, ("promote", "promoted"), effect)
+    switch(server, name, &request, ("promote", Phase::Promoted), effect)
 }
 
-pub(super) fn failover(server: &Server, path: &str) -> Result<()> {
+pub(super) fn failover(server: &Server, name: &str) -> Result<()> {
+    let request = format!("{}/failover", mirror_path(name));
     let effect = "without waiting; messages that have not been copied will stay at the source";
-    switch(server, path, &format!("{path}/failover"), ("fail over", "failedOver"), effect)
+    switch(server, name, &request, ("fail over", Phase::FailedOver), effect)
+}
+
+pub(super) fn restart(server: &Server, name: &str) -> Result<()> {
+    let request = format!("{}/restart", mirror_path(name));
+    let response = validate(server, &request)?;
+    let mirror: Mirror = read(&response)?;
+    if mirror.phase == Some(Phase::Running) {
+        return server.out.tell(&response, || say(&format!("the mirror `{name}` already runs")));
+    }
+    let Outline { from, to, .. } = mirror.outline();
+    let (from, to) = (from.site, to.site);
+    let mut plan = vec![
+        format!(
+            "copy from {from} to {to} again, including the messages that the switch left at {from}"
+        ),
+        format!("move the offsets at {to} forward for the groups that have no consumers there"),
+        format!(
+            "delayed messages that the switch has scheduled at {to} are stored there a second time when {from} delivers them"
+        ),
+    ];
+    let problems = mirror.status.unwrap_or_default().problems;
+    plan.extend(problems.iter().map(|problem| format!("warning: {}", problem.message)));
+    let action = format!("restart the mirror `{name}`");
+    let effect = format!("{action} and discard the report of its switch");
+    let restarted = send(server, &request, DryRun { action, details: plan }, &effect)?;
+    server.out.tell(&restarted, || say(&format!("restarted the mirror `{name}`")))
+}
+
+/// Lets the proxy validate a request, and returns the mirror as it is now.
+fn validate(server: &Server, request: &str) -> Result<Value> {
+    match server.validate("POST", request, JSON, "")? {
+        Some(mirror) => Ok(mirror),
+        None => bail!("the proxy is of an earlier release, which has no mirrors"),
+    }
+}
+
+/// Prints the plan, asks for confirmation of the `effect`, and sends the request. A dry run ends with the plan.
+fn send(server: &Server, request: &str, plan: DryRun, effect: &str) -> Result<Value> {
+    if server.is_dry_run() {
+        return Err(plan.into());
+    }
+    plan.details.iter().for_each(|line| notice(line));
+    server.confirm(effect)?;
+    server.ask("POST", request, JSON, "")
 }
 
 /// `goal` is the phase after the switch. A command that is repeated follows the same switch, or prints its report.
 fn switch(
     server: &Server,
-    path: &str,
+    name: &str,
     request: &str,
-    (verb, goal): (&str, &str),
+    (verb, goal): (&str, Phase),
     effect: &str,
 ) -> Result<()> {
     let progress = Progress::start("reading the state of the mirror");
-    let Some(mut mirror) = server.validate("POST", request, JSON, "")? else {
-        bail!("the proxy is of an earlier release, which has no mirrors");
-    };
+    let mut response = validate(server, request)?;
     drop(progress);
-    let name = text(&mirror["name"]);
-    if mirror["phase"] != goal {
-        let mut plan = plan(&mirror);
-        if goal == "promoted" {
-            plan.extend(obstacles(&mirror["status"]["switch"]));
-        }
-        if server.is_dry_run() {
-            return Err(
-                DryRun { action: format!("{verb} the mirror `{name}`"), details: plan }.into()
-            );
-        }
-        plan.iter().for_each(|line| notice(line));
-        server.confirm(&format!("end the mirror `{name}` {effect}"))?;
-        let begun = server.ask("POST", request, JSON, "")?;
-        mirror = follow(server, path, &begun)?;
+    let before: Mirror = read(&response)?;
+    if before.phase != Some(goal) {
+        let plan =
+            DryRun { action: format!("{verb} the mirror `{name}`"), details: plan(before, goal) };
+        let begun = send(server, request, plan, &format!("end the mirror `{name}` {effect}"))?;
+        response = follow(server, &read(&begun)?)?;
     }
-    let report = &mirror["status"]["switch"];
-    let has_ended = mirror["phase"] == "promoted" || mirror["phase"] == "failedOver";
-    server.out.tell(&mirror, || {
+    let Mirror { phase, status, .. } = read(&response)?;
+    let (report, has_ended) =
+        (status.and_then(|it| it.switch), phase.is_some_and(Phase::has_ended));
+    server.out.tell(&response, || {
         if has_ended {
-            say(&format!("{} the mirror `{name}`", words(&mirror["phase"])))?;
+            say(&format!("{} the mirror `{name}`", words(phase)))?;
         }
-        if report.is_object() {
-            show::report(server, report, ROWS_DEFAULT)?;
-            show::groups(server, &report["groups"], ROWS_DEFAULT)?;
-        }
-        Ok(())
+        let Some(report) = &report else { return Ok(()) };
+        show::report(server, report, ROWS_DEFAULT)?;
+        show::groups(server, &report.groups, ROWS_DEFAULT)
     })?;
     if !has_ended {
         let blockers: String =
-            list(&report["blockers"]).map(|it| format!("; {}", text(it))).collect();
+            report.unwrap_or_default().blockers.iter().map(|it| format!("; {it}")).collect();
         bail!(
             "the promotion has timed out or was cancelled, and the mirror `{name}` continues to run{blockers}"
         );
     }
-    if mirror["phase"] != goal {
+    if phase != Some(goal) {
         bail!("another request has made the mirror `{name}` fail over, so messages may be missing");
     }
     Ok(())
 }
 
-/// Describes the state from which a switch would begin.
-fn plan(mirror: &Value) -> Vec<String> {
-    let (status, definition) = (&mirror["status"], &mirror["definition"]);
-    let [from, to] = ["from", "to"].map(|side| text(&definition[side]["site"]));
+/// Describes the state from which a switch would begin, and the reasons why a promotion would wait.
+fn plan(mirror: Mirror, goal: Phase) -> Vec<String> {
+    let (Outline { from, to, .. }, status) = (mirror.outline(), mirror.status.unwrap_or_default());
+    let topics = counted(&mirror.topic_count.into(), "topic");
+    let groups = counted(&mirror.group_count.into(), "group");
     let mut lines = vec![
-        format!(
-            "switch {} and {} from {from} to {to}",
-            counted(&mirror["topicCount"], "topic"),
-            counted(&mirror["groupCount"], "group")
-        ),
-        format!("lag: {}", show::lag(status)),
-        format!("delayed messages to schedule at {to}: {}", status["held"]["messages"]),
+        format!("switch {topics} and {groups} from {} to {}", from.site, to.site),
+        format!("lag: {}", show::lag(&status)),
+        format!("delayed messages to schedule at {}: {}", to.site, status.held.messages),
     ];
-    let problems = list(&status["problems"]).take(ROWS_DEFAULT);
-    lines.extend(problems.map(|problem| {
-        let label = if problem["kind"] == "warning" { "warning" } else { "problem" };
-        format!("{label}: {}", text(&problem["message"]))
-    }));
+    let problems = status.problems.iter().take(ROWS_DEFAULT);
+    lines.extend(problems.map(|it| format!("{}: {}", show::severity(it), it.message)));
+    if let Some(report) = status.switch.filter(|_| goal == Phase::Promoted) {
+        lines.extend(report.blockers.iter().map(|it| format!("blocked by: {it}")));
+        lines.extend(report.warnings.iter().map(|it| format!("warning: {it}")));
+    }
     lines
 }
 
-/// Describes the reasons why a promotion would wait, and its warnings.
-fn obstacles(report: &Value) -> impl Iterator<Item = String> {
-    let blockers = list(&report["blockers"]).map(|it| format!("blocked by: {}", text(it)));
-    blockers.chain(list(&report["warnings"]).map(|it| format!("warning: {}", text(it))))
-}
-
-/// Waits until the switch that `begun` describes has ended or timed out, and returns the mirror.
-fn follow(server: &Server, path: &str, begun: &Value) -> Result<Value> {
+/// Waits until the switch that `begun` describes has ended or timed out, and returns the last response.
+fn follow(server: &Server, begun: &Mirror) -> Result<Value> {
     let (progress, mut label) = (Progress::start("waiting for a proxy to begin"), String::new());
-    let (name, mut seen) = (text(&begun["name"]), clock::instant());
+    let (name, mut seen) = (&begun.name, clock::instant());
     let pending =
         format!("the request stays in effect, and `ferromq mirror show {name}` follows it");
     loop {
         let asked = clock::instant();
-        let mirror = match server.get(path) {
-            Ok(mirror) if mirror["id"] == begun["id"] => mirror,
-            Ok(_) => bail!("the mirror `{name}` was deleted during the switch"),
-            Err(error) if has_status(&error, &[401, 403, 404]) || seen.elapsed() > PATIENCE => {
-                return Err(error.context(format!("cannot follow the switch; {pending}")));
-            }
-            // The switch survives the restart of a proxy.
-            Err(_) => {
-                std::thread::sleep(POLL_INTERVAL);
-                continue;
-            }
-        };
-        let (status, report) = (&mirror["status"], &mirror["status"]["switch"]);
-        let is_current = report["requestedMs"] == mirror["switchRequestedMs"];
-        let is_switching = status["state"] == "switching";
-        let is_final = is_current && (report["step"] == "done" || report["step"] == "timedOut");
+        let (mirror, response) =
+            match server.get(&mirror_path(name)).and_then(|it| Ok((read::<Mirror>(&it)?, it))) {
+                Ok((mirror, response)) if mirror.id == begun.id => (mirror, response),
+                Ok(_) => bail!("the mirror `{name}` was deleted during the switch"),
+                Err(error) if has_status(&error, &[401, 403, 404]) || seen.elapsed() > PATIENCE => {
+                    return Err(error.context(format!("cannot follow the switch; {pending}")));
+                }
+                // The switch survives the restart of a proxy.
+                Err(_) => {
+                    std::thread::sleep(POLL_INTERVAL);
+                    continue;
+                }
+            };
+        let Status { state, switch, problems, .. } = mirror.status.unwrap_or_default();
+        let report = switch.filter(|it| Some(it.requested_ms) == mirror.switch_requested_ms);
+        let (step, is_switching) = (report.as_ref().map(|it| it.step), state == State::Switching);
+        let is_final = matches!(step, Some(SwitchStep::Done | SwitchStep::TimedOut));
         if !is_switching && (is_final || seen.elapsed() > PATIENCE) {
-            return Ok(mirror);
+            return Ok(response);
         }
-        let reason = report["blockers"][0].as_str().filter(|_| is_current);
-        let reason = reason.or_else(|| status["problems"][0]["message"].as_str());
+        let reason = report.as_ref().and_then(|it| it.blockers.first());
+        let reason = reason.or_else(|| problems.first().map(|it| &it.message));
         let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-        if is_current && is_switching {
+        if let Some(step) = step.filter(|_| is_switching) {
             seen = clock::instant();
-            let now = format!("{}{reason}", step(&report["step"]));
+            let now = format!("{}{reason}", activity(step));
             if now != label {
                 progress.label(&now);
                 label = now;
@@ -157,12 +186,13 @@ fn follow(server: &Server, path: &str, begun: &Value) -> Result<Value> {
     }
 }
 
-fn step(step: &Value) -> &'static str {
-    match step.as_str() {
-        Some("draining") => "waiting until nothing lags",
-        Some("fencing") => "stopping the queues",
-        Some("groups") => "setting the offsets of the groups",
-        Some("scheduling") => "scheduling the delayed messages",
-        _ => "storing the result",
+fn activity(step: SwitchStep) -> &'static str {
+    match step {
+        SwitchStep::Draining => "waiting until nothing lags",
+        SwitchStep::Fencing => "stopping the queues",
+        SwitchStep::Groups => "setting the offsets of the groups",
+        SwitchStep::Scheduling => "scheduling the delayed messages",
+        SwitchStep::Done | SwitchStep::TimedOut => "storing the result",
+        SwitchStep::Unknown => "switching",
     }
 }

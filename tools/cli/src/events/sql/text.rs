@@ -3,14 +3,15 @@
 use std::io::Write;
 
 use anyhow::{Result, bail};
+use serde_json::Value;
 
 use super::result::{Cell, Column, Stream, Summary, Type, is_json};
-use crate::printable::{Printable, csv_cell, one_line};
+use crate::output::{Format, Table};
+use crate::printable::{Printable, csv_cell};
 use crate::time;
 
 /// The width of a column in a table. A longer value is shortened, or exceeds its column in a wide table.
 const CELL_CHARS_MAX: usize = 60;
-const PADDING_CHARS_MAX: usize = 1000;
 const TABLE_BYTES_MAX: usize = 256 << 20;
 /// Ends the output of a failed query. With its open quote, it is neither JSON nor CSV.
 const INCOMPLETE: &str = "\"ERROR: the query failed, so this output is incomplete";
@@ -23,46 +24,34 @@ pub(super) fn table(
 ) -> Result<Summary> {
     let shown = |text: &str| match text.char_indices().nth(CELL_CHARS_MAX - 1) {
         Some((end, _)) if !is_wide && text.chars().nth(CELL_CHARS_MAX).is_some() => {
-            one_line(&text[..end]) + "…"
+            format!("{}…", &text[..end])
         }
-        _ => one_line(text),
+        _ => text.to_owned(),
     };
-    let mut lines = vec![Vec::from_iter(columns.iter().map(|column| shown(&column.name)))];
-    let (mut is_numeric, mut bytes) = (vec![false; columns.len()], 0);
+    let mut table = Table::headed(columns.iter().map(|column| shown(&column.name)));
+    let mut bytes = 0;
     let summary = stream.rows(|row| {
         let mut line = Vec::new();
         for (index, value) in row.iter().enumerate() {
             let cell = Cell::of(value)?;
             let ms = cell.text().parse().ok().filter(|_| columns[index].kind == Type::Timestamp);
-            is_numeric[index] |= ms.is_none() && matches!(cell, Cell::Number(_));
-            line.push(ms.map_or_else(|| shown(cell.text()), time::text));
+            if ms.is_none() && matches!(cell, Cell::Number(_)) {
+                table.set_numeric(index);
+            }
+            let text = ms.map_or_else(|| shown(cell.text()), time::text);
+            bytes += size_of::<Value>() + text.len();
+            line.push(text.into());
         }
-        bytes += line.iter().map(|cell| size_of::<String>() + cell.len()).sum::<usize>();
         if bytes > TABLE_BYTES_MAX {
             bail!(
                 "the table is larger than {} MiB; use -o jsonl, csv or parquet",
                 TABLE_BYTES_MAX >> 20
             );
         }
-        lines.push(line);
+        table.row(line);
         Ok(())
     })?;
-    let width = |index: usize| {
-        let widest = lines.iter().map(|line| line[index].chars().count()).max();
-        widest.unwrap_or(0).min(PADDING_CHARS_MAX)
-    };
-    let widths: Vec<usize> = (0..columns.len()).map(width).collect();
-    for line in &lines {
-        let mut text = String::new();
-        for ((cell, &width), is_numeric) in line.iter().zip(&widths).zip(&is_numeric) {
-            text += &if *is_numeric {
-                format!("{cell:>width$}  ")
-            } else {
-                format!("{cell:<width$}  ")
-            };
-        }
-        writeln!(Printable(&mut *out), "{}", text.trim_end())?;
-    }
+    table.print(Format::Table, &mut Printable(out))?;
     Ok(summary)
 }
 
