@@ -11,8 +11,8 @@ use crate::failure::Failure;
 /// Runs `act` on one broker, or on all brokers of a cluster including replicas. It stops at the first error.
 async fn everywhere(
     call: &mut Call<'_>,
-    act: impl AsyncFn(&Cluster, &str) -> Result<(), Error>,
     said: &str,
+    act: impl AsyncFn(&Cluster, &str) -> Result<(), Error>,
 ) -> Result<(), Failure> {
     let addresses = match (call.get("b"), call.get("c")) {
         (Some(address), _) => vec![address],
@@ -49,12 +49,7 @@ fn user(call: &Call<'_>) -> User {
 
 pub(super) async fn create_user(call: &mut Call<'_>) -> Result<(), Failure> {
     let user = user(call);
-    everywhere(
-        call,
-        async |cluster, address| cluster.put_user(address, &user, true).await,
-        "create user",
-    )
-    .await
+    everywhere(call, "create user", async |it, at| it.put_user(at, &user, true).await).await
 }
 
 pub(super) async fn update_user(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -62,22 +57,12 @@ pub(super) async fn update_user(call: &mut Call<'_>) -> Result<(), Failure> {
     if user.password.is_none() && user.user_type.is_none() && user.user_status.is_none() {
         return call.usage();
     }
-    everywhere(
-        call,
-        async |cluster, address| cluster.put_user(address, &user, false).await,
-        "update user",
-    )
-    .await
+    everywhere(call, "update user", async |it, at| it.put_user(at, &user, false).await).await
 }
 
 pub(super) async fn delete_user(call: &mut Call<'_>) -> Result<(), Failure> {
     let name = call.need("u");
-    everywhere(
-        call,
-        async |cluster, address| cluster.delete_user(address, &name).await,
-        "delete user",
-    )
-    .await
+    everywhere(call, "delete user", async |it, at| it.delete_user(at, &name).await).await
 }
 
 fn print_users(call: &mut Call<'_>, users: &[User]) -> Result<(), Failure> {
@@ -161,22 +146,12 @@ fn acl(call: &Call<'_>) -> Acl {
 
 pub(super) async fn create_acl(call: &mut Call<'_>) -> Result<(), Failure> {
     let acl = acl(call);
-    everywhere(
-        call,
-        async |cluster, address| cluster.put_acl(address, &acl, true).await,
-        "create acl",
-    )
-    .await
+    everywhere(call, "create acl", async |it, at| it.put_acl(at, &acl, true).await).await
 }
 
 pub(super) async fn update_acl(call: &mut Call<'_>) -> Result<(), Failure> {
     let acl = acl(call);
-    everywhere(
-        call,
-        async |cluster, address| cluster.put_acl(address, &acl, false).await,
-        "update acl",
-    )
-    .await
+    everywhere(call, "update acl", async |it, at| it.put_acl(at, &acl, false).await).await
 }
 
 pub(super) async fn delete_acl(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -184,7 +159,7 @@ pub(super) async fn delete_acl(call: &mut Call<'_>) -> Result<(), Failure> {
     let act = async |cluster: &Cluster, address: &str| {
         cluster.delete_acl(address, &subject, resource.clone()).await
     };
-    everywhere(call, act, "delete acl").await
+    everywhere(call, "delete acl", act).await
 }
 
 fn print_acls(call: &mut Call<'_>, acls: &[Acl]) -> Result<(), Failure> {

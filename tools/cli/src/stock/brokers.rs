@@ -21,25 +21,14 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
         && !call.has("b")
         && let Some(cluster) = call.get("c")
     {
-        for address in call.members(&cluster).await? {
-            match act(&call.cluster, &address).await {
-                Ok(()) => writeln!(call.out, "{}", said(&address))?,
-                Err(failure) => call.complain(failure)?,
-            }
-        }
-        return Ok(());
+        let members = call.members(&cluster).await?;
+        return call.each(members, act, said).await;
     }
     call.each_master(act, said).await
 }
 
 pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
-    let mut asked = Vec::new();
-    if let Some(address) = call.get("b") {
-        asked.push((format!("============{address}============"), Some(address)));
-    } else if let Some(cluster) = call.get("c") {
-        asked = headed(call.groups_of_brokers(&cluster).await?);
-    }
-    for (head, address) in asked {
+    for (head, address) in headed(call).await? {
         writeln!(call.out, "{head}")?;
         let Some(address) = address else { continue };
         for (key, value) in call.cluster.settings(&address, RequestCode::GetBrokerConfig).await? {
@@ -50,10 +39,14 @@ pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The addresses of masters and replicas, each with the heading that `mqadmin` prints for it.
-pub(super) fn headed(groups: Vec<(Option<String>, Vec<String>)>) -> Vec<(String, Option<String>)> {
+/// The broker given with `-b`, or all brokers of the cluster given with `-c`, each with the heading for its output.
+pub(super) async fn headed(call: &mut Call<'_>) -> Result<Vec<(String, Option<String>)>, Failure> {
+    if let Some(address) = call.get("b") {
+        return Ok(vec![(format!("============{address}============"), Some(address))]);
+    }
     let mut all = Vec::new();
-    for (master, replicas) in groups {
+    let Some(cluster) = call.get("c") else { return Ok(all) };
+    for (master, replicas) in call.groups_of_brokers(&cluster).await? {
         let name = master.clone().unwrap_or_else(|| "NO_MASTER".to_owned());
         all.push((format!("============Master: {name}============"), master));
         let under = |it: String| {
@@ -61,7 +54,7 @@ pub(super) fn headed(groups: Vec<(Option<String>, Vec<String>)>) -> Vec<(String,
         };
         all.extend(replicas.into_iter().map(under));
     }
-    all
+    Ok(all)
 }
 
 pub(super) async fn status(call: &mut Call<'_>) -> Result<(), Failure> {

@@ -7,6 +7,8 @@ use admin::Error;
 use admin::cluster::Cluster;
 use admin::query::{masters, members};
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use serde::de::DeserializeOwned;
 
 use super::exception::print_failure;
 use super::java;
@@ -60,6 +62,16 @@ impl Call<'_> {
 
     pub(super) fn truth(&self, name: &str) -> Option<bool> {
         self.get(name).map(|text| java::truth(&text))
+    }
+
+    /// The entries of the JSON file given with `-f`. For a missing file, this prints an error and returns an empty list.
+    pub(super) fn entries_of_file<T: DeserializeOwned>(&mut self) -> Result<Vec<T>, Failure> {
+        let file = self.need("f");
+        let Ok(bytes) = std::fs::read(&file) else {
+            writeln!(self.out, "the file path {file} does not exists")?;
+            return Ok(Vec::new());
+        };
+        protocol::json::read(&bytes).map_err(|error| Failure::Wrong(format!("{file}: {error}")))
     }
 
     /// Prints the usage. Commands call this if they need one of two options and got neither.
@@ -118,6 +130,22 @@ impl Call<'_> {
         self.or_no_cluster(found)
     }
 
+    /// Prints the settings that each of these servers returns for the request `code`.
+    pub(super) async fn print_settings(
+        &mut self,
+        addresses: &[String],
+        code: RequestCode,
+    ) -> Result<(), Failure> {
+        for address in addresses {
+            let settings = self.cluster.settings(address, code).await?;
+            writeln!(self.out, "============{address}============")?;
+            for (key, value) in settings {
+                writeln!(self.out, "{key:<50}=  {value}")?;
+            }
+        }
+        Ok(())
+    }
+
     /// Runs `act` on one broker or on all masters of a cluster. In a cluster, it prints each error and continues.
     pub(super) async fn each_master(
         &mut self,
@@ -125,11 +153,31 @@ impl Call<'_> {
         said: impl Fn(&str) -> String,
     ) -> Result<(), Failure> {
         let Some(addresses) = self.aimed().await? else { return self.usage() };
-        let one = self.has("b");
+        self.each(addresses, act, said).await
+    }
+
+    /// Like [`Self::each_master`], for a request that has only a body.
+    pub(super) async fn send_to_masters(
+        &mut self,
+        code: RequestCode,
+        body: &[u8],
+        said: impl Fn(&str) -> String,
+    ) -> Result<(), Failure> {
+        self.each_master(async |it, at| it.plain(at, code, body.to_vec()).await.map(drop), said)
+            .await
+    }
+
+    /// Runs `act` on these brokers. Unless `-b` has selected one, it prints each error and continues.
+    pub(super) async fn each(
+        &mut self,
+        addresses: Vec<String>,
+        act: impl AsyncFn(&Cluster, &str) -> Result<(), Error>,
+        said: impl Fn(&str) -> String,
+    ) -> Result<(), Failure> {
         for address in addresses {
             match act(&self.cluster, &address).await {
                 Ok(()) => writeln!(self.out, "{}", said(&address))?,
-                Err(failure) if one => return Err(failure.into()),
+                Err(failure) if self.has("b") => return Err(failure.into()),
                 Err(failure) => self.complain(failure)?,
             }
         }

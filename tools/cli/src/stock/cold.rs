@@ -11,19 +11,8 @@ use super::call::Call;
 use super::java;
 use crate::failure::Failure;
 
-/// The brokers selected by `-b` or `-c`, each with the heading for its output.
-async fn asked(call: &mut Call<'_>) -> Result<Vec<(String, Option<String>)>, Failure> {
-    if let Some(address) = call.get("b") {
-        return Ok(vec![(format!("============{address}============"), Some(address))]);
-    }
-    match call.get("c") {
-        Some(cluster) => Ok(headed(call.groups_of_brokers(&cluster).await?)),
-        None => Ok(Vec::new()),
-    }
-}
-
 pub(super) async fn show(call: &mut Call<'_>) -> Result<(), Failure> {
-    for (head, address) in asked(call).await? {
+    for (head, address) in headed(call).await? {
         writeln!(call.out, " {head}")?;
         let Some(address) = address else { continue };
         let reply =
@@ -54,34 +43,14 @@ pub(super) async fn show(call: &mut Call<'_>) -> Result<(), Failure> {
 
 pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
     let text = java_properties::write([(call.need("g").as_str(), call.need("v").as_str())]);
-    call.each_master(
-        async |cluster, address| {
-            cluster
-                .plain(address, RequestCode::UpdateColdDataFlowCtrConfig, text.clone().into_bytes())
-                .await
-                .map(drop)
-        },
-        |address| format!("updateColdDataFlowCtrGroupConfig success, {address}"),
-    )
-    .await
+    let said = |address: &str| format!("updateColdDataFlowCtrGroupConfig success, {address}");
+    call.send_to_masters(RequestCode::UpdateColdDataFlowCtrConfig, text.as_bytes(), said).await
 }
 
 pub(super) async fn remove(call: &mut Call<'_>) -> Result<(), Failure> {
     let group = call.need("g");
-    call.each_master(
-        async |cluster, address| {
-            cluster
-                .plain(
-                    address,
-                    RequestCode::RemoveColdDataFlowCtrConfig,
-                    group.clone().into_bytes(),
-                )
-                .await
-                .map(drop)
-        },
-        |address| format!("remove broker cold read threshold success, {address}"),
-    )
-    .await
+    let said = |address: &str| format!("remove broker cold read threshold success, {address}");
+    call.send_to_masters(RequestCode::RemoveColdDataFlowCtrConfig, group.as_bytes(), said).await
 }
 
 pub(super) async fn read_ahead(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -90,7 +59,7 @@ pub(super) async fn read_ahead(call: &mut Call<'_>) -> Result<(), Failure> {
         writeln!(call.out, "set the read mode error; 0 is default, 1 random read")?;
         return Ok(());
     }
-    for (head, address) in asked(call).await? {
+    for (head, address) in headed(call).await? {
         writeln!(call.out, " {head}")?;
         let Some(address) = address else { continue };
         let fields = Fields::default().with("READ_AHEAD_MODE", &mode);

@@ -44,14 +44,7 @@ fn addresses(call: &Call<'_>) -> Vec<String> {
 }
 
 pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
-    for address in addresses(call) {
-        let settings = call.cluster.settings(&address, RequestCode::GetControllerConfig).await?;
-        writeln!(call.out, "============{address}============")?;
-        for (key, value) in settings {
-            writeln!(call.out, "{key:<50}=  {value}")?;
-        }
-    }
-    Ok(())
+    call.print_settings(&addresses(call), RequestCode::GetControllerConfig).await
 }
 
 pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {

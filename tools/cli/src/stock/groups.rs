@@ -107,13 +107,7 @@ fn text(config: &SubscriptionGroupConfig) -> String {
 }
 
 pub(super) async fn update_list(call: &mut Call<'_>) -> Result<(), Failure> {
-    let file = call.need("f");
-    let Ok(bytes) = std::fs::read(&file) else {
-        writeln!(call.out, "the file path {file} does not exists")?;
-        return Ok(());
-    };
-    let list: Vec<SubscriptionGroupConfig> =
-        json::read(&bytes).map_err(|error| Failure::Wrong(format!("{file}: {error}")))?;
+    let list = call.entries_of_file()?;
     if list.is_empty() {
         return Ok(());
     }
@@ -177,13 +171,8 @@ pub(super) async fn set_mode(call: &mut Call<'_>) -> Result<(), Failure> {
     if !call.has("b") && !call.has("c") {
         return call.usage();
     }
-    call.each_master(
-        async |cluster, address| {
-            cluster.plain(address, RequestCode::SetMessageRequestMode, body.clone()).await.map(drop)
-        },
-        |address| format!("set consume mode to {address} success."),
-    )
-    .await?;
+    let said = |address: &str| format!("set consume mode to {address} success.");
+    call.send_to_masters(RequestCode::SetMessageRequestMode, &body, said).await?;
     write!(
         call.out,
         "topic[{topic}] group[{group}] consume mode[{name}] popShareQueueNum[{share}]"

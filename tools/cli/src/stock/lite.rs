@@ -1,11 +1,16 @@
 //! `mqadmin` commands for lite topics: many small topics under a parent topic.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use admin::cluster::{address_of, body};
 use admin::query::lag;
-use protocol::body::{OffsetWrapper, TopicOffset};
-use protocol::fields::{Fields, Header};
+use protocol::body::{
+    ClientGroup, GetBrokerLiteInfoResponseBody, GetLiteClientInfoResponseBody,
+    GetLiteGroupInfoResponseBody, GetLiteTopicInfoResponseBody, GetParentTopicInfoResponseBody,
+    LiteLagInfo,
+};
+use protocol::fields::Header;
 use protocol::header::Empty;
 use protocol::header::lite::{
     GetLiteClientInfo, GetLiteGroupInfo, GetLiteTopicInfo, GetParentTopicInfo, TriggerLiteDispatch,
@@ -13,7 +18,7 @@ use protocol::header::lite::{
 use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
 use remoting::clock;
-use serde::Deserialize;
+use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -21,87 +26,89 @@ use super::call::Call;
 use super::java::{front, list, time_ms};
 use crate::failure::Failure;
 
-/// Queries every broker of a topic. If one fails, this prints `[NAME] error.` and continues.
+/// The reply of each broker, by its name; see [`ask`].
+type Answers<T> = Vec<(String, Option<(T, Value)>)>;
+
+/// Sends a request, and reads the reply as its type and as a tree. Only the tree has the sets in the broker's order, in
+/// which `mqadmin` prints them.
+async fn ask<'h, T: DeserializeOwned>(
+    call: &Call<'_>,
+    address: &str,
+    code: RequestCode,
+    asked: &impl Header<'h>,
+) -> Result<(T, Value), admin::Error> {
+    let reply = call.cluster.with_header(address, code, asked, Vec::new()).await?;
+    Ok((body(&reply)?, body(&reply)?))
+}
+
+/// Queries every broker of a topic. A broker that fails has no answer.
 async fn each<'h, T: DeserializeOwned>(
     call: &mut Call<'_>,
     topic: &str,
     code: RequestCode,
     asked: &impl Header<'h>,
-) -> Result<Vec<(String, Option<T>)>, Failure> {
+) -> Result<Answers<T>, Failure> {
     let mut answers = Vec::new();
     for broker in &call.cluster.route(topic).await?.broker_datas {
         let Some(address) = address_of(broker) else { continue };
-        let answer = call.cluster.with_fields(address, code, Fields::of(asked), Vec::new()).await;
-        answers.push((broker.broker_name.clone(), answer.and_then(|reply| body(&reply)).ok()));
+        answers.push((broker.broker_name.clone(), ask(call, address, code, asked).await.ok()));
     }
     Ok(answers)
+}
+
+/// The elements of a set in the broker's order.
+fn in_order<T: DeserializeOwned>(set: &Value) -> Vec<T> {
+    Vec::deserialize(set).unwrap_or_default()
 }
 
 fn or_dash(ms: i64, other: &str) -> String {
     if ms > 0 { time_ms(ms) } else { other.to_owned() }
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
 pub(super) async fn broker(call: &mut Call<'_>) -> Result<(), Failure> {
-    const NAMES: [&str; 8] = [
-        "storeType",
-        "maxLmqNum",
-        "currentLmqNum",
-        "liteSubscriptionCount",
-        "orderInfoCount",
-        "cqTableSize",
-        "offsetTableSize",
-        "eventMapSize",
-    ];
-    let mut line = |first: &str, cells: [String; 8]| {
-        let [a, b, c, d, e, f, g, h] = cells;
-        writeln!(
-            call.out,
-            "{first:<30} {a:<17} {b:<10} {c:<14} {d:<20} {e:<17} {f:<15} {g:<18} {h:<15}"
-        )
+    const WIDTHS: [usize; 9] = [30, 17, 10, 14, 20, 17, 15, 18, 15];
+    let line = |cells: [&dyn Display; 9]| {
+        let padded = cells.iter().zip(WIDTHS).map(|(cell, width)| format!("{cell:<width$}"));
+        padded.collect::<Vec<_>>().join(" ")
     };
-    let heads = [
-        "#Store Type",
-        "#Max LMQ",
-        "#Current LMQ",
-        "#SubscriptionCount",
-        "#OrderInfoCount",
-        "#CQTableSize",
-        "#OffsetTableSize",
-        "#eventMapSize",
-    ];
-    line("#Broker", heads.map(str::to_owned))?;
-    let one = call.has("b");
+    let head = line([
+        &"#Broker",
+        &"#Store Type",
+        &"#Max LMQ",
+        &"#Current LMQ",
+        &"#SubscriptionCount",
+        &"#OrderInfoCount",
+        &"#CQTableSize",
+        &"#OffsetTableSize",
+        &"#eventMapSize",
+    ]);
+    writeln!(call.out, "{head}")?;
     let Some(addresses) = call.aimed().await? else { return call.usage() };
     for address in addresses {
-        let answer = call
-            .cluster
-            .with_fields(
-                &address,
-                RequestCode::GetBrokerLiteInfo,
-                Fields::of(&Empty {}),
-                Vec::new(),
-            )
-            .await;
-        let info: Value = match answer.and_then(|reply| body(&reply)) {
-            Ok(info) => info,
-            Err(failure) if one => return Err(failure.into()),
+        let answer = ask(call, &address, RequestCode::GetBrokerLiteInfo, &Empty {}).await;
+        let (it, tree): (GetBrokerLiteInfoResponseBody, _) = match answer {
+            Ok(answer) => answer,
+            Err(failure) if call.has("b") => return Err(failure.into()),
             Err(_) => {
                 writeln!(call.out, "[{address}] error.")?;
                 continue;
             }
         };
-        let [a, b, c, d, e, f, g, h] = NAMES.map(|name| text(&info[name]));
-        writeln!(
-            call.out,
-            "{address:<30} {a:<17} {b:<10} {c:<14} {d:<20} {e:<17} {f:<15} {g:<18} {h:<15}"
-        )?;
+        let row = line([
+            &address,
+            &it.store_type,
+            &it.max_lmq_num,
+            &it.current_lmq_num,
+            &it.lite_subscription_count,
+            &it.order_info_count,
+            &it.cq_table_size,
+            &it.offset_table_size,
+            &it.event_map_size,
+        ]);
+        writeln!(call.out, "{row}")?;
         if call.has("d") {
             for (name, key) in [("Topic", "topicMeta"), ("Group", "groupMeta")] {
-                let meta = json::write(&info[key], Dialect::Fastjson);
+                let meta = json::write(&tree[key], Dialect::Fastjson);
                 writeln!(call.out, "{name} Meta: {}", String::from_utf8_lossy(&meta))?;
             }
             writeln!(call.out)?;
@@ -112,13 +119,8 @@ pub(super) async fn broker(call: &mut Call<'_>) -> Result<(), Failure> {
 
 pub(super) async fn parent(call: &mut Call<'_>) -> Result<(), Failure> {
     let topic = call.need("p");
-    let answers = each::<Value>(
-        call,
-        &topic,
-        RequestCode::GetParentTopicInfo,
-        &GetParentTopicInfo { topic: topic.clone() },
-    )
-    .await?;
+    let asked = GetParentTopicInfo { topic: topic.clone() };
+    let answers = each(call, &topic, RequestCode::GetParentTopicInfo, &asked).await?;
     writeln!(call.out, "Parent Topic Info: [{topic}]")?;
     writeln!(
         call.out,
@@ -126,41 +128,22 @@ pub(super) async fn parent(call: &mut Call<'_>) -> Result<(), Failure> {
         "#Broker Name", "#TTL", "#Lite Count", "#LMQ NUM", "#GROUPS"
     )?;
     for (broker, info) in answers {
-        let Some(info) = info else {
+        let Some((info, tree)) = info else {
             writeln!(call.out, "[{broker}] error.")?;
             continue;
         };
-        let [ttl, lite, lmq] = ["ttl", "liteTopicCount", "lmqNum"].map(|name| text(&info[name]));
-        let groups = list(info["groups"].as_array().into_iter().flatten().map(text));
-        writeln!(
-            call.out,
-            "{:<50} {ttl:<8} {lite:<14} {lmq:<14} {groups:<100} ",
-            front(&broker, 40)
-        )?;
+        let GetParentTopicInfoResponseBody { ttl, lite_topic_count: lite, lmq_num: lmq, .. } = info;
+        let (broker, groups) = (front(&broker, 40), list(in_order::<String>(&tree["groups"])));
+        writeln!(call.out, "{broker:<50} {ttl:<8} {lite:<14} {lmq:<14} {groups:<100} ")?;
     }
     Ok(())
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct TopicInfo {
-    subscriber: Vec<ClientGroup>,
-    topic_offset: TopicOffset,
-    sharding_to_broker: bool,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ClientGroup {
-    client_id: String,
-    group: String,
 }
 
 pub(super) async fn topic(call: &mut Call<'_>) -> Result<(), Failure> {
     let (parent, lite) = (call.need("p"), call.need("l"));
     let asked =
         GetLiteTopicInfo { parent_topic: Some(parent.clone()), lite_topic: Some(lite.clone()) };
-    let answers = each::<TopicInfo>(call, &parent, RequestCode::GetLiteTopicInfo, &asked).await?;
+    let answers = each(call, &parent, RequestCode::GetLiteTopicInfo, &asked).await?;
     writeln!(call.out, "Lite Topic Info: [{parent}] [{lite}] [%LMQ%${parent}${lite}]")?;
     writeln!(
         call.out,
@@ -168,10 +151,13 @@ pub(super) async fn topic(call: &mut Call<'_>) -> Result<(), Failure> {
         "#Broker Name", "#MinOffset", "#MaxOffset", "#LastUpdate", "#Sharding", "#SubClientCount"
     )?;
     for (broker, info) in answers {
-        let Some(TopicInfo { subscriber, topic_offset: at, sharding_to_broker }) = info else {
+        let Some((info, tree)) = info else {
             writeln!(call.out, "[{broker}] error.")?;
             continue;
         };
+        let GetLiteTopicInfoResponseBody {
+            subscriber, topic_offset: at, sharding_to_broker, ..
+        } = info;
         let updated = or_dash(at.last_update_timestamp, "-");
         let (broker, count) = (front(&broker, 40), subscriber.len());
         writeln!(
@@ -180,23 +166,11 @@ pub(super) async fn topic(call: &mut Call<'_>) -> Result<(), Failure> {
             at.min_offset, at.max_offset
         )?;
         if call.has("s") {
-            writeln!(
-                call.out,
-                "{}",
-                list(subscriber.iter().map(|it| format!("{}@{}", it.client_id, it.group)))
-            )?;
+            let named = |it: ClientGroup| format!("{}@{}", it.client_id, it.group);
+            writeln!(call.out, "{}", list(in_order(&tree["subscriber"]).into_iter().map(named)))?;
         }
     }
     Ok(())
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ClientInfo {
-    lite_topic_count: i64,
-    last_access_time: i64,
-    last_consume_time: i64,
-    lite_topic_set: Option<Vec<String>>,
 }
 
 pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -207,7 +181,7 @@ pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
         client_id: Some(client.clone()),
         max_count: 1000,
     };
-    let answers = each::<ClientInfo>(call, &parent, RequestCode::GetLiteClientInfo, &asked).await?;
+    let answers = each(call, &parent, RequestCode::GetLiteClientInfo, &asked).await?;
     writeln!(call.out, "Lite Client Info: [{parent}] [{group}] [{client}]")?;
     writeln!(
         call.out,
@@ -215,7 +189,7 @@ pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
         "#Broker", "#LiteTopicCount", "#LastAccessTime", "#LastConsumeTime"
     )?;
     for (broker, info) in answers {
-        let Some(info) = info else {
+        let Some((info, tree)): Option<(GetLiteClientInfoResponseBody, _)> = info else {
             writeln!(call.out, "[{broker}] error.")?;
             continue;
         };
@@ -227,29 +201,12 @@ pub(super) async fn client(call: &mut Call<'_>) -> Result<(), Failure> {
         let (accessed, consumed) =
             (or_dash(info.last_access_time, "N/A"), or_dash(info.last_consume_time, "N/A"));
         writeln!(call.out, "{broker:<30} {count:<20} {accessed:<30} {consumed:<30} ")?;
-        if let Some(topics) = info.lite_topic_set.filter(|_| call.has("s")) {
+        if info.lite_topic_set.is_some() && call.has("s") {
+            let topics = in_order::<String>(&tree["liteTopicSet"]);
             writeln!(call.out, "Lite Topics: {}\n", list(topics))?;
         }
     }
     Ok(())
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct GroupInfo {
-    total_lag_count: i64,
-    earliest_unconsumed_timestamp: i64,
-    lite_topic_offset_wrapper: Option<OffsetWrapper>,
-    lag_count_top_k: Vec<Lag>,
-    lag_timestamp_top_k: Vec<Lag>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Lag {
-    lite_topic: String,
-    lag_count: i64,
-    earliest_unconsumed_timestamp: i64,
 }
 
 pub(super) async fn group(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -260,7 +217,7 @@ pub(super) async fn group(call: &mut Call<'_>) -> Result<(), Failure> {
         lite_topic: lite.clone(),
         top_k: call.number("k")?.unwrap_or(20),
     };
-    let answers = each::<GroupInfo>(call, &parent, RequestCode::GetLiteGroupInfo, &asked).await?;
+    let answers = each(call, &parent, RequestCode::GetLiteGroupInfo, &asked).await?;
     writeln!(call.out, "Lite Group Info: [{group}] [{parent}]")?;
     if lite.is_some() {
         writeln!(
@@ -270,19 +227,18 @@ pub(super) async fn group(call: &mut Call<'_>) -> Result<(), Failure> {
         )?;
     }
     let now = clock::now_ms();
-    let mut all = GroupInfo { earliest_unconsumed_timestamp: now, ..GroupInfo::default() };
+    let (mut total, mut earliest, mut by_count, mut by_time) = (0, now, Vec::new(), Vec::new());
     for (broker, info) in answers {
-        let Some(info) = info else {
+        let Some((info, _)): Option<(GetLiteGroupInfoResponseBody, _)> = info else {
             writeln!(call.out, "[{broker}] error.")?;
             continue;
         };
-        all.total_lag_count += info.total_lag_count.max(0);
+        total += info.total_lag_count.max(0);
         if info.earliest_unconsumed_timestamp > 0 {
-            all.earliest_unconsumed_timestamp =
-                all.earliest_unconsumed_timestamp.min(info.earliest_unconsumed_timestamp);
+            earliest = earliest.min(info.earliest_unconsumed_timestamp);
         }
-        all.lag_count_top_k.extend(info.lag_count_top_k);
-        all.lag_timestamp_top_k.extend(info.lag_timestamp_top_k);
+        by_count.extend(info.lag_count_top_k.unwrap_or_default());
+        by_time.extend(info.lag_timestamp_top_k.unwrap_or_default());
         if lite.is_some() {
             let cells = info.lite_topic_offset_wrapper.map(|it| {
                 [
@@ -296,22 +252,21 @@ pub(super) async fn group(call: &mut Call<'_>) -> Result<(), Failure> {
             writeln!(call.out, "{broker:<50} {a:<16} {b:<16} {c:<16} {d:<30}")?;
         }
     }
-    let earliest = all.earliest_unconsumed_timestamp;
-    writeln!(call.out, "Total Lag Count: {}", all.total_lag_count)?;
+    writeln!(call.out, "Total Lag Count: {total}")?;
     let ago = (now - earliest) / 1000;
     writeln!(call.out, "Min Unconsumed Timestamp: {earliest} ({ago} s ago)\n")?;
     if lite.is_some() {
         return Ok(());
     }
-    all.lag_count_top_k.sort_by_key(|it| std::cmp::Reverse(it.lag_count));
+    by_count.sort_by_key(|it| std::cmp::Reverse(it.lag_count));
     writeln!(call.out, "------TopK by lag count-----")?;
-    print_lags(call, &all.lag_count_top_k)?;
-    all.lag_timestamp_top_k.sort_by_key(|it| it.earliest_unconsumed_timestamp);
+    print_lags(call, &by_count)?;
+    by_time.sort_by_key(|it| it.earliest_unconsumed_timestamp);
     writeln!(call.out, "\n------TopK by lag time------")?;
-    print_lags(call, &all.lag_timestamp_top_k)
+    print_lags(call, &by_time)
 }
 
-fn print_lags(call: &mut Call<'_>, lags: &[Lag]) -> Result<(), Failure> {
+fn print_lags(call: &mut Call<'_>, lags: &[LiteLagInfo]) -> Result<(), Failure> {
     writeln!(
         call.out,
         "{:<6} {:<40} {:<12} {:<30}",
@@ -337,15 +292,10 @@ pub(super) async fn dispatch(call: &mut Call<'_>) -> Result<(), Failure> {
         named.filter_map(|it| Some((&it.broker_name, address_of(it)?))).collect();
     let asked = TriggerLiteDispatch { group, client_id: call.get("c") };
     for (broker, address) in brokers {
-        let done = call
-            .cluster
-            .with_fields(address, RequestCode::TriggerLiteDispatch, Fields::of(&asked), Vec::new())
-            .await;
-        writeln!(
-            call.out,
-            "{broker:<30} {:<12}",
-            if done.is_ok() { "dispatched" } else { "error" }
-        )?;
+        let code = RequestCode::TriggerLiteDispatch;
+        let done = call.cluster.with_header(address, code, &asked, Vec::new()).await;
+        let result = if done.is_ok() { "dispatched" } else { "error" };
+        writeln!(call.out, "{broker:<30} {result:<12}")?;
     }
     Ok(())
 }

@@ -7,11 +7,18 @@ use protocol::request::RequestCode;
 
 use super::call::{Call, plain};
 use super::java;
-use super::topics::ORDER_NAMESPACE;
 use crate::failure::Failure;
 
+/// The key-value namespace in which nameservers store the queues of ordered topics.
+pub(super) const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
+
 /// Sets a key in all nameservers.
-async fn put_key(call: &Call<'_>, namespace: &str, key: &str, value: &str) -> Result<(), Failure> {
+pub(super) async fn put_key(
+    call: &Call<'_>,
+    namespace: &str,
+    key: &str,
+    value: &str,
+) -> Result<(), Failure> {
     let request = PutKvConfig {
         namespace: namespace.to_owned(),
         key: key.to_owned(),
@@ -111,14 +118,7 @@ fn tell(
 }
 
 pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {
-    for nameserver in call.cluster.nameservers.clone() {
-        let settings = call.cluster.settings(&nameserver, RequestCode::GetNamesrvConfig).await?;
-        writeln!(call.out, "============{nameserver}============")?;
-        for (key, value) in settings {
-            writeln!(call.out, "{key:<50}=  {value}")?;
-        }
-    }
-    Ok(())
+    call.print_settings(&call.cluster.nameservers.clone(), RequestCode::GetNamesrvConfig).await
 }
 
 pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {

@@ -1,13 +1,11 @@
 //! `mqadmin` commands for replicas: their progress, the in-sync set, and the epochs of their log.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin::cluster::body;
-use protocol::body::HARuntimeInfo;
+use protocol::body::{BrokerReplicasInfo, EpochEntry, EpochEntryCache, HARuntimeInfo};
 use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
-use serde::Deserialize;
 
 use super::call::{Call, NO_CLUSTER};
 use super::java::or_null;
@@ -96,33 +94,6 @@ fn print(call: &mut Call<'_>, address: &str, info: &HARuntimeInfo) -> Result<(),
     Ok(())
 }
 
-/// A controller's reply to request 1006, which asks for the in-sync sets.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct BrokerReplicasInfo {
-    replicas_info_table: BTreeMap<String, ReplicasInfo>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ReplicasInfo {
-    master_broker_id: Option<i64>,
-    master_address: Option<String>,
-    master_epoch: Option<i32>,
-    sync_state_set_epoch: Option<i32>,
-    in_sync_replicas: Vec<Replica>,
-    not_in_sync_replicas: Vec<Replica>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Replica {
-    broker_name: Option<String>,
-    broker_id: Option<i64>,
-    broker_address: Option<String>,
-    alive: Option<bool>,
-}
-
 pub(super) async fn in_sync(call: &mut Call<'_>) -> Result<(), Failure> {
     repeated(call, async |call| {
         let brokers: Vec<String> = match (call.get("b"), call.get("c")) {
@@ -144,8 +115,8 @@ pub(super) async fn in_sync(call: &mut Call<'_>) -> Result<(), Failure> {
                 "\n#brokerName\t{name}\n#MasterBrokerId\t{}\n#MasterAddr\t{}\n#MasterEpoch\t{}\n#SyncStateSetEpoch\t{}\n#SyncStateSetNums\t{}",
                 or_null(it.master_broker_id),
                 or_null(it.master_address),
-                or_null(it.master_epoch),
-                or_null(it.sync_state_set_epoch),
+                it.master_epoch,
+                it.sync_state_set_epoch,
                 it.in_sync_replicas.len()
             )?;
             for (head, replicas) in [("InSyncReplica", it.in_sync_replicas), ("NotInSyncReplica", it.not_in_sync_replicas)] {
@@ -153,10 +124,10 @@ pub(super) async fn in_sync(call: &mut Call<'_>) -> Result<(), Failure> {
                     writeln!(
                         call.out,
                         "\n{head}:\tReplicaIdentity{{brokerName='{}', brokerId={}, brokerAddress='{}', alive={}}}",
-                        or_null(it.broker_name),
-                        or_null(it.broker_id),
-                        or_null(it.broker_address),
-                        or_null(it.alive)
+                        it.broker_name,
+                        it.broker_id,
+                        it.broker_address,
+                        it.alive
                     )?;
                 }
             }
@@ -164,25 +135,6 @@ pub(super) async fn in_sync(call: &mut Call<'_>) -> Result<(), Failure> {
         Ok(())
     })
     .await
-}
-
-/// A broker's reply to request 1007, which asks for its epochs.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct EpochEntryCache {
-    cluster_name: Option<String>,
-    broker_name: Option<String>,
-    broker_id: i64,
-    epoch_list: Vec<EpochEntry>,
-    max_offset: i64,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct EpochEntry {
-    epoch: i32,
-    start_offset: i64,
-    end_offset: i64,
 }
 
 pub(super) async fn epochs(call: &mut Call<'_>) -> Result<(), Failure> {
@@ -201,8 +153,8 @@ pub(super) async fn epochs(call: &mut Call<'_>) -> Result<(), Failure> {
             write!(
                 call.out,
                 "\n#clusterName\t{}\n#brokerName\t{}\n#brokerAddr\t{address}\n#brokerId\t{}",
-                or_null(it.cluster_name),
-                or_null(it.broker_name),
+                it.cluster_name,
+                it.broker_name,
                 it.broker_id
             )?;
             for (at, EpochEntry { epoch, start_offset, end_offset }) in it.epoch_list.iter().enumerate() {

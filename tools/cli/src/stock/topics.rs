@@ -7,7 +7,7 @@ use admin::cluster::{Cluster, address_of, queues};
 use admin::query::{broker_at, cluster_of};
 use admin::update::{delete_route, put_topic, warning_of};
 use protocol::body::{CreateTopicListRequestBody, MessageQueue, TopicConfig, TopicOffset};
-use protocol::header::route::{GetKvConfig, PutKvConfig};
+use protocol::header::route::GetKvConfig;
 use protocol::header::topic::DeleteTopic;
 use protocol::json::{self, Dialect};
 use protocol::name;
@@ -16,11 +16,9 @@ use protocol::request::RequestCode;
 
 use super::call::{Call, plain};
 use super::java::{self, front};
+use super::nameservers::{ORDER_NAMESPACE, put_key};
 use crate::failure::Failure;
 use crate::terminal::{notice, report};
-
-/// The key-value namespace in which nameservers store the queues of ordered topics.
-pub(super) const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 pub(super) async fn update(call: &mut Call<'_>) -> Result<(), Failure> {
     let mut config = TopicConfig { topic_name: call.need("t"), ..TopicConfig::default() };
@@ -119,15 +117,7 @@ async fn set_order(
         );
     }
     parts.push(order.to_owned());
-    let request = PutKvConfig {
-        namespace: ORDER_NAMESPACE.to_owned(),
-        key: topic.to_owned(),
-        value: parts.join(";"),
-    };
-    for nameserver in &call.cluster.nameservers {
-        call.cluster.ask(nameserver, &request).await?;
-    }
-    Ok(())
+    put_key(call, ORDER_NAMESPACE, topic, &parts.join(";")).await
 }
 
 pub(super) fn text(config: &TopicConfig) -> String {
@@ -145,13 +135,7 @@ pub(super) fn text(config: &TopicConfig) -> String {
 }
 
 pub(super) async fn update_list(call: &mut Call<'_>) -> Result<(), Failure> {
-    let file = call.need("f");
-    let Ok(bytes) = std::fs::read(&file) else {
-        writeln!(call.out, "the file path {file} does not exists")?;
-        return Ok(());
-    };
-    let list: Vec<TopicConfig> =
-        json::read(&bytes).map_err(|error| Failure::Wrong(format!("{file}: {error}")))?;
+    let list = call.entries_of_file()?;
     if list.is_empty() {
         return Ok(());
     }
