@@ -27,6 +27,7 @@ pub mod transfer;
 mod watch;
 
 use failure::{Exit, Failure};
+use manage::common::Args;
 use printable::Printable;
 pub use target::{Encryption, Target};
 pub use terminal::{notice, require_confirmation};
@@ -41,17 +42,17 @@ pub enum Command {
     /// Print the last messages of a topic, then print new messages until Ctrl-C
     Sub(subscribe::Args),
     /// List, show, create, change and delete topics
-    Topic(manage::topic::Args),
+    Topic(Args<manage::topic::Command>),
     /// Manage consumer groups, show their lag and reset their offsets
-    Group(manage::group::Args),
+    Group(Args<manage::group::Command>),
     /// Find, track, read and send messages
     Message(manage::message::Args),
     /// List open transactions, and ask their producers for the outcome
-    Transaction(manage::transaction::Args),
+    Transaction(Args<manage::transaction::Command>),
     /// List clusters, nameservers, controllers, proxies and clients
-    Cluster(manage::cluster::Args),
+    Cluster(Args<manage::cluster::Command>),
     /// Manage users and their permissions
-    User(manage::user::Args),
+    User(Args<manage::user::Command>),
     /// Save the addresses and credentials of clusters under a name
     Context(context::Args),
     /// Show the brokers, traffic, lag and problems of a cluster on one screen

@@ -165,14 +165,14 @@ struct Tally {
 }
 
 /// When requests are due.
-struct Pace {
-    start_ns: u64,
-    period_ns: f64,
-    sent: u64,
+pub(super) struct Pace {
+    pub(super) start_ns: u64,
+    pub(super) period_ns: f64,
+    pub(super) sent: u64,
 }
 
 impl Pace {
-    fn next_ns(&self) -> u64 {
+    pub(super) fn next_ns(&self) -> u64 {
         self.start_ns + (self.period_ns * self.sent as f64) as u64
     }
 }

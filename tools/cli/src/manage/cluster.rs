@@ -6,20 +6,11 @@ use std::io::Write;
 use admin::Admin;
 use serde_json::json;
 
-use super::common::{Common, Output};
+use super::common::{Args, Output};
 use crate::failure::Failure;
 
-/// Show clusters, their servers and their clients.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    common: Common,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// List clusters
     #[command(visible_alias = "ls")]
     List,
@@ -33,8 +24,10 @@ enum Command {
     Clients,
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let Args { common, command } = args;
+pub async fn run(
+    Args { common, command }: Args<Command>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     // If no nameserver answers, the command prints its table and then fails.
     let error = Cell::new(None);
     let execute = async |admin: &Admin| match command {

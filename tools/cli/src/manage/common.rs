@@ -13,6 +13,15 @@ use crate::target::Target;
 use crate::terminal;
 use crate::watch::Watch;
 
+/// The arguments of a management command that has subcommands.
+#[derive(Debug, clap::Args)]
+pub struct Args<C: clap::Subcommand> {
+    #[command(flatten)]
+    pub(super) common: Common,
+    #[command(subcommand)]
+    pub(super) command: C,
+}
+
 /// The flags of every management command.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Common {

@@ -21,7 +21,7 @@ use crate::terminal::{notice, report};
 use crate::time::{self, Moment};
 
 #[derive(Debug, clap::Args)]
-pub(super) struct List {
+pub struct List {
     /// Consumer group name
     #[arg(add = ArgValueCompleter::new(complete::groups))]
     group: Option<String>,
@@ -33,7 +33,7 @@ pub(super) struct List {
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Change {
+pub struct Change {
     /// Consumer group name
     #[arg(add = ArgValueCompleter::new(complete::groups))]
     group: String,

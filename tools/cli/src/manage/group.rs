@@ -6,23 +6,14 @@ use admin::Admin;
 use admin::groups::{GroupPlan, GroupSpec, RETRIES};
 use clap_complete::engine::ArgValueCompleter;
 
-use super::common::{Attributes, Common, Output};
+use super::common::{Args, Attributes, Common, Output};
 use super::{dead_letters, reset};
 use crate::complete;
 use crate::failure::Failure;
 use crate::terminal::report;
 
-/// Manage consumer groups.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    common: Common,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// List consumer groups with their lag and their dead letters
     #[command(visible_alias = "ls")]
     List {
@@ -61,14 +52,14 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct GroupName {
+pub struct GroupName {
     /// Consumer group name
     #[arg(add = ArgValueCompleter::new(complete::groups))]
     group: String,
 }
 
 #[derive(Debug, clap::Args)]
-struct Settings {
+pub struct Settings {
     #[command(flatten)]
     name: GroupName,
     /// Number of retries before a message goes to the dead-letter queue
@@ -92,8 +83,10 @@ impl Settings {
     }
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let Args { common, command } = args;
+pub async fn run(
+    Args { common, command }: Args<Command>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let execute = async |admin: &Admin| match &command {
         Command::List { all } => {
             let mut groups = if *all { admin.all_groups().await? } else { admin.groups().await? };

@@ -13,7 +13,7 @@ use crate::{complete, time};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "reset")]
-pub(super) struct Args {
+pub struct Args {
     /// Consumer group name
     #[arg(add = ArgValueCompleter::new(complete::groups))]
     group: String,

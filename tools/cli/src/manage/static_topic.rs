@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::terminal::notice;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct MoveArgs {
+pub struct MoveArgs {
     /// Topic name
     #[arg(add = ArgValueCompleter::new(complete::topics))]
     topic: String,

@@ -6,23 +6,14 @@ use admin::Admin;
 use admin::topics::{self, Placement, TopicPlan, TopicSpec};
 use clap_complete::engine::ArgValueCompleter;
 
-use super::common::{Attributes, Common, Output};
+use super::common::{Args, Attributes, Common, Output};
 use super::contents;
 use crate::complete;
 use crate::failure::Failure;
 use crate::terminal::report;
 
-/// Manage topics.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    common: Common,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// List topics
     #[command(visible_alias = "ls")]
     List {
@@ -63,14 +54,14 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct TopicName {
+pub struct TopicName {
     /// Topic name
     #[arg(add = ArgValueCompleter::new(complete::topics))]
     topic: String,
 }
 
 #[derive(Debug, clap::Args)]
-struct Settings {
+pub struct Settings {
     #[command(flatten)]
     name: TopicName,
     /// Number of queues on each broker
@@ -124,8 +115,10 @@ impl Settings {
     }
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let Args { common, command } = args;
+pub async fn run(
+    Args { common, command }: Args<Command>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let execute = async |admin: &Admin| match &command {
         Command::List { all } => {
             let mut topics = if *all { admin.all_topics().await? } else { admin.topics().await? };

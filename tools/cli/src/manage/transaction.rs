@@ -6,24 +6,15 @@ use admin::Admin;
 use admin::pending::{PendingPage, PendingTransaction, Selection};
 use clap_complete::engine::ArgValueCompleter;
 
-use super::common::{Common, Output};
+use super::common::{Args, Output};
 use crate::complete;
 use crate::failure::Failure;
 
 /// The transactions that one request asks for, and that one command checks.
 const PAGE: usize = 1000;
 
-/// List and check open transactions.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    common: Common,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// List the transactions that are neither committed nor rolled back, oldest first
     #[command(visible_alias = "ls")]
     List {
@@ -46,8 +37,10 @@ enum Command {
     },
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let Args { common, command } = args;
+pub async fn run(
+    Args { common, command }: Args<Command>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let execute = async |admin: &Admin| match &command {
         Command::List { topic, key, limit: max } => {
             let page = find(admin, topic.as_deref(), key.as_deref(), *max as usize).await?;

@@ -10,22 +10,13 @@ use admin::users::UserChange;
 use auth::{Action, Secret};
 use serde_json::json;
 
-use super::common::{Common, Output};
+use super::common::{Args, Common, Output};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::{self, report};
 
-/// Manage users and their permissions.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    common: Common,
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub enum Command {
     /// List users
     #[command(visible_alias = "ls")]
     List,
@@ -73,7 +64,7 @@ enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-struct CheckArgs {
+pub struct CheckArgs {
     /// User name
     user: String,
     /// One resource, such as Topic:orders or Group:billing
@@ -92,13 +83,13 @@ fn action(text: &str) -> Result<Action, &'static str> {
 }
 
 #[derive(Debug, clap::Args)]
-struct UserName {
+pub struct UserName {
     /// User name
     user: String,
 }
 
 #[derive(Debug, clap::Args)]
-struct GrantArgs {
+pub struct GrantArgs {
     /// User name
     user: String,
     /// Resources, such as Topic:orders, Topic:or* or Group:*
@@ -128,8 +119,10 @@ impl GrantArgs {
     }
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let Args { common, command } = args;
+pub async fn run(
+    Args { common, command }: Args<Command>,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let password = match command {
         Command::Create { .. } | Command::Password(_) if common.dry_run => Some(Secret::new("")),
         Command::Create { .. } | Command::Password(_) => Some(Secret::new(terminal::first_line()?)),

@@ -15,6 +15,7 @@ use super::calls::{self, Acks, Received, Rpc, Send};
 use super::http2::{Connection, Event};
 use crate::bench::figures::{self, Errors};
 use crate::bench::poll::Poll;
+use crate::bench::send::Pace;
 
 /// Clients say that they live so often.
 const BEAT_NS: u64 = 10_000_000_000;
@@ -122,18 +123,6 @@ impl Tally {
     fn refused(&mut self, what: &str, code: i32) {
         let what = if code == 0 { format!("{what}: no answer") } else { format!("{what}: {code}") };
         *self.errors.entry(what).or_default() += 1;
-    }
-}
-
-struct Pace {
-    start_ns: u64,
-    period_ns: f64,
-    sent: u64,
-}
-
-impl Pace {
-    fn next_ns(&self) -> u64 {
-        self.start_ns + (self.period_ns * self.sent as f64) as u64
     }
 }
 
