@@ -30,6 +30,18 @@ pub fn read(text: &str, dialect: Dialect) -> Result<Vec<Node>, ReadError> {
     Ok(documents)
 }
 
+/// The lines with a tag that [`Dialect::Lenient`] ignores, such as `!env`.
+pub fn ignored_tags(text: &str) -> Vec<usize> {
+    let mut parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let mut lines = Vec::new();
+    while let Some(Ok((event, span))) = parser.next_event() {
+        if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
+            lines.push(span.start.line());
+        }
+    }
+    lines
+}
+
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     dialect: Dialect,
