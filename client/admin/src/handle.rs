@@ -91,7 +91,7 @@ mod tests {
         let _ = admin.plan_broker_setting("b", "key", "value").await?.apply().await;
         let _ = admin.plan_broker_writable("b", true).await?.apply().await;
         let _ = admin.plan_user_change("u", UserChange::Delete).await?.apply().await;
-        let plan = admin.plan_import(Setup::default(), Setup::default(), ImportOptions::default());
+        let plan = admin.plan_import(Setup::default(), ImportOptions::default(), &|_, _| false);
         plan.await?.apply().await.into_result()
     }
 

@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::query::is_compacted;
+use crate::query::{is_compacted, is_internal};
 use crate::setup::{self, Kind, Setup};
 use crate::topics::review::{self, Review};
 use crate::validate;
@@ -66,17 +66,16 @@ pub struct ImportPlan {
 impl Admin {
     /// Plans the changes that make the cluster match `desired`. It fails if a broker would refuse one of them.
     ///
-    /// Proxies hold the event buses, destinations and rules. The caller passes the current ones in `events`, and sends their
-    /// changes to a proxy itself.
+    /// A pruning import keeps internal topics, and the entries for whose kind and name `keeps` returns true.
     pub async fn plan_import(
         &self,
         desired: Setup,
-        events: Setup,
         options: ImportOptions,
+        keeps: &(dyn Fn(Kind, &str) -> bool + Sync),
     ) -> Result<ImportPlan, Error> {
         let cluster = self.cluster.with_timeout(IMPORT_TIMEOUT);
         let export = setup::read(&cluster).await?;
-        let current = export.value.with_events_of(events);
+        let current = export.value;
         let desired = desired.without_event_runtime().completed_by(&current);
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),
@@ -93,6 +92,10 @@ impl Admin {
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
         let info = plan.cluster.info().await?;
+        plan.changes.retain(|Change { kind, name, action, .. }| {
+            *action != Action::Delete
+                || !(*kind == Kind::Topic && is_internal(&info, name) || keeps(*kind, name))
+        });
         let deleted =
             plan.changes.iter().filter(|it| (it.kind, it.action) == (Kind::Topic, Action::Delete));
         let deleted: Vec<&str> = deleted.map(|it| it.name.as_str()).collect();
@@ -128,7 +131,6 @@ impl ImportPlan {
         let masters = self.cluster.masters().await.map_or(1, |it| it.len());
         let requests = |it: &Change| match (it.kind, it.action) {
             (Kind::User, Action::Create) => 0,
-            (kind, _) if Kind::EVENTS.contains(&kind) => 0,
             _ if it.masters.is_empty() => masters as u64,
             _ => it.masters.len() as u64,
         };
@@ -137,7 +139,7 @@ impl ImportPlan {
             report(done.fetch_add(more as u64, Ordering::Relaxed) + more as u64, total)
         };
         for changes in self.batches() {
-            if !Kind::EVENTS.contains(&changes[0].kind) && outcome.errors.is_empty() {
+            if outcome.errors.is_empty() {
                 let result = self.apply_batch(changes, &count, &mut outcome).await;
                 outcome.errors.extend(result.err());
             }
@@ -146,7 +148,7 @@ impl ImportPlan {
     }
 
     /// The changes in order, split into batches of one kind. A batch has either only deletions or no deletions.
-    pub fn batches(&self) -> Vec<&[Change]> {
+    fn batches(&self) -> Vec<&[Change]> {
         let key = |it: &Change| (it.kind, it.action == Action::Delete);
         self.changes.chunk_by(|a, b| key(a) == key(b)).collect()
     }
@@ -252,7 +254,6 @@ impl ImportPlan {
                 (Kind::User, _) => {
                     desired.users[name].permissions.iter().try_for_each(validate::permission)
                 }
-                _ => Ok(()),
             };
             problems
                 .extend(checked.err().map(|reason| format!("{} `{name}`: {reason}", kind.name())));
@@ -330,20 +331,6 @@ fn changes(desired: &Setup, current: &Setup, prune: bool) -> Vec<Change> {
     let mut all = compare(Kind::Topic, &desired.topics, &current.topics, prune);
     all.extend(compare(Kind::Group, &desired.groups, &current.groups, prune));
     all.extend(compare(Kind::User, &desired.users, &current.users, prune));
-    let events = [
-        compare(Kind::Bus, &desired.buses, &current.buses, prune),
-        compare(Kind::Flow, &desired.flows, &current.flows, prune),
-        compare(Kind::Destination, &desired.destinations, &current.destinations, prune),
-        compare(Kind::Rule, &desired.rules, &current.rules, prune),
-        compare(Kind::Webhook, &desired.webhooks, &current.webhooks, prune),
-        compare(Kind::Archive, &desired.archives, &current.archives, prune),
-        compare(Kind::Mirror, &desired.mirrors, &current.mirrors, prune),
-        compare(Kind::Declaration, &desired.declarations, &current.declarations, prune),
-    ];
-    // Rules refer to buses and destinations, which must therefore be created first and deleted last.
-    let (deleted, saved): (Vec<_>, Vec<_>) =
-        events.into_iter().flatten().partition(|it| it.action == Action::Delete);
-    all.extend(saved.into_iter().chain(deleted.into_iter().rev()));
     all
 }
 

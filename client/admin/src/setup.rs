@@ -6,7 +6,6 @@ use protocol::body::{GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig};
 use protocol::internal::is_of_proxies;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use crate::access::PolicyEntry;
 use crate::cluster::{Cluster, Master};
@@ -19,33 +18,13 @@ pub const FLOW_HEARTBEAT_TOPIC: &str = "FLOW_PULSE";
 /// The same for mirrors.
 pub const MIRROR_HEARTBEAT_TOPIC: &str = "MIRROR_PULSE";
 
-/// The topics, groups, users and event definitions of a cluster, by name. It contains no passwords.
+/// The topics, groups and users of a cluster, by name. It contains no passwords.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Setup {
     pub topics: BTreeMap<String, Topic>,
     pub groups: BTreeMap<String, Group>,
     pub users: BTreeMap<String, Account>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub flows: BTreeMap<String, Flow>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub buses: BTreeMap<String, Definition>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub destinations: BTreeMap<String, Definition>,
-    /// The key of a rule is `BUS/RULE`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub rules: BTreeMap<String, Definition>,
-    /// The webhook sources with their secrets masked. The key is `BUS/NAME`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub webhooks: BTreeMap<String, Definition>,
-    /// The key of an archive is `BUS/NAME`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub archives: BTreeMap<String, Definition>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub mirrors: BTreeMap<String, Mirror>,
-    /// The declarations of the catalogue as JSON text, which keeps all digits of numbers. The key is `KIND/NAME`.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub declarations: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,46 +85,6 @@ pub struct Account {
     pub permissions: Vec<PolicyEntry>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Flow {
-    /// The definition as JSON text, which keeps the order of fields and all digits of numbers.
-    pub definition: String,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub paused: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Mirror {
-    pub definition: Definition,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub paused: bool,
-    /// A promotion or a failover has begun or ended. An import never starts such a mirror.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub switched: bool,
-}
-
-/// A bus, destination, rule or mirror as a proxy's HTTP API accepts it. It is serialized as JSON text, because a pattern may contain
-/// `null`, which TOML cannot represent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Definition(pub Map<String, Value>);
-
-impl TryFrom<String> for Definition {
-    type Error = serde_json::Error;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        serde_json::from_str(&text).map(Self)
-    }
-}
-
-impl From<Definition> for String {
-    fn from(definition: Definition) -> Self {
-        format!("{:#}", Value::Object(definition.0))
-    }
-}
-
 /// The kinds of entries in a [`Setup`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -153,83 +92,15 @@ pub enum Kind {
     Group,
     Topic,
     User,
-    Flow,
-    Bus,
-    Destination,
-    Rule,
-    Webhook,
-    Archive,
-    Mirror,
-    Declaration,
 }
 
 impl Kind {
-    /// The kinds that proxies manage.
-    pub const EVENTS: [Self; 8] = [
-        Self::Bus,
-        Self::Destination,
-        Self::Rule,
-        Self::Flow,
-        Self::Webhook,
-        Self::Archive,
-        Self::Mirror,
-        Self::Declaration,
-    ];
-
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }
 }
 
 impl Setup {
-    /// Whether the setup contains any buses, destinations, rules, flows, webhook sources, archives, mirrors or declarations.
-    pub fn has_events(&self) -> bool {
-        !self.flows.is_empty()
-            || !self.mirrors.is_empty()
-            || !self.declarations.is_empty()
-            || [&self.buses, &self.destinations, &self.rules, &self.webhooks, &self.archives]
-                .iter()
-                .any(|it| !it.is_empty())
-    }
-
-    /// Takes the buses, destinations, rules, flows, webhook sources, archives, mirrors and declarations from `events`.
-    pub fn with_events_of(self, events: Self) -> Self {
-        let Self {
-            buses,
-            destinations,
-            rules,
-            flows,
-            webhooks,
-            archives,
-            mirrors,
-            declarations,
-            ..
-        } = events;
-        Self {
-            buses,
-            destinations,
-            rules,
-            flows,
-            webhooks,
-            archives,
-            mirrors,
-            declarations,
-            ..self
-        }
-    }
-
-    /// Removes the event definitions whose names `other` lacks.
-    pub fn keep_events_in(&mut self, other: &Self) {
-        self.buses.retain(|name, _| other.buses.contains_key(name));
-        self.destinations.retain(|name, _| other.destinations.contains_key(name));
-        self.rules.retain(|name, _| other.rules.contains_key(name));
-        self.flows.retain(|name, _| other.flows.contains_key(name));
-        self.webhooks.retain(|name, _| other.webhooks.contains_key(name));
-        self.archives.retain(|name, _| other.archives.contains_key(name));
-        self.mirrors.retain(|name, _| other.mirrors.contains_key(name));
-        self.declarations.retain(|name, _| other.declarations.contains_key(name));
-    }
-
     /// Removes the topics and groups that the event runtime manages. Pruning them would delete the event rules and
     /// offsets.
     pub(crate) fn without_event_runtime(mut self) -> Self {

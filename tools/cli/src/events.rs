@@ -1,8 +1,8 @@
 //! The commands for the event bridge. All of them use the HTTP API of a proxy.
 
-mod apply;
+pub(crate) mod apply;
 pub(crate) mod archive;
-pub(crate) mod catalog;
+mod catalog;
 pub(crate) mod change;
 mod connection;
 mod connector;
@@ -15,6 +15,7 @@ mod http;
 mod manifest;
 mod merge;
 pub(crate) mod mirrors;
+pub(crate) mod numbers;
 pub(crate) mod print;
 mod rule;
 mod schema;
@@ -63,7 +64,7 @@ pub enum Command {
     Schema(schema::SchemaArgs),
     /// Manage webhook sources, the URLs that verify requests from services such as GitHub and Stripe
     Webhook(Box<webhook::WebhookArgs>),
-    /// Create or update the buses, connections, schemas, rules, archives, flows and mirrors defined in files
+    /// Create or update the topics, groups, users, buses, rules, flows and other resources defined in files
     Apply(ApplyArgs),
 }
 

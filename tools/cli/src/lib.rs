@@ -18,6 +18,7 @@ pub mod output;
 pub mod printable;
 pub mod progress;
 pub mod publish;
+mod resources;
 pub mod stock;
 pub mod subscribe;
 mod target;

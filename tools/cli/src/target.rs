@@ -100,6 +100,11 @@ impl Target {
         Ok(Cluster::new(&nameservers, credentials(&context), self.encryption.connector(&context)?)?)
     }
 
+    /// The name of the user with which requests are signed.
+    pub(crate) fn user(&self) -> Result<Option<String>, Failure> {
+        Ok(credentials(&self.context()?).map(|it| it.access_key))
+    }
+
     /// The selected context. It is empty if nameservers are given without `--context`.
     pub(crate) fn context(&self) -> Result<Context, Failure> {
         if self.given().is_some() && self.context.is_none() {
@@ -113,7 +118,7 @@ impl Target {
         Ok(self.given().is_none() && self.context()?.namesrv.is_empty())
     }
 
-    fn given(&self) -> Option<String> {
+    pub(crate) fn given(&self) -> Option<String> {
         self.namesrv.clone().or_else(|| set("NAMESRV_ADDR").filter(|_| self.context.is_none()))
     }
 }

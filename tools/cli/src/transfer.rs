@@ -4,25 +4,26 @@ use std::collections::BTreeMap;
 use std::io::{Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use admin::import::{Action, Change, ImportOptions, ImportPlan};
+use admin::import::{Action, ImportOptions};
 use admin::setup::{Kind, Setup};
 use admin::{Admin, Partial};
 use serde_json::json;
 
+use crate::events::apply::{self, ApplyArgs};
 use crate::events::print::counted;
 use crate::events::server::Server;
 use crate::failure::Failure;
-use crate::manage::common::{Common, effects};
+use crate::manage::common::Common;
 use crate::output::{Format, Table};
-use crate::progress::{self, Progress};
-use crate::terminal::{notice, report};
-use bridge::Pass;
+use crate::progress;
+use crate::resources::entry::Lists;
+use crate::resources::kind::Form;
+use crate::resources::prune::{Pruning, keeps_own_user};
+use crate::resources::snapshot::{Snapshot, exported};
+use crate::resources::stored::{self, Purpose};
+use crate::terminal::notice;
 
-mod archives;
-mod bridge;
-mod declarations;
-mod flows;
-mod mirrors;
+mod events;
 
 /// The deletions that are named before the confirmation.
 const LISTED_MAX: usize = 50;
@@ -32,6 +33,9 @@ const LISTED_MAX: usize = 50;
 pub struct Export {
     /// File to write [default: standard output]
     file: Option<PathBuf>,
+    /// Write a YAML file for `ferromq apply`; this is the default for a file whose name ends in .yaml or .yml
+    #[arg(long)]
+    manifest: bool,
     /// Proxy (host:port) to read event buses, destinations, rules, flows and mirrors from [default: the context's proxy, or one of the cluster's]
     #[arg(long)]
     proxy: Option<String>,
@@ -71,7 +75,7 @@ pub struct Import {
 
 pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     let admin = Admin::from(args.common.target.cluster()?);
-    let mut setup = load(&admin).await?;
+    let setup = load(&admin).await?;
     if let Ok(names @ [first, ..]) = admin.static_topics().await.as_deref() {
         notice(&format!(
             "warning: {} static topics, such as {first}, are exported as ordinary topics; \
@@ -79,13 +83,26 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
             names.len()
         ));
     }
-    if !args.no_events {
-        setup = setup.with_events_of(load_events(&admin, &args.common, args.proxy).await?);
+    if !setup.users.is_empty() {
+        notice(
+            "the file lacks the passwords of users; another cluster needs `ferromq user create`",
+        );
     }
-    let text = match args.common.output {
-        // JSON is also valid YAML.
-        Format::Json | Format::Yaml => serde_json::to_string_pretty(&setup)? + "\n",
-        _ => toml::to_string_pretty(&setup).map_err(|error| Failure::Wrong(error.to_string()))?,
+    let mut snapshot = Snapshot { setup, ..Snapshot::default() };
+    if !args.no_events {
+        snapshot.events = load_events(&admin, &args.common, args.proxy).await?;
+    }
+    // `-o yaml` selects the JSON form, which is also valid YAML.
+    let as_json = matches!(args.common.output, Format::Json | Format::Yaml);
+    let text = if args.manifest || !as_json && args.file.as_deref().is_some_and(is_yaml) {
+        for (name, _) in snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched) {
+            notice(&format!(
+                "warning: the mirror `{name}` was promoted or failed over; where the file creates it again, do not resume it"
+            ));
+        }
+        snapshot.manifest()?
+    } else {
+        snapshot.write(as_json)?
     };
     match args.file {
         Some(file) if args.common.dry_run => {
@@ -108,16 +125,16 @@ async fn load_events(
     admin: &Admin,
     common: &Common,
     proxy: Option<String>,
-) -> anyhow::Result<Setup> {
+) -> anyhow::Result<Lists> {
     if let Some(named) = Server::of(&common.target, proxy)? {
-        return bridge::load(Some(&named));
+        return export_events(&named);
     }
     if admin.cluster().route_if_any(protocol::name::EVENT_RULES_TOPIC).await?.is_none() {
-        return Ok(Setup::default());
+        return Ok(Lists::default());
     }
     let reason = match Server::discovered(admin, &common.target, None).await? {
         None => "no proxy of the cluster can be reached".to_owned(),
-        proxy => match bridge::load(proxy.as_ref()) {
+        Some(proxy) => match export_events(&proxy) {
             Ok(events) => return Ok(events),
             Err(error) => format!("{error:#}"),
         },
@@ -126,7 +143,33 @@ async fn load_events(
         "warning: THE EXPORT IS INCOMPLETE: event buses, rules and flows are not exported ({reason}); \
          add --proxy HOST:PORT to include them, or --no-events to leave them out"
     ));
-    Ok(Setup::default())
+    Ok(Lists::default())
+}
+
+fn export_events(proxy: &Server) -> anyhow::Result<Lists> {
+    let events = stored::load(proxy, Purpose::Transfer, &|kind| kind.form != Form::Absent)?;
+    // An export needs no permission for connections.
+    let connections = stored::load(proxy, Purpose::Transfer, &|kind| kind.name == "connection");
+    let masked = events.of("webhooks").filter(|(_, it)| it.secret_command().is_some());
+    for (count, noun, remark) in [
+        (connections.unwrap_or_default().of("connections").count(), "connection", "is left out"),
+        (masked.count(), "webhook source", "has masks in their place"),
+    ] {
+        if count > 0 {
+            notice(&format!(
+                "the file lacks the secrets of {}, and each such {noun} {remark}; this cluster keeps the secrets, and \
+                 another cluster needs `ferromq {} create`",
+                counted(&count.into(), noun),
+                noun.trim_end_matches(" source")
+            ));
+        }
+    }
+    Ok(events)
+}
+
+fn is_yaml(file: &Path) -> bool {
+    file.extension()
+        .is_some_and(|it| ["yaml", "yml"].iter().any(|end| it.eq_ignore_ascii_case(end)))
 }
 
 /// Reads the topics, groups and users of a cluster, and warns about the parts that are missing.
@@ -138,118 +181,145 @@ pub(crate) async fn load(admin: &Admin) -> Result<Setup, admin::Error> {
     Ok(value)
 }
 
-fn read(file: &Path) -> Result<Setup, Failure> {
+/// Returns `None` for a YAML manifest.
+fn read(file: &Path) -> Result<Option<Snapshot>, Failure> {
     let mut bytes = Vec::new();
     let invalid =
-        |error: &dyn std::fmt::Display| Failure::Wrong(format!("{}: {error}", file.display()));
+        |error: &dyn std::fmt::Display| Failure::Wrong(format!("{}: {error:#}", file.display()));
     if file == Path::new("-") {
         progress::prompting(|| std::io::stdin().read_to_end(&mut bytes))?;
     } else {
         bytes = std::fs::read(file).map_err(|error| invalid(&error))?;
     }
     let text = protocol::text::decode(&bytes);
-    if text.trim_start().starts_with('{') {
-        return serde_json::from_str(&text).map_err(|error| invalid(&error));
+    match Snapshot::read(&text) {
+        // Earlier releases wrote the export format whatever the name of the file.
+        Err(_) if is_yaml(file) && !text.trim_start().starts_with(['{', '[']) => Ok(None),
+        snapshot => snapshot.map(Some).map_err(|error| invalid(&error)),
     }
-    toml::from_str(&text).map_err(|error| invalid(&error))
 }
 
 pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
-    let Import { file, prune, every_broker, reset_state, proxy, no_events, common } = args;
-    let mut desired = read(&file)?;
-    if no_events {
-        desired = desired.with_events_of(Setup::default());
-    }
-    let admin = Admin::from(common.target.cluster()?);
-    let is_proxy_named = Server::of(&common.target, proxy.clone())?.is_some();
-    // If a file has no event definitions, the existing ones must not be pruned.
-    let proxy = match desired.has_events() {
-        true => Some(Server::discovered(&admin, &common.target, proxy).await?.ok_or_else(|| {
-            let message = "the file contains event buses, rules or flows, which need a proxy; add --proxy HOST:PORT, or --no-events to ignore them";
-            Failure::Wrong(message.to_owned())
-        })?),
-        false => None,
+    let Some(Snapshot { setup, events: mut desired }) = read(&args.file)? else {
+        return import_manifest(args);
     };
-    let mut events = bridge::load(proxy.as_ref())?;
-    if prune && proxy.is_some() && !is_proxy_named {
-        // Without a named proxy, released versions never pruned event definitions, and scripts rely on that.
+    let Import { prune, every_broker, reset_state, no_events, ref common, .. } = args;
+    let admin = Admin::from(common.target.cluster()?);
+    // If a file has no event definitions, the existing ones must not be pruned.
+    let mut proxy = None;
+    if !no_events && !desired.is_empty() {
+        let message = "the file contains event buses, rules or flows, which need a proxy; add --proxy HOST:PORT, or --no-events to ignore them";
+        let found = Server::discovered(&admin, &common.target, args.proxy.clone()).await?;
+        proxy = Some(found.ok_or_else(|| Failure::Wrong(message.to_owned()))?);
+    }
+    let stored = match &proxy {
+        Some(proxy) => load_for_import(proxy, &args, &mut desired)?,
+        None => Lists::default(),
+    };
+    let own = common.target.user()?;
+    let keeps = |kind: Kind, name: &str| keeps_own_user(own.as_deref(), kind, name);
+    let plan = admin.plan_import(setup, ImportOptions { prune, every_broker }, &keeps).await?;
+    let (mut changes, mut losses) = (Vec::new(), Vec::new());
+    if let Some(proxy) = &proxy {
+        changes = events::changes(&desired, &stored, reset_state);
+        losses = events::validate(proxy, &changes, (&desired, &stored), common.dry_run)?;
+        if prune && is_proxy_named(&args)? {
+            let pruning = Pruning::plan(proxy, &desired, &stored)?;
+            changes.extend(pruning.deletions);
+            losses.extend(pruning.losses);
+        }
+    }
+    let mut rows = Vec::new();
+    for admin::import::Change { kind, name, action, .. } in &plan.changes {
+        let is_new_user = (*kind, *action) == (Kind::User, Action::Create) && !common.dry_run;
+        let advice =
+            is_new_user.then(|| format!("needs a password: run `ferromq user create {name}`"));
+        rows.push(Row { kind: kind.name(), name: name.clone(), action: *action, advice });
+    }
+    rows.extend(changes.iter().map(|it| Row {
+        kind: it.kind.section().1.to_owned(),
+        name: it.kind.key_of(&it.entry.fields),
+        action: it.action,
+        advice: events::missing_secret(it).map(|it| format!("needs its secret: run `{it}`")),
+    }));
+    plan.warnings.iter().for_each(|warning| notice(warning));
+    let drops = losses.iter().map(|loss| format!("drop {loss}"));
+    let actions = Vec::from_iter(deletions(common, &rows).into_iter().chain(drops));
+    apply::confirm(common, "import", &actions, &plan.hazards)?;
+    if !common.dry_run {
+        apply::brokers::apply(&plan).await?;
+        proxy.iter().try_for_each(|proxy| events::send(proxy, &changes))?;
+    }
+    let mut table = Table::new("kind name change");
+    for Row { kind, name, action, advice } in rows {
+        let change = advice.map_or(json!(action), |it| json!(format!("{it}, then import again")));
+        table.row([json!(kind), json!(name), change]);
+    }
+    Ok(table.print(common.output, out)?)
+}
+
+/// A line of the result of an import.
+struct Row {
+    kind: String,
+    name: String,
+    action: Action,
+    /// The step that the user must take before the change can be made.
+    advice: Option<String>,
+}
+
+fn import_manifest(args: Import) -> anyhow::Result<()> {
+    let Import { file, prune, every_broker, reset_state, proxy, no_events, common } = args;
+    if no_events {
+        let message =
+            "--no-events does not apply to a YAML file; export the file with --no-events instead";
+        return Err(Failure::Wrong(message.to_owned()).into());
+    }
+    crate::events::run(crate::events::Command::Apply(ApplyArgs {
+        server: Server::with_flags(&common, proxy),
+        namesrv: common.target.namesrv,
+        files: vec![file],
+        prune,
+        every_broker,
+        reset_state,
+        reset_positions: false,
+        is_import: true,
+    }))
+}
+
+/// Without a named proxy, released versions never pruned event definitions, and scripts rely on that.
+fn is_proxy_named(args: &Import) -> Result<bool, Failure> {
+    Ok(Server::of(&args.common.target, args.proxy.clone())?.is_some())
+}
+
+/// Lists the stored resources, and adjusts `desired` to them.
+fn load_for_import(proxy: &Server, args: &Import, desired: &mut Lists) -> anyhow::Result<Lists> {
+    if args.prune && !is_proxy_named(args)? {
         notice(
             "--prune keeps the event buses, rules and flows that are not in the file; add --proxy HOST:PORT to delete them too",
         );
-        events.keep_events_in(&desired);
     }
-    mirrors::keep_switches(&mut desired, &events);
-    let plan = admin.plan_import(desired, events, ImportOptions { prune, every_broker }).await?;
-    if let Some(proxy) = &proxy {
-        bridge::send(proxy, &plan, Pass::Validate { warns: common.dry_run })?;
-        declarations::check(proxy, &plan)?;
+    // A missing section is an empty one, except that earlier releases exported no schemas.
+    for kind in exported().filter(|kind| kind.name != "schema") {
+        desired.0.entry(kind.list).or_default();
     }
-    confirm(&common, &plan, proxy.as_ref(), reset_state)?;
-    if !common.dry_run {
-        let progress = Progress::start("changing topics, groups and users on each broker");
-        report(plan.apply_reporting(&|done, total| progress.set(done, Some(total))).await)?;
-        if let Some(proxy) = &proxy {
-            declarations::apply(proxy, &plan, false)?;
-            bridge::send(proxy, &plan, Pass::Apply)?;
-            progress.label("saving flows");
-            flows::apply(proxy, &plan, reset_state)?;
-            progress.label("saving mirrors");
-            mirrors::apply(proxy, &plan)?;
-            progress.label("saving declarations");
-            declarations::apply(proxy, &plan, true)?;
-        }
-    }
-    let mut table = Table::new("kind name change");
-    for change @ Change { kind, name, action, .. } in &plan.changes {
-        let change = if let Some(command) = bridge::missing_secret(&plan, change) {
-            json!(format!("needs its secret: run `{command}`, then import again"))
-        } else if (*kind, *action) == (Kind::User, Action::Create) && !common.dry_run {
-            json!(format!("needs a password: run `ferromq user create {name}`, then import again"))
-        } else {
-            json!(action)
-        };
-        table.row([json!(kind), json!(name), change]);
-    }
-    table.print(common.output, out)?;
-    Ok(())
+    let stored = stored::load(proxy, Purpose::Transfer, &|kind| {
+        desired.has(kind.list) || args.prune && kind.form != Form::Absent
+    })?;
+    events::keep_switches(desired, &stored);
+    Ok(stored)
 }
 
-/// Prints the plan's warnings, and asks for confirmation if it deletes anything, has hazards or drops events.
-fn confirm(
-    common: &Common,
-    plan: &ImportPlan,
-    proxy: Option<&Server>,
-    reset_state: bool,
-) -> anyhow::Result<()> {
-    for warning in &plan.warnings {
-        notice(warning);
+/// Lists the first deletions if the user must confirm them, and describes all of them for the question.
+fn deletions(common: &Common, rows: &[Row]) -> Option<String> {
+    let deleted = Vec::from_iter(rows.iter().filter(|it| it.action == Action::Delete));
+    if deleted.is_empty() || common.dry_run || common.yes {
+        return None;
     }
-    let deleted: Vec<_> = plan.changes.iter().filter(|it| it.action == Action::Delete).collect();
-    let mut losses: Vec<String> = Vec::new();
-    if let Some(proxy) = proxy {
-        losses.extend(bridge::dropped_events(proxy, plan)?);
-        losses.extend(archives::check(proxy, plan)?);
-        losses.extend(flows::check(proxy, plan, reset_state)?);
-        losses.extend(mirrors::check(proxy, plan)?);
+    for Row { kind, name, .. } in deleted.iter().take(LISTED_MAX) {
+        notice(&format!("{kind} `{name}` is not in the file"));
     }
-    if !deleted.is_empty() && !common.dry_run && !common.yes {
-        for Change { kind, name, .. } in deleted.iter().take(LISTED_MAX) {
-            notice(&format!("{} `{name}` is not in the file", kind.name()));
-        }
-        let mut counts = BTreeMap::<String, u64>::new();
-        deleted.iter().for_each(|it| *counts.entry(it.kind.name()).or_default() += 1);
-        let counts =
-            Vec::from_iter(counts.iter().map(|(kind, count)| counted(&json!(count), kind)));
-        let deletion =
-            format!("delete {} that the file lacks (--dry-run lists all)", counts.join(", "));
-        losses.insert(0, deletion);
-    }
-    let action = (!losses.is_empty()).then(|| losses.join(" and "));
-    // With `--yes`, the guard prints the hazards.
-    let warning = effects(action.as_deref(), if common.dry_run { &plan.hazards } else { &[] });
-    if let Some(warning) = warning.filter(|_| common.dry_run || common.yes) {
-        notice(&format!("warning: this import will {warning}"));
-    }
-    common.guard(action.as_deref(), &plan.hazards)?;
-    Ok(())
+    let mut counts = BTreeMap::<&str, u64>::new();
+    deleted.iter().for_each(|it| *counts.entry(&it.kind).or_default() += 1);
+    let counts = Vec::from_iter(counts.iter().map(|(kind, count)| counted(&json!(count), kind)));
+    Some(format!("delete {} that the file lacks (--dry-run lists all)", counts.join(", ")))
 }

@@ -3,7 +3,6 @@
 use admin::groups::GroupSpec;
 use admin::import::{Action, ImportOptions};
 use admin::reset::Target;
-use admin::setup::Setup;
 use admin::topics::TopicSpec;
 use admin::{Admin, ErrorKind};
 use serde_json::json;
@@ -61,7 +60,7 @@ async fn offsets_and_imports_change_only_when_their_plans_are_applied() {
     let mut desired = admin.export().await.unwrap().value;
     desired.groups.remove("billing").unwrap();
     let options = ImportOptions { prune: true, every_broker: false };
-    let plan = admin.plan_import(desired, Setup::default(), options).await.unwrap();
+    let plan = admin.plan_import(desired, options, &|_, _| false).await.unwrap();
     let changes: Vec<_> = plan.changes.iter().map(|it| (&*it.name, it.action)).collect();
     assert_eq!(changes, [("billing", Action::Delete)]);
     admin.group("billing").await.unwrap();

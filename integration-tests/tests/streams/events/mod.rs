@@ -9,6 +9,7 @@ mod deliveries;
 mod faults;
 mod http;
 mod ids;
+mod manifests;
 mod schedules;
 mod schemas;
 mod secrets;

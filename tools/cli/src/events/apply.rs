@@ -1,12 +1,15 @@
-//! `ferromq apply`: makes the event bridge match JSON or YAML files.
+//! `ferromq apply`: makes a cluster match JSON or YAML files.
 
+pub(crate) mod brokers;
 pub(super) mod files;
-mod prune;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use admin::Admin;
+use admin::hazard::Hazard;
+use admin::import::{Action, ImportOptions};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -15,96 +18,267 @@ use super::print::{counted, list, say, text};
 use super::server::{DryRun, JSON, Server, encoded};
 use super::waiting::{self, rule_path};
 use super::{change, diff};
+use crate::failure::Failure;
+use crate::manage::common::{Common, effects};
+use crate::output::Format;
 use crate::progress::Progress;
+use crate::resources::change::Change;
+use crate::resources::entry::{Entry, Lists};
+use crate::resources::kind::{Form, KINDS, Kind, Place};
+use crate::resources::prune::{self, Pruning};
+use crate::resources::snapshot::CREATE_PAUSED;
+use crate::resources::stored::{self, Purpose};
 use crate::terminal::notice;
+use brokers::BrokerChanges;
 use files::Files;
-use prune::Deletion;
 
 const PATH: &str = "/v1/apply";
 
 #[derive(Debug, Clone, Args)]
 pub struct ApplyArgs {
     #[command(flatten)]
-    pub(super) server: Server,
-    /// A JSON or YAML file with `buses`, `connections`, `destinations`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
+    pub(crate) server: Server,
+    /// Nameserver addresses (host:port), separated by semicolons, for topics, groups and users [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
+    #[arg(short, long, value_name = "ADDRESSES", help_heading = "Cluster")]
+    pub(crate) namesrv: Option<String>,
+    /// A JSON or YAML file with `topics`, `groups`, `users`, `buses`, `connections`, `destinations`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
-    files: Vec<PathBuf>,
+    pub(crate) files: Vec<PathBuf>,
     /// Also delete the resources that are not in the files, but only of the kinds for which the files have a list.
     #[arg(long)]
-    prune: bool,
+    pub(crate) prune: bool,
+    /// Also create existing topics and groups on the brokers that lack them; compacted topics are not copied.
+    #[arg(long)]
+    pub(crate) every_broker: bool,
     /// Allow changes to the stateful steps of flows, and discard the state of these flows.
     #[arg(long)]
-    reset_state: bool,
+    pub(crate) reset_state: bool,
     /// Allow a flow to get another outside source, and discard the positions and the state of such flows.
     #[arg(long)]
-    reset_positions: bool,
+    pub(crate) reset_positions: bool,
+    /// `ferromq import` always uses a nameserver, so it may be the default one even with `--proxy`.
+    #[arg(skip)]
+    pub(crate) is_import: bool,
 }
 
-pub(super) fn run(
-    ApplyArgs { server, files, prune, reset_state, reset_positions }: &ApplyArgs,
-) -> Result<()> {
-    let files = Files::read(files)?;
-    let progress = Progress::start("validating the files");
-    let flows = PendingFlows::check(server, files.with_flows(), *reset_state, *reset_positions)?;
-    // Only a super user may use the route, and other users may still apply flows.
-    let body = if files.have_only_flows() { None } else { Some(files.without_flows()?) };
-    let planned = match &body {
-        None => Ok(Value::Null),
-        Some(body) if server.is_dry_run() => change::dry_run(server, "POST", PATH, JSON, body),
-        Some(body) => server.validate("POST", PATH, JSON, body).map(Option::unwrap_or_default),
+pub(super) fn run(args: &ApplyArgs) -> Result<()> {
+    // Event commands block the runtime that calls them, so the requests to brokers need their own.
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(apply(args))
     };
-    let planned = planned.map_err(|error| files.locate(error))?;
-    let deletions = if *prune { prune::plan(server, &files)? } else { Vec::new() };
-    let mut losses = flows.losses();
-    losses.extend(losses_of_rules(server, &files)?);
-    losses.extend(super::archive::losses(&planned));
-    confirm(server, &deletions, losses)?;
+    let joined = std::thread::scope(|scope| scope.spawn(run).join());
+    joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+async fn apply(args: &ApplyArgs) -> Result<()> {
+    let (mut files, common) = (Files::read(&args.files)?, args.server.common(args.namesrv.clone()));
+    let (wanted, setup) = (files.lists(), brokers::setup(&files)?);
+    let progress = Progress::start("validating the files");
+    let (admin, proxy) = connect(args, &common, &files, &wanted).await?;
+    let server = &proxy.as_ref().unwrap_or(&args.server).exact();
+    let pending = Pending::check(server, args, &mut files, &wanted)?;
+    let mut stored = Lists::default();
+    if args.prune {
+        let unlisted = Vec::from_iter(KINDS.iter().map(|it| it.list).filter(|it| !wanted.has(it)));
+        if !unlisted.is_empty() {
+            let unlisted = unlisted.join(", ");
+            notice(&format!("--prune keeps all {unlisted}, because the files have no such list"));
+        }
+        stored = stored::load(server, Purpose::Prune, &|it| {
+            proxy.is_some() && prune::needs(&wanted, it)
+        })?;
+    }
+    let pruning = Pruning::plan(server, &wanted, &stored)?;
+    let mut brokers = None;
+    if let Some(admin) = &admin {
+        let options = ImportOptions { prune: args.prune, every_broker: args.every_broker };
+        let own = common.target.user()?;
+        let kept = (&pruning, own.as_deref());
+        brokers = Some(BrokerChanges::plan(admin, (&files, setup), options, kept).await?);
+    }
+    let deleted = confirm_plan(&common, &pending.losses, &pruning, brokers.as_ref())?;
+    let described = brokers.as_ref().map(BrokerChanges::described).unwrap_or_default();
     if server.is_dry_run() {
-        return Err(dry_run(&planned, flows.plan(server)?, &deletions).into());
+        return Err(
+            dry_run([&described, &pending.planned], pending.flows.plan(server)?, &deleted).into()
+        );
     }
     progress.label("applying the files");
-    let mut answer = json!({"applied": {}, "changes": []});
-    if let Some(body) = &body {
-        answer = server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?;
-        describe(&answer, "").iter().for_each(|line| notice(line));
-        change::warn(&answer);
+    server.note_change();
+    if let Some(brokers) = &brokers {
+        brokers::apply(&brokers.plan).await?;
+        describe(&described, "").iter().for_each(|line| notice(line));
     }
-    let (mut applied, mut changes) = (answer["applied"].take(), answer["changes"].take());
-    if let Some(count) = flows.save(server)? {
-        applied["flows"] = count.into();
+    let mut answer = pending.save(server, &files)?;
+    delete(server, &pruning.deletions)?;
+    if let Some(brokers) = brokers {
+        brokers.delete().await?;
     }
-    prune::apply(server, &deletions)?;
-    if let Some(changes) = changes.as_array_mut() {
-        let deleted = |it: &Deletion| json!({"kind": it.kind, "name": it.name, "change": "delete"});
-        changes.extend(deletions.iter().map(deleted));
+    let mut applied = answer["applied"].take();
+    for kind in KINDS.iter().filter(|it| it.is_of_brokers() && wanted.has(it.list)) {
+        applied[kind.list] = files.entries(kind.list).count().into();
     }
-    if body.is_some() && server.out.format() != crate::output::Format::Csv || *prune {
-        applied["changes"] = changes;
+    let is_summarized = pending.body.is_some() || admin.is_some();
+    if is_summarized && server.out.format() != Format::Csv || args.prune {
+        let saved = list(&described["changes"]).chain(list(&answer["changes"])).cloned();
+        let deleted = deleted
+            .iter()
+            .map(|(kind, name)| json!({"kind": kind, "name": name, "change": "delete"}));
+        applied["changes"] = saved.chain(deleted).collect();
     }
-    server.out.tell(&applied, || if body.is_some() { say(&summary(&applied)) } else { Ok(()) })
+    server.out.tell(&applied, || if is_summarized { say(&summary(&applied)) } else { Ok(()) })
 }
 
-/// Released scripts can match this line, so its first four nouns stay in the plural.
+/// The brokers and the proxy of one cluster, as far as the files need them.
+async fn connect(
+    args: &ApplyArgs,
+    Common { target, .. }: &Common,
+    files: &Files,
+    wanted: &Lists,
+) -> Result<(Option<Admin>, Option<Server>)> {
+    let needs_brokers = KINDS.iter().any(|kind| kind.is_of_brokers() && wanted.has(kind.list));
+    if !needs_brokers && args.namesrv.is_none() && !args.is_import {
+        return Ok((None, Some(args.server.clone())));
+    }
+    if target.given().is_none() && !args.is_import && args.server.is_outside_contexts()? {
+        let message = "the files have topics, groups or users, which a proxy does not manage; \
+                       add --namesrv with the nameservers of the cluster of --proxy";
+        return Err(Failure::Wrong(message.to_owned()).into());
+    }
+    let admin = Admin::from(target.cluster()?);
+    let reason = if files.need_route() || wanted.has("flows") {
+        "the files have resources that need a proxy"
+    } else if args.prune
+        && wanted.has("topics")
+        && admin.cluster().route_if_any(protocol::name::EVENT_RULES_TOPIC).await?.is_some()
+    {
+        "--prune needs a proxy to find the topics that buses, rules and flows use"
+    } else {
+        return Ok((needs_brokers.then_some(admin), None));
+    };
+    let proxy = args.server.in_cluster(&admin, target).await?;
+    let proxy = proxy.ok_or_else(|| Failure::Wrong(format!("{reason}; add --proxy HOST:PORT")))?;
+    Ok((needs_brokers.then_some(admin), Some(proxy)))
+}
+
+/// The resources of the files that a proxy has validated.
+struct Pending {
+    /// The body for `/v1/apply`, and the response to its dry run.
+    body: Option<String>,
+    planned: Value,
+    flows: PendingFlows,
+    /// The new flows and mirrors that must not start.
+    paused: Vec<(&'static Kind, Entry)>,
+    /// The data that saving would drop.
+    losses: Vec<String>,
+}
+
+impl Pending {
+    fn check(server: &Server, args: &ApplyArgs, files: &mut Files, wanted: &Lists) -> Result<Self> {
+        for kind in KINDS.iter().filter(|kind| kind.place == Place::Bus) {
+            for (name, entry) in wanted.of(kind.list) {
+                let Some(command) = entry.secret_command() else { continue };
+                if server.existing(&kind.path(&entry.fields))?.is_none() {
+                    notice(&format!(
+                        "warning: the {} `{name}` is not created, because its secret is masked: run `{command}`, then \
+                         apply the file again",
+                        kind.name
+                    ));
+                    files.remove(kind, name);
+                }
+            }
+        }
+        let flows = PendingFlows::check(
+            server,
+            files.with_flows(),
+            args.reset_state,
+            args.reset_positions,
+        )?;
+        let body = files.need_route().then(|| files.body()).transpose()?;
+        let planned = match &body {
+            None => Ok(Value::Null),
+            Some(body) if server.is_dry_run() => change::dry_run(server, "POST", PATH, JSON, body),
+            Some(body) => server.validate("POST", PATH, JSON, body).map(Option::unwrap_or_default),
+        };
+        let planned = planned.map_err(|error| files.locate(error))?;
+        let losses =
+            [flows.losses(), losses_of_rules(server, files)?, super::archive::losses(&planned)];
+        let paused = new_and_paused(server, files, wanted)?;
+        Ok(Self { body, planned, flows, paused, losses: losses.concat() })
+    }
+
+    /// Returns the response of `/v1/apply`, with the number of flows.
+    fn save(&self, server: &Server, files: &Files) -> Result<Value> {
+        // The requests below keep the state of an existing flow or mirror.
+        for (kind, entry) in &self.paused {
+            Change::new(kind, Action::Create, entry).send(server)?;
+        }
+        let mut answer = json!({"applied": {}, "changes": []});
+        if let Some(body) = &self.body {
+            answer = server.ask("POST", PATH, JSON, body).map_err(|error| files.locate(error))?;
+            describe(&answer, "").iter().for_each(|line| notice(line));
+            change::warn(&answer);
+        }
+        if let Some(count) = self.flows.save(server)? {
+            answer["applied"]["flows"] = count.into();
+        }
+        Ok(answer)
+    }
+}
+
+/// The flows and mirrors in the list `createPaused` that do not exist yet.
+fn new_and_paused(
+    server: &Server,
+    files: &Files,
+    wanted: &Lists,
+) -> Result<Vec<(&'static Kind, Entry)>> {
+    let mut paused = Vec::new();
+    for item in files.entries(CREATE_PAUSED) {
+        let mut kinds = KINDS.iter().filter(|kind| kind.form == Form::Definition);
+        let Some((kind, name)) = kinds.find_map(|it| Some((it, item[it.name].as_str()?))) else {
+            bail!("each entry of `{CREATE_PAUSED}` must be `flow: NAME` or `mirror: NAME`");
+        };
+        let (noun, count) = (kind.name, item.as_object().map_or(0, |it| it.len()));
+        ensure!(
+            count == 1,
+            "the entry of `{CREATE_PAUSED}` for the {noun} `{name}` must have only one field"
+        );
+        let entry = wanted.get(kind.list, name);
+        let entry = entry.with_context(|| {
+            format!("`{CREATE_PAUSED}` names the {noun} `{name}`, which the files lack")
+        })?;
+        if server.existing(&kind.path(&entry.fields))?.is_none() {
+            notice(&format!(
+                "the new {noun} `{name}` is paused at first; `ferromq {noun} resume {name}` starts it"
+            ));
+            paused.push((kind, Entry { paused: true, ..entry.clone() }));
+        }
+    }
+    Ok(paused)
+}
+
+fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
+    let progress = Progress::start("deleting resources");
+    for (at, deletion) in deletions.iter().enumerate() {
+        progress.set(at as u64, Some(deletions.len() as u64));
+        deletion.send(server)?;
+        notice(&format!("{} `{}` deleted", deletion.kind.name, deletion.name()));
+    }
+    Ok(())
+}
+
+/// Released scripts can match this line, so its order stays, and so do its nouns in the plural.
 fn summary(applied: &Value) -> String {
-    let (buses, rules) = (&applied["buses"], &applied["rules"]);
-    let (connections, schemas) = (&applied["connections"], &applied["schemas"]);
-    let sources = applied["webhooks"].as_u64().filter(|count| *count > 0);
-    let sources = sources.map(|count| format!(", {count} webhook sources")).unwrap_or_default();
-    let mirrors = applied["mirrors"].as_u64().map(|count| format!(", {count} mirrors"));
-    let mirrors = mirrors.unwrap_or_default();
-    let archives = applied["archives"]
-        .as_u64()
-        .map(|count| format!(", {}", counted(&count.into(), "archive")));
-    let archives = archives.unwrap_or_default();
-    let flows =
-        applied["flows"].as_u64().map(|count| format!(", {count} flows")).unwrap_or_default();
-    let declarations =
-        applied["declarations"].as_u64().map(|count| format!(", {count} declarations"));
-    let declarations = declarations.unwrap_or_default();
-    format!(
-        "applied: {buses} buses, {connections} connections, {rules} rules, {schemas} schemas{sources}{archives}{mirrors}{flows}{declarations}"
-    )
+    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users";
+    let part = |key: &str| match (key, applied[key].as_u64()?) {
+        ("webhooks", 0) => None,
+        ("webhooks", count) => Some(format!("{count} webhook sources")),
+        ("archives", count) => Some(counted(&count.into(), "archive")),
+        (_, count) => Some(format!("{count} {key}")),
+    };
+    format!("applied: {}", Vec::from_iter(COUNTS.split(' ').filter_map(part)).join(", "))
 }
 
 /// A line for each resource that a response creates or updates, followed by the fields that differ.
@@ -125,11 +299,10 @@ pub(super) fn describe(response: &Value, tense: &str) -> Vec<String> {
     lines
 }
 
-fn dry_run(planned: &Value, of_flows: Vec<String>, deletions: &[Deletion]) -> DryRun {
-    let mut details = describe(planned, "would be ");
+fn dry_run(planned: [&Value; 2], of_flows: Vec<String>, deleted: &[(String, String)]) -> DryRun {
+    let mut details = planned.map(|it| describe(it, "would be ")).concat();
     details.extend(of_flows);
-    details
-        .extend(deletions.iter().map(|it| format!("{} `{}` would be deleted", it.kind, it.name)));
+    details.extend(deleted.iter().map(|(kind, name)| format!("{kind} `{name}` would be deleted")));
     let count =
         |verb: &str| details.iter().filter(|it| it.contains(&format!("` would be {verb}"))).count();
     let [created, updated, deleted] = ["created", "updated", "deleted"].map(count);
@@ -137,20 +310,48 @@ fn dry_run(planned: &Value, of_flows: Vec<String>, deletions: &[Deletion]) -> Dr
     DryRun { action, details }
 }
 
-/// Lists the deletions, and asks once for them and for all data that the changes would drop.
-fn confirm(server: &Server, deletions: &[Deletion], mut losses: Vec<String>) -> Result<()> {
-    let mut actions = Vec::new();
-    if !deletions.is_empty() && !server.is_dry_run() {
-        deletions
-            .iter()
-            .for_each(|it| notice(&format!("{} `{}` is not in the files", it.kind, it.name)));
-        actions.push(format!("delete these {} resources", deletions.len()));
+/// Asks once for the deletions, the hazards and all data that would be dropped. Returns the kind and name of each deletion.
+fn confirm_plan(
+    common: &Common,
+    losses: &[String],
+    pruning: &Pruning<'_>,
+    brokers: Option<&BrokerChanges>,
+) -> Result<Vec<(String, String)>> {
+    let mut deleted =
+        Vec::from_iter(pruning.deletions.iter().map(|it| (it.kind.name.to_owned(), it.name())));
+    let (mut losses, mut actions) = ([losses, &pruning.losses].concat(), Vec::new());
+    if let Some(brokers) = brokers {
+        deleted.extend(brokers.deletions.iter().map(|it| (it.kind.name(), it.name.clone())));
+        losses.extend(brokers.losses());
     }
-    losses.extend(deletions.iter().flat_map(|it| it.losses.clone()));
+    if !deleted.is_empty() && !common.dry_run {
+        deleted
+            .iter()
+            .for_each(|(kind, name)| notice(&format!("{kind} `{name}` is not in the files")));
+        actions.push(format!("delete these {} resources", deleted.len()));
+    }
     if !losses.is_empty() {
         actions.push(format!("drop {}", losses.join(", ")));
     }
-    if actions.is_empty() { Ok(()) } else { server.confirm(&actions.join(" and ")) }
+    confirm(common, "change", &actions, brokers.map_or(&[], |it| &it.plan.hazards))?;
+    Ok(deleted)
+}
+
+/// Asks for confirmation of destructive actions and hazards. A dry run and `--yes` print them instead.
+pub(crate) fn confirm(
+    common: &Common,
+    noun: &str,
+    actions: &[String],
+    hazards: &[Hazard],
+) -> Result<()> {
+    let action = (!actions.is_empty()).then(|| actions.join(" and "));
+    // With `--yes`, the guard prints the hazards.
+    let warning = effects(action.as_deref(), if common.dry_run { hazards } else { &[] });
+    if let Some(warning) = warning.filter(|_| common.dry_run || common.yes) {
+        notice(&format!("warning: this {noun} will {warning}"));
+    }
+    common.guard(action.as_deref(), hazards)?;
+    Ok(())
 }
 
 /// Returns the undelivered events that the files' rules would drop, and warns about rules that they would enable.

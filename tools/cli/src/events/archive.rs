@@ -88,6 +88,7 @@ pub(crate) fn path(name: &str) -> String {
 }
 
 pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
+    let server = &server.exact();
     match command {
         ArchiveCommand::List => {
             let row = |it: &Value| {
@@ -138,18 +139,6 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
 /// The events that a validated change would drop.
 pub(crate) fn losses(planned: &Value) -> Vec<String> {
     list(&planned["losses"]).map(text).collect()
-}
-
-/// The events that the replacement of an archive would drop, or its deletion if there is no `body`.
-pub(crate) fn losses_of(server: &Server, name: &str, body: Option<&str>) -> Result<Vec<String>> {
-    let method = if body.is_some() { "PUT" } else { "DELETE" };
-    let planned = server.validate(method, &path(name), JSON, body.unwrap_or_default())?;
-    let planned = planned.unwrap_or_default();
-    // The answer to the deletion itself does not repeat these warnings.
-    if body.is_none() {
-        change::warn(&planned);
-    }
-    Ok(losses(&planned))
 }
 
 fn confirm(server: &Server, planned: &Value) -> Result<()> {

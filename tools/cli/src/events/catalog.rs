@@ -4,7 +4,6 @@ mod documents;
 mod format;
 mod graph;
 pub(super) mod impact;
-pub(crate) mod kinds;
 mod requests;
 mod show;
 
@@ -15,7 +14,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::requests::{all, channel, get, only_channel, parameter};
-use super::flags::{json_of, read_text};
+use super::flags::{exact_json_of, read_text};
 use super::print::{counted, joined, list, say, say_lines, text, time};
 use super::server::{Server, encoded};
 use crate::output::Format;
@@ -292,7 +291,7 @@ fn print_impact(server: &Server, name: &TypeName, file: &Path) -> Result<()> {
         server,
         &channel(&name.channel),
         &name.r#type,
-        &json_of(&read_text(file)?, "schema")?,
+        &exact_json_of(&read_text(file)?, "schema")?,
     )?;
     server.out.tell(&answer, || impact::lines(&answer).iter().try_for_each(|line| say(line)))?;
     let faults: Vec<_> = list(&answer["faults"])

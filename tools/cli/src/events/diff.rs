@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::numbers::to_json;
+
 /// The top-level fields that a proxy maintains.
 const MAINTAINED: [&str; 4] = ["createdMs", "losses", "modifiedMs", "scheduledMs"];
 
@@ -18,8 +20,8 @@ pub(super) fn lines(before: &Value, after: &Value) -> Vec<String> {
     fields.retain(|path, [old, new]| old != new && !MAINTAINED.contains(&path.as_str()));
     let mut lines = Vec::new();
     for (path, [old, new]) in fields {
-        lines.extend(old.map(|value| format!("  - {path}: {value}")));
-        lines.extend(new.map(|value| format!("  + {path}: {value}")));
+        lines.extend(old.map(|value| format!("  - {path}: {}", to_json(value))));
+        lines.extend(new.map(|value| format!("  + {path}: {}", to_json(value))));
     }
     lines
 }
@@ -27,6 +29,9 @@ pub(super) fn lines(before: &Value, after: &Value) -> Vec<String> {
 /// Visits the innermost values. The objects in a list are identified by their names, or else by their positions.
 fn flatten<'v>(path: &str, value: &'v Value, visit: &mut impl FnMut(&str, &'v Value)) {
     match value {
+        Value::Object(fields) if fields.len() == 1 && fields.contains_key("$number") => {
+            visit(path, value)
+        }
         Value::Object(fields) if !fields.is_empty() || path.is_empty() => {
             for (name, value) in fields {
                 let dot = if path.is_empty() { "" } else { "." };

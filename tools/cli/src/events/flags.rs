@@ -8,6 +8,7 @@ use clap::Args;
 use remoting::clock;
 use serde_json::Value;
 
+use super::numbers;
 use super::server::Server;
 use crate::progress;
 use crate::time::Moment;
@@ -42,9 +43,14 @@ pub(super) fn json_of(text: &str, what: &str) -> Result<Value> {
     serde_json::from_str(text).with_context(|| format!("the {what} is not valid JSON"))
 }
 
+/// Like [`json_of`], with the digits of all numbers; see [`numbers`].
+pub(super) fn exact_json_of(text: &str, what: &str) -> Result<Value> {
+    numbers::parse(text).with_context(|| format!("the {what} is not valid JSON"))
+}
+
 /// Serializes `object` with one more member, whose JSON text is inserted verbatim to keep its key order and all digits.
 pub(super) fn with_json(object: &Value, name: &str, json: &str) -> String {
-    let mut text = object.to_string();
+    let mut text = numbers::to_json(object);
     let comma = if text == "{}" { "" } else { "," };
     text.insert_str(text.len() - 1, &format!(r#"{comma}"{name}":{json}"#));
     text
@@ -52,7 +58,7 @@ pub(super) fn with_json(object: &Value, name: &str, json: &str) -> String {
 
 /// Serializes a request, and adds the value of `--pattern` if it was given.
 pub(super) fn with_pattern(request: &Value, pattern: Option<&str>) -> Result<String> {
-    let Some(pattern) = pattern else { return Ok(request.to_string()) };
+    let Some(pattern) = pattern else { return Ok(numbers::to_json(request)) };
     json_of(pattern, "pattern")?;
     Ok(with_json(request, "pattern", pattern))
 }

@@ -22,8 +22,8 @@ pub(super) struct File {
     pub(super) json: String,
     /// The lists for looking up fields. Long numbers are rounded here.
     pub(super) lists: Value,
-    /// Whether the connections in `lists` have the contents of PEM files that `json` only names.
-    pub(super) has_included: bool,
+    /// Whether `lists` differs from `json`, for example by the contents of the PEM files of connections.
+    pub(super) is_edited: bool,
 }
 
 impl File {
@@ -41,11 +41,11 @@ impl File {
             false => json_of(&json, &format!("file {}", path.display()))?,
         };
         let folder = path.parent().unwrap_or(&path);
-        let has_included = include_files(&mut lists, folder).with_context(unreadable)?;
+        let is_edited = include_files(&mut lists, folder).with_context(unreadable)?;
         if format_files::include(&mut lists, folder).with_context(unreadable)? {
             json = format_files::spliced(&json, &lists)?;
         }
-        Ok(Self { path, text, is_yaml, json, lists, has_included })
+        Ok(Self { path, text, is_yaml, json, lists, is_edited })
     }
 }
 

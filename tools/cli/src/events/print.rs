@@ -6,6 +6,7 @@ use anyhow::Result;
 use remoting::clock;
 use serde_json::Value;
 
+use super::numbers;
 use crate::output::{Format, Table, title};
 use crate::printable::{Printable, csv_cell, one_line};
 use crate::progress::Stdout;
@@ -15,7 +16,7 @@ use crate::progress::Stdout;
 pub(super) struct Output {
     /// Output format [default: table]
     #[arg(short, long, global = true, value_enum, help_heading = "Output")]
-    output: Option<Format>,
+    pub(super) output: Option<Format>,
 }
 
 impl Output {
@@ -35,7 +36,7 @@ impl Output {
     /// Reports a saved object in one line. Without `-o`, a pipe gets the object as JSON, which released scripts parse.
     pub(super) fn saved(&self, object: &Value, sentence: &str) -> Result<()> {
         if self.output.is_none() && !std::io::stdout().is_terminal() {
-            let indented = format!("{object:#}");
+            let indented = json::indented(&numbers::to_json(object));
             return say_lines(&indented.lines().map(str::trim).collect::<Vec<_>>().join(" "));
         }
         self.tell(object, || say(sentence))
@@ -51,7 +52,7 @@ impl Output {
         match self.format() {
             Format::Table | Format::Wide => for_people(),
             // JSON is valid YAML.
-            Format::Json | Format::Yaml => say_lines(&format!("{answer:#}")),
+            Format::Json | Format::Yaml => say_lines(&json::indented(&numbers::to_json(answer))),
             Format::Csv => {
                 csv(fields().map(|(name, _)| name.clone()))?;
                 csv(fields().map(|(_, value)| text(value)))
@@ -60,7 +61,7 @@ impl Output {
     }
 
     pub(super) fn show(&self, answer: &Value) -> Result<()> {
-        self.tell(answer, || say_lines(&format!("{answer:#}")))
+        self.tell(answer, || say_lines(&json::indented(&numbers::to_json(answer))))
     }
 
     /// Prints an array of a response: unchanged as JSON or YAML, and otherwise with a row for each item.
@@ -91,7 +92,7 @@ fn csv(cells: impl IntoIterator<Item = String>) -> Result<()> {
     say_lines(&cells.into_iter().map(|cell| csv_cell(&cell)).collect::<Vec<_>>().join(","))
 }
 
-pub(super) fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
@@ -100,11 +101,11 @@ pub(super) fn joined(values: &Value) -> String {
     list(values).map(text).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
-        other => other.to_string(),
+        other => numbers::to_json(other),
     }
 }
 

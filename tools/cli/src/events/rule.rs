@@ -6,10 +6,10 @@ use serde_json::{Map, Value, json};
 
 use super::change::{self, Resource};
 use super::flags::{OnBus, Since, with_pattern};
-use super::merge;
 use super::print::{list, say, text};
 use super::server::Server;
 use super::waiting::{self, FILTERS};
+use super::{merge, numbers};
 use crate::terminal::notice;
 
 #[derive(Debug, Clone, Args)]
@@ -107,7 +107,7 @@ struct Parameters {
 
 fn parse_parameter(text: &str) -> Result<(String, Value), &'static str> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    let json = serde_json::from_str::<Value>(value).ok();
+    let json = numbers::parse(value).ok();
     let transform = json.filter(|json| json.get("form").is_some());
     Ok((key.to_owned(), transform.unwrap_or_else(|| value.into())))
 }
@@ -315,7 +315,7 @@ impl Receiver {
 }
 
 pub(super) fn run(args: RuleArgs) -> Result<()> {
-    let server = &args.on.server;
+    let server = &args.on.server.exact();
     let base = format!("/v1/buses/{}", args.on.bus);
     let rule = |name: &str| Resource::new(server, format!("{base}/rules/{name}"), "rule", name);
     let state = |name: &str, state: &str| -> Result<()> {
@@ -372,7 +372,8 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             let answer = server.query(&path, &filter.request(json!({}))?)?;
             server.out.tell(&answer, || {
                 say(&format!("{} of {} events match", answer["matched"], answer["events"]))?;
-                list(&answer["samples"]).try_for_each(|found| say(&found["event"].to_string()))
+                list(&answer["samples"])
+                    .try_for_each(|found| say(&numbers::to_json(&found["event"])))
             })
         }
     }
@@ -386,7 +387,7 @@ fn save(resource: &Resource<'_>, args: &CreateArgs, is_update: bool) -> Result<(
         return resource.save(None, &replacement).map(drop);
     };
     let rule = if args.replace { replacement } else { args.applied_to(before.clone())? };
-    let after = serde_json::from_str(&rule)?;
+    let after = numbers::parse(&rule)?;
     waiting::confirm(server, path, &before, Some(&after))?;
     waiting::warn_of_new_filter(server, path, &before, &after);
     let saved = resource.save(Some(&before), &rule)?;
@@ -429,7 +430,7 @@ fn say_times(times: &Value) -> Result<()> {
 }
 
 pub(super) fn run_target(args: TargetArgs) -> Result<()> {
-    let server = &args.on.server;
+    let server = &args.on.server.exact();
     ensure!(!args.rule.is_empty(), "name the rule that the target belongs to with --rule NAME");
     let rule = format!("/v1/buses/{}/rules/{}", args.on.bus, args.rule);
     let target = |name: &str| {
@@ -472,7 +473,8 @@ fn save_target(
     let TargetSettings { name, receiver, parameters, with, replace } = settings;
     let target = parameters.apply(&name, receiver.target(&name));
     let mut target = target.unwrap_or_else(|| json!({"name": name}));
-    let more: Map<String, Value> = serde_json::from_str(with.as_deref().unwrap_or("{}"))
+    let more: Map<String, Value> = numbers::parse(with.as_deref().unwrap_or("{}"))
+        .and_then(serde_json::from_value)
         .context("--with must be a JSON object")?;
     merge::fields(&mut target, more.clone());
     let rule = resource.server.existing(rule)?;
@@ -490,5 +492,5 @@ fn save_target(
         "a new target needs one of --http, --topic, --to-bus, --file, --stdout or --type"
     );
     // The proxy responds with the whole rule, so the stored rule is the version to compare with.
-    resource.save(rule.as_ref().filter(|_| known.is_some()), &target.to_string()).map(drop)
+    resource.save(rule.as_ref().filter(|_| known.is_some()), &numbers::to_json(&target)).map(drop)
 }

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::catalog::impact::add_to_check;
 use super::change::Resource;
-use super::flags::{OnBus, Since, json_of, read_text};
+use super::flags::{OnBus, Since, exact_json_of, read_text};
+use super::numbers;
 use super::print::{list, say, text, time};
 use super::server::encoded;
 
@@ -136,7 +137,7 @@ impl Settings {
 }
 
 fn read(file: &Path) -> Result<Value> {
-    json_of(&read_text(file)?, "schema")
+    exact_json_of(&read_text(file)?, "schema")
 }
 
 fn fault(fault: &Value) -> String {
@@ -163,7 +164,7 @@ fn say_saved(schema: &Value) -> Result<()> {
 }
 
 pub(super) fn run(args: SchemaArgs) -> Result<()> {
-    let server = &args.on.server;
+    let server = &args.on.server.exact();
     let all = format!("/v1/buses/{}/schemas", args.on.bus);
     let one = |kind: &str| format!("{all}/{}", encoded(kind));
     let is_update = matches!(args.command, SchemaCommand::Update(_));
@@ -171,7 +172,7 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
         let resource = Resource::new(server, one(kind), "schema", kind);
         let before =
             if is_update || server.is_dry_run() { resource.stored(is_update)? } else { None };
-        let schema = resource.put(before.as_ref(), &saving.to_string())?;
+        let schema = resource.put(before.as_ref(), &numbers::to_json(&saving))?;
         server.out.tell(&schema, || say_saved(&schema))
     };
     match args.command {
@@ -202,7 +203,7 @@ pub(super) fn run(args: SchemaArgs) -> Result<()> {
                 saving["compatibility"] = compatibility.into();
             }
             let path = format!("{}/check", one(&r#type));
-            let mut answer = server.query(&path, &saving.to_string())?;
+            let mut answer = server.query(&path, &numbers::to_json(&saving))?;
             add_to_check(server, &args.on.bus, &r#type, &saving["schema"], &mut answer);
             let faults: Vec<String> = list(&answer["faults"]).map(fault).collect();
             server.out.tell(&answer, || {

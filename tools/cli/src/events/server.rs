@@ -11,9 +11,11 @@ use serde_json::Value;
 
 use super::http::Endpoint;
 pub(crate) use super::http::encoded;
+use super::numbers;
 use super::print::{Output, say};
 use crate::context::{Context, Contexts};
 use crate::failure::Failure;
+use crate::manage::common::Common;
 use crate::output::{Format, Table};
 use crate::printable::Printable;
 use crate::progress::Stdout;
@@ -45,6 +47,8 @@ pub(crate) struct Server {
     /// True once a request other than GET was sent, so that `--watch` does not repeat a change. Clones share this flag.
     #[arg(skip)]
     has_sent: Arc<AtomicBool>,
+    #[arg(skip)]
+    is_exact: bool,
 }
 
 /// Ends a command with `--dry-run` after its change was validated.
@@ -135,6 +139,51 @@ impl Server {
             }
         }
         Ok(None)
+    }
+
+    /// The same proxy, whose responses keep the digits of all numbers; see [`numbers`].
+    pub(super) fn exact(&self) -> Self {
+        Self { is_exact: true, ..self.clone() }
+    }
+
+    /// The flags of a command for brokers as those of an event command.
+    pub(crate) fn with_flags(common: &Common, proxy: Option<String>) -> Self {
+        let Common { target, output, dry_run, yes, .. } = common.clone();
+        let out = Output { output: Some(output) };
+        Self { out, dry_run, yes, ..Self::at(proxy, target.context, target.encryption) }
+    }
+
+    /// The reverse of [`Self::with_flags`].
+    pub(super) fn common(&self, namesrv: Option<String>) -> Common {
+        let Self { context, encryption, watch, dry_run, yes, .. } = self.clone();
+        let target = Target { namesrv, context, encryption };
+        Common { target, output: self.out.format(), watch, dry_run, yes }
+    }
+
+    /// These flags with a proxy of the cluster, unless they name a proxy; `None` if there is none.
+    pub(super) async fn in_cluster(
+        &self,
+        admin: &Admin,
+        target: &Target,
+    ) -> Result<Option<Self>, Failure> {
+        if self.proxy.is_some() {
+            return Ok(Some(self.clone()));
+        }
+        let Some(found) = Self::discovered(admin, target, None).await? else {
+            return Ok(target.is_default()?.then(|| self.clone()));
+        };
+        let Self { proxy, context, encryption, .. } = found;
+        Ok(Some(Self { proxy, context, encryption, ..self.clone() }))
+    }
+
+    /// Whether `--proxy` names a proxy that belongs to no context.
+    pub(super) fn is_outside_contexts(&self) -> Result<bool, Failure> {
+        Ok(self.proxy.is_some() && self.context()? == Context::default())
+    }
+
+    /// Keeps `--watch` from repeating a change that does not go through the proxy.
+    pub(super) fn note_change(&self) {
+        self.has_sent.store(true, Ordering::Relaxed);
     }
 
     /// Whether this is the proxy with this id. A loopback or private address can lead to a proxy of another cluster.
@@ -276,7 +325,10 @@ impl Server {
     fn exchange(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
         self.has_sent.fetch_or(method != "GET", Ordering::Relaxed);
         let (status, body) = self.send(method, path, kind, body)?;
-        let value: Value = serde_json::from_slice(&body).unwrap_or(Value::Null);
+        let value = match self.is_exact {
+            true => numbers::parse(&String::from_utf8_lossy(&body)).unwrap_or_default(),
+            false => serde_json::from_slice(&body).unwrap_or_default(),
+        };
         if status >= 300 || status == 207 {
             return Err(refusal(status, &value));
         }

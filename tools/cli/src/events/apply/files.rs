@@ -8,10 +8,13 @@ use serde_json::Value;
 
 use crate::events::flags::read_text;
 use crate::events::flows::apply::without_flows;
-use crate::events::flows::exact::items;
 use crate::events::manifest::File;
-use crate::events::print::{list, text};
+use crate::events::print::list;
 use crate::failure::Failure;
+use crate::resources::entry::{Entry, Lists, elements};
+use crate::resources::kind::{KINDS, Kind};
+use crate::resources::snapshot::{CREATE_PAUSED, Snapshot};
+use crate::terminal::notice;
 
 /// The limit of nested folders, which also ends a cycle of symbolic links.
 const DEPTH_MAX: usize = 16;
@@ -31,8 +34,20 @@ impl Files {
         }
         ensure!(!paths.is_empty(), "the folder has no .yaml, .yml or .json file");
         for path in paths {
-            let text = read_text(&path)?;
+            let mut text = read_text(&path)?;
+            if path.extension().is_some_and(|it| it.eq_ignore_ascii_case("toml")) {
+                let manifest = Snapshot::read(&text).and_then(Snapshot::manifest);
+                text = manifest.with_context(|| format!("cannot read {}", path.display()))?;
+            }
             let file = File::parse(path, text)?;
+            if file.is_yaml
+                && let Some(line) = json::yaml::ignored_tags(&file.text).first()
+            {
+                notice(&format!(
+                    "warning: {}, line {line}: YAML tags are ignored; put a value that begins with `!` in quotes",
+                    file.path.display()
+                ));
+            }
             if !file.is_yaml || file.lists.as_object().is_some_and(|lists| !lists.is_empty()) {
                 files.push(file);
             }
@@ -48,7 +63,8 @@ impl Files {
         let mut owners = HashMap::new();
         for file @ File { path, .. } in &self.0 {
             for (key, entries) in file.lists.as_object().into_iter().flatten() {
-                for name in list(entries).map(|entry| identity(key, entry)) {
+                let Some(kind) = Kind::of_list(key) else { continue };
+                for name in list(entries).map(|entry| kind.name_of(entry)) {
                     if let Some(other) =
                         owners.insert((key, name.clone()), path).filter(|it| *it != path)
                     {
@@ -85,21 +101,58 @@ impl Files {
         files.map(|file| (file.path.as_path(), file.text.as_str()))
     }
 
-    pub(super) fn have_only_flows(&self) -> bool {
-        let is_of_flows = |file: &File| {
-            file.lists.as_object().is_some_and(|it| it.len() == 1) && file.lists["flows"].is_array()
+    /// The lists that the files have, with the entries of the kinds that proxies hold.
+    pub(super) fn lists(&self) -> Lists {
+        let mut lists = Lists::default();
+        for kind in KINDS.iter().filter(|kind| self.has_list(kind.list)) {
+            lists.0.insert(kind.list, BTreeMap::new());
+            let files = self.0.iter().filter(|_| !kind.is_of_brokers());
+            let texts = files.flat_map(|file| elements(&file.json, kind.list));
+            // A proxy reports the entries that are not objects.
+            texts.filter_map(|it| Entry::new(it).ok()).for_each(|entry| lists.insert(kind, entry));
+        }
+        lists
+    }
+
+    /// Removes a resource from the files.
+    pub(super) fn remove(&mut self, kind: &Kind, name: &str) {
+        for file in &mut self.0 {
+            let Some(entries) = file.lists.get_mut(kind.list).and_then(Value::as_array_mut) else {
+                continue;
+            };
+            for entry in entries.iter_mut().filter(|it| kind.name_of(it) == name) {
+                // The other entries keep their positions, by which their text is found.
+                *entry = Value::Null;
+                file.is_edited = true;
+            }
+        }
+    }
+
+    /// Whether the route `/v1/apply` is needed. Only a super user may use it, and other users may still apply flows.
+    pub(super) fn need_route(&self) -> bool {
+        let is_separate = |file: &File| {
+            let lists = file.lists.as_object().filter(|lists| !lists.is_empty());
+            lists.is_some_and(|it| it.iter().all(|(key, it)| it.is_array() && !is_for_route(key)))
         };
-        self.0.iter().all(is_of_flows)
+        !self.0.iter().all(is_separate)
+    }
+
+    /// The text of a single JSON file that is sent as it is, so that the line numbers in the proxy's errors match.
+    fn verbatim(&self) -> Option<&str> {
+        let [File { is_yaml: false, is_edited: false, json, lists, .. }] = &self.0[..] else {
+            return None;
+        };
+        let mut keys = lists.as_object().into_iter().flat_map(|it| it.keys());
+        keys.all(|key| key == "flows" || is_for_route(key)).then_some(json)
     }
 
     /// The body for the route `/v1/apply`.
-    pub(super) fn without_flows(&self) -> Result<String> {
-        // A single JSON file keeps its text, so that the line numbers in the proxy's errors match the file.
-        if let [File { is_yaml: false, has_included: false, json, .. }] = &self.0[..] {
+    pub(super) fn body(&self) -> Result<String> {
+        if let Some(json) = self.verbatim() {
             return Ok(without_flows(json));
         }
         let mut merged = BTreeMap::<&str, Vec<String>>::new();
-        for File { path, json: text, lists, .. } in &self.0 {
+        for File { path, json, lists, is_edited, .. } in &self.0 {
             let keys = lists.as_object().filter(|lists| lists.values().all(Value::is_array));
             let keys = keys.with_context(|| {
                 format!(
@@ -107,14 +160,21 @@ impl Files {
                     path.display()
                 )
             })?;
-            let parsed = json::parse(text.as_bytes())?;
-            if let Some(connections) = keys.get("connections") {
-                let entries = list(connections).map(Value::to_string);
-                merged.entry("connections").or_default().extend(entries);
-            }
-            for key in keys.keys().filter(|key| !["flows", "connections"].contains(&key.as_str())) {
-                let entries = items(&parsed, key).iter().map(|it| text[it.at..it.end].to_owned());
-                merged.entry(key).or_default().extend(entries);
+            let written = json::scan::members(json.trim_start()).count();
+            ensure!(
+                written == keys.len(),
+                "{} has the same key twice; merge its lists",
+                path.display()
+            );
+            for (key, entries) in keys.iter().filter(|(key, _)| is_for_route(key)) {
+                let kept = elements(json, key).zip(list(entries));
+                let kept = kept.filter(|(_, entry)| !(*is_edited && entry.is_null()));
+                // Only `lists` has the contents of PEM files.
+                let texts = kept.map(|(text, entry)| match key.as_str() {
+                    "connections" => entry.to_string(),
+                    _ => text.to_owned(),
+                });
+                merged.entry(key).or_default().extend(texts);
             }
         }
         let member = |(key, entries): (&str, Vec<String>)| {
@@ -123,10 +183,10 @@ impl Files {
         Ok(format!("{{{}}}", merged.into_iter().map(member).collect::<Vec<_>>().join(",")))
     }
 
-    /// Makes a proxy's error about [`Self::without_flows`] refer to the files.
+    /// Makes a proxy's error about [`Self::body`] refer to the files.
     pub(super) fn locate(&self, mut error: anyhow::Error) -> anyhow::Error {
         let Some(Failure::Http { said, .. }) = error.downcast_mut() else { return error };
-        if matches!(self.0[..], [File { is_yaml: false, has_included: false, .. }]) {
+        if self.verbatim().is_some() {
             return error;
         }
         // The position refers to the generated JSON.
@@ -150,16 +210,9 @@ impl Files {
     }
 }
 
-/// The name of an entry in the list `key`, as `BUS/NAME` for a resource of a bus.
-pub(super) fn identity(key: &str, entry: &Value) -> String {
-    let bus = entry["bus"].as_str().unwrap_or("default");
-    match key {
-        "schemas" => format!("{bus}/{}", text(&entry["type"])),
-        "rules" | "webhooks" => format!("{bus}/{}", text(&entry["name"])),
-        "types" => format!("{}/{}", text(&entry["channel"]), text(&entry["type"])),
-        "channels" => text(&entry["channel"]),
-        _ => text(&entry["name"]),
-    }
+/// Whether `/v1/apply` gets this list. It also gets unknown lists, which a newer proxy may know.
+fn is_for_route(key: &str) -> bool {
+    !["flows", CREATE_PAUSED].contains(&key) && !Kind::of_list(key).is_some_and(Kind::is_of_brokers)
 }
 
 /// Adds the YAML and JSON files below a folder in the order of their names, except hidden ones.
@@ -201,7 +254,7 @@ mod tests {
         write(".hidden.yaml", "[");
         write("README.md", "[");
         let merged = r#"{"rules":[{"name": "a", "pattern": 1.10},{"name":"b","n":[12345678901234567890.123]}]}"#;
-        assert_eq!(read().unwrap().without_flows().unwrap(), merged);
+        assert_eq!(read().unwrap().body().unwrap(), merged);
         write("c.yaml", "rules: [{name: b, bus: default}]");
         let error = read().unwrap_err().to_string();
         assert!(error.contains("c.yaml") && error.contains("b.YML"), "{error}");

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 
+use crate::events::numbers;
 use crate::events::print::{list, text};
 use crate::events::server::{Server, has_status};
 use crate::output::Format;
@@ -11,7 +12,7 @@ use crate::terminal::notice;
 pub(super) fn ask(server: &Server, channel: &str, name: &str, schema: &Value) -> Result<Value> {
     server.query(
         "/v1/catalog/impact",
-        &json!({"channel": channel, "type": name, "schema": schema}).to_string(),
+        &numbers::to_json(&json!({"channel": channel, "type": name, "schema": schema})),
     )
 }
 

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use serde_json::Value;
 
-use super::kinds;
 use crate::events::print::{list, text};
 use crate::events::server::{Server, encoded};
+use crate::resources::stored::warn_of_unreadable;
 use crate::terminal::notice;
 
 pub(super) fn channel(name: &str) -> String {
@@ -28,7 +28,7 @@ pub(super) fn get(server: &Server, path: &str) -> Result<Value> {
         let [broker, error] = ["broker", "error"].map(|field| text(&it[field]));
         notice(&format!("warning: the catalogue lacks the broker `{broker}`: {error}"));
     }
-    kinds::warn_of_unreadable(&answer);
+    warn_of_unreadable(&answer);
     Ok(answer)
 }
 

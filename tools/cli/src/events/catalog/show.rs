@@ -6,10 +6,11 @@ use anyhow::Result;
 use json::Json;
 use serde_json::Value;
 
-use super::kinds::{DeclarationKind, KINDS, warn_of_unreadable};
 use crate::events::flows::exact::{items, member};
 use crate::events::print::{list, say, say_lines, table, text, time};
 use crate::events::server::Server;
+use crate::resources::kind::{KINDS, Kind, Place};
+use crate::resources::stored::warn_of_unreadable;
 
 pub(super) fn print(it: &Value) -> Result<()> {
     let (declaration, traffic, shape) = (&it["declaration"], &it["traffic"], &it["shape"]);
@@ -148,11 +149,13 @@ pub(super) fn declarations(answer: &str) -> Result<()> {
             fields.map(|(name, value)| format!("{}:{}", Value::from(name), value.to_text()));
         format!("\n    {{{}}}", fields.collect::<Vec<_>>().join(","))
     };
-    let lists = KINDS.map(|DeclarationKind { list: key, .. }| {
-        format!(
-            "  \"{key}\": [{}\n  ]",
-            items(&parsed, key).iter().map(line).collect::<Vec<_>>().join(",")
-        )
-    });
-    say_lines(&format!("{{\n{}\n}}", lists.join(",\n")))
+    let lists = KINDS.iter().filter(|kind| kind.place == Place::Catalog).map(
+        |Kind { list: key, .. }| {
+            format!(
+                "  \"{key}\": [{}\n  ]",
+                items(&parsed, key).iter().map(line).collect::<Vec<_>>().join(",")
+            )
+        },
+    );
+    say_lines(&format!("{{\n{}\n}}", Vec::from_iter(lists).join(",\n")))
 }

@@ -9,9 +9,9 @@ use serde_json::Value;
 use super::draft::FlowFile;
 use super::exact::{self, member};
 use super::flow_path;
-use crate::events::diff;
 use crate::events::print::{list, say, text};
 use crate::events::server::{JSON, Server};
+use crate::events::{diff, numbers};
 use crate::terminal::notice;
 
 /// The flows of the files, which a proxy has validated.
@@ -66,8 +66,7 @@ impl PendingFlows {
             if !["create", "none"].iter().any(|it| flow["change"] == *it)
                 && let Some(stored) = server.existing(&flow_path(&text(&flow["name"])))?
             {
-                lines
-                    .extend(diff::lines(&stored["definition"], &serde_json::from_str(definition)?));
+                lines.extend(diff::lines(&stored["definition"], &numbers::parse(definition)?));
             }
         }
         Ok(lines)

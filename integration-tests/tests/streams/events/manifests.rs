@@ -1,0 +1,253 @@
+//! A whole cluster in one file, through `apply`, `export` and `import`.
+
+use integration_tests::cluster::{Standalone, wait_until};
+use integration_tests::shell::{self, Shell, printed};
+use serde_json::Value;
+use tempfile::TempDir;
+
+const NUMBERS: [&str; 2] = ["12345678901234567890.123", "123456789012345678901234"];
+
+/// The list, the entry, the command that prints it, and a command that sends it again. `@` stands for the name and `#`
+/// for the number. A webhook source holds no JSON of its user.
+const CASES: [(&str, &str, &str, &str); 9] = [
+    (
+        "rules",
+        r#"{"name": "@", "pattern": {"data": {"n": [#]}}}"#,
+        "rule list",
+        "rule update @ --topic out",
+    ),
+    (
+        "rules",
+        r#"{"name": "@", "targets": [{"name": "t", "type": "rocketmq", "config": {"topic": "out", "body": {"n": #}}}]}"#,
+        "rule show @",
+        "rule update @ --tags a",
+    ),
+    (
+        "rules",
+        r#"{"name": "@", "targets": [{"name": "t", "type": "stdout", "edits": [{"op": "insert", "path": "$.data.n", "value": #}]}]}"#,
+        "target list --rule @ -o json",
+        r#"target update t --rule @ --with {"timeoutMs":5000}"#,
+    ),
+    (
+        "schemas",
+        r#"{"type": "@", "schema": {"const": #}}"#,
+        "schema show @",
+        "schema update @ --enforce tag",
+    ),
+    ("schemas", r#"{"type": "@", "schema": {"enum": [#]}}"#, "schema show @", ""),
+    (
+        "archives",
+        r#"{"name": "@", "bus": "default", "pattern": {"data": {"n": [#]}}}"#,
+        "archive show @",
+        "archive update @ --description new",
+    ),
+    (
+        "flows",
+        r#"{"name": "@", "source": {"type": "bus", "config": {"bus": "default"}}, "steps": [{"filter": {"pattern": {"data": {"n": [#]}}}}], "targets": [{"name": "t", "type": "stdout"}]}"#,
+        "flow show @",
+        "",
+    ),
+    (
+        "flows",
+        r#"{"name": "@", "source": {"type": "bus", "config": {"bus": "default"}}, "steps": [{"map": {"n": #}}], "targets": [{"name": "t", "type": "stdout"}]}"#,
+        "flow show @",
+        "",
+    ),
+    (
+        "types",
+        r#"{"channel": "topic:orders", "type": "@", "examples": [{"data": {"n": #}}]}"#,
+        "catalog declarations",
+        "",
+    ),
+];
+
+fn start(settings: &[(&str, &str)]) -> ((Standalone, TempDir), Shell) {
+    let (server, mut shell) = shell::start(settings);
+    if !settings.is_empty() {
+        shell = shell.signed_in("boss", "open-sesame");
+    }
+    wait_until("the event bridge", || shell.run("bus list", "").status.success());
+    (server, shell)
+}
+
+fn start_with_users() -> ((Standalone, TempDir), Shell) {
+    let first = r#"{"username":"boss","password":"open-sesame"}"#;
+    start(&[("auth.enabled", "true"), ("initAuthenticationUser", first)])
+}
+
+/// Runs a command that must succeed, with `--proxy` where the shell does not add it.
+fn ok(shell: &Shell, line: &str, input: &str) -> String {
+    match ["schema", "target", "webhook"].iter().any(|it| line.starts_with(it)) {
+        true => shell.ok(&format!("{line} --proxy {}", shell.proxy), input),
+        false => shell.ok(line, input),
+    }
+}
+
+/// The example of the manual.
+fn example() -> &'static str {
+    let page = include_str!("../../../../docs/command-line.md");
+    page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap()
+}
+
+fn has(shell: &Shell, section: &str, name: &str) -> bool {
+    shell.json("export")[section][name] != Value::Null
+}
+
+#[test]
+fn every_kind_keeps_long_numbers_through_apply_export_and_import() {
+    let (server, from) = start(&[]);
+    // Each resource has its own number, so that a list cannot pass through another resource.
+    let mut shown = Vec::new();
+    for (list, entry, show, resend) in CASES {
+        for (number, is_yaml) in NUMBERS.into_iter().flat_map(|it| [(it, true), (it, false)]) {
+            let count = shown.len() + 11;
+            let (name, number) = (format!("n{count}"), format!("{count}{}", &number[2..]));
+            let entry = entry.replace('@', &name).replace('#', &number);
+            from.apply(&match is_yaml {
+                true => format!("{list}:\n- {entry}"),
+                false => format!(r#"{{"{list}": [{entry}]}}"#),
+            });
+            if !resend.is_empty() {
+                ok(&from, &resend.replace('@', &name), "");
+            }
+            shown.push((show.replace('@', &name), number));
+        }
+    }
+    let check = |shell: &Shell| {
+        for (show, number) in &shown {
+            let text = ok(shell, show, "");
+            assert!(text.contains(number), "`{show}` lacks {number}: {text}");
+        }
+    };
+    check(&from);
+    for (export, import) in [
+        ("export", "import -"),
+        ("export -o json", "import -"),
+        ("export --manifest", "apply -f -"),
+    ] {
+        let (_server, to) = start(&[]);
+        to.ok(import, &from.ok(export, ""));
+        check(&to);
+    }
+
+    let file = server.1.path().join("schema.json");
+    for (at, number) in NUMBERS.into_iter().enumerate() {
+        std::fs::write(&file, format!(r#"{{"const": {number}}}"#)).unwrap();
+        let edits =
+            format!(r#"{{"edits":[{{"op":"insert","path":"$.data.n","value":{number}}}]}}"#);
+        for (create, show) in [
+            (format!("schema create c{at} -f {}", file.display()), "schema show"),
+            (format!(r#"rule create c{at} --pattern {{"data":{{"n":[{number}]}}}}"#), "rule show"),
+            (
+                format!(r#"archive create c{at} --days 1 --pattern {{"data":{{"n":[{number}]}}}}"#),
+                "archive show",
+            ),
+            (
+                format!("target create t --rule c{at} --stdout --with {edits}"),
+                "target list -o json --rule",
+            ),
+        ] {
+            ok(&from, &create, "");
+            let text = ok(&from, &format!("{show} c{at}"), "");
+            assert!(text.contains(number) && !text.contains("$number"), "{create}: {text}");
+        }
+    }
+}
+
+#[test]
+fn an_exported_yaml_file_changes_nothing_in_its_cluster_and_rebuilds_an_empty_one() {
+    let ((first, from), (_second, to)) = (start_with_users(), start_with_users());
+    from.ok("user create checkout", "sesame");
+    from.apply(example());
+    from.apply(
+        "connections: [{name: crm, auth: {type: bearer, token: crm-sesame}}]
+destinations: [{name: hook, url: 'http://127.0.0.1:1/'}]
+webhooks: [{name: w, bus: shop, verify: {type: github, secret: hook-sesame}}]
+archives: [{name: all, bus: shop}]
+types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
+    );
+    let path = first.1.path().join("cluster.yaml").display().to_string();
+    let said = printed(&from.run(&format!("export {path}"), ""));
+    for words in ["passwords of users", "1 connection", "1 webhook source"] {
+        assert!(said.contains(words), "{said}");
+    }
+    let file = std::fs::read_to_string(&path).unwrap();
+    assert!(file.starts_with("topics:\n") && !file.contains("sesame"), "{file}");
+    for line in [format!("apply -f {path}"), format!("import {path}")] {
+        let plan = from.ok(&format!("{line} --prune --dry-run"), "");
+        assert!(plan.contains("create 0, update 0 and delete 0"), "{plan}");
+    }
+
+    let applied = to.run("apply -f -", &file);
+    let said = printed(&applied);
+    for words in ["ferromq user create checkout", "ferromq webhook create w --bus shop"] {
+        assert!(applied.status.success() && said.contains(words), "{said}");
+    }
+    assert_eq!(to.json("flow show copy")["paused"], true);
+    to.ok("user create checkout", "other");
+    to.apply("webhooks: [{name: w, bus: shop, verify: {type: github, secret: other}}]");
+    to.apply(&file);
+    assert_eq!(to.ok("export --manifest", ""), file);
+    assert_eq!(to.ok("export", ""), from.ok("export", ""));
+
+    let toml = path.replace(".yaml", ".toml");
+    from.ok(&format!("export {toml}"), "");
+    assert!(to.ok(&format!("apply -f {toml} --dry-run"), "").contains("create 0, update 0"));
+}
+
+#[test]
+fn a_mistake_in_any_list_changes_nothing() {
+    let (_server, shell) = start(&[]);
+    for (file, words) in [
+        (
+            "topics: [{name: new}]\nbuses: [{name: shop}]\nrules: [{name: r, pattern: {type: 1}}]",
+            "`r`",
+        ),
+        ("topics: [{name: new}, {name: last, perm: 9}]\nbuses: [{name: shop}]", "`last`"),
+        ("topics: [{name: new, queues: 4}]", "topics[0] `new`"),
+        ("topics: [{name: new}, {name: new}]", "listed twice"),
+        ("topics: [{name: new}]\ncreatePaused: [{flow: none}]", "the flow `none`"),
+    ] {
+        shell.fails("apply -f -", file, &[words]);
+    }
+    let plan = shell.ok("apply -f - --dry-run", "topics: [{name: new}]\nbuses: [{name: shop}]");
+    assert!(plan.contains("topic `new` would be created") && plan.contains("create 2,"), "{plan}");
+    assert!(!has(&shell, "topics", "new") && !has(&shell, "buses", "shop"));
+
+    let tagged = shell.run("apply -f -", "buses:\n- name: shop\n  description: !env TEXT");
+    assert!(printed(&tagged).contains("line 3: YAML tags are ignored"), "{}", printed(&tagged));
+    assert_eq!(shell.json("bus show shop")["description"], "TEXT");
+}
+
+#[test]
+fn pruning_needs_the_list_and_keeps_what_is_in_use() {
+    let (_server, shell) = start_with_users();
+    shell.ok("user create old", "sesame");
+    shell.apply("topics: [{name: old}]\ngroups: [{name: old}]\nbuses: [{name: shop}]");
+    shell.ok("event put --bus shop --type paid 1", "");
+    shell.ok("apply -f - --prune --yes", "rules: []\ntopics:");
+    for (list, loss) in [
+        ("topics", "drop all messages of 1 topic"),
+        ("groups", "drop the offsets of 1 group"),
+        ("users", "keeps the user `boss`"),
+    ] {
+        let file = format!("{list}: []");
+        shell.fails("apply -f - --prune", &file, &[loss, "--yes"]);
+        assert!(has(&shell, list, "old"), "{list}");
+        shell.ok("apply -f - --prune --yes", &file);
+        assert!(!has(&shell, list, "old"), "{list}");
+    }
+    assert!(has(&shell, "topics", "shop") && has(&shell, "users", "boss"));
+    assert!(shell.ok("topic list --all", "").contains("EVENTBRIDGE_RULES"));
+}
+
+#[test]
+fn an_import_prunes_schemas_only_if_the_file_has_their_section() {
+    let (_server, shell) = start(&[]);
+    shell.apply("schemas: [{type: paid, schema: {type: object}}]");
+    let older = "[buses]\ndefault = '{}'\n";
+    shell.ok("import - --prune --yes", older);
+    assert!(has(&shell, "schemas", "default/paid"));
+    shell.ok("import - --prune --yes", &format!("{older}[schemas]"));
+    assert!(!has(&shell, "schemas", "default/paid"));
+}

@@ -1,0 +1,128 @@
+//! Plans and applies the `topics`, `groups` and `users` of the files of `ferromq apply`.
+
+use std::collections::BTreeMap;
+
+use admin::Admin;
+use admin::import::{Action, Change, ImportOptions, ImportPlan};
+use admin::setup::{self, Setup};
+use anyhow::{Context as _, Result, ensure};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::files::Files;
+use crate::events::merge;
+use crate::events::print::counted;
+use crate::progress::Progress;
+use crate::resources::kind::{KINDS, Place};
+use crate::resources::prune::{Pruning, keeps_own_user};
+use crate::terminal::{notice, report};
+
+/// The topics, groups and users of the files.
+pub(super) fn setup(files: &Files) -> Result<Setup> {
+    Ok(Setup {
+        topics: entries(files, "topics", &json!({}))?,
+        groups: entries(files, "groups", &json!({}))?,
+        users: entries(files, "users", &json!({"enabled": true}))?,
+    })
+}
+
+fn entries<T: DeserializeOwned>(
+    files: &Files,
+    list: &str,
+    defaults: &Value,
+) -> Result<BTreeMap<String, T>> {
+    let mut all = BTreeMap::new();
+    for (at, entry) in files.entries(list).enumerate() {
+        let name = entry["name"].as_str();
+        let name = name.with_context(|| format!("{list}[{at}] needs a `name` that is text"))?;
+        let mut fields = defaults.clone();
+        merge::fields(&mut fields, entry.as_object().cloned().unwrap_or_default());
+        merge::remove(&mut fields, &["name"]);
+        let settings =
+            serde_json::from_value(fields).with_context(|| format!("{list}[{at}] `{name}`"))?;
+        ensure!(
+            all.insert(name.to_owned(), settings).is_none(),
+            "`{name}` is listed twice under `{list}`"
+        );
+    }
+    Ok(all)
+}
+
+/// The planned changes of topics, groups and users.
+#[derive(Debug)]
+pub(super) struct BrokerChanges {
+    /// The plan without its deletions, which wait until the resources of proxies are deleted.
+    pub(super) plan: ImportPlan,
+    pub(super) deletions: Vec<Change>,
+}
+
+impl BrokerChanges {
+    /// `own` is the caller's user.
+    pub(super) async fn plan(
+        admin: &Admin,
+        (files, desired): (&Files, Setup),
+        options: ImportOptions,
+        (pruning, own): (&Pruning<'_>, Option<&str>),
+    ) -> Result<Self> {
+        let listed = Vec::from_iter(KINDS.iter().filter(|kind| files.has_list(kind.list)));
+        let keeps = |kind: setup::Kind, name: &str| {
+            let row = listed.iter().find(|it| it.place == Place::Brokers(kind));
+            row.is_none_or(|it| {
+                pruning.keeps_used(it.name, name) || keeps_own_user(own, kind, name)
+            })
+        };
+        let mut plan = admin.plan_import(desired, options, &keeps).await?;
+        plan.warnings.iter().for_each(|warning| notice(warning));
+        for name in plan.desired.users.keys().filter(|it| !plan.current.users.contains_key(*it)) {
+            notice(&format!(
+                "warning: the user `{name}` is not created, because it needs a password: run `ferromq user create {name}`, \
+                 then apply the file again"
+            ));
+        }
+        plan.changes.retain(|it| (it.kind, it.action) != (setup::Kind::User, Action::Create));
+        let deletions = plan.changes.extract_if(.., |it| it.action == Action::Delete).collect();
+        Ok(Self { plan, deletions })
+    }
+
+    /// The changes other than deletions, in the form of the response of `/v1/apply`.
+    pub(super) fn described(&self) -> Value {
+        let describe = |Change { kind, name, action, .. }: &Change| {
+            let settings = |setup: &Setup| match kind {
+                setup::Kind::Topic => json!(setup.topics.get(name)),
+                setup::Kind::Group => json!(setup.groups.get(name)),
+                setup::Kind::User => json!(setup.users.get(name)),
+            };
+            match action {
+                Action::Create => json!({"kind": kind, "name": name, "change": "create"}),
+                _ => json!({"kind": kind, "name": name, "change": "update",
+                    "before": settings(&self.plan.current), "after": settings(&self.plan.desired)}),
+            }
+        };
+        json!({"changes": Value::from_iter(self.plan.changes.iter().map(describe))})
+    }
+
+    /// The data that the deletions drop.
+    pub(super) fn losses(&self) -> Vec<String> {
+        let lost = |(kind, data): (setup::Kind, &str)| {
+            let count = self.deletions.iter().filter(|it| it.kind == kind).count();
+            (count > 0).then(|| format!("{data} of {}", counted(&count.into(), &kind.name())))
+        };
+        let data = [(setup::Kind::Topic, "all messages"), (setup::Kind::Group, "the offsets")];
+        data.into_iter().filter_map(lost).collect()
+    }
+
+    pub(super) async fn delete(mut self) -> Result<()> {
+        self.plan.changes = self.deletions;
+        apply(&self.plan).await?;
+        self.plan
+            .changes
+            .iter()
+            .for_each(|it| notice(&format!("{} `{}` deleted", it.kind.name(), it.name)));
+        Ok(())
+    }
+}
+
+pub(crate) async fn apply(plan: &ImportPlan) -> Result<()> {
+    let progress = Progress::start("changing topics, groups and users on each broker");
+    Ok(report(plan.apply_reporting(&|done, total| progress.set(done, Some(total))).await)?)
+}

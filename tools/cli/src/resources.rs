@@ -1,0 +1,8 @@
+//! The resources that `apply`, `export` and `import` handle, driven by one table of kinds.
+
+pub(crate) mod change;
+pub(crate) mod entry;
+pub(crate) mod kind;
+pub(crate) mod prune;
+pub(crate) mod snapshot;
+pub(crate) mod stored;

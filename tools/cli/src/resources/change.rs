@@ -1,0 +1,98 @@
+//! Validates, saves and deletes one resource through its own route of a proxy.
+
+use admin::import::Action;
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+use super::entry::Entry;
+use super::kind::{Form, Kind, Place};
+use crate::events::change::warn;
+use crate::events::flows::exact;
+use crate::events::server::{JSON, Server};
+
+const REQUESTS_IN_FLIGHT: usize = 8;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Change<'a> {
+    pub(crate) kind: &'static Kind,
+    pub(crate) action: Action,
+    /// The new resource, or the stored one for a deletion.
+    pub(crate) entry: &'a Entry,
+    /// Allows a flow to lose its state.
+    pub(crate) reset_state: bool,
+}
+
+impl<'a> Change<'a> {
+    pub(crate) fn new(kind: &'static Kind, action: Action, entry: &'a Entry) -> Self {
+        Self { kind, action, entry, reset_state: false }
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.kind.name_of(&self.entry.fields)
+    }
+
+    /// Lets the proxy validate the change. The result is null if the proxy is of a release that cannot do this.
+    pub(crate) fn validate(&self, server: &Server) -> Result<Value> {
+        let (Self { kind, .. }, (method, path, body)) = (self, self.request());
+        if kind.name == "flow" {
+            // Flows are older than the path for dry runs.
+            let separator = if path.contains('?') { '&' } else { '?' };
+            let path = format!("{path}{separator}dryRun=true");
+            return Ok(exact::send(server, method, &path, &body)?.value);
+        }
+        let planned = server.validate(method, &path, JSON, &body)?;
+        // The releases without that path have neither mirrors nor a catalogue.
+        ensure!(
+            planned.is_some() || matches!(kind.form, Form::Absent | Form::Fields),
+            "the proxy is of an earlier release, which has no {0}; upgrade it, or remove the {0} from the file",
+            kind.section().0
+        );
+        Ok(planned.unwrap_or_default())
+    }
+
+    /// Makes the change, and prints the proxy's warnings.
+    pub(crate) fn send(&self, server: &Server) -> Result<()> {
+        let (method, path, body) = self.request();
+        let response = server.ask(method, &path, JSON, &body);
+        warn(&response.with_context(|| format!("{} `{}`", self.kind.name, self.name()))?);
+        Ok(())
+    }
+
+    fn request(&self) -> (&'static str, String, String) {
+        let Self { kind, action, entry, reset_state } = *self;
+        let mut path = kind.path(&entry.fields);
+        if action == Action::Delete {
+            return ("DELETE", path, String::new());
+        }
+        if kind.place == Place::Catalog {
+            return ("PUT", format!("/v1/catalog/{}", kind.list), entry.json.clone());
+        }
+        if kind.form == Form::Definition && !entry.switched {
+            path += &format!("?paused={}", entry.paused);
+        }
+        if kind.name == "flow" {
+            path += &format!("&resetState={reset_state}");
+        }
+        ("PUT", path, entry.without(kind.identity))
+    }
+}
+
+/// Calls `one` for each item. Several requests are in flight, so that they share the broker's flushes.
+pub(crate) fn concurrently<T: Sync, R: Send>(
+    items: &[T],
+    one: &(dyn Fn(&T) -> Result<R> + Sync),
+) -> Result<Vec<R>> {
+    // The first change may have to create the topics of the event bridge.
+    let Some((first, rest)) = items.split_first() else { return Ok(Vec::new()) };
+    let mut results = vec![one(first)?];
+    std::thread::scope(|scope| {
+        let shares = rest.chunks(rest.len().div_ceil(REQUESTS_IN_FLIGHT).max(1));
+        let workers: Vec<_> = shares
+            .map(|share| scope.spawn(move || share.iter().map(one).collect::<Result<Vec<R>>>()))
+            .collect();
+        for worker in workers {
+            results.extend(worker.join().expect("a request does not panic")?);
+        }
+        Ok(results)
+    })
+}

@@ -1,0 +1,255 @@
+//! The configuration of a whole cluster, and its two file formats: the export format and the manifest of `apply`.
+
+use std::collections::BTreeMap;
+
+use admin::setup::{Account, Group, Setup, Topic};
+use anyhow::{Context as _, Result, bail, ensure};
+use json::node::{self, Node};
+use json::{indented, scan, yaml};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::entry::{Entry, Lists, member};
+use super::kind::{Form, KINDS, Kind};
+use crate::events::numbers;
+
+/// The list of a manifest that names the flows and mirrors that `apply` creates paused.
+pub(crate) const CREATE_PAUSED: &str = "createPaused";
+
+#[derive(Debug, Default)]
+pub(crate) struct Snapshot {
+    /// The resources that brokers hold.
+    pub(crate) setup: Setup,
+    /// The resources that proxies hold.
+    pub(crate) events: Lists,
+}
+
+/// The export format. The fields of [`Setup`] are repeated, because errors in a flattened struct have no line.
+#[derive(Serialize, Deserialize)]
+struct Sections {
+    #[serde(default)]
+    topics: BTreeMap<String, Topic>,
+    #[serde(default)]
+    groups: BTreeMap<String, Group>,
+    #[serde(default)]
+    users: BTreeMap<String, Account>,
+    #[serde(flatten)]
+    events: Node,
+}
+
+/// An entry of the form [`Form::Definition`].
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Definition {
+    definition: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    paused: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    switched: bool,
+}
+
+impl Snapshot {
+    /// Reads the export format, as TOML or JSON.
+    pub(crate) fn read(text: &str) -> Result<Self> {
+        let Sections { topics, groups, users, events: sections } =
+            match text.trim_start().starts_with('{') {
+                true => serde_json::from_str(text)?,
+                false => toml::from_str(text)?,
+            };
+        let mut events = Lists::default();
+        for (section, entries) in sections.to_serde().as_object().into_iter().flatten() {
+            let kinds = Vec::from_iter(exported().filter(|it| it.section().0 == section));
+            let Some(first) = kinds.first() else {
+                let mut known = Vec::from_iter(exported().map(|it| it.section().0));
+                known.dedup();
+                bail!(
+                    "unknown field `{section}`, expected one of `topics`, `groups`, `users`, `{}`",
+                    known.join("`, `")
+                );
+            };
+            events.0.extend(kinds.iter().map(|kind| (kind.list, BTreeMap::new())));
+            let entries = entries.as_object().with_context(|| {
+                format!("`{section}` must be a table; use `ferromq apply` for a file with lists")
+            })?;
+            for (key, value) in entries {
+                let read = read_entry(&kinds, key, value);
+                let (kind, entry) =
+                    read.with_context(|| format!("{} `{key}`", first.section().1))?;
+                let name = kind.name_of(&entry.fields);
+                ensure!(
+                    events.get(kind.list, &name).is_none(),
+                    "{} `{name}` is listed twice",
+                    kind.name
+                );
+                events.insert(kind, entry);
+            }
+        }
+        for (name, declared) in events.of("types") {
+            let listed = declared.declared_schema().and_then(|it| events.get("schemas", &it));
+            let listed = listed.map_or(&Value::Null, |it| &it.fields["schema"]);
+            ensure!(
+                listed.is_null() || *listed == declared.fields["schema"],
+                "the type `{name}` has different schemas in `schemas` and `declarations`; make them equal, or remove one"
+            );
+        }
+        Ok(Self { setup: Setup { topics, groups, users }, events })
+    }
+
+    /// Writes the export format.
+    pub(crate) fn write(self, as_json: bool) -> Result<String> {
+        let mut sections = Vec::<(&str, BTreeMap<String, Node>)>::new();
+        for kind in exported() {
+            for (_, entry) in self.events.of(kind.list) {
+                let (section, written) = (kind.section().0, write_entry(kind, entry)?);
+                match sections.last_mut() {
+                    Some((last, entries)) if *last == section => entries.extend([written]),
+                    _ => sections.push((section, [written].into())),
+                }
+            }
+        }
+        // Users compare new exports with old ones, which begin with the flows.
+        sections.sort_by_key(|(section, _)| *section != "flows");
+        let events = mapping(sections.into_iter().map(|(name, it)| (name.to_owned(), mapping(it))));
+        let Setup { topics, groups, users } = self.setup;
+        let file = Sections { topics, groups, users, events };
+        Ok(if as_json {
+            serde_json::to_string_pretty(&file)? + "\n"
+        } else {
+            toml::to_string_pretty(&file)?
+        })
+    }
+
+    /// Writes a YAML manifest. It has no empty lists, with which `--prune` would delete a kind that could not be read.
+    pub(crate) fn manifest(mut self) -> Result<String> {
+        let (setup, mut lists, mut paused) =
+            (serde_json::to_string(&self.setup)?, Vec::new(), Vec::new());
+        for kind in KINDS.iter().filter(|kind| kind.is_of_brokers()) {
+            for it in scan::members(member(&setup, kind.list).unwrap_or_default()) {
+                let name = scan::string(it.raw_key).unwrap_or_default();
+                self.events.insert(kind, Entry::named(kind.identity, &name, it.value)?);
+            }
+        }
+        for kind in &KINDS {
+            let mut entries = Vec::new();
+            for (name, entry) in self.events.of(kind.list) {
+                // If both lists had the schema of a declared type, an edit of one would be undone by the other.
+                let schema = entry.declared_schema().filter(|_| kind.name == "type");
+                let is_repeated =
+                    schema.is_some_and(|it| self.events.get("schemas", &it).is_some());
+                let json =
+                    entry.without(if is_repeated { &["schema", "compatibility"] } else { &[] });
+                let node = Node::from_json(&json);
+                entries.push(
+                    node.with_context(|| {
+                        format!("cannot write the {} `{name}` as YAML", kind.name)
+                    })?,
+                );
+                // A file has no positions, so a new mirror would copy from its `start` again.
+                if entry.paused || kind.name == "mirror" {
+                    paused.push(Node::deserialize(json!({kind.name: name}))?);
+                }
+            }
+            lists.push((kind.list, entries));
+        }
+        lists.push((CREATE_PAUSED, paused));
+        lists.retain(|(_, entries)| !entries.is_empty());
+        let lists =
+            lists.into_iter().map(|(name, it)| (name.to_owned(), node::Value::List(it).into()));
+        Ok(yaml::write(&mapping(lists)))
+    }
+}
+
+/// The kinds of proxies that an export has.
+pub(crate) fn exported() -> impl Iterator<Item = &'static Kind> {
+    KINDS.iter().filter(|kind| kind.form != Form::Absent)
+}
+
+fn mapping(entries: impl IntoIterator<Item = (String, Node)>) -> Node {
+    node::Value::Map(entries.into_iter().collect()).into()
+}
+
+/// `kinds` are those of the entry's section.
+fn read_entry(kinds: &[&'static Kind], key: &str, value: &Value) -> Result<(&'static Kind, Entry)> {
+    let text = || value.as_str().context("the value must be JSON text in quotes");
+    let kind = kinds[0];
+    Ok(match kind.form {
+        Form::Absent | Form::Fields => (kind, Entry::named(kind.key_fields(), key, text()?)?),
+        Form::Definition => {
+            let Definition { definition, paused, switched } = Definition::deserialize(value)?;
+            ensure!(!switched || kind.name == "mirror", "unknown field `switched`");
+            (kind, Entry { paused, switched, ..Entry::named(kind.key_fields(), key, &definition)? })
+        }
+        Form::Declaration => {
+            let Some(kind) = kinds.iter().find(|it| key.split('/').next() == Some(it.name)) else {
+                let names = Vec::from_iter(kinds.iter().map(|it| it.name));
+                bail!("the key must begin with one of `{}/`", names.join("/`, `"));
+            };
+            let entry = Entry::new(text()?)?;
+            let expected = kind.key_of(&entry.fields);
+            ensure!(key == expected, "the key of this declaration must be `{expected}`");
+            (*kind, entry)
+        }
+    })
+}
+
+fn write_entry(kind: &Kind, entry: &Entry) -> Result<(String, Node)> {
+    let mut json =
+        entry.without(if kind.form == Form::Declaration { &[] } else { kind.key_fields() });
+    if !kind.keeps_order {
+        json = numbers::to_json(&numbers::parse(&json)?);
+    }
+    let (definition, Entry { paused, switched, .. }) = (indented(&json), entry);
+    let value = match kind.form {
+        Form::Definition => json!(Definition { definition, paused: *paused, switched: *switched }),
+        _ => definition.into(),
+    };
+    Ok((kind.key_of(&entry.fields), Node::deserialize(value)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = r#"
+        [topics.orders]
+        [flows.f]
+        definition = '{"z": 123456789012345678901234, "a": 1}'
+        paused = true
+        [rules]
+        "shop/big" = '{"targets": [], "pattern": {"n": [12345678901234567890.123, null]}}'
+        [schemas]
+        "shop/a/b" = '{"schema": {"const": 1}}'
+        [declarations]
+        "type/bus:shop/a/b" = '{"channel": "bus:shop", "type": "a/b", "schema": {"const": 1}}'
+    "#;
+
+    #[test]
+    fn both_forms_of_the_export_format_keep_every_entry() {
+        let manifest = Snapshot::read(FILE).unwrap().manifest().unwrap();
+        assert_eq!(manifest.matches("const: 1").count(), 1, "{manifest}");
+        assert!(manifest.ends_with("createPaused:\n  - flow: f\n"), "{manifest}");
+        for as_json in [false, true] {
+            let written = Snapshot::read(FILE).unwrap().write(as_json).unwrap();
+            assert_eq!(Snapshot::read(&written).unwrap().write(as_json).unwrap(), written);
+            for text in [&written, &manifest] {
+                for part in ["123456789012345678901234", "12345678901234567890.123", "orders"] {
+                    assert!(text.contains(part), "{text}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_mistake_in_the_export_format_is_named() {
+        for (from, to, words) in [
+            ("[rules]", "[rule]", "unknown field `rule`"),
+            ("shop/big", "big", "rule `big`: the name must have the form BUS/NAME"),
+            ("paused", "pause", "flow `f`: unknown field `pause`"),
+            ("type/bus", "kind/bus", "must begin with one of `team/`"),
+            (r#"'{"schema": {"const": 1"#, r#"'{"schema": {"const": 2"#, "different schemas"),
+        ] {
+            let said = format!("{:#}", Snapshot::read(&FILE.replace(from, to)).unwrap_err());
+            assert!(said.contains(words), "{said}");
+        }
+    }
+}

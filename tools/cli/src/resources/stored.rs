@@ -1,0 +1,119 @@
+//! Lists the resources that a proxy has stored.
+
+use std::collections::HashMap;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+
+use super::change::concurrently;
+use super::entry::{Entry, Lists, elements, member};
+use super::kind::{Form, KINDS, Kind, Place};
+use crate::events::flows::exact::{self, Response};
+use crate::events::print::{list, text};
+use crate::events::server::{Server, encoded, has_status};
+use crate::terminal::notice;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// Whole definitions are needed. Unreadable records are left out with a warning.
+    Transfer,
+    /// Only names and references are needed, and also the names of unreadable records.
+    Prune,
+}
+
+/// Lists the resources of the selected kinds, and the buses if one of these kinds belongs to buses.
+pub(crate) fn load(
+    server: &Server,
+    purpose: Purpose,
+    is_selected: &dyn Fn(&Kind) -> bool,
+) -> Result<Lists> {
+    let needs_buses = KINDS.iter().any(|kind| kind.place == Place::Bus && is_selected(kind));
+    // All declarations come in one response.
+    let (mut lists, mut responses) = (Lists::default(), HashMap::new());
+    for kind in KINDS.iter().filter(|it| is_selected(it) || needs_buses && it.name == "bus") {
+        let of_bus = |bus| format!("/v1/buses/{}/{}", encoded(bus), kind.list);
+        let paths = match kind.place {
+            Place::Brokers(_) => continue,
+            Place::Bus => lists.of("buses").map(|(bus, _)| of_bus(bus.as_str())).collect(),
+            Place::Catalog => vec!["/v1/catalog/declarations".to_owned()],
+            Place::Proxy if kind.form == Form::Definition => {
+                vec![format!("/v1/{}?status=false", kind.list)]
+            }
+            Place::Proxy => vec![format!("/v1/{}", kind.list)],
+        };
+        for path in paths {
+            if !responses.contains_key(&path) {
+                responses.insert(path.clone(), get(server, kind, &path, purpose)?);
+            }
+            let Some(response) = &responses[&path] else { continue };
+            for entry in entries(server, kind, response, purpose)? {
+                lists.insert(kind, entry);
+            }
+        }
+    }
+    Ok(lists)
+}
+
+fn get(server: &Server, kind: &Kind, path: &str, purpose: Purpose) -> Result<Option<Response>> {
+    let is_transfer = purpose == Purpose::Transfer;
+    match (exact::send(server, "GET", path, ""), kind.permission) {
+        // A proxy of an earlier release lacks some kinds, but every proxy has buses.
+        (Err(error), _) if has_status(&error, &[404]) && kind.name != "bus" => Ok(None),
+        (Err(error), Some(permission)) if has_status(&error, &[403]) && is_transfer => {
+            let list = kind.list;
+            notice(&format!(
+                "warning: {list} are left out, because you lack the permission {permission}"
+            ));
+            Ok(None)
+        }
+        (response, _) => {
+            let response = response?;
+            if is_transfer {
+                warn_of_unreadable(&response.value);
+            }
+            Ok(Some(response))
+        }
+    }
+}
+
+fn entries(
+    server: &Server,
+    kind: &Kind,
+    response: &Response,
+    purpose: Purpose,
+) -> Result<Vec<Entry>> {
+    let Response { text: json, value } = response;
+    let is_listed =
+        value[kind.list].is_array() || kind.place == Place::Catalog && value.is_object();
+    ensure!(is_listed, "the proxy's response has no list of {}", kind.list);
+    let listed = Vec::from_iter(elements(json, kind.list).zip(list(&value[kind.list])));
+    let entry = |&(json, item): &(&str, &Value)| {
+        if kind.form == Form::Definition {
+            let definition = member(json, "definition").filter(|it| it.starts_with('{'));
+            let definition = definition.or((purpose == Purpose::Prune).then_some("{}"));
+            let definition = definition.context("the proxy's response has no definition")?;
+            let paused = item["paused"] == true || item["phase"] == "paused";
+            let switched = !paused && item["phase"].as_str().is_some_and(|it| it != "running");
+            let entry = Entry::named(kind.identity, &kind.name_of(item), definition)?;
+            return Ok(Entry { paused, switched, ..entry });
+        }
+        let whole = match kind.has_details && purpose == Purpose::Transfer {
+            true => Entry::new(&exact::send(server, "GET", &kind.path(item), "")?.text)?,
+            false => Entry::new(json)?,
+        };
+        Entry::new(&whole.without(kind.maintained))
+    };
+    let mut entries = concurrently(&listed, &entry)?;
+    let unreadable = list(&value["unreadable"]).filter(|_| purpose == Purpose::Prune);
+    for record in unreadable.filter(|it| it["kind"] == kind.name) {
+        entries.push(Entry::named(kind.identity, &text(&record["name"]), "{}")?);
+    }
+    Ok(entries)
+}
+
+/// Warns about the stored records that an answer lacks.
+pub(crate) fn warn_of_unreadable(answer: &Value) {
+    for it in list(&answer["unreadable"]) {
+        notice(&format!("warning: {}", text(&it["message"])));
+    }
+}
