@@ -12,13 +12,12 @@ function rawNumbers(value: Json | undefined): string[] {
   return value instanceof Raw ? [value.text] : children(value).flatMap(([, child]) => rawNumbers(child));
 }
 
-/** The first constant that the server would change in a rule, which stores 64-bit integers and floats. */
+/** The first constant that a rule stores in another spelling, such as 19.9 for 19.90. A long number keeps its digits. */
 export function roundedInRule(value: Json | undefined): Respelled | undefined {
   for (const text of rawNumbers(value)) {
-    if (/^-?\d+$/.test(text) && BigInt(text) >= -(2n ** 63n) && BigInt(text) < 2n ** 64n) continue;
     const stored = String(Number(text)).replace(/^-?\d+$/, "$&.0");
-    // A number with an exponent comes from the server, which has already rounded it.
-    if (stored !== text && !/e/i.test(text)) return [text, stored];
+    const isPadded = stored === text.replace(/(\.\d+?)0+$/, "$1");
+    if (stored !== text && isPadded) return [text, stored];
   }
   return undefined;
 }
