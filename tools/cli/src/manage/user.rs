@@ -10,7 +10,7 @@ use admin::users::UserChange;
 use auth::{Action, Secret};
 use serde_json::json;
 
-use super::common::{Args, Common, Output};
+use super::common::{Args, Output};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::{self, report};
