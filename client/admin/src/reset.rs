@@ -124,7 +124,10 @@ impl Admin {
             ..Default::default()
         };
         match (Box::pin(self.preview(effect.clone(), target, time_ms)).await, time_ms) {
-            (Err(error), Some(time_ms)) if error.kind() == ErrorKind::PermissionDenied => {
+            // A reset to a time needs no preview, which has a short timeout and needs further permissions.
+            (Err(error), Some(time_ms))
+                if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unreachable) =>
+            {
                 let route = self.cluster.route(topic).await.map_err(Error::without_route_remark)?;
                 let mut brokers = Vec::new();
                 for it in &route.broker_datas {
@@ -337,8 +340,22 @@ impl MovePlan {
             ResetOffset { group, topic, queue_id, offset, timestamp, is_force: true }
         };
         if let Method::Notify(timestamp) = method {
-            let mut offsets =
-                request(cluster, &master.address, &reset(-1, None, timestamp)).await?;
+            let address = &master.address;
+            let mut offsets = match request(cluster, address, &reset(-1, None, timestamp)).await {
+                // With `useServerSideResetOffset=false`, a broker resets only a group that has members.
+                Err(error) if error.is(ReplyCode::ConsumerNotOnline) => {
+                    let mut offsets = BTreeMap::new();
+                    for queue in
+                        cluster.topic_stats_at(address, topic).await?.offset_table.into_keys()
+                    {
+                        let offset = cluster.offset_at(address, &queue, timestamp).await?;
+                        cluster.commit(address, group, &queue, offset).await?;
+                        offsets.insert(queue, offset);
+                    }
+                    offsets
+                }
+                reply => reply?,
+            };
             offsets.retain(|_, _| self.denial.is_some());
             let moved = |(it, after): (MessageQueue, i64)| QueueMove {
                 broker: it.broker_name,

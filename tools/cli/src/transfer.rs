@@ -268,6 +268,10 @@ struct Row {
 }
 
 fn import_manifest(args: Import) -> anyhow::Result<()> {
+    if args.prune && !is_proxy_named(&args)? {
+        let message = "with a YAML file, --prune also deletes rules and flows; add --proxy HOST:PORT, or use `ferromq apply --prune`";
+        return Err(Failure::Wrong(message.to_owned()).into());
+    }
     let Import { file, prune, every_broker, reset_state, proxy, no_events, common } = args;
     if no_events {
         let message =

@@ -113,7 +113,11 @@ impl Reader {
             Direction::Backward => start.max(end.saturating_sub(self.span))..end,
         };
         let (mut chunk, mut offset, mut pulls) = (Chunk::default(), wanted.start, 0);
-        while offset < wanted.end && chunk.pulled_bytes <= 2 * options.chunk_bytes {
+        // After a gap the span can be huge, and messages with other tags add no bytes.
+        while offset < wanted.end
+            && chunk.pulled_bytes <= 2 * options.chunk_bytes
+            && (pulls < 2 || offset - wanted.start <= SPAN_MAX)
+        {
             let messages = (wanted.end - offset).min(PULL_MESSAGES_MAX) as i32;
             let (batch, records) = self.source.pull_past(offset, messages, &options.tags).await?;
             chunk.has_deleted |= batch.is_deleted;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use protocol::archives;
 use protocol::body::MessageQueue;
-use protocol::record::{Record, RecordError};
+use protocol::record::{Record, RecordError, at};
 use protocol::reply::ReplyCode;
 
 use crate::cluster::{BrokerQueue, Cluster};
@@ -128,7 +128,17 @@ impl Source for ClusterQueue {
             let options = Pull { messages, tags, ..Pull::default() };
             let (pulled, reply) = self.cluster.pull_records(&self.place, offset, options).await?;
             let is_deleted = pulled.status == Status::NoSuchOffset && pulled.min > offset;
-            Ok(Batch { records: reply.body.into_owned().into(), next: pulled.next, is_deleted })
+            // For a moved static queue, RocketMQ returns physical offsets and their distance from the logical ones.
+            let delta = reply.fields.get("offsetDelta").and_then(|it| it.parse().ok()).unwrap_or(0);
+            let (mut records, mut start) = (reply.body.into_owned(), 0);
+            while delta != 0
+                && let Ok((record, length)) = Record::decode(&records[start..])
+            {
+                let offset = record.queue_offset.saturating_add(delta);
+                records[start + at::QUEUE_OFFSET..][..8].copy_from_slice(&offset.to_be_bytes());
+                start += length;
+            }
+            Ok(Batch { records: records.into(), next: pulled.next, is_deleted })
         })
     }
 

@@ -68,22 +68,30 @@ impl Writer<'_> {
         match (keys.split_first(), self.change) {
             (None, Change::Insert(value) | Change::Update(value)) => self.out.push_str(value),
             (Some((key, rest)), _) if json.starts_with('{') => self.object(json, key, rest)?,
-            (Some(_), _) | (None, Change::Convert(_)) if json.starts_with('[') => {
-                self.out.push('[');
-                for element in scan::elements(json) {
-                    scan::separate(self.out);
-                    self.value(element, keys)?;
+            // These two cases do not recurse into arrays, because each level would scan its contents again.
+            (Some(_), _) if json.starts_with('[') => {
+                let (bytes, mut at) = (json.as_bytes(), 0);
+                while let Some(&byte) = bytes.get(at) {
+                    let is_single = matches!(byte, b'[' | b']' | b',' | ..=b' ');
+                    let end = if is_single { at + 1 } else { scan::value_end(bytes, at) };
+                    match byte {
+                        b'{' => self.value(&json[at..end], keys)?,
+                        ..=b' ' => {}
+                        _ => self.out.push_str(&json[at..end]),
+                    }
+                    at = end;
                 }
-                self.out.push(']');
             }
-            (None, Change::Convert(_)) if json.starts_with('{') => {
-                self.out.push('{');
-                for member in scan::members(json) {
-                    scan::separate(self.out);
-                    self.out.extend([member.raw_key, ":"]);
-                    self.value(member.value, keys)?;
+            (None, Change::Convert(_)) if json.starts_with(['[', '{']) => {
+                let mut tokens = scan::tokens(json).peekable();
+                while let Some(token) = tokens.next() {
+                    let is_key = tokens.peek() == Some(&":");
+                    if is_key || matches!(token, "{" | "}" | "[" | "]" | "," | ":") {
+                        self.out.push_str(token);
+                    } else {
+                        self.value(token, keys)?;
+                    }
                 }
-                self.out.push('}');
             }
             (None, Change::Convert(conversion)) if json != "null" => {
                 conversion.write(json, self.out).map_err(EditError::Conversion)?;

@@ -32,6 +32,8 @@ impl Mirrors {
         let (context, store) =
             (bridge.sink_context(), Store { records: bridge.records(KIND), bridge });
         let runner = Runner::new(context, Arc::new(store.clone()), settings, shutdown.clone());
+        // The first watcher takes a snapshot, which must not see a configuration that is only partly read.
+        drop(store.records.watch());
         Arc::new(Self { store, runner, runs_tasks, passing: Default::default(), shutdown })
     }
 

@@ -166,7 +166,14 @@ pub async fn run(
             plan.validate().await?;
             return Ok(Output::dry_run(&format!("would have {text}"), &plan.hazards));
         }
-        report(plan.apply().await)?;
+        let skipped = plan.user.copies.missing.clone();
+        let mut outcome = plan.apply().await;
+        // The user would keep the old access on a skipped broker group.
+        let restricts = matches!(command, Command::Update { .. } | Command::Revoke { .. });
+        if restricts && outcome.errors.is_empty() {
+            outcome.errors.extend(skipped.into_iter().map(admin::Error::from));
+        }
+        report(outcome)?;
         Ok(Output::Change(text))
     };
     common.run(out, execute).await

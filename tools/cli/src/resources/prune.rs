@@ -96,7 +96,10 @@ impl<'a> Pruning<'a> {
     /// Adds the resources that a value names at any depth.
     fn add_uses(&mut self, value: &Value) {
         for kind in KINDS.iter().filter(|kind| kind.is_referred) {
-            self.used.extend(value[kind.name].as_str().map(|name| (kind.name, name.to_owned())));
+            // The source of a flow can have a list of names, and YAML reads some names as numbers.
+            let named = &value[kind.name];
+            let names = list(named).chain([named]).filter(|it| it.is_string() || it.is_number());
+            self.used.extend(names.map(|name| (kind.name, text(name))));
         }
         // A side of a mirror names the connection with its client certificate.
         let certificate = value["certificate"].as_str().filter(|_| value["site"].is_string());
