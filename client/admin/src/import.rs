@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use protocol::body::SubscriptionGroupConfig;
+use protocol::internal::is_of_proxies;
 use serde::Serialize;
 
 use crate::absent::Object;
@@ -53,7 +54,7 @@ pub enum Action {
 pub struct ImportPlan {
     pub changes: Vec<Change>,
     pub hazards: Vec<Hazard>,
-    /// The parts of the cluster that could not be compared.
+    /// The parts of the cluster that could not be compared, and the entries that have no effect.
     pub warnings: Vec<String>,
     #[serde(skip)]
     pub desired: Setup,
@@ -76,11 +77,12 @@ impl Admin {
         let cluster = self.cluster.with_timeout(IMPORT_TIMEOUT);
         let export = setup::read(&cluster).await?;
         let current = export.value;
+        let warnings = [export.warnings, without_effect(&desired)].concat();
         let desired = desired.without_event_runtime().completed_by(&current);
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),
             hazards: Vec::new(),
-            warnings: export.warnings,
+            warnings,
             desired,
             current,
             cluster,
@@ -116,6 +118,24 @@ impl Admin {
         }
         Ok(plan)
     }
+}
+
+/// Warnings about the entries that are accepted, because an export can contain them, but have no effect.
+fn without_effect(desired: &Setup) -> Vec<String> {
+    let names = desired.topics.keys().chain(desired.groups.keys()).filter(|it| is_of_proxies(it));
+    let mut warnings =
+        Vec::from_iter(names.map(|it| format!("`{it}` is ignored, because the proxies manage it")));
+    for (name, user) in &desired.users {
+        for entry in &user.permissions {
+            if validate::stored(entry).is_ok_and(|it| it.matches_nothing()) {
+                warnings.push(format!(
+                    "user `{name}`: `{}` matches nothing, because `*` is a wildcard only at the end of a name",
+                    entry.resource
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 impl ImportPlan {

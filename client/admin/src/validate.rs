@@ -47,9 +47,12 @@ pub(crate) fn group(
 }
 
 pub(crate) fn permission(entry: &PolicyEntry) -> Result<(), String> {
-    let entry: auth::Entry =
-        serde_json::from_value(serde_json::json!(entry)).map_err(|error| error.to_string())?;
-    entry.check().map_err(|error| error.to_string())
+    stored(entry)?.check().map_err(|error| error.to_string())
+}
+
+/// An entry as a broker stores it.
+pub(crate) fn stored(entry: &PolicyEntry) -> Result<auth::Entry, String> {
+    serde_json::from_value(serde_json::json!(entry)).map_err(|error| error.to_string())
 }
 
 /// Checks the parts of a topic's change that depend on the settings and messages of one broker.

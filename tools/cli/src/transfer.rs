@@ -17,7 +17,7 @@ use crate::manage::common::Common;
 use crate::output::{Format, Table};
 use crate::progress;
 use crate::resources::entry::Lists;
-use crate::resources::kind::Form;
+use crate::resources::kind::{Form, KINDS};
 use crate::resources::prune::{Pruning, keeps_own_user};
 use crate::resources::snapshot::{Snapshot, exported};
 use crate::resources::stored::{self, Purpose};
@@ -195,6 +195,9 @@ fn read(file: &Path) -> Result<Option<Snapshot>, Failure> {
     match Snapshot::read(&text) {
         // Earlier releases wrote the export format whatever the name of the file.
         Err(_) if is_yaml(file) && !text.trim_start().starts_with(['{', '[']) => Ok(None),
+        Err(_) if KINDS.iter().any(|it| text.starts_with(&format!("{}:", it.list))) => {
+            Err(invalid(&"this is YAML; use `ferromq apply` for it"))
+        }
         snapshot => snapshot.map(Some).map_err(|error| invalid(&error)),
     }
 }

@@ -46,8 +46,10 @@ impl Review {
             self.hidden.entry(topic.clone()).or_default().push(place);
         }
         let from = old.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str);
-        let to = new.attributes.get("+message.type").filter(|to| *to != from && *to != "MIXED");
-        self.types.extend(to.map(|to| (topic.clone(), (from.to_owned(), to.clone()))));
+        let removed = new.attributes.contains_key("-message.type").then_some("NORMAL");
+        let to = new.attributes.get("+message.type").map(String::as_str).or(removed);
+        let to = to.filter(|to| *to != from && *to != "MIXED");
+        self.types.extend(to.map(|to| (topic.clone(), (from.to_owned(), to.to_owned()))));
         Ok(())
     }
 

@@ -25,6 +25,7 @@ const CASES: [(Step, &[Case]); 4] = [
         ("topic update idle --kind delay", "PUT topics/idle", r#"{"kind": "delay"}"#, ""),
         ("group update billing --retries 3", "PUT groups/billing", r#"{"retries": 3}"#, ""),
         ("topic update orders --kind delay", "PUT topics/orders", r#"{"kind": "delay"}"#, "changesType"),
+        ("topic update steps --attribute message.type=", "PUT topics/steps", r#"{"attributes": {"message.type": ""}}"#, "changesType"),
         ("topic update orders --queues 1", "PUT topics/orders", r#"{"queues": 1}"#, "hidesMessages mayMoveOrderKeys"),
         ("topic update steps --queues 4", "PUT topics/steps", r#"{"queues": 4}"#, "movesOrderKeys"),
         ("topic update idle --queues 9", "PUT topics/idle", r#"{"queues": 9}"#, "mayMoveOrderKeys"),
@@ -92,7 +93,7 @@ fn check(shop: &Shop, line: &str, request: &str, body: &Value, kinds: &str) {
     };
     let is_incomplete = of_api.iter().any(|it| it["severity"] == "incomplete");
     if is_incomplete {
-        call("?force=true").error(503, "unavailable");
+        call("").error(503, "unavailable");
     }
     if let Some(refusal) = of_api.iter().find(|it| it["severity"] == "refusal") {
         refuses(" --dry-run", refusal);

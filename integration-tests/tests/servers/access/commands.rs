@@ -21,9 +21,10 @@ fn an_import_makes_rules_and_takes_away_what_the_file_does_not_allow() {
     assert_eq!(made[0]["changed"], true);
     let file = from.run("export", "");
     assert!(file.contains("new/r") && !file.contains("EVENTBRIDGE"), "{file}");
-    to.run("import - --prune --yes", &file);
+    let (toml, _notice) = file.split_once("the file lacks the passwords").unwrap();
+    to.run("import - --prune --yes", toml);
     assert_eq!(to.run("export", ""), file);
-    assert_eq!(to.run("import - --prune --dry-run -o json", &file).trim(), "[]");
+    assert_eq!(to.run("import - --prune --dry-run -o json", toml).trim(), "[]");
 }
 
 #[test]
@@ -59,7 +60,7 @@ fn a_denial_does_not_lift_an_earlier_one() {
 #[test]
 fn a_reset_does_not_need_the_permissions_of_its_preview() {
     let roles = Roles::start(&More::default());
-    for line in ["topic create orders --queues 1", "pub orders x", "group create billing"] {
+    for line in ["topic update orders --queues 1", "pub orders x", "group create billing"] {
         roles.run(line, "");
     }
     roles.run("user create ops", "sesame");

@@ -164,6 +164,7 @@ fn an_exported_yaml_file_changes_nothing_in_its_cluster_and_rebuilds_an_empty_on
 destinations: [{name: hook, url: 'http://127.0.0.1:1/'}]
 webhooks: [{name: w, bus: shop, verify: {type: github, secret: hook-sesame}}]
 archives: [{name: all, bus: shop}]
+buses: [{name: default}]
 types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
     );
     let path = first.1.path().join("cluster.yaml").display().to_string();
@@ -239,6 +240,27 @@ fn pruning_needs_the_list_and_keeps_what_is_in_use() {
     }
     assert!(has(&shell, "topics", "shop") && has(&shell, "users", "boss"));
     assert!(shell.ok("topic list --all", "").contains("EVENTBRIDGE_RULES"));
+}
+
+#[test]
+fn pruning_follows_lists_constants_and_groups() {
+    let (_server, shell) = start(&[]);
+    shell.apply(
+        "topics: [{name: a}, {name: b}, {name: c}, {name: unused}]
+groups: [{name: mine}]
+rules:
+  - name: r
+    targets: [{name: t, type: rocketmq, config: {topic: {form: CONSTANT, value: c}}}]
+flows:
+  - name: f
+    source: {type: rocketmq, config: {topic: [a, b], group: mine}}
+    targets: [{name: t, type: stdout}]",
+    );
+    shell.ok("apply -f - --prune --yes", "topics: []\ngroups: []");
+    assert!(["a", "b", "c"].iter().all(|it| has(&shell, "topics", it)));
+    assert!(has(&shell, "groups", "mine") && !has(&shell, "topics", "unused"));
+    let typo = "groups: [{name: g, retryPolicy: {exponentialRetryPolicy: {inital: 5}}}]";
+    shell.fails("apply -f -", typo, &["groups[0] `g`", "inital"]);
 }
 
 #[test]

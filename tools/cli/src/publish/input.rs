@@ -6,10 +6,10 @@ use std::io::BufRead;
 use admin::send::{Draft, is_managed};
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use json::path::Path;
 use protocol::properties::{self, name};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
 
 use super::lines::Lines;
 use crate::failure::Failure;
@@ -180,19 +180,33 @@ pub(super) fn check_property(name: &str, value: &str) -> Result<()> {
 
 /// The string or number at a path such as `customer.id` in a JSON body. A number keeps its exact text.
 fn field(body: &[u8], path: &str) -> Result<String> {
-    let mut value: &RawValue =
-        serde_json::from_slice(body).context("--key-field needs a JSON body")?;
-    for name in path.strip_prefix("$.").unwrap_or(path).split('.') {
-        let object = serde_json::from_str::<BTreeMap<String, &RawValue>>(value.get());
-        let found = object.ok().and_then(|mut object| object.remove(name));
-        value = found.with_context(|| format!("the body has no field `{path}`"))?;
+    let root = json::parse(body).context("--key-field needs a JSON body")?;
+    // Plain names come first, because they may contain characters that a path would have to quote.
+    let mut names = path.strip_prefix("$.").unwrap_or(path).split('.');
+    let found = names.try_fold(&root, |it, name| it.get(name)).or_else(|| {
+        let rooted = if path.starts_with('$') { path.to_owned() } else { format!("$.{path}") };
+        let path = Path::parse(&rooted).ok().filter(Path::is_singular)?;
+        path.search(&root).pop()
+    });
+    match &found.with_context(|| format!("the body has no field `{path}`"))?.value {
+        json::Value::Number(digits) => Ok((*digits).to_owned()),
+        json::Value::Text(text) if !text.is_empty() => Ok(text.as_ref().to_owned()),
+        _ => bail!("the field `{path}` must be a number or a string that is not empty"),
     }
-    let text = value.get();
-    if text.starts_with(|it: char| it == '-' || it.is_ascii_digit()) {
-        return Ok(text.to_owned());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_field_is_a_list_of_names_or_a_path() {
+        let body = br#"{"a b": {"id": 1.10}, "a.b": "dot", "items": ["x", "y"], "none": ""}"#;
+        for (path, key) in [("a b.id", "1.10"), ("$['a.b']", "dot"), ("items[-1]", "y")] {
+            assert_eq!(field(body, path).unwrap(), key);
+        }
+        for path in ["a.b", "items", "items[*]", "none"] {
+            assert!(field(body, path).is_err(), "{path}");
+        }
     }
-    let key = serde_json::from_str::<String>(text).ok().filter(|it| !it.is_empty());
-    key.with_context(|| {
-        format!("the field `{path}` must be a number or a string that is not empty")
-    })
 }

@@ -37,7 +37,7 @@ const CATALOG: Kind = Kind {
 #[rustfmt::skip]
 pub(crate) static KINDS: [Kind; 16] = [
     Kind { name: "topic", list: "topics", place: Place::Brokers(setup::Kind::Topic), is_referred: true, ..BROKERS },
-    Kind { name: "group", list: "groups", place: Place::Brokers(setup::Kind::Group), ..BROKERS },
+    Kind { name: "group", list: "groups", place: Place::Brokers(setup::Kind::Group), is_referred: true, ..BROKERS },
     Kind { name: "user", list: "users", place: Place::Brokers(setup::Kind::User), ..BROKERS },
     Kind { name: "bus", list: "buses", is_referred: true, ..PROXY },
     Kind { name: "connection", list: "connections", form: Form::Absent, is_referred: true, ..PROXY },

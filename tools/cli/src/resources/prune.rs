@@ -96,9 +96,13 @@ impl<'a> Pruning<'a> {
     /// Adds the resources that a value names at any depth.
     fn add_uses(&mut self, value: &Value) {
         for kind in KINDS.iter().filter(|kind| kind.is_referred) {
-            // The source of a flow can have a list of names, and YAML reads some names as numbers.
+            // A source can have a list of names, a target can have a constant, and YAML reads some names as numbers.
             let named = &value[kind.name];
-            let names = list(named).chain([named]).filter(|it| it.is_string() || it.is_number());
+            let constant = (named["form"] == "CONSTANT").then(|| &named["value"]);
+            let names = list(named)
+                .chain([named])
+                .chain(constant)
+                .filter(|it| it.is_string() || it.is_number());
             self.used.extend(names.map(|name| (kind.name, text(name))));
         }
         // A side of a mirror names the connection with its client certificate.

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use admin::Admin;
 use admin::import::{Action, Change, ImportOptions, ImportPlan};
 use admin::setup::{self, Setup};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -26,7 +27,7 @@ pub(super) fn setup(files: &Files) -> Result<Setup> {
     })
 }
 
-fn entries<T: DeserializeOwned>(
+fn entries<T: DeserializeOwned + Serialize>(
     files: &Files,
     list: &str,
     defaults: &Value,
@@ -38,14 +39,26 @@ fn entries<T: DeserializeOwned>(
         let mut fields = defaults.clone();
         merge::fields(&mut fields, entry.as_object().cloned().unwrap_or_default());
         merge::remove(&mut fields, &["name"]);
-        let settings =
-            serde_json::from_value(fields).with_context(|| format!("{list}[{at}] `{name}`"))?;
+        let settings = serde_json::from_value::<T>(fields)
+            .with_context(|| format!("{list}[{at}] `{name}`"))?;
+        // The retry policy is a type of the protocol, which ignores unknown fields.
+        if let Some(key) = ignored_key(&entry["retryPolicy"], &json!(settings)["retryPolicy"]) {
+            bail!("{list}[{at}] `{name}`: unknown field `{key}` in `retryPolicy`");
+        }
         ensure!(
             all.insert(name.to_owned(), settings).is_none(),
             "`{name}` is listed twice under `{list}`"
         );
     }
     Ok(all)
+}
+
+/// The first key of `given`, at any depth, that `read` lacks.
+fn ignored_key<'a>(given: &'a Value, read: &Value) -> Option<&'a str> {
+    given.as_object()?.iter().find_map(|(key, value)| match read.get(key) {
+        Some(read) => ignored_key(value, read),
+        None => (!value.is_null()).then_some(key.as_str()),
+    })
 }
 
 /// The planned changes of topics, groups and users.

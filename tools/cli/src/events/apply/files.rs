@@ -156,7 +156,7 @@ impl Files {
             let keys = lists.as_object().filter(|lists| lists.values().all(Value::is_array));
             let keys = keys.with_context(|| {
                 format!(
-                    "{} must consist of lists under keys such as `buses` and `rules`",
+                    "{} must consist of lists under keys such as `buses` and `rules`; use `ferromq import` for an export in TOML or JSON",
                     path.display()
                 )
             })?;
