@@ -336,7 +336,8 @@ async fn save(
     }
     if spec.password.is_some() || spec.super_user.is_some() || spec.enabled.is_some() {
         let super_user = if is_new { Some(after.super_user) } else { spec.super_user };
-        let enabled = spec.enabled.or((is_new && !after.enabled).then_some(false));
+        let disabled = (is_new && !after.enabled).then_some(false);
+        let enabled = spec.enabled.or(disabled);
         let user = User {
             username: after.name.clone(),
             password: spec.password.as_ref().map(|it| it.reveal().to_owned()),

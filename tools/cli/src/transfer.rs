@@ -255,7 +255,8 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     }
     let mut table = Table::new("kind name change");
     for Row { kind, name, action, advice } in rows {
-        let change = advice.map_or(json!(action), |it| json!(format!("{it}, then import again")));
+        let change =
+            advice.map_or_else(|| json!(action), |it| json!(format!("{it}, then import again")));
         table.row([json!(kind), json!(name), change]);
     }
     Ok(table.print(common.output, out)?)

@@ -90,7 +90,8 @@ fn entries(
     let entry = |&(json, item): &(&str, &Value)| {
         if kind.form == Form::Definition {
             let definition = member(json, "definition").filter(|it| it.starts_with('{'));
-            let definition = definition.or((purpose == Purpose::Prune).then_some("{}"));
+            let empty = (purpose == Purpose::Prune).then_some("{}");
+            let definition = definition.or(empty);
             let definition = definition.context("the proxy's response has no definition")?;
             let paused = item["paused"] == true || item["phase"] == "paused";
             let switched = !paused && item["phase"].as_str().is_some_and(|it| it != "running");

@@ -278,19 +278,19 @@ fn deliver_late(broker: &mut Broker) {
 fn check(broker: &Broker) -> Result<(), String> {
     let shuffled = broker.topic("shuffle");
     if !shuffled.iter().map(|value| value >> 16).eq(0..INPUTS) {
-        return Err(format!("the shuffle has {shuffled:x?}").into());
+        return Err(format!("the shuffle has {shuffled:x?}"));
     }
     let totals = shuffled.iter().scan(0, |total, value| {
         *total += value;
         Some(*total)
     });
     if !totals.eq(broker.topic("totals").iter().copied()) {
-        return Err(format!("the totals of {shuffled:x?} are {:x?}", broker.topic("totals")).into());
+        return Err(format!("the totals of {shuffled:x?} are {:x?}", broker.topic("totals")));
     }
     let of_task = |task| keys(task, &serde_json::from_slice(&broker.keys[task].1).unwrap());
     let known: Vec<String> = TASKS.into_iter().flat_map(of_task).collect();
     match broker.keys.keys().find(|key| !known.contains(key)) {
-        Some(key) => Err(format!("no checkpoint refers to the key {key}").into()),
+        Some(key) => Err(format!("no checkpoint refers to the key {key}")),
         None => Ok(()),
     }
 }
