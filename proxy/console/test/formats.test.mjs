@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
 
 const cluster = await startCluster();
-const golden = (name) => readFile(new URL(`../../centre/formats/tests/golden/${name}`, import.meta.url));
+const golden = (name) => readFile(new URL(`../../events/formats/tests/golden/${name}`, import.meta.url));
 // The message `Refund` with the `order_id` 2^53 + 1, and the start of another.
 const BODIES = { whole: "088180808080808010", cut: "0881" };
 const NAMES = { english: /^(Protobuf|Avro)$/ };
