@@ -7,6 +7,14 @@ use crate::recovery::{Settings, Site, assert_holds, connect, logs, send, stop};
 const MASTER: Settings<'static> = &[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2")];
 const SLAVE: Settings<'static> = &[("brokerRole", "SLAVE"), ("brokerId", "1")];
 
+/// Epochs with fixed roles are numbered by the second.
+fn wait_for_a_later_epoch() {
+    let second = remoting::clock::now_ms() / 1000;
+    integration_tests::cluster::wait_until("a later second", || {
+        (remoting::clock::now_ms() / 1000 > second + 2).then_some(())
+    });
+}
+
 /// A group whose master is dead. The store `old` is a snapshot of it after a clean shutdown, with 10 of the 100 messages.
 fn group_with_a_snapshot() -> (Site, Process, Vec<String>) {
     let (site, mut sent) = (Site::new(&[]), Vec::new());
@@ -95,6 +103,7 @@ fn a_master_with_an_empty_disk_does_not_empty_its_slave() {
     let mut sent = Vec::new();
     send(&mut connect(&master), &mut sent, 1);
     drop((master, slave));
+    wait_for_a_later_epoch();
     // Its new log is longer than the slave's by the time that the slave returns.
     let empty = site.start("empty", &[]);
     send(&mut connect(&empty), &mut Vec::new(), 5);
@@ -114,11 +123,7 @@ fn a_master_returns_to_the_log_of_the_slave_that_replaced_it() {
     let alone = site.start("a", &[]);
     send(&mut connect(&alone), &mut sent.clone(), 3);
     drop(alone);
-    // Epochs with fixed roles are numbered by the second.
-    let second = remoting::clock::now_ms() / 1000;
-    integration_tests::cluster::wait_until("a later second", || {
-        (remoting::clock::now_ms() / 1000 > second + 2).then_some(())
-    });
+    wait_for_a_later_epoch();
     let promoted = site.start("b", &[]);
     send(&mut connect(&promoted), &mut sent, 2);
     stop(promoted);

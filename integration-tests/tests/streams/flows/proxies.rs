@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 use super::shell::{Shell, flow_file, parsed, start};
 
+/// The time without a move after which the assignment of tasks counts as final.
+const SETTLING: std::time::Duration = std::time::Duration::from_secs(3);
 const KEYS: u64 = 20;
 const ROUND: u64 = 400;
 
@@ -57,7 +59,13 @@ fn no_event_is_lost_or_repeated_from_one_proxy_to_three_and_back() {
 
     let mut second = proxy(1);
     publish(&shell, &mut sent);
-    let before = owners(&shell, 2);
+    // The second proxy appears with its first task, while others are still moving to it.
+    let mut before = BTreeMap::new();
+    wait_until("the tasks to stay in place", || {
+        std::thread::sleep(SETTLING);
+        let now = owners(&shell, 2);
+        std::mem::replace(&mut before, now) == before
+    });
     let _third = proxy(2);
     publish(&shell, &mut sent);
     let old: BTreeSet<&String> = before.values().collect();
