@@ -92,7 +92,7 @@ pub struct Figures {
     /// False if a broker lacks the conditional group append. The flow then runs at least once.
     // This field has no default, so that a status without it is read as one without figures.
     pub exactly_once: bool,
-    /// What an outside source promises about repeated and lost events.
+    /// The guarantee of an outside source about repeated and lost events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_promise: Option<String>,
     /// The names of the outside targets that get each event exactly once.

@@ -17,7 +17,7 @@ pub struct Status {
     pub state_bytes: u64,
     /// False if a broker lacks the conditional group append. The flow then runs at least once.
     pub exactly_once: bool,
-    /// What an outside source promises about repeated and lost events.
+    /// The guarantee of an outside source about repeated and lost events.
     pub source_promise: Option<&'static str>,
     /// The names of the outside targets that get each event exactly once.
     pub exact_targets: Vec<String>,
