@@ -18,7 +18,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{name, perm};
-use store::{Access, Batch, Limits, NewMessage, QueueRef, Status};
+use store::{Access, Backlog, Batch, Limits, NewMessage, QueueRef, Status};
 
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
@@ -48,7 +48,8 @@ const OF_EARLIER_DELIVERIES: [&str; 6] = [
 /// The number of a group's pending dead letters.
 pub fn pending_count(broker: &Broker, group: &str) -> i64 {
     let settled = broker.state.dead_letters.of(group);
-    stored(broker, group).into_iter().map(|(_, stored)| count(&settled.gaps(stored))).sum()
+    let of_queue = |(queue, stored)| count(&present(broker, queue, settled.gaps(stored)));
+    stored(broker, group).into_iter().map(of_queue).sum()
 }
 
 /// The pending dead letters of a group, if it has any. Reads the disk for their times.
@@ -56,7 +57,7 @@ pub fn pending(broker: &Broker, group: &str) -> Result<Option<PendingDeadLetters
     let settled = broker.state.dead_letters.of(group);
     let mut all = PendingDeadLetters { group: group.to_owned(), ..PendingDeadLetters::default() };
     for (queue, stored) in stored(broker, group) {
-        let ranges = settled.gaps(stored);
+        let ranges = present(broker, queue, settled.gaps(stored));
         let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else { continue };
         let time = |offset| broker.store.store_time_near(queue, offset).map_err(unreadable);
         let oldest_ms = time(dead_letter_offsets(first).1.start)?;
@@ -102,7 +103,8 @@ pub fn settle(context: &Context<'_>) -> Outcome {
         for (queue, stored) in &stored {
             let within = |it: Range<i64>| it.start.max(stored.start)..it.end.min(stored.end);
             let gaps = selected.ranges().flat_map(|it| before.gaps(within(it)));
-            ranges.extend(gaps.map(|range| (*queue, range)));
+            let letters = present(broker, *queue, gaps.collect());
+            ranges.extend(letters.into_iter().map(|range| (*queue, range)));
         }
         let mut change = match retries {
             Some(retries) => Change::redrive(broker, retries, &ranges)?,
@@ -131,6 +133,32 @@ fn stored(broker: &Broker, group: &str) -> Vec<(QueueRef, Range<i64>)> {
         (queue, index(store.min_offset(queue))..index(store.max_offset(queue)))
     };
     queues.map(indexes).collect()
+}
+
+/// The parts of some ranges of indexes that have messages. The offsets of a queue have a gap after a restore.
+fn present(broker: &Broker, queue: QueueRef, ranges: Vec<Range<i64>>) -> Vec<Range<i64>> {
+    if broker.store.gap_offsets(queue) == 0 {
+        return ranges;
+    }
+    let mut runs = Vec::new();
+    for (id, Range { mut start, end }) in ranges.iter().map(dead_letter_offsets) {
+        while let [Backlog { first, messages: 1.. }] = broker.store.backlog(queue, [start])
+            && first < end
+        {
+            let is_dense = |until: i64| {
+                let [all, later] = broker.store.backlog(queue, [first, until]);
+                all.messages - later.messages == until - first
+            };
+            let (mut dense, mut beyond) = (first + 1, end + 1);
+            while beyond - dense > 1 {
+                let middle = dense.midpoint(beyond);
+                *(if is_dense(middle) { &mut dense } else { &mut beyond }) = middle;
+            }
+            runs.push(dead_letter_index(id, first)..dead_letter_index(id, dense));
+            start = dense;
+        }
+    }
+    runs
 }
 
 fn count(ranges: &[Range<i64>]) -> i64 {

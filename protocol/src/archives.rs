@@ -1,9 +1,13 @@
 //! The topics of an archive, and the properties of a copy. Clusters store these names, so they must not change.
 
+mod part;
+
+pub use self::part::Part;
+use crate::deliveries::{hash, pack};
 use crate::flows::fit;
 use crate::name::TOPIC_BYTES_MAX;
 use crate::properties::{self, NAME_END, VALUE_END, name};
-use crate::record::Record;
+use crate::record::{EncodeError, PROPERTIES_BYTES_MAX, Record, body_crc, sys_flag};
 
 const TOPIC_PREFIX: &str = crate::internal::ARCHIVE_PREFIX;
 const CHECKPOINT_PREFIX: &str = crate::internal::ARCHIVE_CHECKPOINT_PREFIX;
@@ -12,6 +16,13 @@ const CHECKPOINT_PREFIX: &str = crate::internal::ARCHIVE_CHECKPOINT_PREFIX;
 const STORED_MS: &str = "EB_STORED_MS";
 const OFFSET: &str = "EB_OFFSET";
 const TOPIC: &str = "EB_TOPIC";
+/// The offset that a moved event had in the topic of its archive.
+const POSITION: &str = "EB_POSITION";
+
+/// A copy with longer properties is packed. The broker and a later move need room for the properties that they add.
+pub const COPY_PROPERTIES_BYTES_MAX: usize = PROPERTIES_BYTES_MAX - 256;
+/// A packed copy keeps its tag, its keys and its id as properties if each is at most this long.
+const PACKED_PROPERTY_BYTES_MAX: usize = 8192;
 
 /// A broker would delay, redirect or refuse a copy with one of these properties. None of them is part of an event.
 const DROPPED: [&str; 13] = [
@@ -41,6 +52,17 @@ pub fn topic(archive: &str, now_ms: i64) -> String {
 pub fn checkpoint_topic(topic: &str, broker: &str) -> String {
     let prefixed = topic.replacen(TOPIC_PREFIX, CHECKPOINT_PREFIX, 1);
     fit(format!("{prefixed}_{broker}"), TOPIC_BYTES_MAX)
+}
+
+/// The topic for a [`Part`]. `identity` separates the parts of all archives with this name, and `suffix` their moves.
+pub fn moved_topic(archive: &str, identity: &[String], suffix: &str) -> String {
+    let (name, identity) = (fit(archive.to_owned(), 64), identity.iter().map(String::as_str));
+    format!("{TOPIC_PREFIX}{name}%{:016x}{suffix}", hash(&Vec::from_iter(identity)))
+}
+
+/// Whether a topic holds a [`Part`]. The name of an archive cannot contain `%`.
+pub fn is_moved(topic: &str) -> bool {
+    has_copies(topic) && topic.contains('%')
 }
 
 pub fn has_copies(topic: &str) -> bool {
@@ -77,6 +99,46 @@ pub fn mark(copied: &mut Vec<u8>, original: &Record<'_>) {
     properties::append(copied, STORED_MS, original.store_timestamp.to_string().as_bytes());
     properties::append(copied, OFFSET, original.queue_offset.to_string().as_bytes());
     properties::append(copied, TOPIC, original.topic.as_bytes());
+}
+
+/// Adds the searchable properties of a copy, and its origin, to the properties of its packed form.
+pub fn mark_packed(packed: &mut Vec<u8>, copied: &[u8], original: &Record<'_>) {
+    for name in [name::TAGS, name::KEYS, name::UNIQ_KEY] {
+        let value =
+            properties::get(copied, name).filter(|it| it.len() <= PACKED_PROPERTY_BYTES_MAX);
+        value.into_iter().for_each(|value| properties::append(packed, name, value));
+    }
+    mark(packed, original);
+}
+
+/// Appends the record that stands for an event of a bus, a copy or a moved event in a [`Part`].
+pub fn encode_moved(record: &Record<'_>, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+    let is_copy = has_copies(record.topic);
+    let mut marked = if is_copy { record.properties.to_vec() } else { properties(record) };
+    let mut flags = record.sys_flag & (sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK);
+    let mut packed_body = None;
+    if !is_copy && marked.len() > COPY_PROPERTIES_BYTES_MAX {
+        let is_compressed = flags & sys_flag::COMPRESSED != 0;
+        let plain =
+            is_compressed.then(|| crate::compression::decompress(record.body).ok()).flatten();
+        let (mut packed, body) = pack(&marked, plain.as_deref().unwrap_or(record.body));
+        mark_packed(&mut packed, &marked, record);
+        (marked, packed_body, flags) = (packed, Some(body), 0);
+    }
+    properties::remove(&mut marked, name::CRC32);
+    properties::set(&mut marked, POSITION, position(record).to_string().as_bytes());
+    let body = packed_body.as_deref().unwrap_or(record.body);
+    // An import recognizes a repeated record by its log position, which the messages of a batch share.
+    let physical_offset = record.queue_offset;
+    let (body_crc, properties) = (body_crc(body), &marked[..]);
+    let moved = Record { body_crc, physical_offset, sys_flag: flags, body, properties, ..*record };
+    moved.encode_into(out).map(drop)
+}
+
+/// The offset that readers of an archive show for a message. It does not change when the message moves.
+pub fn position(record: &Record<'_>) -> i64 {
+    let moved = is_moved(record.topic).then(|| properties::get_number(record.properties, POSITION));
+    moved.flatten().unwrap_or(record.queue_offset)
 }
 
 /// The store time of a message. For a copy, it is that of the original.

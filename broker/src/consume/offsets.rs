@@ -7,7 +7,7 @@ use protocol::body::{ConsumeFromWhere, ConsumeType};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::offset::{
-    GetEarliestMsgStoretime, GetEarliestMsgStoretimeReply, GetMaxOffset, GetMaxOffsetReply,
+    CountMessages, CountMessagesReply, GetEarliestMsgStoretime, GetEarliestMsgStoretimeReply,
     GetMinOffset, GetMinOffsetReply, QueryConsumerOffset, QueryConsumerOffsetReply, SearchOffset,
     SearchOffsetReply, UpdateConsumerOffset,
 };
@@ -229,14 +229,21 @@ fn commit(context: &Context<'_>, rewinds_earlier_segments: bool) -> Outcome {
 
 /// Code 30. A topic or queue nobody knows ends at 0.
 pub fn max(context: &Context<'_>) -> Outcome {
-    let request: GetMaxOffset = context.header()?;
+    let request: CountMessages = context.header()?;
     let queue = context.broker.store.find_queue(&request.topic, request.queue_id);
     let offset = queue.map_or(0, |queue| context.broker.store.max_offset(queue));
     // A replica learns where a moved queue continues only from its first message.
     let led = led_static_topic(context, &request.topic, request.queue_id)?;
     let last = led.as_ref().and_then(|topic| topic.segments(request.queue_id).last());
     let offset = last.map_or(offset, |last| last.logic_offset.max(offset));
-    Ok(Command::reply(&GetMaxOffsetReply { offset }))
+    let count = |(from, to): (i64, i64)| {
+        let topic = context.broker.state.topics.made(&request.topic)?;
+        let queue = queue.filter(|_| topic.mapping.is_none() && !topic.is_compacted)?;
+        let [all, later] = context.broker.store.backlog(queue, [from, to]);
+        Some((all.messages - later.messages).max(0))
+    };
+    let messages = request.count_from.zip(request.count_to).and_then(count);
+    Ok(Command::reply(&CountMessagesReply { offset, messages }))
 }
 
 /// Code 31.

@@ -79,10 +79,16 @@ impl Consumers<'_> {
         let (matches, estimated) = counter.matches(queue, filtered, new, memory);
         let holds = position.holds.unwrap_or_default();
         let held = holds.count.min(unread.messages - new.messages);
+        // As in `mqadmin consumerProgress`, the gap after a restore is no lag.
+        let mut gaps = 0;
+        if store.is_tiered() && committed.max(start) < end {
+            let [all, later] = store.backlog(queue, [committed.max(start), end]);
+            gaps = end - committed.max(start) - (all.messages - later.messages);
+        }
         let mut progress = Progress {
             lag: matches.matched + held,
             estimated,
-            offset_lag: end - committed,
+            offset_lag: end - committed - gaps,
             in_flight: matches.delivered + holds.hidden.min(held),
             retrying: holds.retrying.min(held),
             deleted_unread: position

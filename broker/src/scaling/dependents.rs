@@ -3,12 +3,12 @@
 use std::collections::HashSet;
 
 use protocol::body::scaling::{
-    DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, Unread,
+    DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, StoredTopic, Unread,
 };
 use protocol::body::{GroupFigures, dead_letter_offsets};
 use protocol::internal::{EVENT_DEAD_PREFIX, EVENT_HEARTBEAT_TOPIC, EVENT_HISTORY_TOPIC};
 use protocol::reply::Refusal;
-use protocol::{flows, name};
+use protocol::{attributes, flows, light, name};
 use remoting::clock;
 
 use crate::admin::body;
@@ -52,7 +52,66 @@ pub fn list(context: &Context<'_>) -> Outcome {
     all.unread.truncate(DEPENDENTS_MAX);
     all.dead_letters.truncate(DEPENDENTS_MAX);
     all.unconsumed.truncate(DEPENDENTS_MAX);
+    for range in all.dead_letters.iter().chain(&all.unconsumed) {
+        if let gaps @ 1.. = range.end - range.start - count(broker, range) {
+            *all.gap_offsets.entry(range.topic.clone()).or_default() += gaps;
+        }
+    }
+    add_contents(broker, &groups, &mut all);
     body(&all)
+}
+
+/// Adds the lists from which an operator learns what stays behind.
+fn add_contents(broker: &Broker, groups: &[GroupFigures], all: &mut Dependents) {
+    for topic in broker.state.topics.all().iter().filter(|it| !it.is_compacted) {
+        let reserved_hours =
+            attributes::reserved_ms(&topic.config.attributes).map(|ms| ms / 3_600_000);
+        let (topic, messages) = (topic.name.to_string(), messages(broker, topic));
+        all.stored.push(StoredTopic { topic, messages, reserved_hours });
+    }
+    let mut queues = Vec::new();
+    broker.store.each_light_queue(light::PREFIX, |name, queue| {
+        // The unread messages of lite topics delay the retirement.
+        queues.extend(light::lite_topic(name).is_none().then(|| (name.to_owned(), queue)));
+        true
+    });
+    for (topic, queue) in queues {
+        let [backlog] = broker.store.backlog(queue, [0]);
+        all.light_queues.push(StoredTopic {
+            topic,
+            messages: backlog.messages,
+            reserved_hours: None,
+        });
+    }
+    for list in [&mut all.stored, &mut all.light_queues] {
+        list.retain(|it| it.messages > 0);
+        list.sort_by_key(|it| -it.messages);
+        list.truncate(DEPENDENTS_MAX);
+    }
+    for group in groups.iter().filter(|it| it.broadcasting) {
+        for topic in group.subscriptions.iter().filter_map(|it| broker.state.topics.made(&it.topic))
+        {
+            let (group, messages) = (group.name.clone(), messages(broker, &topic));
+            all.broadcasting.push(Unread {
+                group,
+                topic: topic.name.to_string(),
+                messages,
+                active: true,
+            });
+        }
+    }
+    all.broadcasting.truncate(DEPENDENTS_MAX);
+}
+
+fn messages(broker: &Broker, topic: &Topic) -> i64 {
+    stored(broker, topic).iter().map(|range| count(broker, range)).sum()
+}
+
+/// The number of messages in a range, without its gaps.
+fn count(broker: &Broker, range: &StoredRange) -> i64 {
+    let Some(queue) = broker.store.find_queue(&range.topic, range.queue_id) else { return 0 };
+    let [all, later] = broker.store.backlog(queue, [range.start, range.end]);
+    all.messages - later.messages
 }
 
 pub(super) fn released_timers(broker: &Broker) -> StoredRange {
@@ -71,7 +130,7 @@ fn unread(broker: &Broker, group: &GroupFigures) -> Vec<Unread> {
     let without_offsets = |topic| {
         let topic =
             broker.state.topics.made(topic).filter(|it| !group.broadcasting && has_data(it));
-        topic.map_or(0, |it| stored(broker, &it).iter().map(|it| it.end - it.start).sum())
+        topic.map_or(0, |it| messages(broker, &it))
     };
     let all = of_plain.map(|it| Unread {
         group: group.name.clone(),

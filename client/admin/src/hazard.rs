@@ -64,8 +64,17 @@ pub enum Hazard {
         kind: &'static str,
         name: String,
     },
+    /// Each loss, here and in the next two variants, names an archive and counts its events.
     EmptiedArchives {
-        names: Vec<String>,
+        losses: Vec<String>,
+    },
+    /// Queues with archived events become unreadable.
+    HiddenArchivedEvents {
+        losses: Vec<String>,
+    },
+    /// A topic gets a shorter retention than its archives have.
+    ShortenedArchives {
+        losses: Vec<String>,
     },
     /// The definitions of the archives could not be read.
     UncheckedArchives {
@@ -164,10 +173,13 @@ impl Hazard {
                 format!("discard {contents}, because {topic} is a system topic")),
             Self::StateInUse { topic, kind, name } => ("discardsState", Refusal,
                 format!("discard the state that the {kind} `{name}` keeps in {topic}; first run `ferromq {kind} delete {name}`")),
-            Self::EmptiedArchives { names } => ("emptiesArchives", Confirmation,
-                format!("empty the archive{} `{}`", if names.len() == 1 { "" } else { "s" }, names.join("`, `"))),
+            Self::EmptiedArchives { losses } => ("emptiesArchives", Confirmation, listed(losses, ", ")),
+            Self::HiddenArchivedEvents { losses } => ("hidesArchivedEvents", Confirmation,
+                format!("hide {}", listed(losses, ", "))),
+            Self::ShortenedArchives { losses } => ("shortensArchives", Confirmation,
+                format!("let {}", listed(losses, ", and "))),
             Self::UncheckedArchives { reason } => ("mayEmptyArchives", Warning,
-                format!("empty any archive that has its events there; the archives cannot be read: {reason}")),
+                format!("take events from any archive that has its events there; the archives cannot be read: {reason}")),
             Self::SkippedBrokers { brokers } => ("skipsBrokers", Warning, skipped(brokers)),
             Self::AbsentMasters { brokers } => ("missesMasters", Incomplete,
                 skipped(&Vec::from_iter(brokers.iter().map(|it| it.broker.clone())))),

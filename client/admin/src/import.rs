@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use protocol::attributes::RESERVE_TIME;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::internal::is_of_proxies;
 use serde::Serialize;
@@ -334,7 +335,13 @@ impl ImportPlan {
                     change.masters.push(master.clone());
                 }
                 let is_changed = change.masters.contains(master);
-                let config = is_changed.then(|| topic_config(&change.name, new, None));
+                let mut config = is_changed.then(|| topic_config(&change.name, new, None));
+                if let Some(config) = &mut config
+                    && current.attributes.contains_key(RESERVE_TIME)
+                    && !new.attributes.contains_key(RESERVE_TIME)
+                {
+                    config.attributes.insert(format!("-{RESERVE_TIME}"), String::new());
+                }
                 review.add(&self.cluster, master, old, config.as_ref()).await?;
             }
         }

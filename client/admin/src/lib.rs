@@ -2,6 +2,7 @@
 
 mod absent;
 pub mod access;
+pub mod archives;
 mod batch;
 pub mod clients;
 pub mod cluster;

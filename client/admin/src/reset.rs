@@ -183,8 +183,18 @@ impl Admin {
                 continue;
             }
             let before = committed(cluster, &master.address, group, topic).await?;
+            let stats = cluster.topic_stats_at(&master.address, topic).await.unwrap_or_default();
             for (queue, after) in moves {
-                effect.add(&master.name, queue, before.get(&queue.queue_id).copied(), after);
+                let before = before.get(&queue.queue_id).copied();
+                let readable = effect.add(&master.name, queue, before, after);
+                let passed = readable.min(after)..readable.max(after);
+                let named = MessageQueue::new(&**topic, &*master.name, queue.queue_id);
+                let count = match stats.offset_table.get(&named).and_then(|it| it.gap_offsets) {
+                    Some(_) => cluster.count_messages(&master.address, &named, passed).await?,
+                    None => passed.end - passed.start,
+                };
+                *(if after > readable { &mut effect.skipped } else { &mut effect.repeated }) +=
+                    count;
             }
             let method = method(cluster, &master, group, time_ms).await?;
             brokers.push((master, method));
@@ -293,15 +303,15 @@ async fn method(
 }
 
 impl OffsetMove {
-    fn add(&mut self, broker: &str, queue: &QueueOffsets, before: Option<i64>, after: i64) {
+    /// Returns the first offset that the group could read before the move.
+    fn add(&mut self, broker: &str, queue: &QueueOffsets, before: Option<i64>, after: i64) -> i64 {
         let QueueOffsets { queue_id: queue, start, end, .. } = *queue;
         // Messages that retention has deleted are neither skipped nor restored.
         let readable = before.unwrap_or(start).max(start).min(end);
-        self.skipped += (after - readable).max(0);
-        self.repeated += (readable - after).max(0);
         self.changed_queues += usize::from(before != Some(after));
         self.undo.push(QueueOffset { broker: broker.to_owned(), queue, offset: readable });
         self.queues.push(QueueMove { broker: broker.to_owned(), queue, before, after, start, end });
+        readable
     }
 }
 

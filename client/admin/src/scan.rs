@@ -6,6 +6,7 @@ mod cursor;
 mod export;
 mod index;
 mod lane;
+mod moved;
 mod range;
 mod reader;
 mod source;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use protocol::archives;
 use remoting::clock;
 
 pub use self::cursor::Cursor;
@@ -25,6 +27,7 @@ pub use self::export::Export;
 pub use self::index::KeyPage;
 pub use self::lane::Select;
 use self::lane::{Age, Lane, Shared};
+pub use self::moved::first_unmoved;
 use self::range::ranges;
 pub use self::range::{Missing, QueueRange, Scope};
 pub use self::reader::{Chunk, Direction, Messages, ReadOptions, Reader};
@@ -92,7 +95,10 @@ impl Admin {
         select: Arc<Select<T>>,
     ) -> Result<Found<T>, Error> {
         let deadline = (clock::instant() + scan.time_max).into();
-        let (mut queues, missing) = ranges(&self.cluster, &scan.scope, scan.patience).await?;
+        let (mut queues, missing) = match scan.scope.moved.is_empty() {
+            true => ranges(&self.cluster, &scan.scope, scan.patience).await?,
+            false => Box::pin(moved::ranges(&self.cluster, &scan.scope, scan.patience)).await?,
+        };
         let newest = self.narrow(scan, &mut queues).await?;
         let total = queues.iter().map(|it| it.offsets.end - it.offsets.start).sum();
         let mut key = self.indexed_key(scan, &queues).await;
@@ -129,7 +135,11 @@ impl Admin {
                 },
                 None => 0,
             };
-            let end = scan.last_offset.map_or(i64::MAX, |last| last.saturating_add(1).max(0));
+            let mut end = scan.last_offset.map_or(i64::MAX, |last| last.saturating_add(1).max(0));
+            if end < i64::MAX && archives::is_moved(&place.queue.topic) {
+                end =
+                    moved::at_position(&*self.cluster.source(place), offsets.clone(), end).await?;
+            }
             offsets.end = offsets.end.min(end);
             offsets.start = offsets.start.max(start).min(offsets.end);
         }
@@ -143,7 +153,8 @@ impl Admin {
             return cursor.is_of_index.then_some(key);
         }
         // The index of a compacted topic has replaced values, and lacks those that outlived their log file.
-        let config = self.cluster.topic_config(&queues.first()?.place.address, &scan.scope.topic);
+        let first = &queues.first()?.place;
+        let config = self.cluster.topic_config(&first.address, &first.queue.topic);
         let config = config.await.ok().flatten()?;
         (!is_compacted(&config.attributes)).then_some(key)
     }
@@ -156,7 +167,7 @@ fn lanes<T: Send + 'static>(
 ) -> Vec<Lane<T>> {
     let mut queues = queues.to_vec();
     if shared.key.is_some() {
-        queues.dedup_by(|a, b| a.place.address == b.place.address);
+        queues.dedup_by(|a, b| a.place.address == b.place.address && a.broker == b.broker);
         for queue in &mut queues {
             (queue.place.queue.queue_id, queue.offsets, queue.last_ms) = (0, 0..i64::MAX, None);
         }

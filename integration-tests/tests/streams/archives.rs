@@ -3,4 +3,6 @@
 mod faults;
 mod management;
 mod reading;
+mod restored;
+mod retirement;
 mod support;

@@ -42,6 +42,24 @@ header! {
 }
 
 header! {
+    /// A FerroMQ extension of [`GetMaxOffset`]: the broker also counts the messages from one offset to before another.
+    pub struct CountMessages {
+        pub topic: String,
+        pub queue_id: i32,
+        pub count_from: Option<i64>,
+        pub count_to: Option<i64>,
+    }
+}
+
+header! {
+    pub struct CountMessagesReply {
+        pub offset: i64,
+        /// Offsets in gaps and deleted messages do not count. The field is absent for a static or compacted topic.
+        pub messages: Option<i64>,
+    }
+}
+
+header! {
     pub struct GetMinOffset {
         pub topic: String,
         pub queue_id: i32,

@@ -6,6 +6,7 @@ mod target;
 
 use std::collections::BTreeMap;
 
+use protocol::archives::Part;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -226,6 +227,14 @@ pub struct Replay {
     pub state: Progress,
     #[serde(default)]
     pub created_ms: i64,
+    /// If it is set, `fromMs` and `untilMs` select by the events' own times, among all events that were stored before
+    /// this time. Amazon's `StartReplay` sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_until_ms: Option<i64>,
+    /// The moved parts of the archive at the start of the replay. The proxy sets this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<Value>")]
+    pub moved: Vec<Part>,
 }
 
 /// The state of a replay.
@@ -240,6 +249,20 @@ pub enum Progress {
 }
 
 impl Replay {
+    /// The store times of the events that the replay reads.
+    pub fn stored_ms(&self) -> std::ops::Range<i64> {
+        self.stored_until_ms.map_or(self.from_ms..self.until_ms, |until_ms| 0..until_ms)
+    }
+
+    /// Whether an event is in the time range. If it has no time of its own, its store time counts.
+    pub fn covers(&self, event: &crate::event::Event, stored_ms: i64) -> bool {
+        let own = event.time.as_deref().filter(|_| self.stored_until_ms.is_some());
+        let own = own.and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        self.stored_ms().contains(&stored_ms)
+            && (self.from_ms..self.until_ms)
+                .contains(&own.map_or(stored_ms, |it| it.as_millisecond()))
+    }
+
     pub fn ended(&self) -> bool {
         self.state != Progress::Running
     }

@@ -5,7 +5,6 @@ pub(crate) mod changes;
 pub(crate) mod checkpoint;
 pub(crate) mod copier;
 pub(crate) mod definition;
-mod retention;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
@@ -13,6 +12,7 @@ mod tests;
 use std::sync::Arc;
 
 use api::{Action, Caller, Kind, LIST, READ};
+use protocol::archives::Part;
 use remoting::clock;
 
 use self::definition::{Archive, CompiledArchive};
@@ -22,12 +22,19 @@ use crate::bridge::Bridge;
 #[derive(Debug, Clone)]
 pub struct ArchiveContents {
     pub compiled: Arc<CompiledArchive>,
-    /// The topic that stores the events.
+    /// The topic that stores the events that have not moved.
     pub topic: String,
     /// The topic of the bus, whose Protobuf and Avro formats apply to the archive.
     pub bus_topic: String,
     /// Events with an earlier original store time do not belong to the archive.
     pub oldest_ms: i64,
+}
+
+impl ArchiveContents {
+    /// The events that retirements have moved to other topics.
+    pub fn moved(&self) -> &[Part] {
+        &self.compiled.archive.moved
+    }
 }
 
 impl Bridge {

@@ -22,7 +22,7 @@ pub(crate) struct Dispatcher {
     deliveries: Arc<Deliveries>,
     /// The generation of the plan from which `tasks` was built.
     generation: u64,
-    tasks: Arc<BTreeMap<Reader, Task>>,
+    tasks: Arc<BTreeMap<(Reader, String), Task>>,
 }
 
 impl Dispatcher {
@@ -32,15 +32,17 @@ impl Dispatcher {
 }
 
 impl Workload for Dispatcher {
-    type Key = Reader;
+    /// A reader with its topic. The replay of an archive can read several.
+    type Key = (Reader, String);
 
-    fn tasks(&mut self) -> Arc<BTreeMap<Reader, Task>> {
+    fn tasks(&mut self) -> Arc<BTreeMap<Self::Key, Task>> {
         let plan = self.buses.configuration.plan();
         if plan.generation != self.generation {
-            let tasks = plan.readers().into_iter().map(|(reader, topic)| {
+            let readers = plan.readers().into_iter().chain(plan.readers_of_parts());
+            let tasks = readers.map(|(reader, topic)| {
                 let create_queues = (reader == Reader::Retries).then_some(QUEUES);
                 let task = Task { name: reader.group(), topic, create_queues };
-                (reader, task)
+                ((reader, task.topic.clone()), task)
             });
             (self.generation, self.tasks) = (plan.generation, Arc::new(tasks.collect()));
         }
@@ -53,7 +55,7 @@ impl Workload for Dispatcher {
 
     fn run(
         &self,
-        reader: Reader,
+        (reader, _): Self::Key,
         queue: Queue,
         stop: Shutdown,
     ) -> impl Future<Output = ()> + Send + 'static {

@@ -1,9 +1,14 @@
 //! Queries and commits of queue offsets.
 
+use std::ops::Range;
+
+use protocol::frame::Command;
 use protocol::header::offset::{
-    GetMaxOffset, GetMinOffset, QueryConsumerOffset, SearchOffset, UpdateConsumerOffset,
+    CountMessages, CountMessagesReply, GetMaxOffset, GetMinOffset, QueryConsumerOffset,
+    SearchOffset, UpdateConsumerOffset,
 };
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 
 use crate::topics::{self, Queue};
 use backend::{Backend, Failed};
@@ -71,4 +76,39 @@ pub async fn at_time(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64
         boundary_type: None,
     };
     Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
+}
+
+/// Returns the number of messages at some offsets, which can have gaps. If the broker cannot count them, every offset counts.
+pub async fn count(backend: &Backend, queue: &Queue, offsets: Range<i64>) -> Result<i64, Failed> {
+    if offsets.is_empty() {
+        return Ok(0);
+    }
+    let (count_from, count_to) = (Some(offsets.start), Some(offsets.end));
+    let header =
+        CountMessages { topic: queue.topic.clone(), queue_id: queue.id, count_from, count_to };
+    let request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);
+    let reply = backend.command(&queue.broker, request).await?;
+    let counted = reply.fields.read::<CountMessagesReply>().ok();
+    Ok(counted.and_then(|it| it.messages).unwrap_or(offsets.end - offsets.start))
+}
+
+/// Returns the first of the last `wanted` messages at some offsets, or the first offset if there are fewer.
+pub async fn before_last(
+    backend: &Backend,
+    queue: &Queue,
+    Range { start, end }: Range<i64>,
+    wanted: i64,
+) -> Result<i64, Failed> {
+    let mut unknown = start..start.max(end - wanted);
+    if count(backend, queue, unknown.end..end).await? >= wanted {
+        return Ok(unknown.end);
+    }
+    while unknown.end - unknown.start > 1 {
+        let middle = unknown.start.midpoint(unknown.end);
+        match count(backend, queue, middle..end).await? >= wanted {
+            true => unknown.start = middle,
+            false => unknown.end = middle,
+        }
+    }
+    Ok(unknown.start)
 }

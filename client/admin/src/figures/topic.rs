@@ -22,8 +22,8 @@ use crate::cluster::{BrokerQueue, Cluster, Master, body};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::masters::{Answers, MissingBroker, ask_each};
-use crate::pull::Pull;
 use crate::query::{known_time, message_count};
+use crate::scan::{Direction, Reader};
 use crate::topics::{Access, TopicQueue};
 
 /// The number of groups that a RocketMQ broker is asked about at a time.
@@ -240,12 +240,11 @@ async fn producers(
     });
     let (connected, mut found) = (BTreeMap::from_iter(by_address), Vec::new());
     for (queue, offsets) in queues.into_iter().take(SAMPLED_QUEUES) {
-        let from = offsets.min_offset.max(offsets.max_offset - i64::from(SAMPLED_MESSAGES));
-        let (queue, pull) = (
-            BrokerQueue { queue, address: address.clone() },
-            Pull { messages: SAMPLED_MESSAGES, ..Pull::default() },
-        );
-        for message in cluster.pull(&queue, from, pull).await?.messages {
+        let source = cluster.source(&BrokerQueue { queue, address: address.clone() });
+        let offsets = offsets.min_offset..offsets.max_offset;
+        let mut newest = Reader::new(source, offsets, Direction::Backward.into()).messages();
+        for _ in 0..SAMPLED_MESSAGES {
+            let Some(message) = newest.next().await? else { break };
             // A proxy names the host of its client. The connection to the broker is then the proxy's own.
             let host = message.property(BORN_HOST).filter(|it| !it.is_empty());
             let client = connected.get(&message.born_host).filter(|_| host.is_none());

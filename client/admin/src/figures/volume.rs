@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use protocol::body::{
-    QueryConsumeTimeSpanBody, QueueOffsets, SearchOffsetsPage, SearchOffsetsRequest,
+    MessageQueue, QueryConsumeTimeSpanBody, QueueOffsets, SearchOffsetsPage, SearchOffsetsRequest,
 };
 use protocol::header::stats::QueryConsumeTimeSpan;
 use protocol::reply::ReplyCode;
@@ -51,9 +51,20 @@ impl Admin {
         let times: Vec<_> = (from_ms..to_ms).step_by(step_ms as usize).chain([to_ms]).collect();
         let Answers { found, missing } = self.offsets_at(topic, &times).await?;
         let mut counts = vec![0; times.len() - 1];
-        for queue in found.iter().flat_map(|(_, queues)| queues) {
-            for (count, pair) in counts.iter_mut().zip(queue.offsets.windows(2)) {
-                *count += (pair[1] - pair[0]).max(0);
+        for (Master { name, address }, queues) in &found {
+            let stats = self.cluster.topic_stats_at(address, topic).await.unwrap_or_default();
+            for queue in queues {
+                let named = MessageQueue::new(topic, name.as_str(), queue.queue_id);
+                let has_gaps =
+                    stats.offset_table.get(&named).is_some_and(|it| it.gap_offsets.is_some());
+                for (count, pair) in counts.iter_mut().zip(queue.offsets.windows(2)) {
+                    *count += match has_gaps {
+                        true => {
+                            self.cluster.count_messages(address, &named, pair[0]..pair[1]).await?
+                        }
+                        false => (pair[1] - pair[0]).max(0),
+                    };
+                }
             }
         }
         Ok(Volume { from_ms, step_ms, to_ms, total: counts.iter().sum(), counts, missing })

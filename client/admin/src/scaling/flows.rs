@@ -20,6 +20,12 @@ pub(crate) struct Configuration {
     pub(crate) mirrors: BTreeMap<String, Value>,
     pub(crate) buses: BTreeMap<String, Value>,
     pub(crate) archives: BTreeMap<String, Value>,
+    /// The record of each replay, by `BUS/NAME`.
+    pub(super) replays: BTreeMap<String, Value>,
+    /// The group that stores the records, if they were read.
+    pub(super) holder: Option<Group>,
+    /// There are records, but their topic is being moved.
+    pub(super) is_unreadable: bool,
     /// The number of records of each kind, such as `rule`.
     pub(super) counts: BTreeMap<String, usize>,
     /// `BUS` and `BUS%RULE` for each rule, as in the names of consumer groups. `None` if the records were not read.
@@ -61,7 +67,7 @@ impl Configuration {
         let mut all = Self::default();
         let Some(queues) = route.queue_datas.iter().find(|it| perm::may_read(it.perm)) else {
             // An interrupted move has left the topic unreadable. The next step of the retirement completes it.
-            return Ok(all);
+            return Ok(Self { is_unreadable: true, ..all });
         };
         let holder = Group::of(cluster, info, &queues.broker_name)?;
         let mut readers = BTreeSet::new();
@@ -71,7 +77,7 @@ impl Configuration {
             if let ("rule", Some((bus, rule))) = (kind, name.replace('.', "|").split_once('/')) {
                 readers.extend([bus.to_owned(), format!("{bus}%{rule}")]);
             }
-            if !matches!(kind, "flow" | "mirror" | "bus" | "archive") {
+            if !matches!(kind, "flow" | "mirror" | "bus" | "archive" | "replay") {
                 continue;
             }
             let malformed = |error| Error::unreadable(&holder.address, format!("{key}: {error}"));
@@ -81,6 +87,7 @@ impl Configuration {
                 "mirror" => &mut all.mirrors,
                 "bus" => &mut all.buses,
                 "archive" => &mut all.archives,
+                "replay" => &mut all.replays,
                 _ => {
                     let identity = Identity::deserialize(&record["identity"]).map_err(malformed)?;
                     let (name, holder) = (name.to_owned(), holder.clone());
@@ -90,7 +97,7 @@ impl Configuration {
             };
             records.insert(name.to_owned(), record);
         }
-        Ok(Self { readers: Some(readers), ..all })
+        Ok(Self { readers: Some(readers), holder: Some(holder), ..all })
     }
 
     /// Whether a consumer group holds the offsets of rules that have been deleted.

@@ -146,7 +146,7 @@ impl Group {
     }
 
     /// The offset and the value of one key.
-    pub(super) async fn get(
+    pub(crate) async fn get(
         &self,
         topic: &str,
         key: &str,

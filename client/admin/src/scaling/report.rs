@@ -21,6 +21,8 @@ pub struct RetireReport {
     /// The group can be switched off.
     pub ready: bool,
     pub dependents: Vec<Dependent>,
+    /// The data that is lost when the group is switched off. It does not delay the retirement.
+    pub left_behind: Vec<Dependent>,
     pub warnings: Vec<String>,
 }
 
@@ -42,6 +44,12 @@ pub enum DependentKind {
     Timers,
     DeadLetters,
     Unconsumed,
+    Archive,
+    PastEvents,
+    ReadMessages,
+    LightQueue,
+    Broadcasting,
+    History,
     Topic,
     Group,
     User,
@@ -61,6 +69,18 @@ pub enum Handling {
     Wait,
     /// An operator must act.
     Manual,
+    /// It stays on the group.
+    Stay,
+}
+
+/// The number of messages in some ranges of `all`, by topic.
+pub(super) fn counts<'a>(all: &Dependents, ranges: &'a [StoredRange]) -> BTreeMap<&'a str, i64> {
+    let mut counts = BTreeMap::<&str, i64>::new();
+    ranges.iter().for_each(|it| *counts.entry(&it.topic).or_default() += it.end - it.start);
+    counts
+        .iter_mut()
+        .for_each(|(topic, count)| *count -= all.gap_offsets.get(*topic).unwrap_or(&0));
+    counts
 }
 
 /// Collects the rows of a report.
@@ -117,17 +137,15 @@ impl Rows {
                 (Handling::Move, "delayed messages and retries"),
             );
         }
-        self.add_ranges(DependentKind::DeadLetters, &all.dead_letters, "");
+        self.add_ranges(DependentKind::DeadLetters, counts(all, &all.dead_letters), "");
         self.add_ranges(
             DependentKind::Unconsumed,
-            &all.unconsumed,
+            counts(all, &all.unconsumed),
             "no consumer group reads these messages",
         );
     }
 
-    fn add_ranges(&mut self, kind: DependentKind, ranges: &[StoredRange], detail: &str) {
-        let mut counts = BTreeMap::<&str, i64>::new();
-        ranges.iter().for_each(|it| *counts.entry(&it.topic).or_default() += it.end - it.start);
+    fn add_ranges(&mut self, kind: DependentKind, counts: BTreeMap<&str, i64>, detail: &str) {
         for (topic, count) in counts {
             let name = topic.strip_prefix(name::DEAD_LETTER_PREFIX).unwrap_or(topic);
             self.add(kind, name, Some(count), (Handling::Move, detail));

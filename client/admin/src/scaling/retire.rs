@@ -14,7 +14,7 @@ use super::group::{Group, TIMEOUT, Values};
 use super::mirrors;
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
-use super::{Progress, absent, compacted, static_topics};
+use super::{Progress, absent, archives, compacted, left_behind, static_topics};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
@@ -133,9 +133,12 @@ impl RetirePlan {
             let detail = format!("producers with an old route can send for {seconds} more seconds");
             rows.add(DependentKind::Producers, "", None, (Handling::Wait, &detail));
         }
-        rows.add_messages(&all);
         let spread = Spread::plan(&info, std::slice::from_ref(source), target).await?;
         let stored = Configuration::read(&self.cluster, &info).await?;
+        let left_behind = left_behind::list(&info, &stored, &all, self.options.skip_unconsumed)?;
+        all.unconsumed.retain(|_| !self.options.skip_unconsumed);
+        rows.add_messages(&all);
+        Box::pin(archives::add_rows(&mover, &stored, all.now_ms, &mut rows)).await?;
         rows.add_configuration(&spread, &stored, &self.broker);
         for (mirror, advice) in mirrors::users_of(source, &stored).await? {
             rows.add(DependentKind::Mirror, &mirror, None, (Handling::Manual, advice));
@@ -143,7 +146,6 @@ impl RetirePlan {
         static_topics::add_rows(&self.admin, &mover, &mut rows).await?;
         if !self.options.skip_unconsumed {
             static_topics::add_unconsumed(source, &spread.static_topics, &mut rows).await?;
-            super::archives::add_rows(source, &mut rows).await?;
         }
         Ok(RetireReport {
             broker: self.broker.clone(),
@@ -151,6 +153,7 @@ impl RetirePlan {
             phase,
             ready: phase == Phase::Retired && rows.0.is_empty(),
             dependents: rows.0,
+            left_behind,
             warnings: spread.warnings,
         })
     }
@@ -181,6 +184,8 @@ impl RetirePlan {
                 mover.source.set_status(GroupStatus { phase: Phase::Closed, ..status }).await?;
             all = self.dependents(&mover.source).await?;
         }
+        all.unconsumed.retain(|_| !self.options.skip_unconsumed);
+        Box::pin(archives::remove_unused(&mover, &info, false)).await?;
         Box::pin(move_messages(&mover, &info, &all, progress)).await?;
         progress("checking the rest");
         let mut report = self.report().await?;
@@ -219,7 +224,13 @@ impl RetirePlan {
             return Err(Error::Invalid(reason));
         }
         Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
-        source.set_status(GroupStatus::default()).await.map(drop)
+        let mover = self.connect().await;
+        source.set_status(GroupStatus::default()).await?;
+        // A retirement can be cancelled while its target is down. Readers ignore an unfinished copy, and it expires.
+        if let Ok((_, mover, _)) = mover {
+            let _ = Box::pin(archives::remove_unused(&mover, &info, true)).await;
+        }
+        Ok(())
     }
 
     /// Finds the current masters.
@@ -234,15 +245,9 @@ impl RetirePlan {
 
     async fn dependents(&self, source: &Group) -> Result<Dependents, Error> {
         let mut all = source.dependents().await?;
-        all.unconsumed.retain(|it| {
-            !self.options.skip_unconsumed && !protocol::archives::has_copies(&it.topic)
-        });
-        // The groups of ended replays remain, and never read the rest of an archive.
-        all.unread.retain(|it| it.active || !protocol::archives::has_copies(&it.topic));
-        if all.unread.iter().any(|it| !it.active && it.group.starts_with("EVENTBRIDGE%")) {
-            let stored = Configuration::read(&self.cluster, &self.cluster.info().await?).await?;
-            all.unread.retain(|it| it.active || !stored.is_abandoned(&it.group));
-        }
+        let stored = Configuration::read(&self.cluster, &self.cluster.info().await?).await?;
+        archives::exclude(&stored, &mut all)?;
+        all.unread.retain(|it| it.active || !stored.is_abandoned(&it.group));
         Ok(all)
     }
 
@@ -288,6 +293,9 @@ async fn move_messages(
         } else if is_quiet {
             Box::pin(flow_mover.run(flow)).await?;
         }
+    }
+    if is_quiet && stored.flows.iter().all(|it| it.has_left(&source.name)) {
+        Box::pin(archives::move_all(mover, &stored, all.now_ms, progress)).await?;
     }
     progress("moving dead letters and unconsumed messages");
     let is_unread = |range: &&StoredRange| all.unread.iter().any(|it| it.topic == range.topic);

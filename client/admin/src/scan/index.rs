@@ -38,7 +38,11 @@ impl Cluster {
             topic: topic.clone(),
             key: key.to_owned(),
             max_num: FOUND_MAX,
-            begin_timestamp: (*stored_ms.start()).max(0),
+            begin_timestamp: if archives::is_moved(topic) {
+                0
+            } else {
+                (*stored_ms.start()).max(0)
+            },
             // The index of an archive has the times of the copies, which can be much later.
             end_timestamp: if archives::has_copies(topic) { i64::MAX } else { *stored_ms.end() },
             index_type: None,

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
+use protocol::archives::{self, Part};
+use protocol::body::MessageQueue;
 use protocol::record::Record;
 use remoting::blocking::spawn_blocking;
 
@@ -96,8 +98,8 @@ impl<T: Send + 'static> Lane<T> {
             let chunk = reader.next_chunk().await?.unwrap_or_default();
             (chunk.records, chunk.offsets, chunk.pulled_bytes)
         };
-        let (shared, broker) = (shared.clone(), self.queue.queue.broker_name.clone());
-        let work = spawn_blocking(move || sift(&shared, &broker, &records, &places));
+        let (shared, queue) = (shared.clone(), self.queue.queue.clone());
+        let work = spawn_blocking(move || sift(&shared, &queue, &records, &places));
         let sifted = work.await.map_err(anyhow::Error::from).and_then(|sifted| sifted);
         let sifted = sifted.map_err(|error| Error::unreadable(&self.queue.address, error))?;
         reader.unread.end = sifted.stop.unwrap_or(reader.unread.end);
@@ -112,12 +114,15 @@ impl<T: Send + 'static> Lane<T> {
 /// Decompresses and matches records, newest first, until it has a full page of matches or has reached its size limit.
 fn sift<T>(
     shared: &Shared<T>,
-    broker: &str,
+    MessageQueue { topic, broker_name: broker, .. }: &MessageQueue,
     records: &[StoredRecord],
     places: &Range<i64>,
 ) -> anyhow::Result<Sifted<T>> {
     let mut sifted = Sifted { matches: Vec::new(), oldest: None, bytes: 0, stop: None };
     let (scope, is_index, mut lowest) = (&shared.scope, shared.key.is_some(), places.end);
+    // An index also has the messages that a part replaces.
+    let is_origin = |it: &&Part| Part::label_of_unmoved(&scope.moved, &it.origin) == *broker;
+    let part = scope.moved.iter().rfind(is_origin);
     for stored in records {
         if sifted.matches.len() >= shared.limit || sifted.bytes > STEP_BYTES_MAX {
             return Ok(Sifted { stop: Some(lowest), ..sifted });
@@ -130,12 +135,15 @@ fn sift<T>(
             }
             let store_timestamp =
                 if scope.is_archive { stored.stored_ms } else { record.store_timestamp };
-            let record = &Record { store_timestamp, ..record.clone() };
+            let queue_offset =
+                if scope.is_archive { archives::position(record) } else { record.queue_offset };
+            let record = &Record { store_timestamp, queue_offset, ..record.clone() };
             let age = (store_timestamp, record.physical_offset);
             lowest = lowest.min(place);
             sifted.oldest = Some(sifted.oldest.map_or(age, |oldest| oldest.min(age)));
             sifted.bytes += HEADER_BYTES + record.properties.len() + record.body.len();
-            if record.topic == scope.topic
+            if record.topic == topic.as_str()
+                && !part.is_some_and(|it| it.replaces(record))
                 && scope.stored_ms().contains(&store_timestamp)
                 && scope.queue.is_none_or(|queue| !is_index || queue == record.queue_id)
                 && let Some(value) = (shared.select)(broker, record)

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::header::offset::GetMinOffset;
+use protocol::archives::Part;
+use protocol::body::MessageQueue;
+use protocol::header::offset::{CountMessages, CountMessagesReply, GetMinOffset};
 use protocol::perm;
+use protocol::request::RequestCode;
 
 use super::time::offset_at;
 use crate::cluster::{BrokerQueue, Cluster, queues};
@@ -27,6 +30,8 @@ pub struct Scope {
     pub to_ms: Option<i64>,
     /// In a search, the copies of an archive have the store times of their originals.
     pub is_archive: bool,
+    /// In a search, the parts of the archive that have moved.
+    pub moved: Vec<Part>,
 }
 
 impl Scope {
@@ -74,6 +79,25 @@ impl QueueRange {
 }
 
 impl Cluster {
+    /// The number of messages at some offsets of a queue. If the broker cannot count them, every offset counts.
+    pub async fn count_messages(
+        &self,
+        address: &str,
+        queue: &MessageQueue,
+        Range { start, end }: Range<i64>,
+    ) -> Result<i64, Error> {
+        if start >= end {
+            return Ok(0);
+        }
+        let (topic, queue_id) = (queue.topic.clone(), queue.queue_id);
+        let request =
+            CountMessages { topic, queue_id, count_from: Some(start), count_to: Some(end) };
+        let reply =
+            self.with_header(address, RequestCode::GetMaxOffset, &request, Vec::new()).await?;
+        let counted = reply.fields.read::<CountMessagesReply>().ok();
+        Ok(counted.and_then(|it| it.messages).unwrap_or(end - start))
+    }
+
     /// The current offsets of some queues, which must belong to one topic and one broker.
     pub async fn queue_ranges(&self, places: &[BrokerQueue]) -> Result<Vec<QueueRange>, Error> {
         let Some(BrokerQueue { queue: first, address }) = places.first() else {

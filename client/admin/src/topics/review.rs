@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::{flows, internal, mirrors};
-use serde_json::Value;
 
+use crate::archives::losses::{self, Reduction};
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::handle::Admin;
@@ -23,6 +23,7 @@ pub(crate) struct Review {
     hidden: BTreeMap<String, Vec<String>>,
     /// The old and the new type of each topic whose type changes.
     types: BTreeMap<String, (String, String)>,
+    reductions: Vec<Reduction>,
     pub(crate) queues: BTreeMap<String, QueueChange>,
 }
 
@@ -38,6 +39,7 @@ impl Review {
         let Some(TopicConfig { topic_name: topic, .. }) = new.or(old) else { return Ok(()) };
         self.queues.entry(topic.clone()).or_default().add(&master.name, old, new);
         let Some((old, new)) = old.zip(new) else { return Ok(()) };
+        self.reductions.extend(Reduction::of(cluster, master, old, new));
         let remaining = hidden::remaining(old, new.read_queue_nums, new.perm);
         // The broker will refuse to remove queues of a compacted topic, so that hides nothing.
         if (remaining == 0 || !is_compacted(&old.attributes))
@@ -60,6 +62,7 @@ impl Review {
             places,
         });
         let mut hazards = Vec::from_iter(hidden);
+        hazards.extend(losses::reducing(&admin.cluster, &self.reductions).await);
         for (topic, (from, to)) in self.types {
             if admin.may_have_messages(&topic).await {
                 hazards.push(Hazard::ChangedType { topic, from, to });
@@ -93,10 +96,7 @@ pub(crate) async fn emptying(
         stored => stored?,
     };
     hazards.extend(topics.iter().filter_map(|topic| state_in_use(&stored, topic)));
-    let is_emptied = |it: &&Value| events_topic(&stored, it).is_some_and(|it| topics.contains(&it));
-    let archives = stored.archives.values().filter(is_emptied);
-    let names = archives.filter_map(|it| it["name"].as_str().map(str::to_owned));
-    hazards.extend(Hazard::if_any(names, |names| Hazard::EmptiedArchives { names }));
+    hazards.extend(Box::pin(losses::emptying(cluster, info, &stored, topics)).await?);
     Ok(hazards)
 }
 
@@ -111,11 +111,4 @@ fn state_in_use(stored: &Configuration, topic: &str) -> Option<Hazard> {
         None => ("flow", &stored.flows.iter().find(is_user)?.name),
     };
     Some(Hazard::StateInUse { topic: topic.to_owned(), kind, name: name.clone() })
-}
-
-/// The topic with the events of an archive: its own, or that of its bus.
-fn events_topic<'a>(stored: &'a Configuration, archive: &'a Value) -> Option<&'a str> {
-    let bus = archive["bus"].as_str()?;
-    let of_bus = stored.buses.get(bus).and_then(|it| it["topic"].as_str());
-    Some(archive["copyTopic"].as_str().or(of_bus).unwrap_or(bus))
 }

@@ -28,11 +28,13 @@ const CASES: [(Step, &[Case]); 4] = [
         ("topic update steps --attribute message.type=", "PUT topics/steps", r#"{"attributes": {"message.type": ""}}"#, "changesType"),
         ("topic update orders --queues 1", "PUT topics/orders", r#"{"queues": 1}"#, "hidesMessages mayMoveOrderKeys"),
         ("topic update steps --queues 4", "PUT topics/steps", r#"{"queues": 4}"#, "movesOrderKeys"),
+        ("topic update kept --attribute reserve.time=100", "PUT topics/kept", r#"{"attributes": {"reserve.time": "100"}}"#, "shortensArchives"),
         ("topic update idle --queues 9", "PUT topics/idle", r#"{"queues": 9}"#, "mayMoveOrderKeys"),
         ("topic delete FLOW_TASKS_a", "DELETE topics/FLOW_TASKS_a", "null", "systemObject discardsState"),
         ("topic delete STATE", "DELETE topics/STATE", "null", "systemObject discardsState"),
         ("topic update STATE --access read", "PUT topics/STATE", r#"{"access": "read"}"#, "systemObject"),
         ("topic delete %DLQ%billing", "DELETE topics/%25DLQ%25billing", "null", "discardsGroupMessages"),
+        ("topic update shop --access write", "PUT topics/shop", r#"{"access": "write"}"#, "hidesMessages hidesArchivedEvents"),
         ("topic delete shop", "DELETE topics/shop", "null", "emptiesArchives"),
         ("group update FLOW_GROUP_once --enabled false", "POST groups/FLOW_GROUP_once/pause", "null", "systemObject"),
         ("group delete FLOW_GROUP_once", "DELETE groups/FLOW_GROUP_once", "null", "systemObject"),
@@ -153,7 +155,7 @@ fn fill(shop: &Shop) -> String {
     ] {
         shop.api.send("PUT", &format!("/v1/{path}"), &body).ok();
     }
-    for topic in ["orders", "steps", "%DLQ%billing"] {
+    for topic in ["orders", "steps", "%DLQ%billing", "shop"] {
         send(&mut shop.wire(0), topic, 1, "paid", "one");
     }
     wait_until("the flows to run", || {
@@ -168,8 +170,17 @@ fn fill(shop: &Shop) -> String {
 }
 
 fn add_second_group(shop: &mut Shop, data: &Path) {
-    add_broker(shop, data, "b", &[]);
+    add_broker(
+        shop,
+        data,
+        "b",
+        &[("tieredStoreFilePath", &data.join("objects").display().to_string())],
+    );
     shop.change("PUT", "topics/both", json!({}));
+    shop.change("PUT", "topics/kept", json!({"attributes": {"reserve.time": "200"}}));
+    wait_until("the route", || run(shop, "topic show kept").status.success());
+    shop.api.send("PUT", "/v1/buses/kept", &json!({})).ok();
+    shop.api.send("PUT", "/v1/archives/kept", &json!({"bus": "kept"})).ok();
     wait_until("the route", || run(shop, "topic show both").status.success());
 }
 

@@ -311,3 +311,30 @@ fn the_first_group_is_retired_under_load() {
         "the flow has repeated an event: {unique:?}"
     );
 }
+
+#[test]
+fn the_plan_of_a_retirement_counts_the_messages_that_stay_behind() {
+    let mut site = Site::start(&["a"]);
+    for line in [
+        "topic create orders --queues 1 --attribute reserve.time=900",
+        "topic create notes --queues 1",
+        "group create billing",
+        "pub orders one",
+        "pub orders two",
+        "pub notes old",
+        "group reset billing -t orders --to end -y",
+    ] {
+        site.run(line);
+    }
+    site.start_broker("b");
+    let left_behind = |flags: &str| {
+        let report = site.run(&format!("broker retire a {flags} -o json"));
+        let report: Value = serde_json::from_str(&report).unwrap();
+        let rows = report["leftBehind"].as_array().unwrap().iter();
+        Vec::from_iter(rows.map(|it| format!("{} {} {}", it["kind"], it["name"], it["count"])))
+    };
+    let (read, skipped) = (r#""readMessages" "orders" 2"#, r#""unconsumed" "notes" 1"#);
+    assert_eq!(left_behind("--dry-run"), [read]);
+    assert!(site.run("broker retire a --dry-run").contains("reserve.time of 900 hours"));
+    assert_eq!(left_behind("--skip-unconsumed -y --grace 0s --wait --timeout 2m"), [skipped, read]);
+}

@@ -14,14 +14,14 @@ use super::support::{PAID, Site, expire_log_files, paid, send_orders};
 
 const ROUNDS: u64 = 6;
 
-struct Servers<'a> {
-    data: &'a Path,
-    nameserver: SocketAddr,
-    file_bytes: usize,
+pub(super) struct Servers<'a> {
+    pub(super) data: &'a Path,
+    pub(super) nameserver: SocketAddr,
+    pub(super) file_bytes: usize,
 }
 
 impl Servers<'_> {
-    fn broker(&self, name: &str, port: u16) -> (Process, SocketAddr) {
+    pub(super) fn broker(&self, name: &str, port: u16) -> (Process, SocketAddr) {
         let (objects, port) = (self.data.join("objects").display().to_string(), port.to_string());
         let settings = [
             ("brokerName", name),
@@ -34,7 +34,7 @@ impl Servers<'_> {
         cluster::broker(&self.data.join(name), &self.nameserver.to_string(), &settings).unwrap()
     }
 
-    fn proxy(&self) -> (Process, Site) {
+    pub(super) fn proxy(&self) -> (Process, Site) {
         let (process, proxy) = cluster::proxy(self.nameserver, &[("httpPort", "off")]).unwrap();
         (process, Site::new(Shell { nameserver: self.nameserver, proxy, user: None }))
     }
@@ -130,7 +130,7 @@ fn replay_and_delete(site: &Site, expected: &Value) {
     });
     assert_eq!(site.replayed("again"), *expected);
     let plan = site.shell.ok("broker retire c --dry-run", "");
-    assert!(plan.contains("the events of an archive cannot move"), "{plan}");
+    assert!(plan.contains("audit") && plan.contains("its events move"), "{plan}");
     site.shell.ok("archive delete audit --yes", "");
     wait_until("the deletion of the topics", || {
         !site.shell.ok("topic list --all", "").contains("EVENTBRIDGE_ARCHIVE")

@@ -162,3 +162,35 @@ fn an_archive_has_the_permissions_of_its_bus() {
     clerk.shell.fails("archive create hidden --bus shop --days 2", "", &["another bus"]);
     clerk.shell.fails("event replay r --bus shop --archive hidden", "", &["has no archive"]);
 }
+
+#[test]
+fn a_change_of_a_topic_names_the_archived_events_that_it_costs() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, site) = start(data.path(), None, &[]);
+    site.shell.ok("archive create whole -b shop --days 30", "");
+    site.shell.ok(&format!("archive create audit -b shop --days 30 --pattern {PAID}"), "");
+    send_orders(server.broker, 0..80);
+    assert_eq!(site.settled("audit"), 72);
+    let (hidden, all) =
+        ("hide 60 events of the archive `whole`", "80 events of the archive `whole`");
+    let expiring = format!("let {all} expire after 100 hours");
+    for (command, effect) in [
+        ("update shop --queues 1", hidden),
+        ("update shop --access write", &format!("hide {all}")),
+        ("update shop --attribute reserve.time=100", &expiring),
+        ("update shop --attribute reserve.time=", "expire after 72 hours"),
+        ("purge shop", "drop 80 events and empty the archive `whole`"),
+        ("delete shop", "drop 80 events and empty the archive `whole`"),
+    ] {
+        site.shell.fails(&format!("topic {command}"), "", &[effect, "--yes"]);
+    }
+    let mut file = site.shell.json("export");
+    file["topics"]["shop"]["attributes"].as_object_mut().unwrap().remove("reserve.time");
+    site.shell.fails("import -", &file.to_string(), &[all, "expire after 72 hours"]);
+    site.shell.fails("apply -f -", "topics: [{name: shop, queues: 1}]", &[hidden]);
+    let refusal = site.call("PUT", "/v1/topics/shop", &json!({"queues": 1}));
+    assert!(refusal.to_string().contains(hidden), "{refusal}");
+
+    site.shell.ok("topic update shop --queues 8 --attribute reserve.time=800", "");
+    assert_eq!([site.settled("audit"), site.settled("whole")], [72, 80]);
+}

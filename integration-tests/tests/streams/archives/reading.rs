@@ -218,3 +218,32 @@ fn boto3_creates_an_archive_with_a_retention_and_replays_it() {
     let delivered = "SELECT body ->> '$.detail.n' FROM topic('again') ORDER BY 1";
     assert_eq!(site.sql(delivered), json!([[1], [3], [5], [7], [9]]));
 }
+
+#[test]
+fn a_replay_of_amazon_selects_by_the_time_of_the_event_and_a_native_one_by_the_store_time() {
+    let data = tempfile::tempdir().unwrap();
+    let (_server, site) = start(data.path(), None, &[]);
+    let (bus, now) = ("arn:aws:events:r:1:event-bus/shop", clock::now_ms() / 1000);
+    let entry = |n: i64, time: i64| {
+        json!({"Source": "s", "DetailType": "paid", "Detail": json!({"n": n}).to_string(),
+            "EventBusName": "shop", "Time": time})
+    };
+    let entries = [entry(1, now - 86_400), entry(2, now), entry(4, now - 3 * 86_400)];
+    site.amazon("PutEvents", &json!({"Entries": entries}));
+    for (name, settings) in
+        [("copies", format!(" --days 3 --pattern {PAID}")), ("whole", " --days 3".to_owned())]
+    {
+        site.shell.ok(&format!("archive create {name} -b shop{settings}"), "");
+        site.shell.ok(&format!("topic create {name}"), "");
+        let pattern = json!({"ebreplay": [name]});
+        site.shell
+            .ok(&format!("rule create {name} -b shop --topic {name} --pattern {pattern}"), "");
+        let replay = json!({"ReplayName": name, "Destination": {"Arn": bus},
+            "EventSourceArn": format!("arn:aws:events:r:1:archive/{name}"),
+            "EventStartTime": now - 90_000, "EventEndTime": now - 80_000});
+        site.amazon("StartReplay", &replay);
+        assert_eq!(site.replayed(name), json!([[1, 1, 1]]), "{name}");
+    }
+    site.start_replay("native", "whole", (now - 60) * 1000..boundary());
+    assert_eq!(site.replayed("native"), json!([[3, 3, 7]]));
+}

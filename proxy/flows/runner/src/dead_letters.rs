@@ -24,6 +24,7 @@ const REDRIVE_TIMEOUT: Duration = Duration::from_secs(25);
 struct Pending {
     task: Task,
     offsets: std::ops::Range<i64>,
+    letters: u64,
 }
 
 pub(crate) async fn list(
@@ -31,8 +32,8 @@ pub(crate) async fn list(
     count: usize,
 ) -> Result<(Vec<DeadLetter>, u64), Error> {
     let (mut letters, mut total) = (Vec::new(), 0);
-    for Pending { task, mut offsets } in pending(instance).await? {
-        total += (offsets.end - offsets.start).unsigned_abs();
+    for Pending { task, mut offsets, letters: pending } in pending(instance).await? {
+        total += pending;
         let (queue, wanted, mut bytes) = (&task.spec.inputs[0], letters.len() + count, 0);
         while !offsets.is_empty() && letters.len() < wanted && bytes < LISTED_BYTES_MAX {
             let batch = (wanted - letters.len()).min(32) as i32;
@@ -56,11 +57,11 @@ pub(crate) async fn list(
 /// Processes the current dead letters again, and returns their number. Those that fail again become new dead letters.
 pub(crate) async fn redrive(instance: &Arc<Instance>) -> Result<u64, Error> {
     let mut total = 0;
-    for Pending { task, offsets } in pending(instance).await? {
+    for Pending { task, letters, .. } in pending(instance).await? {
         let outcome = tokio::time::timeout(REDRIVE_TIMEOUT, Box::pin(task::run_once(&task))).await;
         let reason = match outcome {
             Ok(Ok(())) => {
-                total += (offsets.end - offsets.start).unsigned_abs();
+                total += letters;
                 continue;
             }
             Ok(Err(Halt::Wait(reason))) => reason,
@@ -95,8 +96,9 @@ async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
         let stored = task.stored().await?.unwrap_or_default();
         let redriven = stored.work.positions.first().map_or(0, |position| position.offset);
         let start = redriven.max(offsets::min(&brokers.backend, &queue).await?);
-        if start < end {
-            found.push(Pending { task, offsets: start..end });
+        let letters = offsets::count(&brokers.backend, &queue, start..end).await?.unsigned_abs();
+        if letters > 0 {
+            found.push(Pending { task, offsets: start..end, letters });
         }
     }
     Ok(found)

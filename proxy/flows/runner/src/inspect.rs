@@ -58,10 +58,19 @@ pub(crate) async fn sample(
     for queue in &queues {
         let backend = source.cluster.backend()?;
         let end = offsets::max(&backend, queue).await?;
-        let (mut offset, mut bytes) = (offsets::min(&backend, queue).await?.max(end - depth), 0);
+        let stored = offsets::min(&backend, queue).await?..end;
+        let (mut offset, mut bytes) =
+            (offsets::before_last(&backend, queue, stored, depth).await?, 0);
         while offset < end && bytes < SAMPLED_BYTES_MAX / queues.len() {
             let pulled = source.cluster.pull(queue, offset, 256, None, Duration::ZERO).await?;
-            let PullResult::Found { records, next_offset } = pulled else { break };
+            let (records, next_offset) = match pulled {
+                PullResult::Found { records, next_offset } => (records, next_offset),
+                // The broker has skipped a gap.
+                PullResult::Nothing { next_offset } if next_offset > offset => {
+                    (Default::default(), next_offset)
+                }
+                _ => break,
+            };
             (offset, bytes) = (next_offset, bytes + records.len());
             for record in topics::decode(&records) {
                 let event = source.event(&record, &records).ok().flatten();

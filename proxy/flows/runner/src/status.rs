@@ -152,13 +152,14 @@ async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
         measure_partition(task, partition, work.partition.unwrap_or_default(), examined);
         return Ok(());
     }
+    let mut unread = 0;
     for position in work.positions.iter().filter(|it| !task.is_retired(it)) {
         let measured = measure(task, position, status).await;
-        measured
+        unread += measured
             .map_err(|failed| format!("cannot read the queue `{}`: {failed}", position.queue))?;
     }
     if matches!(task.spec.kind, Kind::Source { .. }) {
-        examined.lag_messages = status.positions.iter().map(|it| (it.end - it.offset).max(0)).sum();
+        examined.lag_messages = unread;
     }
     Ok(())
 }
@@ -179,9 +180,9 @@ fn measure_partition(task: &Task, partition: &str, bookmark: Bookmark, examined:
     });
 }
 
-/// Adds the position and the lag in one queue to a status.
-async fn measure(task: &Task, position: &Position, status: &mut TaskStatus) -> Result<(), Failed> {
-    let Some(queue) = names::parse_queue(&position.queue) else { return Ok(()) };
+/// Adds the position and the lag in one queue to a status. Returns the number of unread messages.
+async fn measure(task: &Task, position: &Position, status: &mut TaskStatus) -> Result<i64, Failed> {
+    let Some(queue) = names::parse_queue(&position.queue) else { return Ok(0) };
     let (cluster, offset) = (task.cluster(), position.offset.max(0));
     let end = offsets::max(&*cluster.backend()?, &queue).await?;
     if offset < end
@@ -189,7 +190,8 @@ async fn measure(task: &Task, position: &Position, status: &mut TaskStatus) -> R
     {
         status.lag_seconds = status.lag_seconds.max((clock::now_ms() - stored_ms) as f64 / 1000.0);
     }
+    let unread = offsets::count(&*cluster.backend()?, &queue, offset..end).await?;
     let (topic, broker) = (queue.topic, queue.broker);
     status.positions.push(QueuePosition { topic, broker, queue: queue.id, offset, end });
-    Ok(())
+    Ok(unread)
 }

@@ -158,7 +158,8 @@ async fn backlog(bridge: &Bridge, reader: &Reader) -> Option<i64> {
             offsets::max(backend, &queue)
         )
         .ok()?;
-        backlog += (max - committed.unwrap_or(min).max(min)).max(0);
+        backlog +=
+            offsets::count(backend, &queue, committed.unwrap_or(min).max(min)..max).await.ok()?;
     }
     Some(backlog)
 }

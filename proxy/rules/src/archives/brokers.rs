@@ -1,6 +1,8 @@
 //! The topics of archives on each broker, and their retention.
 
+use admin::archives::retention::{self, ATTRIBUTE, BrokerRetention};
 use backend::{Backend, Failed};
+use protocol::archives::Part;
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -11,7 +13,6 @@ use worker::Queue;
 use worker::topics::config;
 
 use super::definition::Archive;
-use super::retention::{self, ATTRIBUTE, BrokerRetention};
 
 /// The brokers that have a topic, with its configuration there. A cached route could still lack a broker.
 pub(super) async fn holders(
@@ -33,6 +34,17 @@ pub(crate) async fn queues(backend: &Backend, topic: &str) -> Result<Vec<Queue>,
         queues.extend((0..config.read_queue_nums).map(queue));
     }
     Ok(queues)
+}
+
+pub(crate) fn queues_of_part(part: &Part) -> impl Iterator<Item = Queue> {
+    let queue = |id| Queue { topic: part.topic.clone(), broker: part.holder.clone(), id };
+    (0..part.ends.len() as i32).map(queue)
+}
+
+/// Gives a moved part the retention of its archive.
+pub(super) async fn retain_part(backend: &Backend, part: &Part, hours: i64) -> Result<(), Failed> {
+    let Some(config) = config(backend, &part.holder, &part.topic).await? else { return Ok(()) };
+    set_attribute(backend, &part.holder, &config, Some(hours)).await
 }
 
 pub(super) async fn retention(backend: &Backend, broker: &str) -> Result<BrokerRetention, Failed> {
@@ -72,6 +84,9 @@ pub(super) async fn prepare(
     bus: &TopicConfig,
 ) -> Result<(), Failed> {
     let hours = archive.retention_hours();
+    for part in archive.moved.iter().filter(|it| it.holder == broker) {
+        retain_part(backend, part, hours).await?;
+    }
     let Some(topic) = &archive.copy_topic else {
         let current = retention::attribute(&bus.attributes);
         let raised = retention(backend, broker).await?.raised(current, Some(hours));

@@ -1,5 +1,6 @@
 //! Saves and deletes archives, and finds the events that a change would drop.
 
+use admin::archives::retention::{self, BrokerRetention};
 use api::{Error, Result};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
@@ -14,7 +15,6 @@ use serde_json::Value;
 use worker::topics;
 
 use super::definition::{Archive, HOUR_MS, Storage};
-use super::retention::{self, BrokerRetention};
 use super::{brokers, status};
 use crate::bus::Buses;
 use crate::control::trial::Trial;
@@ -108,7 +108,7 @@ pub(crate) async fn save(
         }
         let mut effect = Effect::default();
         effect.warnings.extend(before.and_then(|before| pattern_warning(&before, &after)));
-        let adjusted = match after.storage() {
+        let mut adjusted = match after.storage() {
             Storage::Bus if after.retention_days < days_before => {
                 set_bus_retention(buses, bus.topic(), managed, needed).await
             }
@@ -117,6 +117,10 @@ pub(crate) async fn save(
             }
             _ => Ok(()),
         };
+        for part in after.moved.iter().filter(|_| after.retention_days != days_before) {
+            let retained = brokers::retain_part(backend, part, after.retention_hours()).await;
+            adjusted = adjusted.and(retained.map_err(Error::from));
+        }
         if let Err(Error { message, .. }) = adjusted {
             effect.warnings.push(format!(
                 "the archive is saved, but not every broker has its new retention: {message}"
@@ -204,7 +208,7 @@ async fn loss(
         return Ok(None);
     }
     let topic = archive.copy_topic.as_deref().unwrap_or_else(|| bus.topic());
-    let count = status::count(&buses.backend, topic, from_ms, until_ms).await?;
+    let count = status::count(&buses.backend, archive, topic, from_ms..until_ms).await?;
     let bound = if is_exact { "" } else { "up to " };
     let events = counted(count, "event");
     Ok((count > 0).then(|| format!("{bound}{events} of the archive `{}`{which}", archive.name)))
@@ -285,6 +289,15 @@ pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effec
     effect
         .losses
         .extend(loss(buses, archive, &bus, times, status::is_exact(archive), &which).await?);
+    // The bus does not keep the moved events, however new they are.
+    let newer = until_ms.max(times.0)..i64::MAX;
+    if let count @ 1.. = status::count_moved(&buses.backend, archive, newer).await? {
+        let (bound, name) = (if status::is_exact(archive) { "" } else { "up to " }, &archive.name);
+        let events = counted(count, "event");
+        effect
+            .losses
+            .push(format!("{bound}{events} of the archive `{name}` that a retirement has moved"));
+    }
     Ok(effect)
 }
 
@@ -311,12 +324,17 @@ pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect> {
         Storage::Bus => set_bus_retention(buses, &topic, managed, others).await,
         Storage::Copies => delete_copies(backend, name, &topic).await,
     };
-    let warning = |Error { message, .. }| {
+    let warning = |topic: &str, Error { message, .. }| {
         format!(
             "the archive is deleted, but a broker keeps its events in the topic `{topic}` until they expire: {message}"
         )
     };
-    Ok(Effect { losses: Vec::new(), warnings: Vec::from_iter(cleaned.err().map(warning)) })
+    let mut warnings = Vec::from_iter(cleaned.err().map(|error| warning(&topic, error)));
+    for part in &archive.moved {
+        let deleted = topics::delete(backend, &[&part.holder], &part.topic).await;
+        warnings.extend(deleted.err().map(|failed| warning(&part.topic, failed.into())));
+    }
+    Ok(Effect { losses: Vec::new(), warnings })
 }
 
 async fn delete_copies(backend: &Backend, name: &str, topic: &str) -> Result<()> {

@@ -52,8 +52,6 @@ pub(crate) async fn has_passed(
         return Ok(false);
     }
     let end = offsets::at_time(backend, queue, until_ms).await?;
-    Ok(read(backend, topic, queue)
-        .await
-        .map_err(unavailable)?
-        .is_some_and(|(checkpoint, _)| checkpoint.next >= end))
+    let stored = read(backend, topic, queue).await.map_err(unavailable)?;
+    Ok(stored.is_some_and(|(checkpoint, _)| checkpoint.next >= end))
 }

@@ -13,8 +13,7 @@ use bytes::Bytes;
 use events::event::Event;
 use protocol::archives as copy;
 use protocol::header::pull::PullMessage;
-use protocol::properties::{self, name};
-use protocol::record::{PROPERTIES_BYTES_MAX, Record, sys_flag};
+use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::process::Shutdown;
@@ -41,10 +40,6 @@ const COMMIT_PERIOD: Duration = Duration::from_secs(1);
 /// The limits of one append, which a single copy may exceed.
 const APPEND_BYTES_MAX: usize = 2 << 20;
 const APPEND_MESSAGES_MAX: usize = 8192;
-/// The broker needs room for the properties that it adds.
-const COPY_PROPERTIES_BYTES_MAX: usize = PROPERTIES_BYTES_MAX - 256;
-/// A packed copy keeps its tag, its keys and its id as properties if each is at most this long.
-const PACKED_PROPERTY_BYTES_MAX: usize = 8192;
 
 /// Runs until `stop` is cancelled. After any failure, the task starts again from the stored checkpoint.
 pub(crate) async fn run(buses: &Buses, reader: &Reader, queue: &Queue, stop: &Shutdown) {
@@ -254,7 +249,7 @@ impl Copy {
     /// `record` must borrow from `records`, and carry `event`.
     fn of(record: &Record<'_>, records: &Bytes, event: &Event) -> Self {
         let (flag, copied) = (record.flag, copy::properties(record));
-        if copied.len() <= COPY_PROPERTIES_BYTES_MAX && !record.body.is_empty() {
+        if copied.len() <= copy::COPY_PROPERTIES_BYTES_MAX && !record.body.is_empty() {
             let sys_flag = record.sys_flag & (sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK);
             return Self {
                 flag,
@@ -266,12 +261,7 @@ impl Copy {
         // A broker would refuse this message, and the archive could never continue.
         let (stored, body) = event.to_message();
         let (mut packed, body) = pack(&stored, &body);
-        for name in [name::TAGS, name::KEYS, name::UNIQ_KEY] {
-            let value =
-                properties::get(&copied, name).filter(|it| it.len() <= PACKED_PROPERTY_BYTES_MAX);
-            value.into_iter().for_each(|value| properties::append(&mut packed, name, value));
-        }
-        copy::mark(&mut packed, record);
+        copy::mark_packed(&mut packed, &copied, record);
         Self { flag, sys_flag: 0, body, properties: packed }
     }
 }

@@ -3,7 +3,7 @@
 use events::event::{Event, REPLAY};
 use events::pattern::{Dialect, Pattern};
 use events::rule::{DEFAULT_BUS, Invalid, RULE_BYTES_MAX, check_name};
-use protocol::archives;
+use protocol::archives::{self, Part};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -38,6 +38,10 @@ pub struct Archive {
     pub copy_topic: Option<String>,
     #[serde(default)]
     pub created_ms: i64,
+    /// The events that have left a retired broker group. `ferromq broker retire` sets this field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<Value>")]
+    pub moved: Vec<Part>,
 }
 
 fn default_bus() -> String {
@@ -105,6 +109,7 @@ impl Archive {
         self.parse_pattern()?;
         before.map_or(Ok(()), |before| self.check_change(before))?;
         self.created_ms = before.map_or(now_ms, |before| before.created_ms);
+        self.moved = before.map(|before| before.moved.clone()).unwrap_or_default();
         self.copy_topic = match before.filter(|before| before.retention_days > 0) {
             Some(before) => before.copy_topic.clone(),
             None => (self.retention_days > 0 && self.pattern.is_some())

@@ -1,7 +1,12 @@
 //! Counts the events of an archive, and those that it has yet to copy.
 
+use std::ops::Range;
+use std::sync::Arc;
+
+use admin::scan::Direction;
 use api::Result;
 use backend::{Backend, Failed};
+use protocol::archives::{self, Part};
 use protocol::header::topic::GetTopicSize;
 use remoting::clock;
 use schemars::JsonSchema;
@@ -34,7 +39,7 @@ pub(crate) struct ArchiveStatus {
     warnings: Vec<String>,
 }
 
-/// The offsets of an archive's events in one queue of its topic. `end` is exclusive.
+/// The offsets of an archive's events in one queue, as SQL shows them. `end` is exclusive.
 #[derive(Debug, Serialize, JsonSchema)]
 struct ArchiveQueue {
     broker: String,
@@ -76,13 +81,23 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
                 }
                 None => offsets::at_time(backend, queue, oldest_ms).await?,
             };
-            status.waiting += (offsets::max(backend, queue).await? - next).max(0);
+            let end = offsets::max(backend, queue).await?;
+            status.waiting += offsets::count(backend, queue, next..end).await?;
         }
     }
     for queues in
         brokers::queues(backend, &status.topic).await?.chunk_by(|a, b| a.broker == b.broker)
     {
-        status.add_broker(backend, queues, oldest_ms).await?;
+        status.add_broker(backend, archive, queues, oldest_ms).await?;
+    }
+    for part in &archive.moved {
+        let (queues, holder) = (brokers::queues(backend, &part.topic).await?, &part.holder);
+        if queues.is_empty() {
+            let warning = format!("the moved events on the broker `{holder}` cannot be counted");
+            status.warnings.push(warning);
+        } else {
+            status.add_broker(backend, archive, &queues, oldest_ms).await?;
+        }
     }
     for queues in of_bus.chunk_by(|a, b| a.broker == b.broker) {
         let broker = &queues[0].broker;
@@ -95,24 +110,20 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
 impl ArchiveStatus {
     async fn add_broker(
         &mut self,
-        backend: &Backend,
+        backend: &Arc<Backend>,
+        archive: &Archive,
         queues: &[Queue],
         oldest_ms: i64,
     ) -> Result<(), Failed> {
         let (mut stored, mut events) = (0, 0);
         for queue in queues {
-            let start = search::offset_at(backend, queue, oldest_ms).await?;
-            let end = offsets::max(backend, queue).await?.max(start);
-            stored += end - offsets::min(backend, queue).await?.min(start);
-            events += end - start;
-            self.queues.push(ArchiveQueue {
-                broker: queue.broker.clone(),
-                queue: queue.id,
-                start,
-                end,
-            });
+            let offsets = between(backend, archive, queue, oldest_ms..i64::MAX).await?;
+            let all = offsets::min(backend, queue).await?..offsets.end;
+            stored += offsets::count(backend, queue, all).await?;
+            events += offsets::count(backend, queue, offsets.clone()).await?;
+            self.queues.push(shown(backend, archive, queue, offsets).await?);
         }
-        let request = GetTopicSize { topic: self.topic.clone() };
+        let request = GetTopicSize { topic: queues[0].topic.clone() };
         let bytes = match backend.ask(&queues[0].broker, &request, Vec::new()).await {
             // RocketMQ's brokers do not report the size of a topic.
             Err(Failed::Refused { .. }) => 0,
@@ -124,21 +135,74 @@ impl ArchiveStatus {
     }
 }
 
-/// The number of messages of a topic with an original store time from `from_ms` until before `until_ms`.
+/// Gives some offsets of a queue the label and the positions that they have for readers.
+async fn shown(
+    backend: &Arc<Backend>,
+    archive: &Archive,
+    queue: &Queue,
+    Range { start, end }: Range<i64>,
+) -> Result<ArchiveQueue, Failed> {
+    let Some(part) = archive.moved.iter().find(|it| it.topic == queue.topic) else {
+        let broker = Part::label_of_unmoved(&archive.moved, &queue.broker);
+        return Ok(ArchiveQueue { broker, queue: queue.id, start, end });
+    };
+    let mut reader = search::reader(backend, queue, start..end, Direction::Forward);
+    let (records, end) = (reader.next_records().await.map_err(search::failed)?, part.end(queue.id));
+    let start = records.first().map_or(end, |it| archives::position(&it.record()));
+    Ok(ArchiveQueue { broker: part.label(), queue: queue.id, start, end })
+}
+
+/// The offsets of an archive's events with some original store times, in a queue of its topic or of a moved part.
+async fn between(
+    backend: &Backend,
+    archive: &Archive,
+    queue: &Queue,
+    stored_ms: Range<i64>,
+) -> Result<Range<i64>, Failed> {
+    let mut start = search::offset_at(backend, queue, stored_ms.start).await?;
+    let end = match stored_ms.end {
+        i64::MAX => offsets::max(backend, queue).await?,
+        until_ms => search::offset_at(backend, queue, until_ms).await?,
+    };
+    if !archives::is_moved(&queue.topic) {
+        start = search::first_unmoved(backend, queue, start..end, &archive.moved).await?;
+    }
+    Ok(start..end.max(start))
+}
+
+/// The number of stored messages of an archive with some original store times. `topic` has those that have not moved.
 pub(super) async fn count(
     backend: &Backend,
+    archive: &Archive,
     topic: &str,
-    from_ms: i64,
-    until_ms: i64,
+    stored_ms: Range<i64>,
+) -> Result<i64, Failed> {
+    let moved = count_moved(backend, archive, stored_ms.clone()).await?;
+    Ok(moved + count_in(backend, archive, topic, stored_ms).await?)
+}
+
+pub(super) async fn count_moved(
+    backend: &Backend,
+    archive: &Archive,
+    stored_ms: Range<i64>,
+) -> Result<i64, Failed> {
+    let mut count = 0;
+    for part in archive.moved.iter().filter(|_| !stored_ms.is_empty()) {
+        count += count_in(backend, archive, &part.topic, stored_ms.clone()).await?;
+    }
+    Ok(count)
+}
+
+async fn count_in(
+    backend: &Backend,
+    archive: &Archive,
+    topic: &str,
+    stored_ms: Range<i64>,
 ) -> Result<i64, Failed> {
     let mut count = 0;
     for queue in brokers::queues(backend, topic).await? {
-        let start = search::offset_at(backend, &queue, from_ms).await?;
-        let end = match until_ms {
-            i64::MAX => offsets::max(backend, &queue).await?,
-            _ => search::offset_at(backend, &queue, until_ms).await?,
-        };
-        count += (end - start).max(0);
+        let offsets = between(backend, archive, &queue, stored_ms.clone()).await?;
+        count += offsets::count(backend, &queue, offsets).await?;
     }
     Ok(count)
 }

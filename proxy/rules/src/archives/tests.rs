@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use admin::archives::retention::{self, BrokerRetention};
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
 use protocol::record::Record;
@@ -11,7 +12,6 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::definition::{Archive, CompiledArchive, HOUR_MS, Storage};
-use super::retention::{self, BrokerRetention};
 
 const DAY_MS: i64 = 24 * HOUR_MS;
 

@@ -4,9 +4,10 @@ use std::ops::{Deref, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin::scan::{self, Batch, Direction, Reader, Response, Source};
+use admin::scan::{self, Batch, Direction, Reader, Response, Source, StoredRecord};
 use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
+use protocol::archives::Part;
 use protocol::body::MessageQueue;
 use protocol::header::pull::PullMessage;
 use worker::offsets;
@@ -18,6 +19,27 @@ use crate::names::GROUP;
 pub(crate) async fn offset_at(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64, Failed> {
     let offsets = 0..offsets::max(backend, queue).await?;
     scan::offset_at(&source(backend, queue), offsets, at_ms).await.map_err(failed)
+}
+
+/// The first of the `offsets` in an archive's own topic that none of its parts replaces.
+pub(crate) async fn first_unmoved(
+    backend: &Backend,
+    queue: &Queue,
+    offsets: Range<i64>,
+    parts: &[Part],
+) -> Result<i64, Failed> {
+    scan::first_unmoved(&source(backend, queue), offsets, parts).await.map_err(failed)
+}
+
+/// The last message before the offset `end`.
+pub(crate) async fn last(
+    backend: &Arc<Backend>,
+    queue: &Queue,
+    end: i64,
+) -> Result<Option<StoredRecord>, Failed> {
+    let stored = offsets::min(backend, queue).await?..offsets::max(backend, queue).await?.min(end);
+    let mut earlier = reader(backend, queue, stored, Direction::Backward);
+    Ok(earlier.next_records().await.map_err(failed)?.into_iter().next())
 }
 
 pub(crate) fn reader(

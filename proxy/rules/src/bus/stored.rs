@@ -1,13 +1,13 @@
 //! Decodes events from stored messages, whether the event API or an ordinary producer wrote them.
 
 use std::borrow::Cow;
-use std::io::Write as _;
 
 use bytes::Bytes;
 use events::delivery::Fingerprint;
 use events::event::Event;
-use flate2::write::ZlibEncoder;
 use protocol::compression::{GZIP_MAGIC, decompress};
+use protocol::deliveries::PACKED;
+pub(crate) use protocol::deliveries::pack;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
@@ -18,9 +18,6 @@ const IDS_BY_OFFSET: &[u8] = b"1";
 pub(crate) const IDS_BY_FINGERPRINT: &[u8] = b"2";
 /// The extension attribute that names the compression of data that is delivered without being decompressed.
 const ENCODING: &str = "contentencoding";
-/// The property of a packed message, whose body is the event's properties followed by its data, compressed together.
-/// The value is the length of the properties in bytes.
-const PACKED: &str = "EB_PACKED";
 
 /// Decodes the event in `record`, which must borrow from the buffer `records`.
 pub(crate) fn read_event(
@@ -57,7 +54,9 @@ pub(crate) fn read_event(
 /// The event fingerprint that goes into delivery ids. `None` if an earlier release published the event: a receiver may
 /// already have seen the delivery id that is derived from the offset alone.
 pub(crate) fn fingerprint(record: &Record<'_>) -> Option<Fingerprint> {
-    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) {
+    // The offsets of moved events also occur in the other topics of their archive.
+    let is_moved = protocol::archives::is_moved(record.topic);
+    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) && !is_moved {
         return None;
     }
     let message_id = properties::get_str(record.properties, name::UNIQ_KEY).unwrap_or_default();
@@ -78,14 +77,6 @@ fn decompressed(record: &Record<'_>) -> Result<Option<Bytes>, &'static str> {
             _ => "deflate",
         }
     })
-}
-
-/// Compresses properties and body together, for a message that would otherwise exceed a broker's size limits.
-pub(crate) fn pack(stored: &[u8], body: &[u8]) -> (Vec<u8>, Bytes) {
-    let mut encoder = ZlibEncoder::new(Vec::new(), flate2::Compression::default());
-    let written = encoder.write_all(stored).and_then(|()| encoder.write_all(body));
-    let packed = written.and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail");
-    (properties::encode([(PACKED, stored.len().to_string().as_str())]), packed.into())
 }
 
 fn unpack(stored: &[u8], body: &[u8]) -> Option<(Vec<u8>, Bytes)> {

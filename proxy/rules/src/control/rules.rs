@@ -216,13 +216,17 @@ impl Control {
     }
 
     /// Starts a replay, which delivers stored events again.
-    pub(crate) async fn start_replay(&self, replay: Replay) -> Result<Replay> {
+    pub(crate) async fn start_replay(&self, mut replay: Replay) -> Result<Replay> {
         let topic = self.try_replay(&replay)?;
+        let archive = replay.archive.as_deref().map(|name| self.configuration.archive(name));
+        replay.moved = archive.transpose()?.map(|it| it.archive.moved.clone()).unwrap_or_default();
+        let mut queues = queues_of(&self.backend, &topic).await?;
+        queues.extend(replay.moved.iter().flat_map(crate::archives::brokers::queues_of_part));
         let reader = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() };
         let record = key("replay", &[&replay.bus, &replay.name]);
-        for queue in queues_of(&self.backend, &topic).await? {
-            self.set_start(&reader, &queue, &Origin::Start(Start::Timestamp(replay.from_ms)))
-                .await?;
+        let start = Origin::Start(Start::Timestamp(replay.stored_ms().start));
+        for queue in queues {
+            self.set_start(&reader, &queue, &start).await?;
         }
         self.configuration
             .update(&record, |before: Option<Replay>| {

@@ -93,7 +93,7 @@ fn oldest_ms(plan: &Plan, reader: &Reader) -> Option<i64> {
             let compiled = plan.rule(bus, rule)?;
             start_ms(compiled.rule.start, compiled.rule.created_ms)
         }
-        Reader::Replay { bus, replay } => plan.replay(bus, replay).map(|replay| replay.from_ms),
+        Reader::Replay { bus, replay } => plan.replay(bus, replay).map(|it| it.stored_ms().start),
         Reader::Archive { .. } | Reader::Retries | Reader::Schedules => None,
     }
 }
@@ -124,7 +124,7 @@ impl Router<'_> {
         // Keep the plan locked until this function returns, or a new delivery queue could start with an outdated target.
         let plan = self.buses.configuration.plan();
         let targets = plan.matching(&in_flight.reader, &event);
-        if targets.is_empty() || !replays::includes(&plan, &in_flight.reader, record, &event) {
+        if targets.is_empty() || !replays::includes(&plan, in_flight, record, &event) {
             return;
         }
         in_flight.hold(offset, targets.len(), bytes(record, &event));

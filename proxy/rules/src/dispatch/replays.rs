@@ -1,31 +1,34 @@
 //! Finds the end of a replay, and the events that a replay of an archive includes.
 
-use admin::scan::Direction;
 use api::{Error, Result};
 use events::event::Event;
 use events::rule::{Progress, Replay};
-use protocol::archives;
+use protocol::archives::{self, Part};
 use protocol::record::Record;
 use remoting::clock;
-use worker::{Queue, offsets};
+use worker::{Queue, offsets, topics};
 
 use crate::archives::{brokers, checkpoint};
 use crate::bus::{Buses, search};
+use crate::delivery::job::InFlight;
 use crate::names::Reader;
 use crate::plan::Plan;
 
-/// Whether a reader may deliver an event. Only a replay of an archive reads events that it must skip.
-pub(super) fn includes(plan: &Plan, reader: &Reader, record: &Record<'_>, event: &Event) -> bool {
-    let Reader::Replay { bus, replay } = reader else { return true };
-    let Some(Replay { archive: Some(name), from_ms, until_ms, .. }) = plan.replay(bus, replay)
-    else {
+/// Whether a reader may deliver an event. Only a replay reads events that it must skip.
+pub(super) fn includes(plan: &Plan, from: &InFlight, record: &Record<'_>, event: &Event) -> bool {
+    let Reader::Replay { bus, replay } = &from.reader else { return true };
+    let (Some(replay), stored_ms) = (plan.replay(bus, replay), archives::stored_ms(record)) else {
         return true;
     };
-    plan.archives.get(name).is_some_and(|compiled| {
-        let from_ms = compiled.archive.oldest_ms(clock::now_ms()).max(*from_ms);
-        (from_ms..*until_ms).contains(&archives::stored_ms(record))
-            && compiled.includes(|| Some(event))
-    })
+    let Some(name) = &replay.archive else {
+        return replay.stored_until_ms.is_none() || replay.covers(event, stored_ms);
+    };
+    replay.covers(event, stored_ms)
+        && !Part::last(&replay.moved, &from.queue.broker).is_some_and(|it| it.replaces(record))
+        && plan.archives.get(name).is_some_and(|compiled| {
+            stored_ms >= compiled.archive.oldest_ms(clock::now_ms())
+                && compiled.includes(|| Some(event))
+        })
 }
 
 /// The store time at which the reader of a queue ends; `None` if it is unknown at present.
@@ -33,15 +36,13 @@ pub(super) fn includes(plan: &Plan, reader: &Reader, record: &Record<'_>, event:
 /// In the topic of an archive, the reader ends after the last wanted copy that exists now. If more copies follow, the
 /// replay is not complete, and its reader is started again.
 pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue) -> Option<i64> {
-    let until_ms = buses.configuration.replay(bus, name).ok()?.until_ms;
+    let until_ms = buses.configuration.replay(bus, name).ok()?.stored_ms().end;
     if !archives::has_copies(&queue.topic) {
         return Some(until_ms);
     }
     let end = search::offset_at(&buses.backend, queue, until_ms).await.ok()?;
-    let start = offsets::min(&buses.backend, queue).await.ok()?;
-    let mut earlier = search::reader(&buses.backend, queue, start..end, Direction::Backward);
-    let records = earlier.next_records().await.ok()?;
-    Some(records.first().map_or(0, |last| last.record().store_timestamp + 1))
+    let last = search::last(&buses.backend, queue, end).await.ok()?;
+    Some(last.map_or(0, |last| last.record().store_timestamp + 1))
 }
 
 /// Marks a replay as finished if all its queues have been replayed. Each reader calls this at the end of its queue.
@@ -60,26 +61,35 @@ pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
 async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool> {
     let Buses { backend, configuration, .. } = buses;
     let topic = configuration.plan().replay_topic(replay);
-    let queues = match topic.filter(|topic| archives::has_copies(topic)) {
+    let stored_ms = replay.stored_ms();
+    let mut queues = match topic.filter(|topic| archives::has_copies(topic)) {
         None => buses.queues(&replay.bus).await?,
         Some(topic) => {
             for queue in brokers::queues(backend, configuration.bus(&replay.bus)?.topic()).await? {
-                if !checkpoint::has_passed(backend, &topic, &queue, replay.until_ms).await? {
+                if !checkpoint::has_passed(backend, &topic, &queue, stored_ms.end).await? {
                     return Ok(false);
                 }
             }
             brokers::queues(backend, &topic).await?
         }
     };
+    for part in &replay.moved {
+        // A missing topic would look like an empty one.
+        if topics::config(backend, &part.holder, &part.topic).await?.is_none() {
+            return Ok(false);
+        }
+        queues.extend(brokers::queues_of_part(part));
+    }
     let group = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() }.group();
     for queue in queues {
-        let end = search::offset_at(backend, &queue, replay.until_ms).await?;
+        let end = search::offset_at(backend, &queue, stored_ms.end).await?;
         let done = match offsets::committed(backend, &group, &queue).await? {
             Some(offset) => offset,
             // A reader commits only after it has advanced.
-            None => search::offset_at(backend, &queue, replay.from_ms).await?,
+            None => search::offset_at(backend, &queue, stored_ms.start).await?,
         };
-        if done < end {
+        // The offsets between them can be a gap, in which a reader has nothing to do.
+        if offsets::count(backend, &queue, done..end).await? > 0 {
             return Ok(false);
         }
     }

@@ -72,7 +72,10 @@ impl<R> DecodedRows<R> {
                     self.rows.push(Row {
                         broker: stored.broker.clone(),
                         queue: stored.queue,
-                        offset: record.queue_offset,
+                        offset: match self.scan.table {
+                            TableKind::Archive => protocol::archives::position(record),
+                            _ => record.queue_offset,
+                        },
                         part,
                         stored_ms: stored.record.stored_ms,
                         content: content.unwrap_or(Content::Unreadable),

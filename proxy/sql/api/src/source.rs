@@ -7,6 +7,7 @@ use admin::scan::QueueRange;
 use api::{Caller, Kind, READ};
 use events::event::Event;
 use parking_lot::Mutex;
+use protocol::archives::Part;
 use rules::{ArchiveContents, Bridge, tables};
 use sql::{Decoder, Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
 
@@ -61,21 +62,35 @@ impl Source for ClusterSource {
 
     fn scan(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {
         if scan.table != TableKind::Archive {
-            return self.read(scan);
+            return self.read(scan, &[]);
         }
         let contents = self.archive(&scan.name)?;
-        let rows = self.read(&archives::narrowed(scan, &contents))?;
+        let rows = self.read(&archives::narrowed(scan, &contents), contents.moved())?;
         Ok(Box::new(archives::ArchiveRows { rows, contents }))
     }
 }
 
 impl ClusterSource {
-    fn read(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {
+    /// `parts` are the moved events of an archive.
+    fn read(&self, scan: &Scan, parts: &[Part]) -> Result<Box<dyn Rows>, Error> {
         let (snapshot, requests) = (self.open(scan.table, &scan.name)?, &self.requests);
-        let (queues, meter) = (snapshot.select(scan)?, &requests.meter);
-        self.seen.lock().brokers.extend(queues.iter().map(|queue| queue.broker.clone()));
-        let (keys, tags) = (index::keys(scan), tag_expression(scan));
-        let is_indexed = (keys.is_some() || tags.is_some()) && self.is_indexed(&snapshot, scan)?;
+        let mut queues = match parts {
+            [] => snapshot.select(scan)?,
+            _ => archives::select_unmoved(requests, &snapshot, scan, parts)?,
+        };
+        let (keys, tags, meter) = (index::keys(scan), tag_expression(scan), &requests.meter);
+        let mut is_indexed =
+            (keys.is_some() || tags.is_some()) && self.is_indexed(&snapshot, scan)?;
+        for part in parts.iter().filter(|it| !self.without_brokers.contains(&it.holder)) {
+            if scan.brokers.as_ref().is_none_or(|labels| labels.contains(&part.label())) {
+                let cached = self.seen.lock().snapshots.get(&part.topic).cloned();
+                let moved = cached.map_or_else(|| self.take_snapshot(part.topic.clone()), Ok)?;
+                queues.extend(archives::select_part(requests, &moved, scan, part)?);
+                is_indexed = is_indexed && self.is_indexed(&moved, scan)?;
+            }
+        }
+        let broker = |queue: &QueueRange| Arc::<str>::from(queue.place.queue.broker_name.as_str());
+        self.seen.lock().brokers.extend(queues.iter().map(broker));
         if let Some(keys) = keys.filter(|_| is_indexed && !snapshot.is_static)
             && let Some(found) = index::find(requests, &queues, &keys, scan)?
         {

@@ -183,15 +183,16 @@ async fn cancel(plan: &RetirePlan, common: &Common, out: &mut dyn Write) -> Resu
 fn print(report: &RetireReport, format: Format, out: &mut dyn Write) -> std::io::Result<()> {
     const COLUMNS: &str = "kind name count action detail";
     report.warnings.iter().for_each(|warning| notice(warning));
+    let all = [&report.dependents[..], &report.left_behind].concat();
     match format {
         Format::Json | Format::Yaml => print_record(report, format, out),
-        Format::Table | Format::Wide if report.dependents.is_empty() => Ok(()),
-        Format::Wide | Format::Csv => Table::of(COLUMNS, &report.dependents).print(format, out),
+        Format::Table | Format::Wide if all.is_empty() => Ok(()),
+        Format::Wide | Format::Csv => Table::of(COLUMNS, &all).print(format, out),
         Format::Table => {
-            let kinds = report.dependents.chunk_by(|one, other| one.kind == other.kind);
+            let kinds = all.chunk_by(|one, other| one.kind == other.kind);
             let rows = Vec::from_iter(kinds.flat_map(|rows| rows.iter().take(LISTED_MAX)));
             Table::of(COLUMNS, &rows).print(format, out)?;
-            match report.dependents.len() - rows.len() {
+            match all.len() - rows.len() {
                 0 => Ok(()),
                 more => writeln!(out, "and {more} more; -o wide lists all"),
             }

@@ -32,7 +32,7 @@ fn contains(contents: &ArchiveContents, record: &Record<'_>) -> bool {
         let sys_flag = record.sys_flag & !sys_flag::COMPRESSED;
         tables::event(&Record { body: &body, sys_flag, ..record.clone() }, &body)
     };
-    record.topic == contents.topic
+    (record.topic == contents.topic || contents.moved().iter().any(|it| it.topic == record.topic))
         && archives::stored_ms(record) >= contents.oldest_ms
         && contents.compiled.includes(event)
 }
@@ -43,7 +43,8 @@ pub(crate) async fn search(
 ) -> Result<Json<MessagePage>> {
     let (contents, (scope, filter, after)) = (open(&state, &call)?, browse::parse(&call)?);
     let from_ms = scope.from_ms.max(Some(contents.oldest_ms));
-    let scope = Scope { topic: contents.topic.clone(), from_ms, is_archive: true, ..scope };
+    let (topic, moved) = (contents.topic.clone(), contents.moved().to_vec());
+    let scope = Scope { topic, from_ms, is_archive: true, moved, ..scope };
     let (key, limit) = (filter.key().map(str::to_owned), view::limit(call.query.limit)?);
     let view = View::with_fields(call.query.fields.as_deref())?;
     let view = view.decoding(state.formats(&contents.bus_topic, &call.caller).await);
@@ -58,7 +59,9 @@ pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>>
     let (contents, id) = (open(&state, &call)?, call.param("id"));
     let name = &contents.compiled.archive.name;
     let missing = || Error::not_found(format!("the archive `{name}` has no message `{id}`"));
-    let located = match state.context.admin()?.locate_message(&contents.topic, id).await {
+    let admin = state.context.admin()?;
+    let located = match Box::pin(admin.locate_archived(&contents.topic, contents.moved(), id)).await
+    {
         Err(admin::Error::NotFound(_) | admin::Error::NoSuch { .. }) => return Err(missing()),
         located => located?,
     };

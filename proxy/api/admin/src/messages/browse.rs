@@ -37,7 +37,7 @@ pub(crate) fn parse(call: &Call<MessageQuery>) -> Result<(Scope, Filter, Option<
     let after = after.filter(|it| !it.is_empty()).map(|it| it.parse::<Cursor>()).transpose();
     let after = after.map_err(|error| Error::invalid_parameter("after", error.to_string()))?;
     let (topic, broker) = (call.param("topic").to_owned(), broker.filter(|it| !it.is_empty()));
-    Ok((Scope { topic, broker, queue, from_ms, to_ms, is_archive: false }, filter, after))
+    Ok((Scope { topic, broker, queue, from_ms, to_ms, ..Scope::default() }, filter, after))
 }
 
 pub(crate) async fn search(

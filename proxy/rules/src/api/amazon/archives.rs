@@ -12,6 +12,7 @@ use super::input::{Input, if_exists, last, milliseconds, page, seconds};
 use crate::archives::definition::{Archive, DAYS_MAX};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;
+use crate::bus::search;
 use crate::plan::keys::replay_details;
 
 /// The fields of `StartReplay` that do not affect the replay.
@@ -164,13 +165,17 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
             }
             found => (found.map(|it| it.name), None, Dialect::Aws),
         };
+        let from_ms = milliseconds(input.0.get("EventStartTime"), "EventStartTime")?;
+        let until_ms = milliseconds(input.0.get("EventEndTime"), "EventEndTime")?;
         let replay = Replay {
+            stored_until_ms: Some(until_ms.max(stored_until_ms(bridge, &bus).await?)),
+            moved: Vec::new(),
             bus,
             name: name.to_owned(),
             archive,
             rules: rules.filter_map(Value::as_str).map(|arn| last(arn).to_owned()).collect(),
-            from_ms: milliseconds(input.0.get("EventStartTime"), "EventStartTime")?,
-            until_ms: milliseconds(input.0.get("EventEndTime"), "EventEndTime")?,
+            from_ms,
+            until_ms,
             pattern,
             dialect,
             state: Progress::Running,
@@ -197,6 +202,16 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
         }
         _ => Ok(replay_out(bridge, &replay)),
     }
+}
+
+/// A time after the store times of all events of a bus so far. The clocks of its brokers may be ahead.
+async fn stored_until_ms(bridge: &Bridge, bus: &str) -> Result<i64> {
+    let (backend, mut newest_ms) = (&bridge.buses.backend, remoting::clock::now_ms());
+    for queue in bridge.buses.queues(bus).await? {
+        let last = search::last(backend, &queue, i64::MAX).await?;
+        newest_ms = newest_ms.max(last.map_or(0, |it| it.stored_ms));
+    }
+    Ok(newest_ms + 1)
 }
 
 /// The archive that `source` names; `None` if `source` is not the ARN of an archive. The archive must belong to `bus`,

@@ -33,6 +33,8 @@ struct Export<'a> {
     table: String,
     /// The most offsets that one query covers.
     span: i64,
+    /// Every stored message is an event of the archive.
+    is_exact: bool,
     events: u64,
     files: u64,
 }
@@ -61,7 +63,8 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     let number = |value: &Value| value.as_i64().unwrap_or(0);
     let event_bytes = (number(&status["bytes"]) / number(&status["events"]).max(1)).max(1);
     let span = (QUERY_BYTES / event_bytes).clamp(1, QUERY_OFFSETS_MAX);
-    let mut export = Export { server, dir, table, span, events: 0, files: 0 };
+    let is_exact = status["isExact"] == true;
+    let mut export = Export { server, dir, table, span, is_exact, events: 0, files: 0 };
     for queue in list(&status["queues"]) {
         let (broker, id) = (text(&queue["broker"]), number(&queue["queue"]));
         let done = exported.get(&stem(&broker, id)).copied().unwrap_or(0);
@@ -96,6 +99,11 @@ impl Export<'_> {
                 first_row(self.server, &format!("SELECT offset, stored_ms {rows} LIMIT 1"))?;
             let [first, stored_ms] = first[..] else {
                 start = limit;
+                // A gap can have billions of offsets, and a query finds its end without reading them.
+                if self.is_exact {
+                    let rest = format!("SELECT offset {source} AND offset >= {limit} LIMIT 1");
+                    start = first_row(self.server, &rest)?.first().copied().unwrap_or(end);
+                }
                 continue;
             };
             // The file ends before the first event of a later day.

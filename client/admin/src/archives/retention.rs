@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 
 /// The topic attribute with the retention. Only tiered storage observes it.
-pub(crate) const ATTRIBUTE: &str = protocol::attributes::RESERVE_TIME;
+pub const ATTRIBUTE: &str = protocol::attributes::RESERVE_TIME;
 /// The default of `fileReservedTime` and of `tieredStoreFileReservedTime`.
 const DEFAULT_HOURS: i64 = 72;
 
 /// The retention settings of one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BrokerRetention {
+pub struct BrokerRetention {
     /// The retention of log files, which applies to all topics.
-    pub(crate) local: i64,
+    pub local: i64,
     /// The retention of a topic without the attribute in tiered storage, if the broker has that.
-    pub(crate) tiered: Option<i64>,
+    pub tiered: Option<i64>,
 }
 
 impl BrokerRetention {
-    pub(crate) fn of(settings: &BTreeMap<String, String>) -> Self {
+    /// The assumption for a broker whose settings cannot be read.
+    pub(crate) const UNKNOWN: Self = Self { local: 0, tiered: Some(DEFAULT_HOURS) };
+
+    pub fn of(settings: &BTreeMap<String, String>) -> Self {
         let text = |key: &str| settings.get(key).filter(|it| !matches!(it.as_str(), "" | "null"));
         let hours = |key| text(key).and_then(|it| it.parse().ok()).unwrap_or(DEFAULT_HOURS);
         let is_tiered = text("objectStoreBucket").or_else(|| text("tieredStoreFilePath")).is_some()
@@ -27,7 +30,7 @@ impl BrokerRetention {
     }
 
     /// Returns the reason if the broker cannot keep messages for this long.
-    pub(crate) fn check(self, broker: &str, hours: i64) -> Result<(), String> {
+    pub fn check(self, broker: &str, hours: i64) -> Result<(), String> {
         if self.tiered.is_some() || hours <= self.local {
             return Ok(());
         }
@@ -39,13 +42,13 @@ impl BrokerRetention {
     }
 
     /// The time for which the broker keeps a topic whose attribute has this value.
-    pub(crate) fn effective(self, attribute: Option<i64>) -> i64 {
+    pub fn effective(self, attribute: Option<i64>) -> i64 {
         self.tiered.map_or(self.local, |default| attribute.unwrap_or(default).max(self.local))
     }
 
     /// The attribute for a bus whose archives need `wanted` hours. `own` is its value without archives. Setting the
     /// attribute replaces the broker's default, so a value below that default would shorten the retention.
-    pub(crate) fn raised(self, own: Option<i64>, wanted: Option<i64>) -> Option<i64> {
+    pub fn raised(self, own: Option<i64>, wanted: Option<i64>) -> Option<i64> {
         let is_longer =
             |hours: &i64| self.tiered.is_some_and(|default| *hours > own.unwrap_or(default));
         wanted.filter(is_longer).or(own)
@@ -53,16 +56,12 @@ impl BrokerRetention {
 }
 
 /// The value of the attribute. -1 selects the broker's default, as a missing attribute does.
-pub(crate) fn attribute(attributes: &BTreeMap<String, String>) -> Option<i64> {
+pub fn attribute(attributes: &BTreeMap<String, String>) -> Option<i64> {
     attributes.get(ATTRIBUTE)?.parse().ok().filter(|hours| *hours >= 0)
 }
 
 /// The attribute that a bus would have without archives. They have needed `managed` hours so far, and `recorded` was
 /// the previous result of this function. Any other `current` value is an operator's choice.
-pub(crate) fn own(
-    current: Option<i64>,
-    managed: Option<i64>,
-    recorded: Option<i64>,
-) -> Option<i64> {
+pub fn own(current: Option<i64>, managed: Option<i64>, recorded: Option<i64>) -> Option<i64> {
     if managed.is_some() && current == managed { recorded } else { current }
 }

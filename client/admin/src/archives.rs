@@ -1,0 +1,132 @@
+//! The stored definitions of archives, and their events on a broker group. No proxy is needed to read them.
+
+pub(crate) mod losses;
+pub mod retention;
+
+use protocol::archives::{self, Part};
+use protocol::body::MessageQueue;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::cluster::BrokerQueue;
+use crate::error::Error;
+use crate::scaling::flows::Configuration;
+use crate::scaling::group::Group;
+use crate::scan::QueueRange;
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// The fields of an archive's record that decide where its events are.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Archive {
+    pub(crate) name: String,
+    bus: String,
+    pattern: Option<Value>,
+    retention_days: i64,
+    from_ms: Option<i64>,
+    copy_topic: Option<String>,
+    pub(crate) created_ms: i64,
+    pub(crate) moved: Vec<Part>,
+    #[serde(skip)]
+    pub(crate) bus_topic: String,
+}
+
+impl Archive {
+    pub(crate) fn all(stored: &Configuration) -> Result<Vec<Self>, Error> {
+        stored.archives.values().map(|record| Self::read(stored, record)).collect()
+    }
+
+    pub(crate) fn read(stored: &Configuration, record: &Value) -> Result<Self, Error> {
+        let malformed = |error| Error::unreadable("the record of an archive", error);
+        let archive = Self::deserialize(record).map_err(malformed)?;
+        Ok(Self { bus_topic: bus_topic(stored, &archive.bus).to_owned(), ..archive })
+    }
+
+    /// The topic with the events that have not moved.
+    pub(crate) fn topic(&self) -> &str {
+        self.copy_topic.as_deref().unwrap_or(&self.bus_topic)
+    }
+
+    /// Whether a topic stores events of this archive.
+    pub(crate) fn is_in(&self, topic: &str) -> bool {
+        self.topic() == topic || self.moved.iter().any(|it| it.topic == topic)
+    }
+
+    /// It is 0 if the archive is only a pattern over its bus.
+    pub(crate) fn retention_hours(&self) -> i64 {
+        self.retention_days.saturating_mul(24)
+    }
+
+    /// Whether a count of stored messages includes no events that the pattern leaves out.
+    pub(crate) fn is_exact(&self) -> bool {
+        self.copy_topic.is_some() || self.pattern.is_none()
+    }
+
+    fn oldest_ms(&self, now_ms: i64) -> i64 {
+        let kept_ms = self.retention_hours().saturating_mul(HOUR_MS);
+        let expiry_ms = if kept_ms > 0 { now_ms.saturating_sub(kept_ms) } else { 0 };
+        expiry_ms.max(self.from_ms.unwrap_or(0))
+    }
+
+    /// The offsets of the archive's events in each queue of one of its topics on a group.
+    pub(crate) async fn events(
+        &self,
+        group: &Group,
+        topic: &str,
+        now_ms: i64,
+    ) -> Result<Vec<QueueRange>, Error> {
+        let (cluster, mut found) = (&group.cluster, Vec::new());
+        for mut queue in queues(group, topic).await? {
+            if !archives::is_moved(topic) {
+                queue = queue.without_moved(cluster, &self.moved).await?;
+            }
+            found.push(queue.within(cluster, self.oldest_ms(now_ms)..=i64::MAX, true).await?);
+        }
+        Ok(found)
+    }
+
+    /// The offsets in each queue of the bus on a group that have yet to be examined for copying.
+    pub(crate) async fn waiting(
+        &self,
+        group: &Group,
+        now_ms: i64,
+    ) -> Result<Vec<QueueRange>, Error> {
+        let Some(topic) = &self.copy_topic else { return Ok(Vec::new()) };
+        let (checkpoints, mut found) = (archives::checkpoint_topic(topic, &group.name), Vec::new());
+        for mut queue in queues(group, &self.bus_topic).await? {
+            let stored = group.get(&checkpoints, &queue.place.queue.queue_id.to_string()).await?;
+            let checkpoint = stored.and_then(|it| serde_json::from_slice::<Value>(&it.1).ok());
+            let next = checkpoint.and_then(|it| it["next"].as_i64()).unwrap_or(0);
+            queue.offsets.start = queue.offsets.start.max(next);
+            let times = self.oldest_ms(now_ms)..=i64::MAX;
+            found.push(queue.within(&group.cluster, times, false).await?);
+        }
+        Ok(found)
+    }
+}
+
+pub(crate) fn bus_topic<'a>(stored: &'a Configuration, bus: &'a str) -> &'a str {
+    stored.buses.get(bus).and_then(|it| it["topic"].as_str()).unwrap_or(bus)
+}
+
+/// The number of messages in some queues of a group.
+pub(crate) async fn count(group: &Group, queues: &[QueueRange]) -> Result<i64, Error> {
+    let mut count = 0;
+    for QueueRange { place, offsets, .. } in queues {
+        count +=
+            group.cluster.count_messages(&place.address, &place.queue, offsets.clone()).await?;
+    }
+    Ok(count)
+}
+
+/// The readable queues of a topic on a group, in the order of their numbers.
+async fn queues(group: &Group, topic: &str) -> Result<Vec<QueueRange>, Error> {
+    let Group { cluster, name, address } = group;
+    let count = cluster.topic_config(address, topic).await?.map_or(0, |it| it.read_queue_nums);
+    let place = |id| BrokerQueue {
+        queue: MessageQueue::new(topic, name.as_str(), id),
+        address: address.clone(),
+    };
+    cluster.queue_ranges(&Vec::from_iter((0..count).map(place))).await
+}

@@ -1,0 +1,171 @@
+//! Counts the archived events that a change of topics hides or drops.
+
+use std::collections::BTreeMap;
+
+use protocol::body::{ClusterInfo, TopicConfig};
+use protocol::request::RequestCode;
+use remoting::clock;
+
+use super::retention::{self, ATTRIBUTE, BrokerRetention};
+use super::{Archive, count};
+use crate::cluster::{Cluster, Master};
+use crate::error::Error;
+use crate::hazard::Hazard;
+use crate::scaling::flows::Configuration;
+use crate::scaling::group::Group;
+use crate::{hidden, masters};
+
+/// A change of a topic on one master that can cost an archive some events.
+#[derive(Debug)]
+pub(crate) struct Reduction {
+    group: Group,
+    topic: String,
+    /// The first queue that becomes unreadable.
+    hidden_from: Option<i32>,
+    /// The old and the new attribute `reserve.time`, if it may become shorter.
+    reserved: Option<(Option<i64>, Option<i64>)>,
+}
+
+impl Reduction {
+    /// The attributes of `new` are edits.
+    pub(crate) fn of(
+        cluster: &Cluster,
+        master: &Master,
+        old: &TopicConfig,
+        new: &TopicConfig,
+    ) -> Option<Self> {
+        let remaining = hidden::remaining(old, new.read_queue_nums, new.perm);
+        let hidden_from = (remaining < old.read_queue_nums).then_some(remaining);
+        let before = retention::attribute(&old.attributes);
+        let after = match new.attributes.get(&format!("+{ATTRIBUTE}")) {
+            Some(hours) => hours.parse::<i64>().ok().filter(|hours| *hours >= 0),
+            None => before.filter(|_| !new.attributes.contains_key(&format!("-{ATTRIBUTE}"))),
+        };
+        let is_longer = before.zip(after).is_some_and(|(before, after)| after > before);
+        let reserved = (after != before && !is_longer).then_some((before, after));
+        let (group, topic) = (group(cluster, master), old.topic_name.clone());
+        (hidden_from.is_some() || reserved.is_some()).then_some(Self {
+            group,
+            topic,
+            hidden_from,
+            reserved,
+        })
+    }
+
+    /// The new retention in hours, if it is shorter than both the old one and that of the archive.
+    async fn shortened(&self, archive: &Archive) -> Option<i64> {
+        let (before, after) = self.reserved.filter(|_| archive.is_in(&self.topic))?;
+        let Group { cluster, address, .. } = &self.group;
+        // A user who may change a topic need not have the permission to read the settings.
+        let settings = cluster.settings(address, RequestCode::GetBrokerConfig).await;
+        let broker = settings.map_or(BrokerRetention::UNKNOWN, |it| BrokerRetention::of(&it));
+        let needed = Some(archive.retention_hours()).filter(|it| *it > 0).unwrap_or(i64::MAX);
+        Some(broker.effective(after)).filter(|hours| *hours < broker.effective(before).min(needed))
+    }
+}
+
+/// The hazards that these changes have for archives.
+pub(crate) async fn reducing(cluster: &Cluster, changes: &[Reduction]) -> Vec<Hazard> {
+    if changes.is_empty() {
+        return Vec::new();
+    }
+    let found = Box::pin(count_reduced(cluster, changes)).await;
+    found.unwrap_or_else(|error| vec![Hazard::UncheckedArchives { reason: error.to_string() }])
+}
+
+async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<Hazard>, Error> {
+    let stored = Configuration::read(cluster, &cluster.info().await?).await?;
+    let (mut hidden, mut expiring) = (Vec::new(), Vec::new());
+    for archive in Archive::all(&stored)? {
+        let (mut unreadable, mut early) = (Loss::default(), BTreeMap::<i64, Loss>::new());
+        for change @ Reduction { group, topic, hidden_from, .. } in changes {
+            if let Some(first) = *hidden_from {
+                unreadable.add(&archive, group, topic, first).await?;
+            }
+            if let Some(hours) = change.shortened(&archive).await {
+                early.entry(hours).or_default().add(&archive, group, topic, 0).await?;
+            }
+        }
+        let name = &archive.name;
+        if unreadable.events > 0 {
+            hidden.push(format!("{unreadable} of the archive `{name}`"));
+        }
+        let describe =
+            |(hours, loss)| format!("{loss} of the archive `{name}` expire after {hours} hours");
+        expiring.extend(early.into_iter().map(describe));
+    }
+    let hidden = Hazard::if_any(hidden, |losses| Hazard::HiddenArchivedEvents { losses });
+    let expiring = Hazard::if_any(expiring, |losses| Hazard::ShortenedArchives { losses });
+    Ok(hidden.into_iter().chain(expiring).collect())
+}
+
+/// The hazard for archives of removing all messages of these topics.
+pub(crate) async fn emptying(
+    cluster: &Cluster,
+    info: &ClusterInfo,
+    stored: &Configuration,
+    topics: &[&str],
+) -> Result<Option<Hazard>, Error> {
+    let (mut losses, masters) = (Vec::new(), masters::split(info).0);
+    for archive in Archive::all(stored)? {
+        let (mut loss, mut is_counted) = (Loss::default(), true);
+        for master in &masters {
+            let group = group(cluster, master);
+            for topic in topics {
+                // The hazard must not depend on the permission to read the topic.
+                is_counted &= loss.add(&archive, &group, topic, 0).await.is_ok();
+            }
+        }
+        let name = &archive.name;
+        let lost = if is_counted { loss.to_string() } else { "events".to_owned() };
+        if archive.moved.is_empty() && topics.contains(&archive.topic()) {
+            losses.push(format!("drop {lost} and empty the archive `{name}`"));
+        } else if loss.events > 0 || !is_counted && topics.iter().any(|it| archive.is_in(it)) {
+            losses.push(format!("drop {lost} of the archive `{name}`"));
+        }
+    }
+    Ok(Hazard::if_any(losses, |losses| Hazard::EmptiedArchives { losses }))
+}
+
+/// A number of events of one archive.
+#[derive(Debug, Default)]
+struct Loss {
+    events: i64,
+    /// A pattern may leave out some of them.
+    is_bound: bool,
+}
+
+impl Loss {
+    /// Adds the events in the queues of a topic from `first` on. Those that wait to be copied count too.
+    async fn add(
+        &mut self,
+        archive: &Archive,
+        group: &Group,
+        topic: &str,
+        first: i32,
+    ) -> Result<(), Error> {
+        let (mut queues, is_exact) = if archive.is_in(topic) {
+            (archive.events(group, topic, clock::now_ms()).await?, archive.is_exact())
+        } else if archive.bus_topic == topic {
+            (archive.waiting(group, clock::now_ms()).await?, false)
+        } else {
+            return Ok(());
+        };
+        queues.retain(|it| it.place.queue.queue_id >= first);
+        let events = count(group, &queues).await?;
+        self.events += events;
+        self.is_bound |= events > 0 && !is_exact;
+        Ok(())
+    }
+}
+
+impl std::fmt::Display for Loss {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let bound = if self.is_bound { "up to " } else { "" };
+        write!(f, "{bound}{} event{}", self.events, if self.events == 1 { "" } else { "s" })
+    }
+}
+
+fn group(cluster: &Cluster, Master { name, address }: &Master) -> Group {
+    Group { cluster: cluster.clone(), name: name.clone(), address: address.clone() }
+}
