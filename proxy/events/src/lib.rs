@@ -12,6 +12,7 @@ pub mod pattern;
 pub mod rule;
 pub mod schedule;
 pub mod schema;
+pub mod standby;
 pub mod transform;
 mod view;
 pub mod webhook;

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::pattern::Dialect;
 use crate::schedule::{Missed, Schedule};
+use crate::standby::Copies;
 
 pub use connection::{Auth, AuthKind, ClientCertificate, ClientIn, Connection, Destination, Tls};
 pub use invocation::{HIDDEN, HTTP_PARAMETERS_MAX, HttpParameter, Invocation};
@@ -140,6 +141,9 @@ pub struct Rule {
     /// The position on the bus at which a new rule starts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start: Start,
+    /// What the rule does with the events that a mirror has copied from another cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub copies: Copies,
     #[serde(default)]
     pub targets: Vec<Target>,
     /// Whether this rule has positions of its own, because it was paused or began in the past.
@@ -276,7 +280,30 @@ impl Replay {
     }
 }
 
+/// The consumer group of one of the event bridge's readers. Clusters store these names, so they must not change.
+pub fn reader_group(parts: &[&str]) -> String {
+    // Group names cannot contain dots. A dot becomes `|`, which rule names cannot contain.
+    let text = format!("EVENTBRIDGE%{}", parts.join("%")).replace('.', "|");
+    if text.len() <= protocol::name::GROUP_BYTES_MAX {
+        return text;
+    }
+    let hash = protocol::deliveries::delivery_id(&text, "", 0, "", "");
+    format!("{}{hash}", &text[..protocol::name::GROUP_BYTES_MAX - hash.len()])
+}
+
+/// The dead-letter topic of a bus.
+pub fn dead_letter_topic(bus: &str) -> String {
+    topic_name(&format!("{}{bus}", protocol::internal::EVENT_DEAD_PREFIX))
+}
+
 impl Rule {
+    /// The consumer group that reads the bus for one of the rule's targets.
+    pub fn group(&self, target: &Target) -> String {
+        let parts = [self.bus.as_str(), &self.name, &target.name];
+        let own = if target.has_own_reader() { 2 } else { usize::from(self.own_position) };
+        reader_group(&parts[..=own])
+    }
+
     /// Adds a target, or replaces the one of its name.
     pub fn set_target(&mut self, target: Target) {
         match self.targets.iter_mut().find(|known| known.name == target.name) {

@@ -8,7 +8,7 @@ use protocol::properties::{self, name};
 use protocol::record::Record;
 
 use crate::checkpoint::{Checkpoint, LastRead};
-use crate::mark::{Mark, Place, Subject};
+use crate::mark::{self, Mark, Place, Subject};
 use crate::rewrite::{self, Hop, Position};
 
 /// Returns the target's name of a source topic, or `None` if the mirror does not copy that topic.
@@ -102,6 +102,15 @@ impl<'a> Batch<'a> {
         if born_ms != own_ms && !properties::contains(record.properties, name::BORN_TIMESTAMP) {
             let own = own_ms.to_string();
             properties::append(&mut self.properties, name::BORN_TIMESTAMP, own.as_bytes());
+        }
+        if let Some(stored_ms) =
+            mark.map_or(Some(record.store_timestamp), |_| mark::stored_ms(&record))
+        {
+            properties::append(
+                &mut self.properties,
+                mark::STORED,
+                stored_ms.to_string().as_bytes(),
+            );
         }
         let from = Place {
             site: route.hop.from_site,

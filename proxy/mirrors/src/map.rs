@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use protocol::flows;
+use protocol::internal::EVENT_RETRY_TOPIC;
 use protocol::name::{DEAD_LETTER_PREFIX, retry_group};
 use serde::{Deserialize, Serialize};
 
@@ -105,7 +106,7 @@ pub fn missing_broker(broker: &str) -> String {
 /// Whether a mirror copies a topic, which may be a retry or dead-letter topic. The name has no namespace.
 pub fn is_copied(definition: &Definition, name: &str) -> bool {
     match retry_group(name).or_else(|| name.strip_prefix(DEAD_LETTER_PREFIX)) {
-        None => definition.has_topic(name),
+        None => definition.has_topic(name) || name == EVENT_RETRY_TOPIC,
         Some(group) => {
             !group.contains('+') && definition.has_group(group)
                 || pop_retry(definition, name).is_some()
@@ -113,9 +114,9 @@ pub fn is_copied(definition: &Definition, name: &str) -> bool {
     }
 }
 
-/// Whether a topic has the retries or the dead letters of a group.
+/// Whether a topic has the retries or the dead letters of a group, or the retries of the readers of rules.
 pub fn is_of_group(name: &str) -> bool {
-    retry_group(name).is_some() || name.starts_with(DEAD_LETTER_PREFIX)
+    retry_group(name).is_some() || name.starts_with(DEAD_LETTER_PREFIX) || name == EVENT_RETRY_TOPIC
 }
 
 /// The full name at the target of the topic that is called `full` at the source, and `name` without its namespace.

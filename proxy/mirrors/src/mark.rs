@@ -4,6 +4,7 @@
 //! MIRROR_FROM    SITE/BROKER/QUEUE/OFFSET/GENERATION/SEQUENCE/SEAL    the previous hop
 //! MIRROR_PATH    SITE,SITE                                            the sites passed, beginning with the origin
 //! MIRROR_ORIGIN  SITE/BROKER/QUEUE/OFFSET/GENERATION                  only after more than one hop
+//! MIRROR_STORED  TIME                                                 the store time at the origin
 //! ```
 //!
 //! Applications resend messages with all their properties, and brokers carry properties into retries and dead letters.
@@ -19,6 +20,7 @@ use protocol::record::Record;
 pub const FROM: &str = "MIRROR_FROM";
 pub const PATH: &str = "MIRROR_PATH";
 pub const ORIGIN: &str = "MIRROR_ORIGIN";
+pub const STORED: &str = "MIRROR_STORED";
 
 /// The place of a message at one site. The topic is that of the message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -115,6 +117,12 @@ impl<'a> Place<'a> {
         let Self { site, broker, queue, generation, offset } = self;
         let _ = write!(out, "{site}/{broker}/{queue}/{offset}/{generation}");
     }
+}
+
+/// The store time of a copy's message at the site where it was born. Copies of earlier releases and scheduled messages
+/// have none. The result means nothing unless the record has a [`Mark`].
+pub fn stored_ms(record: &Record<'_>) -> Option<i64> {
+    properties::get_number(record.properties, STORED)
 }
 
 /// Returns a hash of 48 bits.

@@ -29,6 +29,8 @@ pub struct Status {
     pub skipped_messages: u64,
     pub topics: Vec<TopicStatus>,
     pub groups: Vec<GroupStatus>,
+    /// The rules and flows at the target that follow their namesakes at the source.
+    pub followers: Vec<FollowerStatus>,
     pub held: HeldStatus,
     pub problems: Vec<Problem>,
     /// The progress or the result of the last `promote` or `failover`.
@@ -130,6 +132,32 @@ pub enum GroupState {
     Unknown,
 }
 
+/// A rule or a flow at the target that follows its namesake at the source.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(rename = "MirrorFollowerStatus")]
+pub struct FollowerStatus {
+    pub kind: FollowerKind,
+    /// `BUS/RULE`, or the name of a flow.
+    pub name: String,
+    /// The copies that the source is not known to have processed. The target processes them after a switch.
+    pub unprocessed: u64,
+    pub note: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(rename = "MirrorFollowerKind")]
+pub enum FollowerKind {
+    #[default]
+    Rule,
+    Flow,
+    /// A value of a later release.
+    #[serde(other)]
+    #[schemars(skip)]
+    Unknown,
+}
+
 /// The delayed messages that wait at the source and are held at the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -202,6 +230,8 @@ pub struct SwitchReport {
     /// The number of further queues that did not fit into the report.
     pub queues_omitted: u64,
     pub groups: Vec<GroupStatus>,
+    /// The rules and flows that continue at the target.
+    pub followers: Vec<FollowerStatus>,
     /// The held messages that were scheduled at the target.
     pub scheduled_messages: u64,
 }

@@ -5,12 +5,16 @@ use protocol::record::{Record, sys_flag};
 
 use crate::mark::{self, Mark, Place, Subject};
 
+/// The property of a rule's retry that names the topic of its bus.
+pub const BUS_TOPIC: &str = "EB_BUS_TOPIC";
+
 /// The properties that are not copied. They describe the storage of the source, or would make the target delay a message,
 /// hold it back as a transaction or store it conditionally a second time.
 const REMOVED: &[&str] = &[
     mark::FROM,
     mark::PATH,
     mark::ORIGIN,
+    mark::STORED,
     name::CHECK_IMMUNITY_TIME_IN_SECONDS,
     name::CRC32,
     name::DELAY_TIME_LEVEL,
@@ -121,8 +125,13 @@ pub const fn kept_sys_flag(flag: i32) -> i32 {
     flag & (sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK | sys_flag::MULTI_TAGS)
 }
 
-/// Returns the topic that a retry or a dead letter was first sent to, as the source stores it.
+/// Returns the topic that a retry or a dead letter was first sent to, as the source stores it. For the retry of a rule,
+/// it is the topic of the bus, which the retry names only if the bus has another name.
 pub fn original_topic<'a>(record: &Record<'a>) -> Option<&'a str> {
+    if record.topic == protocol::internal::EVENT_RETRY_TOPIC {
+        let get = |name| properties::get_str(record.properties, name);
+        return Some(get(BUS_TOPIC).or_else(|| get("EB_BUS")).unwrap_or_default());
+    }
     properties::get_str(record.properties, name::RETRY_TOPIC)
         .or_else(|| properties::get_str(record.properties, name::DLQ_ORIGIN_TOPIC))
 }

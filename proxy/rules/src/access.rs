@@ -10,17 +10,25 @@ use events::event::Event;
 use events::rule::{Bus, DEFAULT_BUS, Destination, Rule, Target};
 use events::schema::{Saving, Schema};
 use serde_json::Value;
+use tokio::sync::watch;
 
 use crate::bridge::Bridge;
 use crate::bus::stored::partition_key;
 use crate::control::IfExists;
 use crate::control::references::References;
+use crate::plan::standby::Sources;
 use crate::records::Records;
 
 impl Bridge {
     /// The part of the configuration store whose keys start with `KIND/`.
     pub fn records(&self, kind: &'static str) -> Records {
         Records::new(self.configuration.clone(), kind)
+    }
+
+    /// The [sources](events::standby::Source) of the mirrors that copy to this cluster, by the ids of the mirrors. After
+    /// [`Self::catch_up`], it has the source of every copy that was read before.
+    pub fn mirror_sources(&self) -> watch::Receiver<Sources> {
+        self.configuration.sources.subscribe()
     }
 
     /// A number that increases whenever the configuration changes.

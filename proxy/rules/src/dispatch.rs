@@ -3,6 +3,7 @@
 mod reader;
 mod replays;
 mod schedules;
+mod takeovers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

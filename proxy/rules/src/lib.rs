@@ -28,6 +28,7 @@ pub use bridge::{Bridge, Extension, Settings};
 pub use bus::shown::{CloudEvent, sample_event};
 pub use metrics::METRICS;
 pub use plan::configuration::Snapshot;
+pub use plan::standby::Sources;
 pub use plan::vault::{Vault, make_key};
 pub use records::{ATTEMPTS_MAX, Records, Slot};
 pub use settings::KEYS;

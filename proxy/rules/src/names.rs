@@ -1,5 +1,7 @@
 //! The topics and consumer groups of the event bridge. Clusters store these names, so they must not change.
 
+pub(crate) use events::rule::dead_letter_topic;
+use events::rule::reader_group;
 use protocol::internal;
 use worker::{ConfigNames, WorkerGroup};
 
@@ -15,15 +17,8 @@ pub(crate) const CONFIG: ConfigNames = ConfigNames {
 };
 /// The topic of deliveries that wait for a retry.
 pub(crate) const RETRY_TOPIC: &str = internal::EVENT_RETRY_TOPIC;
-/// The prefix of each bus's dead-letter topic.
-const DEAD_PREFIX: &str = internal::EVENT_DEAD_PREFIX;
 /// The number of queues per broker in a new bus, retry or dead-letter topic.
 pub(crate) const QUEUES: i32 = 4;
-
-/// The dead-letter topic of a bus.
-pub(crate) fn dead_letter_topic(bus: &str) -> String {
-    events::rule::topic_name(&format!("{DEAD_PREFIX}{bus}"))
-}
 
 /// A consumer of a topic. Each reader has its own consumer group, and therefore its own offsets.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -70,22 +65,15 @@ impl Reader {
 
     /// The consumer group that stores this reader's offsets.
     pub(crate) fn group(&self) -> String {
-        // Group names cannot contain dots. A dot becomes `|`, which rule names cannot contain.
-        let text = match self {
-            Self::Bus(bus) => format!("EVENTBRIDGE%{bus}"),
-            Self::Rule { bus, rule } => format!("EVENTBRIDGE%{bus}%{rule}"),
-            Self::Target { bus, rule, target } => format!("EVENTBRIDGE%{bus}%{rule}%{target}"),
-            Self::Replay { bus, replay } => format!("EVENTBRIDGE%{bus}%%{replay}"),
-            Self::Archive { archive, .. } => format!("EVENTBRIDGE%%ARCHIVE%{archive}"),
-            Self::Retries => "EVENTBRIDGE%%RETRY".to_owned(),
-            Self::Schedules => "EVENTBRIDGE%%SCHEDULES".to_owned(),
-        };
-        let text = text.replace('.', "|");
-        if text.len() <= protocol::name::GROUP_BYTES_MAX {
-            return text;
+        match self {
+            Self::Bus(bus) => reader_group(&[bus]),
+            Self::Rule { bus, rule } => reader_group(&[bus, rule]),
+            Self::Target { bus, rule, target } => reader_group(&[bus, rule, target]),
+            Self::Replay { bus, replay } => reader_group(&[bus, "", replay]),
+            Self::Archive { archive, .. } => reader_group(&["", "ARCHIVE", archive]),
+            Self::Retries => reader_group(&["", "RETRY"]),
+            Self::Schedules => reader_group(&["", "SCHEDULES"]),
         }
-        let hash = protocol::deliveries::delivery_id(&text, "", 0, "", "");
-        format!("{}{hash}", &text[..protocol::name::GROUP_BYTES_MAX - hash.len()])
     }
 }
 

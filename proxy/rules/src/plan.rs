@@ -3,6 +3,7 @@
 pub(crate) mod compiled;
 pub(crate) mod configuration;
 pub(crate) mod keys;
+pub(crate) mod standby;
 pub(crate) mod tokens;
 pub(crate) mod validator;
 pub(crate) mod vault;
@@ -19,13 +20,15 @@ use events::matcher::Matcher;
 use events::pattern::Dialect;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State};
 use events::schema::Schema;
+use events::standby::{HANDOVER, SOURCE, TAKEOVER};
 use json::Exact;
 use tracing::warn;
 
 use crate::archives::definition::{Archive, CompiledArchive};
 use crate::names::{CONFIG, RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{ARCHIVE, CLAIM, decode_part};
+use crate::plan::keys::{ARCHIVE, CLAIM, decode_part, read};
+use crate::plan::standby::Standby;
 use crate::plan::tokens::SourceTokens;
 use crate::plan::validator::SchemaValidator;
 use crate::plan::vault::Vault;
@@ -42,6 +45,7 @@ pub(crate) struct Plan {
     replays: BTreeMap<(String, String), CompiledReplay>,
     pub(crate) archives: BTreeMap<String, Arc<CompiledArchive>>,
     pub(crate) source_tokens: SourceTokens,
+    pub(crate) standby: Standby,
     /// Incremented on every change, so that callers can cache results derived from the plan.
     pub(crate) generation: u64,
 }
@@ -137,6 +141,7 @@ impl Plan {
                 Ok(())
             }),
             [ARCHIVE, name] => self.change_archive(name, value),
+            [SOURCE | TAKEOVER | HANDOVER, _] => self.standby.change(key, value),
             ["source", _, _] => {
                 self.source_tokens.change(key, value.as_deref());
                 Ok(())
@@ -359,10 +364,11 @@ impl Plan {
         }
     }
 
-    /// The enabled rules that have a schedule.
+    /// The enabled rules whose schedule this cluster fires.
     pub(crate) fn scheduled(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
         let buses = self.buses.values();
-        buses.flat_map(|entry| entry.scheduled.iter().filter_map(|name| entry.rules.get(name)))
+        let all = buses.flat_map(|it| it.scheduled.iter().filter_map(|name| it.rules.get(name)));
+        all.filter(|compiled| self.standby.firing_site(&compiled.rule).is_none())
     }
 
     /// All readers that should be running, each with the topic that it reads.
@@ -388,18 +394,13 @@ impl Plan {
         if self.scheduled().next().is_some() {
             readers.insert(Reader::Schedules, CONFIG.topic.to_owned());
         }
+        readers.retain(|reader, _| !self.standby.stops(reader));
         readers
     }
 
-    /// The readers of running replays, each with the topic of a moved part of its archive.
-    pub(crate) fn readers_of_parts(&self) -> Vec<(Reader, String)> {
-        let mut readers = Vec::new();
-        for ((bus, name), compiled) in self.replays.iter().filter(|it| !it.1.replay.ended()) {
-            let reader = Reader::Replay { bus: bus.clone(), replay: name.clone() };
-            readers
-                .extend(compiled.replay.moved.iter().map(|it| (reader.clone(), it.topic.clone())));
-        }
-        readers
+    /// The rule of a target.
+    pub(crate) fn rule_of(&self, target: &CompiledTarget) -> Option<&Rule> {
+        Some(&self.buses.get(&target.bus)?.rules.get(&target.rule)?.rule)
     }
 
     /// The targets to which `reader` must deliver an event.
@@ -463,10 +464,6 @@ pub(crate) fn filter_of(replay: &Replay) -> Result<Option<Filter>, Invalid> {
     let filter = Filter::parse(&text, language);
     let invalid = |reason: String| Invalid { field: "pattern".to_owned(), reason };
     filter.map(Some).map_err(|error| invalid(error.to_string()))
-}
-
-fn read<T: serde::de::DeserializeOwned>(value: Option<Exact>) -> Result<Option<T>, String> {
-    value.map(|it| it.read()).transpose().map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

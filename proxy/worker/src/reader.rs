@@ -56,6 +56,8 @@ pub struct QueueReader {
     committed: i64,
     commit_at: Instant,
     reached_end: bool,
+    /// See [`Self::end_at`].
+    end_offset: i64,
 }
 
 /// The records of one pull. If a batch is dropped unread, the reader fetches its records again.
@@ -108,6 +110,7 @@ impl QueueReader {
             committed: offset,
             commit_at: clock::instant() + COMMIT_PERIOD,
             reached_end: false,
+            end_offset: i64::MAX,
         })
     }
 
@@ -129,6 +132,9 @@ impl QueueReader {
         let (mut backoff, mut may_pull) = (BACKOFF_MIN, false);
         let mut pulling = Box::pin(self.pull(Some(ready)));
         loop {
+            if self.end_offset < i64::MAX && progress.next_offset() >= self.end_offset {
+                return None;
+            }
             let (has_room, offset, pending) = progress.snapshot();
             if self.reached_end && pending == 0 {
                 self.commit().await;
@@ -168,6 +174,18 @@ impl QueueReader {
                 () = progress.changed() => {}
             }
         }
+    }
+
+    /// Makes [`next`](Self::next) return `None` as soon as all records before `offset` have been read.
+    pub fn end_at(&mut self, offset: i64) {
+        self.end_offset = offset;
+    }
+
+    /// Reads no more, and commits until all records are acknowledged. Returns false if the reader is stopped first.
+    pub async fn wait_for_acknowledgements(&mut self) -> bool {
+        (self.reached_end, self.end_offset) = (true, i64::MAX);
+        drop(self.next().await);
+        !self.progress.stop.is_cancelled()
     }
 
     /// Waits briefly for outstanding acknowledgements, then commits. Returns true if the reader reached its end time.

@@ -22,6 +22,7 @@ const PRIVATE: &[&str] = &[
     property::INNER_BASE,
     property::INNER_MULTI_DISPATCH,
     property::INNER_NUM,
+    "MIRROR_STORED",
     property::ORIGIN_GROUP,
     property::REDIRECT,
     property::TIMER_ENGINE_TYPE,

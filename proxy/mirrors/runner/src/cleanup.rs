@@ -10,7 +10,7 @@ use worker::topics;
 
 use crate::context::Context;
 use crate::site::Site;
-use crate::{discovery, status};
+use crate::{discovery, followers, status};
 
 /// The time that other proxies get to stop their tasks, which would create the topics again.
 const STOP_TIME: Duration = Duration::from_secs(1);
@@ -29,6 +29,12 @@ pub(crate) async fn delete(context: &Arc<Context>) -> Vec<String> {
              ({reason}); {ADVICE}",
             home.site.name()
         )];
+    }
+    if let Err(reason) = status::limited(followers::end(context)).await {
+        warnings.push(format!(
+            "rules and flows at the target may still wait for those of the source ({reason}); set their `copies` to \
+             `process`"
+        ));
     }
     let topics = context.topics();
     let links = topics.values().flat_map(|topic| topic.all_links());

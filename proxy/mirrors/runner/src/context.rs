@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use worker::Queue;
 
 use crate::bandwidth::Share;
+use crate::followers::Configurations;
 use crate::meter::{Counters, Problems};
 use crate::record::{HomeCluster, Mirror};
 use crate::site::Site;
@@ -28,6 +29,8 @@ pub(crate) struct Context {
     pub(crate) topics: watch::Sender<Arc<Topics>>,
     /// The full names of the source topics that a gap has stopped. `gaps` sets them.
     pub(crate) gaps: watch::Sender<BTreeSet<String>>,
+    /// The rules and flows of both sites.
+    pub(crate) configurations: Configurations,
     pub(crate) problems: Problems,
     pub(crate) counters: Arc<Counters>,
     pub(crate) bandwidth: Share,
@@ -84,6 +87,7 @@ impl Context {
             problems: Problems::new(&definition.name, counters.clone()),
             topics: watch::Sender::default(),
             gaps: watch::Sender::default(),
+            configurations: Configurations::default(),
             bandwidth: Share::new(definition.bandwidth),
             target_tables: Mutex::default(),
             mirror,

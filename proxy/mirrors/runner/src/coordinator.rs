@@ -1,4 +1,4 @@
-//! The work that one proxy does for a whole mirror: discovery, groups, delayed messages, the lag, and switches.
+//! The work that one proxy does for a whole mirror: discovery, followers, groups, delayed messages, the lag, and switches.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::record::Host;
 use crate::{check, discovery, groups, held, observer, switch};
 
 /// The names of the coordinator's parts in the keys of problems.
-pub(crate) const PARTS: [&str; 4] = ["discovery", "groups", "held", observer::TASK];
+pub(crate) const PARTS: [&str; 5] =
+    ["discovery", "groups", "held", followers::TASK, observer::TASK];
 
 const COMPARISON_PAUSE: Duration = Duration::from_secs(2);
 
@@ -47,6 +48,7 @@ async fn follow_source(context: &Arc<Context>) {
         Box::pin(discovery::run(context.clone(), stop.clone())),
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
+        Box::pin(followers::run(context)),
     );
 }
 

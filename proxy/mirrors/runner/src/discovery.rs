@@ -14,6 +14,7 @@ use mirror::map::{self, KEY_PREFIX, Place, QueueMap, is_of_group};
 use mirror::namespace::{self, POP_SEPARATORS};
 use mirror::pattern;
 use mirror::report::ProblemKind;
+use protocol::internal::EVENT_RETRY_TOPIC;
 use protocol::name::{self, DEAD_LETTER_PREFIX};
 use protocol::reply::ReplyCode;
 use remoting::process::Shutdown;
@@ -161,6 +162,9 @@ impl Discovery {
         refreshed.0.map_err(|message| failure(ProblemKind::Source, message))?;
         refreshed.1.map_err(|message| failure(ProblemKind::Target, message))?;
         let (mut names, mut failures) = candidates(source, context.definition(), &self.source);
+        if context.topics().contains_key(EVENT_RETRY_TOPIC) {
+            names.insert(EVENT_RETRY_TOPIC.to_owned(), EVENT_RETRY_TOPIC.to_owned());
+        }
         self.checked.retain(|name| names.contains_key(name));
         if !self.source.has_tables() || !self.target.has_tables() {
             let mut known: Vec<&String> = self.checked.iter().collect();
@@ -273,6 +277,8 @@ fn candidates(
         None => literal_names(site, definition, &catalog.refusal),
     };
     let names = full_names.into_iter().filter_map(|full| Some((site.short_name(&full)?, full)));
+    // `followers` maps the retries of rules, once it knows that the source has rules on mirrored buses.
+    let names = names.filter(|(name, _)| name != EVENT_RETRY_TOPIC);
     (names.filter(|(name, _)| map::is_copied(definition, name)).collect(), failures)
 }
 

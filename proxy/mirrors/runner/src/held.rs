@@ -22,6 +22,7 @@ use futures_util::future::try_join_all;
 use mirror::held::{Phase, State};
 use mirror::report::{HeldStatus, ProblemKind};
 use protocol::header::offset::GetMaxOffset;
+use protocol::internal::EVENT_RETRY_TOPIC;
 use remoting::process::Shutdown;
 use worker::Queue;
 
@@ -67,13 +68,22 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
 
 /// Returns when a switch has taken over.
 async fn hold(context: &Arc<Context>) -> Result<(), Interruption> {
+    // The selection depends on the stored queue maps.
+    let mut topics = context.topics.subscribe();
+    crate::discovery::load(context).await.map_err(Interruption::Failed)?;
+    let had_rules = selection::has_rules(context);
     let mut holder = Holder::load(context).await?;
     restart::reopen(&mut holder).await?;
     if holder.state.phase != Phase::Holding {
         context.problems.clear_task("held");
         return Ok(());
     }
-    Follower::new(&mut holder).run().await.map(|never| match never {})
+    let has_rules = async { drop(topics.wait_for(|it| it.contains_key(EVENT_RETRY_TOPIC)).await) };
+    tokio::select! {
+        biased;
+        () = has_rules, if !had_rules => Err(Interruption::Conflict),
+        outcome = Follower::new(&mut holder).run() => outcome.map(|never| match never {}),
+    }
 }
 
 /// Reads one key on the home broker.

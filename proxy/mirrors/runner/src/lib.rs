@@ -14,6 +14,7 @@ mod coordinator;
 mod copy;
 mod discovery;
 mod earlier;
+mod followers;
 mod gaps;
 mod gauge;
 mod groups;

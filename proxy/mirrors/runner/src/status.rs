@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::gauge::Gauge;
 use crate::lag::{Effort, Positions};
 use crate::switch::journal;
-use crate::{bulletin, groups, held, roster, site};
+use crate::{bulletin, followers, groups, held, roster, site};
 
 const EFFORT: Effort = Effort { suspect: 512, calm: 256, budget: Duration::from_secs(1) };
 /// How long to wait for a source that already fails.
@@ -26,9 +26,10 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(4);
 const REGISTRATION_MS: i64 = 5000;
 
 pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backend) -> Status {
-    let (mut status, groups, held, switch) = tokio::join!(
+    let (mut status, groups, followers, held, switch) = tokio::join!(
         Box::pin(progress(context, gauge, local)),
         limited(groups::status(context)),
+        limited(followers::status(context)),
         limited(held::status(context)),
         limited(journal::read(context)),
     );
@@ -43,6 +44,7 @@ pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backen
     status.groups.retain(GroupStatus::is_notable);
     let unread = groups::unread_warning(&status.groups).filter(|_| !status.phase.has_ended());
     status.problems.extend(unread.map(|message| problem(ProblemKind::Warning, message)));
+    status.followers = followers.unwrap_or_default();
     status.held = held.unwrap_or_default();
     status.switch = journal::current(&context.mirror, switch.ok().flatten());
     site::drop_misleading(&mut status.problems);

@@ -19,8 +19,8 @@ use crate::context::{Context, Link};
 use crate::gauge::{self, Gauge};
 use crate::lag::{Effort, Positions};
 use crate::record::Host;
-use crate::{checkpoints, discovery, groups, held, removal};
-pub(crate) use drain::preview;
+use crate::{checkpoints, discovery, followers, groups, held, removal};
+pub(crate) use drain::{list, preview};
 use journal::Journal;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -139,6 +139,7 @@ async fn schedule(
     // The last pass of the groups may have mapped a retry topic.
     fence(context).await?;
     let (scheduled, warnings) = held::schedule(context).await?;
+    Box::pin(followers::switch(context, report, warnings.is_empty())).await?;
     describe_queues(context, gauge, report).await?;
     report.scheduled_messages = scheduled;
     report.warnings.extend(warnings);

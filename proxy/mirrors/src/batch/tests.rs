@@ -290,7 +290,7 @@ fn a_copy_keeps_the_users_data_and_loses_what_would_delay_it_again() {
     let copy = batch.entries().next().unwrap();
     assert_eq!((copy.message.flag, copy.message.sys_flag), (7, compressed));
     assert_eq!((copy.born_ms, copy.reconsume_times, copy.message.body), (5, 2, &source.body[..]));
-    let start = [properties::encode(kept), b"MIRROR_PATH".to_vec()].concat();
+    let start = [properties::encode(kept), b"MIRROR_STORED".to_vec()].concat();
     assert!(copy.message.properties.starts_with(&start));
 }
 

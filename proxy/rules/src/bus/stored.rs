@@ -53,14 +53,12 @@ pub(crate) fn read_event(
 
 /// The event fingerprint that goes into delivery ids. `None` if an earlier release published the event: a receiver may
 /// already have seen the delivery id that is derived from the offset alone.
-pub(crate) fn fingerprint(record: &Record<'_>) -> Option<Fingerprint> {
-    // The offsets of moved events also occur in the other topics of their archive.
-    let is_moved = protocol::archives::is_moved(record.topic);
-    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) && !is_moved {
+pub(crate) fn fingerprint(record: &Record<'_>, stored_ms: i64) -> Option<Fingerprint> {
+    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) {
         return None;
     }
     let message_id = properties::get_str(record.properties, name::UNIQ_KEY).unwrap_or_default();
-    Some(Fingerprint::new(record.store_timestamp, message_id, record.body_crc))
+    Some(Fingerprint::new(stored_ms, message_id, record.body_crc))
 }
 
 /// Decompresses a body that the producer compressed; `None` if the body is not compressed. If decompression fails, the

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use backend::PullResult;
 use connector::CompiledTarget;
-use events::delivery::Fingerprint;
 use events::event::Event;
 use protocol::header::pull::PullMessage;
 use protocol::properties;
@@ -16,8 +15,8 @@ use tracing::{debug, warn};
 use worker::topics;
 
 use crate::bus::Buses;
-use crate::bus::stored::{bytes, fingerprint, read_event};
-use crate::delivery::job::{InFlight, Job};
+use crate::bus::stored::{bytes, read_event};
+use crate::delivery::job::{InFlight, Job, Origin};
 use crate::plan::validator::CHECKED;
 
 /// The delay between attempts to reread a deferred event.
@@ -32,7 +31,6 @@ pub(super) enum QueuedJob {
         in_flight: Arc<InFlight>,
         offset: i64,
         first_ms: i64,
-        version: Option<i64>,
         hash: u64,
     },
 }
@@ -48,7 +46,6 @@ impl QueuedJob {
                 in_flight: job.in_flight.clone(),
                 offset: job.offset,
                 first_ms: job.first_ms,
-                version: job.version,
                 hash: identity(&job.event),
             };
         }
@@ -56,15 +53,15 @@ impl QueuedJob {
 
     /// Returns the job, rereading its event if necessary. Returns `None` if the event is gone or the reader has stopped.
     pub(super) async fn into_job(self, buses: &Buses, target: &CompiledTarget) -> Option<Job> {
-        let (in_flight, offset, first_ms, version, hash) = match self {
+        let (in_flight, offset, first_ms, hash) = match self {
             Self::InMemory(job) => return Some(*job),
-            Self::Deferred { in_flight, offset, first_ms, version, hash } => {
-                (in_flight, offset, first_ms, version, hash)
+            Self::Deferred { in_flight, offset, first_ms, hash } => {
+                (in_flight, offset, first_ms, hash)
             }
         };
         let found =
             in_flight.stop.run_until_cancelled(Box::pin(read(buses, &in_flight, offset))).await?;
-        let Some((event, bytes, fingerprint)) = found.filter(|(event, ..)| identity(event) == hash)
+        let Some((event, bytes, origin)) = found.filter(|(event, ..)| identity(event) == hash)
         else {
             warn!(
                 rule = target.rule,
@@ -80,8 +77,7 @@ impl QueuedJob {
         in_flight.resume(offset, bytes);
         Some(Job {
             first_ms,
-            version,
-            ..Job::new(target, Arc::new(event), in_flight, offset, fingerprint, true)
+            ..Job::new(target, Arc::new(event), in_flight, offset, &origin, true)
         })
     }
 }
@@ -93,12 +89,8 @@ fn identity(event: &Event) -> u64 {
     hasher.finish()
 }
 
-/// Reads the event at an offset, with its size and fingerprint. Retries for as long as the broker is unavailable.
-async fn read(
-    buses: &Buses,
-    in_flight: &InFlight,
-    offset: i64,
-) -> Option<(Event, usize, Option<Fingerprint>)> {
+/// Reads the event at an offset, with its size and origin. Retries for as long as the broker is unavailable.
+async fn read(buses: &Buses, in_flight: &InFlight, offset: i64) -> Option<(Event, usize, Origin)> {
     let (group, queue) = (in_flight.reader.group(), &in_flight.queue);
     let records = loop {
         let request = PullMessage::everything(&group, &queue.topic, queue.id, offset, 1);
@@ -126,7 +118,7 @@ async fn read(
         let _ = validator.map(|validator| validator.validate(&mut event));
     }
     let bytes = bytes(&record, &event);
-    Some((event, bytes, fingerprint(&record)))
+    Some((event, bytes, in_flight.origin(&record)))
 }
 
 #[cfg(test)]

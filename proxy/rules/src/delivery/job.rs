@@ -6,11 +6,14 @@ use connector::{CompiledTarget, Delivery};
 use events::delivery::Fingerprint;
 use events::event::Event;
 use events::rule::Order;
+use mirror::mark::{self, Mark};
+use protocol::archives;
 use protocol::deliveries::delivery_id;
+use protocol::record::Record;
 use remoting::clock;
 use worker::Progress;
 
-use crate::bus::stored::partition_key;
+use crate::bus::stored::{fingerprint, partition_key};
 use crate::names::Reader;
 
 /// The reader that a job came from. The job's record is acknowledged through this reader's [`Progress`].
@@ -18,6 +21,38 @@ use crate::names::Reader;
 pub(crate) struct InFlight {
     pub(crate) reader: Reader,
     pub(crate) progress: Arc<Progress>,
+    /// Whether the reader continues the work of a mirror's source, whose deliveries it must repeat with the same ids.
+    pub(crate) is_takeover: bool,
+}
+
+/// The message from which the id and the version of a delivery are derived.
+#[derive(Debug)]
+pub(crate) struct Origin {
+    /// The queue and the offset at the site where the message was born, if these count.
+    place: Option<(String, i64)>,
+    fingerprint: Option<Fingerprint>,
+    version: i64,
+}
+
+impl InFlight {
+    pub(crate) fn origin(&self, record: &Record<'_>) -> Origin {
+        let born = self.is_takeover.then(|| Mark::of(record).zip(mark::stored_ms(record)));
+        let Some((Mark { origin, .. }, stored_ms)) = born.flatten() else {
+            return Origin {
+                place: None,
+                fingerprint: fingerprint(record, record.store_timestamp),
+                version: Delivery::version_of(
+                    archives::stored_ms(record),
+                    archives::offset(record),
+                ),
+            };
+        };
+        Origin {
+            place: Some((format!("{}/{}", origin.broker, origin.queue), origin.offset)),
+            fingerprint: fingerprint(record, stored_ms),
+            version: Delivery::version_of(stored_ms, origin.offset),
+        }
+    }
 }
 
 impl std::ops::Deref for InFlight {
@@ -57,15 +92,16 @@ impl Job {
         event: Arc<Event>,
         in_flight: Arc<InFlight>,
         offset: i64,
-        fingerprint: Option<Fingerprint>,
+        origin: &Origin,
         has_own_reader: bool,
     ) -> Self {
         let queue = in_flight.queue.text();
         let (bus, rule, target) =
             (&compiled_target.bus, &compiled_target.rule, &compiled_target.target.name);
-        let id = match fingerprint {
-            Some(fingerprint) => fingerprint.delivery_id(bus, &queue, offset, rule, target),
-            None => delivery_id(bus, &queue, offset, rule, target),
+        let place = origin.place.as_ref().map_or((&queue, offset), |it| (&it.0, it.1));
+        let id = match origin.fingerprint {
+            Some(fingerprint) => fingerprint.delivery_id(bus, place.0, place.1, rule, target),
+            None => delivery_id(bus, place.0, place.1, rule, target),
         };
         let (id, replay) = match &in_flight.reader {
             // A replay gets new delivery ids, so that receivers that deduplicate by id do not skip it.
@@ -81,7 +117,7 @@ impl Job {
             failures: 0,
             first_ms: clock::now_ms(),
             replay,
-            version: None,
+            version: Some(origin.version),
             in_flight,
             offset,
             has_own_reader,

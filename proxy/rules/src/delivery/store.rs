@@ -45,6 +45,8 @@ impl DeliveryStore {
         let delivery = StoredDelivery::new(target, &job, error);
         self.store(RETRY_TOPIC, &delivery, job, |properties| {
             stored::add_delay(properties, at_ms - clock::now_ms(), self.uses_delay_levels());
+            let plan = self.buses.configuration.plan();
+            plan.standby.stamp_retry(plan.bus(&target.bus).as_ref(), properties);
         })
         .await;
     }

@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use connector::Delivery;
+use connector::CompiledTarget;
 use events::event::Event;
 use events::rule::Start;
-use protocol::archives;
 use protocol::properties;
 use protocol::record::Record;
 use remoting::process::Shutdown;
@@ -14,8 +13,9 @@ use tracing::{debug, warn};
 use worker::{Queue, QueueReader, ReaderOptions};
 
 use super::replays;
+use super::takeovers::{Share, Takeovers};
 use crate::bus::Buses;
-use crate::bus::stored::{bytes, fingerprint, read_event};
+use crate::bus::stored::{bytes, read_event};
 use crate::delivery::Deliveries;
 use crate::delivery::job::{InFlight, Job};
 use crate::delivery::queue::DeliveryQueue;
@@ -29,7 +29,7 @@ const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// Reads a queue until `stop` is cancelled, the plan no longer has the reader, or a replay reaches its end.
 pub(super) async fn run(
-    buses: &Buses,
+    buses: &Arc<Buses>,
     deliveries: &Arc<Deliveries>,
     reader: Reader,
     queue: Queue,
@@ -47,28 +47,45 @@ pub(super) async fn run(
     let options = ReaderOptions { group: reader.group(), probe_group: GROUP, until_ms };
     // Saving a rule commits its start offsets. An offset is missing only if the queue is newer or its broker was down.
     let start_ms = || oldest_ms(&configuration.plan(), &reader);
-    let opening = QueueReader::open(buses.backend.clone(), queue, options, start_ms, stop);
+    let opening =
+        QueueReader::open(buses.backend.clone(), queue.clone(), options, start_ms, stop.clone());
     let Some(mut source) = opening.await else { return };
-    let in_flight = Arc::new(InFlight { reader, progress: source.progress().clone() });
-    let mut router = Router { buses, deliveries, in_flight: &in_flight, only_queue: None };
-    while let Some(batch) = source.next_after(caught_up(router.only_queue.take())).await {
+    let progress = source.progress().clone();
+    let in_flight = Arc::new(InFlight { reader, progress, is_takeover: false });
+    let mut router =
+        Router { buses, deliveries, in_flight: &in_flight, only_queue: None, share: None };
+    let mut takeovers = Takeovers::new(buses, &in_flight.reader, &queue);
+    let mut switches = configuration.sources.subscribe();
+    loop {
+        while let Some(share) = takeovers.next().filter(|_| !stop.is_cancelled()) {
+            Box::pin(router.take_over(&mut takeovers, share, &stop)).await;
+        }
+        let batch = tokio::select! {
+            biased;
+            batch = source.next_after(caught_up(router.only_queue.take())) => batch,
+            _ = switches.changed() => continue,
+        };
+        let Some(batch) = batch else { break };
         // The events must be matched against every rule that was saved before they were published.
         configuration.catch_up().await;
-        if !configuration.plan().is_wanted(&in_flight.reader) {
+        let is_wanted = {
+            let plan = configuration.plan();
+            plan.is_wanted(&in_flight.reader) && !plan.standby.stops(&in_flight.reader)
+        };
+        if !is_wanted {
             in_flight.stop.cancel();
             break;
         }
-        let count = batch.for_each(|record, records| match in_flight.reader {
-            Reader::Retries => router.route_retry(record, records),
-            _ => router.route_event(record, records),
-        });
+        if takeovers.next().is_some() {
+            continue;
+        }
+        let count = batch.for_each(|record, records| router.route(record, records));
         if let Reader::Bus(bus) = &in_flight.reader {
             buses.count_compared(bus, count);
         }
     }
-    if source.close().await
-        && let Reader::Replay { bus, replay } = &in_flight.reader
-    {
+    let (has_ended, ()) = tokio::join!(source.close(), takeovers.close());
+    if has_ended && let Reader::Replay { bus, replay } = &in_flight.reader {
         replays::finish_if_complete(buses, bus, replay).await;
     }
 }
@@ -114,37 +131,70 @@ struct Router<'a> {
     in_flight: &'a Arc<InFlight>,
     /// The delivery queue of the last matching event, if this reader serves only one target.
     only_queue: Option<Arc<DeliveryQueue>>,
+    /// The takeover whose copies are routed, in place of the events that this cluster processes itself.
+    share: Option<&'a Share>,
 }
 
 impl Router<'_> {
+    /// Submits the copies of a takeover, unless `stop` is cancelled first.
+    async fn take_over(&self, takeovers: &mut Takeovers<'_>, share: Share, stop: &Shutdown) {
+        let Some((mut source, end)) = takeovers.open(&share, stop).await else { return };
+        let (reader, progress) = (self.in_flight.reader.clone(), source.progress().clone());
+        let in_flight = &Arc::new(InFlight { reader, progress, is_takeover: true });
+        let mut router = Router { in_flight, only_queue: None, share: Some(&share), ..*self };
+        source.end_at(end);
+        while let Some(batch) = source.next_after(caught_up(router.only_queue.take())).await {
+            batch.for_each(|record, records| router.route(record, records));
+        }
+        takeovers.finish(share, source);
+    }
+
+    fn route(&mut self, record: &Record<'_>, records: &Bytes) {
+        match self.in_flight.reader {
+            _ if self.share.is_some_and(|it| !it.includes(record)) => {}
+            Reader::Retries => self.route_retry(record, records),
+            _ => self.route_event(record, records),
+        }
+    }
+
+    /// Whether this cluster delivers a record to a target now.
+    fn is_ours(&self, plan: &Plan, target: &CompiledTarget, record: &Record<'_>) -> bool {
+        let (standby, rule) = (&plan.standby, || plan.rule_of(target));
+        match (self.share, &self.in_flight.reader) {
+            (Some(share), _) => share.targets.contains(&target.path),
+            (None, Reader::Replay { .. }) => true,
+            (None, Reader::Retries) => !rule().is_some_and(|it| standby.skips_retry(it, record)),
+            _ => !rule().is_some_and(|it| standby.skips_event(it, &self.in_flight.queue, record)),
+        }
+    }
+
     /// Creates a delivery for each target that the event in `record` matches.
     fn route_event(&mut self, record: &Record<'_>, records: &Bytes) {
         let (in_flight, offset) = (self.in_flight, record.queue_offset);
         let Some(event) = self.valid_event(record, records) else { return };
         // Keep the plan locked until this function returns, or a new delivery queue could start with an outdated target.
         let plan = self.buses.configuration.plan();
-        let targets = plan.matching(&in_flight.reader, &event);
-        if targets.is_empty() || !replays::includes(&plan, in_flight, record, &event) {
+        let mut targets = plan.matching(&in_flight.reader, &event);
+        targets.retain(|target| self.is_ours(&plan, target, record));
+        if targets.is_empty() || !replays::includes(&plan, &in_flight.reader, record, &event) {
             return;
         }
         in_flight.hold(offset, targets.len(), bytes(record, &event));
-        let (event, fingerprint) = (Arc::new(event), fingerprint(record));
+        let (event, origin) = (Arc::new(event), in_flight.origin(record));
         let has_own_reader = match in_flight.reader {
             Reader::Bus(_) => false,
             Reader::Rule { .. } => targets.len() == 1,
             _ => true,
         };
         for target in targets {
-            let mut job = Job::new(
+            let job = Job::new(
                 &target,
                 event.clone(),
                 in_flight.clone(),
                 offset,
-                fingerprint,
+                &origin,
                 has_own_reader,
             );
-            job.version =
-                Some(Delivery::version_of(archives::stored_ms(record), archives::offset(record)));
             let queue = self.deliveries.queues.get_or_create(&target);
             self.only_queue = (has_own_reader && job.replay.is_none()).then(|| queue.clone());
             queue.submit_new(self.deliveries, job);
@@ -201,7 +251,9 @@ impl Router<'_> {
         // The retry is dropped if its target was deleted, or if the rule no longer matches the event.
         let marked = retry.replay.as_deref().map(|replay| replayed(&event, replay));
         let found = plan.retry_target(names, marked.as_ref().unwrap_or(&event));
-        let Some((target, state)) = found else { return };
+        let Some((target, state)) = found.filter(|it| self.is_ours(&plan, &it.0, record)) else {
+            return;
+        };
         in_flight.hold(offset, 1, bytes(record, &event));
         let job = Job {
             event: Arc::new(event),

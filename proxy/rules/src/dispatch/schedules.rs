@@ -136,6 +136,8 @@ async fn store_deliveries(
             StoredDelivery { bus, rule, target, id, queue, first_ms, ..StoredDelivery::default() };
         let (mut stored, body) = delivery.message(&event);
         properties::append(&mut stored, name::UNIQ_KEY, buses.message_id().as_bytes());
+        let plan = buses.configuration.plan();
+        plan.standby.stamp_retry(plan.bus(&delivery.bus).as_ref(), &mut stored);
         messages.push((None, Entry { body, properties: stored, reconsume_times: 0 }));
     }
     if messages.is_empty() {

@@ -1,6 +1,6 @@
 //! This proxy's copy of the configuration: the stored records, and the plan that is compiled from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,13 +10,14 @@ use api::{Error, Result};
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector};
 use events::rule::{Bus, Connection, Destination, Progress, Replay};
+use events::standby::{self, Handover};
 use json::Exact;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use remoting::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
-use tracing::debug;
+use tracing::{debug, warn};
 use worker::{ConfigStore, PutError};
 
 use crate::archives::definition::CompiledArchive;
@@ -24,6 +25,7 @@ use crate::names::CONFIG;
 use crate::plan::Plan;
 use crate::plan::compiled::CompiledRule;
 use crate::plan::keys::{CLAIM, key};
+use crate::plan::standby::Sources;
 use crate::plan::vault::Vault;
 
 /// Timeout of one long poll for configuration changes.
@@ -34,6 +36,8 @@ const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// Events and requests wait this long for the newest records, and then use the cached ones.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time for which the promotion of a mirror can stop readers.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of attempts to write a record that other requests change concurrently. The limit is high because a
 /// client may save all targets of one rule in parallel.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 128;
@@ -66,6 +70,8 @@ pub(crate) struct Configuration {
     observer: Arc<dyn TargetObserver>,
     /// Wakes the task that assigns readers when the plan changes or the topic of a bus is created.
     pub(crate) changed: Notify,
+    /// The plan's sources of mirrors. It also changes with every change of the plan while a takeover is unfinished.
+    pub(crate) sources: watch::Sender<Sources>,
     /// The kinds of records that belong to other crates, each with its snapshot once it is watched.
     other_kinds: Mutex<BTreeMap<&'static str, Option<watch::Sender<Snapshot>>>>,
     /// Counts the changed records, except the times at which schedules fired.
@@ -92,6 +98,7 @@ impl Configuration {
             plan: RwLock::new(Plan::new(connectors, vault)),
             observer,
             changed: Notify::new(),
+            sources: watch::Sender::default(),
             other_kinds: Mutex::default(),
             changes: AtomicU64::new(0),
             read_until: tokio::sync::Mutex::default(),
@@ -218,12 +225,30 @@ impl Configuration {
 
     /// Applies the changes that any proxy writes, until the future is dropped.
     pub(crate) async fn follow(&self) {
+        let mut stopping = BTreeMap::new();
         loop {
+            self.end_abandoned_handovers(&mut stopping).await;
             if let Err(failed) = self.poll().await {
                 if !self.is_failing.swap(true, Ordering::Relaxed) {
                     debug!(%failed, "cannot read the event bridge's configuration; retrying");
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Starts the readers again that a promotion has stopped for too long, because its cluster may have failed. `seen` has
+    /// the time at which this proxy first saw each such record.
+    async fn end_abandoned_handovers(&self, seen: &mut BTreeMap<String, Instant>) {
+        let stopping = self.plan().standby.stopping();
+        seen.retain(|key, _| stopping.contains(key));
+        for key in stopping {
+            if seen.entry(key.clone()).or_insert_with(clock::instant).elapsed() < HANDOVER_TIMEOUT {
+                continue;
+            }
+            let resume = |it: Handover| Handover { stopped_buses: BTreeSet::new(), ..it };
+            if Box::pin(self.update(&key, |before| Ok(before.map(resume)))).await.is_ok() {
+                warn!(key, "a promotion has not ended in time; starting the rules that it stopped");
             }
         }
     }
@@ -298,7 +323,7 @@ impl Configuration {
         }
         // Lock before taking the changes, or a concurrent call could apply an older change after a newer one.
         let mut plan = self.plan.write();
-        let generation = plan.generation;
+        let (generation, mut has_new_sources) = (plan.generation, false);
         for (key, value) in self.records.changes() {
             let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
             self.changes.fetch_add(u64::from(kind != CLAIM), Ordering::Relaxed);
@@ -313,6 +338,7 @@ impl Configuration {
                 }
                 continue;
             }
+            has_new_sources |= kind == standby::SOURCE;
             let before = plan.targets_of(&key);
             let after = plan.change(&key, value);
             for target in &after {
@@ -323,6 +349,9 @@ impl Configuration {
             }
         }
         let has_changed = plan.generation != generation;
+        if has_new_sources || (has_changed && plan.standby.has_takeovers()) {
+            self.sources.send_replace(plan.standby.sources.clone());
+        }
         drop(plan);
         if has_changed {
             self.changed.notify_one();

@@ -1,4 +1,6 @@
-//! The keys of the event bridge's configuration records.
+//! The keys and values of the event bridge's configuration records.
+
+use json::Exact;
 
 /// The key prefix of the records that hold the time at which a schedule last fired.
 pub(crate) const CLAIM: &str = "claim";
@@ -20,4 +22,11 @@ pub(crate) fn decode_part(part: &str) -> String {
 /// the replay's own record.
 pub(crate) fn replay_details(bus: &str, replay: &str) -> String {
     key("replay-details", &[bus, replay])
+}
+
+/// Parses the value of a record, unless it was deleted.
+pub(super) fn read<T: serde::de::DeserializeOwned>(
+    value: Option<Exact>,
+) -> Result<Option<T>, String> {
+    value.map(|it| it.read()).transpose().map_err(|error| error.to_string())
 }

@@ -11,7 +11,6 @@ use mirror::definition::OnGap;
 use mirror::report::ProblemKind;
 use mirror::rewrite::Hop;
 use mirror::window::{Sizes, Window};
-use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use tokio::sync::Semaphore;
@@ -142,6 +141,7 @@ impl<'t> Task<'t> {
 
     /// Returns the checkpoint if the source queue continues it, and whether the source broker is FerroMQ.
     async fn open(self) -> Result<Option<(Slot, Survey, bool)>, Fault> {
+        Box::pin(crate::followers::announce(self.context)).await.map_err(Fault::state)?;
         let permit = self.starting.acquire().await;
         let mut slot = Slot::read(self.context, self.link).await.map_err(Fault::state)?;
         let Some(checkpoint) = slot.checkpoint.clone() else {
@@ -305,8 +305,7 @@ impl<'t> Session<'_, 't> {
         let rename = |topic: &str| task.rename(topic);
         let (definition, Link { source, target, .. }) = (task.context.definition(), task.link);
         let (from_site, to_site) = (&definition.from.site, &definition.to.site);
-        let is_of_group =
-            [RETRY_PREFIX, DEAD_LETTER_PREFIX].iter().any(|it| source.topic.starts_with(it));
+        let is_of_group = mirror::map::is_of_group(&source.topic);
         let route = Route {
             hop: Hop { from_site, to_site, hops: definition.hops },
             source_broker: &source.broker,

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use mirror::held::{
     Arrivals, Entry, Key, Ledger, Reading, State, TimerRecord, Write, arrivals_topic,
 };
-use protocol::name::RETRY_PREFIX;
 use protocol::record::Record;
 use remoting::clock;
 use worker::{Queue, topics};
@@ -133,7 +132,7 @@ impl Holder {
                 self.state.not_held += u64::from(!self.ledger.hold(broker, &waiting));
                 if self.ledger.counts().0 > held {
                     self.queues.insert(source_queue(broker, &waiting.record));
-                    if !waiting.record.topic.starts_with(RETRY_PREFIX) {
+                    if !mirror::map::is_of_group(waiting.record.topic) {
                         self.state.newest_ms = self.state.newest_ms.max(record.store_timestamp);
                     }
                 }

@@ -3,6 +3,7 @@
 use mirror::mark::Mark;
 use mirror::rewrite::{Hop, original_topic};
 use protocol::flows::hash;
+use protocol::internal::EVENT_RETRY_TOPIC;
 use protocol::name::retry_group;
 use protocol::record::Record;
 
@@ -15,6 +16,7 @@ pub(super) fn has_topic(context: &Context, topic: &str) -> bool {
     let definition = context.definition();
     context.source.short_name(topic).is_some_and(|name| match retry_group(&name) {
         Some(group) => definition.has_group(group),
+        None if name == EVENT_RETRY_TOPIC => has_rules(context),
         None => definition.delayed && definition.has_topic(&name),
     })
 }
@@ -26,7 +28,8 @@ pub(super) fn has_message(context: &Context, record: &Record<'_>) -> bool {
     let is_mirrored =
         |topic| context.source.short_name(topic).is_some_and(|it| definition.has_topic(&it));
     has_topic(context, record.topic)
-        && (retry_group(record.topic).is_none() || original_topic(record).is_none_or(is_mirrored))
+        && (!mirror::map::is_of_group(record.topic)
+            || original_topic(record).is_none_or(is_mirrored))
         && Hop { from_site, to_site, hops: definition.hops }.admits(Mark::of(record).as_ref())
 }
 
@@ -35,5 +38,11 @@ pub(super) fn fingerprint(context: &Context) -> u64 {
     let it = context.definition();
     let lists =
         [&it.topics, &it.exclude_topics, &it.groups, &it.exclude_groups].map(|list| list.join(" "));
-    hash(&[lists.join("\n").as_bytes(), &it.hops.to_be_bytes(), &[u8::from(it.delayed)]])
+    let flags = u8::from(it.delayed) | u8::from(has_rules(context)) << 1;
+    hash(&[lists.join("\n").as_bytes(), &it.hops.to_be_bytes(), &[flags]])
+}
+
+/// Whether the mirror copies the retries of the source's rules. This can become true while it runs.
+pub(super) fn has_rules(context: &Context) -> bool {
+    context.topics.borrow().contains_key(EVENT_RETRY_TOPIC)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::report::{SwitchReport, SwitchStep};
+use protocol::internal::EVENT_RETRY_TOPIC;
 use remoting::clock;
 use worker::Queue;
 
@@ -13,7 +14,7 @@ use super::transactions;
 use crate::context::Context;
 use crate::gauge::Gauge;
 use crate::lag::Positions;
-use crate::{discovery, groups, held};
+use crate::{discovery, followers, groups, held};
 
 /// The time that the tasks get to reach the ends that a round has read.
 const CATCH_UP: Duration = Duration::from_millis(400);
@@ -39,6 +40,7 @@ struct Drain<'a> {
     copies: HashMap<String, (u64, i64)>,
     /// The store time of the newest held message, and the time of its last change.
     newest_held: Option<(i64, i64)>,
+    stopper: followers::Stopper,
     warnings: Vec<String>,
 }
 
@@ -97,8 +99,8 @@ pub(crate) async fn preview(context: &Arc<Context>, gauge: &Gauge, force: bool) 
 
 impl<'a> Drain<'a> {
     fn new(context: &'a Arc<Context>, gauge: &'a Gauge, force: bool) -> Self {
-        let (goals, copies, warnings) = Default::default();
-        Self { context, gauge, force, goals, copies, newest_held: None, warnings }
+        let (goals, copies, stopper, warnings) = Default::default();
+        Self { context, gauge, force, goals, copies, newest_held: None, stopper, warnings }
     }
 
     /// Returns the reasons why the promotion cannot continue yet.
@@ -126,6 +128,9 @@ impl<'a> Drain<'a> {
             if unread > 0 && !self.force {
                 blockers.push(format!("{unread} records of delayed messages are not read yet"));
             }
+        }
+        if blockers.is_empty() {
+            blockers.extend(Box::pin(self.stopper.round(context)).await?);
         }
         Ok(blockers)
     }
@@ -201,7 +206,8 @@ impl<'a> Drain<'a> {
     /// The store times only choose the words, because the clock of the source may be wrong.
     fn producers(&mut self, positions: &Positions) -> Option<String> {
         let (now_ms, mut names, mut backlogs) = (clock::now_ms(), Vec::new(), Vec::new());
-        for topic in positions.topics.values() {
+        // The retries of rules end only when the rules are stopped, which comes last.
+        for topic in positions.topics.values().filter(|it| it.name != EVENT_RETRY_TOPIC) {
             let checkpoints = || topic.links.iter().filter_map(|link| positions.checkpoint(link));
             let count = checkpoints().map(|it| it.sequence).sum();
             let written_ms =
@@ -232,7 +238,7 @@ impl<'a> Drain<'a> {
 }
 
 /// Lists the first names, and counts the others.
-fn list(names: &[String]) -> String {
+pub(crate) fn list(names: &[String]) -> String {
     let shown: Vec<String> = names.iter().take(NAMES_MAX).map(|name| format!("`{name}`")).collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),

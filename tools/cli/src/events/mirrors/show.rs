@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use anyhow::Result;
 use mirror::api::{Mirror, MirrorList, Outline, Site};
 use mirror::report::{
-    GroupState, GroupStatus, Phase, Problem, ProblemKind, QueueStatus, State, Status, SwitchReport,
-    SwitchStep, TopicStatus,
+    FollowerStatus, GroupState, GroupStatus, Phase, Problem, ProblemKind, QueueStatus, State,
+    Status, SwitchReport, SwitchStep, TopicStatus,
 };
 use remoting::clock::rfc3339;
 use serde_json::Value;
@@ -104,6 +104,7 @@ pub(super) fn mirror(server: &Server, response: &Value, all: bool, limit: usize)
         note_omitted(status.problems.len(), limit, "problems");
         topics(server, status.topics, all, limit)?;
         groups(server, &status.groups, limit)?;
+        followers(server, status.followers, limit)?;
         let Some(switch) = &status.switch else { return Ok(()) };
         say("")?;
         report(server, switch, limit)
@@ -139,7 +140,9 @@ fn table<T, const N: usize>(
 }
 
 fn topics(server: &Server, mut topics: Vec<TopicStatus>, all: bool, limit: usize) -> Result<()> {
-    topics.retain(|it| all || !it.topic.starts_with('%') || it.is_stopped || it.lag_messages > 0);
+    topics.retain(|it| {
+        all || !mirror::map::is_of_group(&it.topic) || it.is_stopped || it.lag_messages > 0
+    });
     topics.sort_by_key(|it| Reverse((it.is_stopped, it.lag_messages)));
     let head = ["TOPIC", "QUEUES", "LAG", "BACKLOG", "COPIED", "SKIPPED", "STOPPED"];
     table(server, (topics, limit), head, |it| {
@@ -157,6 +160,13 @@ pub(super) fn groups(server: &Server, groups: &[GroupStatus], limit: usize) -> R
     table(server, (groups, limit), ["GROUP", "STATE", "TOPICS", "UPDATED", "NOTE"], |it| {
         let updated = or_empty(it.updated_ms.map(rfc3339));
         [it.group, words(it.state), it.topics.len().to_string(), updated, or_empty(it.note)]
+    })
+}
+
+pub(super) fn followers(server: &Server, mut all: Vec<FollowerStatus>, limit: usize) -> Result<()> {
+    all.sort_by_key(|it| (it.note.is_none(), Reverse(it.unprocessed)));
+    table(server, (all, limit), ["FOLLOWER", "KIND", "UNPROCESSED", "NOTE"], |it| {
+        [it.name, words(it.kind), it.unprocessed.to_string(), or_empty(it.note)]
     })
 }
 

@@ -104,7 +104,8 @@ fn switch(
         }
         let Some(report) = &report else { return Ok(()) };
         show::report(server, report, ROWS_DEFAULT)?;
-        show::groups(server, &report.groups, ROWS_DEFAULT)
+        show::groups(server, &report.groups, ROWS_DEFAULT)?;
+        show::followers(server, report.followers.clone(), ROWS_DEFAULT)
     })?;
     if !has_ended {
         let blockers: String =

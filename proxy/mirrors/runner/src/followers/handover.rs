@@ -1,0 +1,157 @@
+//! Stops the source's rules during a promotion, and tells them which work the target has taken over.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use backend::Failed;
+use events::standby::{self, Handover, Span};
+use mirror::report::Phase;
+use protocol::header::offset::{GetMaxOffset, GetMinOffset};
+use protocol::internal::EVENT_RETRY_TOPIC;
+use protocol::name::EVENT_RULES_TOPIC;
+use remoting::clock;
+use worker::ConfigStore;
+
+use super::configuration::{self, change, get, key};
+use super::positions::Positions;
+use super::takeover::Work;
+use crate::context::Context;
+use crate::site::unless_denied;
+
+/// Readers that are told to stop finish their deliveries and commit within this time.
+const SETTLING: Duration = Duration::from_millis(2500);
+
+/// The part of a promotion's wait that stops the rules at the source.
+#[derive(Debug, Default)]
+pub(crate) struct Stopper {
+    /// The positions at the source, and the time since which they are unchanged and the rules are told to stop.
+    seen: Option<(Positions, Instant)>,
+}
+
+impl Stopper {
+    /// Call it when nothing else blocks the promotion. Returns the reason to wait, if any.
+    pub(crate) async fn round(&mut self, context: &Context) -> worker::Result<Option<String>> {
+        let Some((target, source)) = configuration::announced(context).await? else {
+            return Ok(None);
+        };
+        let rules = Work::plan(context, &target, &source).await?.rules;
+        let records = match rules.is_empty() {
+            true => None,
+            false => configuration::of_source(context).await?,
+        };
+        let Some(records) = records else { return Ok(None) };
+        let (key, buses) = (key(standby::HANDOVER, context), buses_of(&rules));
+        let is_stopped =
+            get::<Handover>(&records, &key).is_some_and(|it| it.stopped_buses == buses);
+        let stop = |it: &mut Handover| it.stopped_buses.clone_from(&buses);
+        let stopped = unless_denied(change(&records, &key, &stop).await);
+        let may_stop = stopped.map_err(|it| context.source.describe(&it))?.is_some();
+        let current = Box::pin(Positions::read(context, &source)).await?;
+        let is_stored = Positions::stored(context).await? == current;
+        let same = self.seen.take().filter(|it| it.0 == current && (is_stopped || !may_stop));
+        let since = self.seen.insert(same.unwrap_or_else(|| (current, clock::instant()))).1;
+        // Rules that cannot be stopped may never pause, and their stored positions lose nothing.
+        let is_ready = !may_stop || (is_stored && since.elapsed() >= SETTLING);
+        Ok((!is_ready).then(|| "the rules at the source are finishing their deliveries".to_owned()))
+    }
+}
+
+/// Lets the source's rules run again, without the work of the target. Returns warnings.
+pub(super) async fn complete(
+    context: &Context,
+    work: &Work,
+    has_retries: bool,
+) -> worker::Result<Vec<String>> {
+    let records = match work.rules.is_empty() {
+        true => None,
+        false => configuration::of_source(context).await?,
+    };
+    let Some(records) = records else { return Ok(Vec::new()) };
+    let spans = work.takeovers.iter().map(|it| &it.span);
+    let spans: Vec<Span> = spans.filter(|it| it.topic != EVENT_RETRY_TOPIC).cloned().collect();
+    let highest = handovers(&records).map(|it| it.1.number).max().unwrap_or(0);
+    let hand_over = |it: &mut Handover| {
+        // A repeated step must not drop the retries that were stored since its first run.
+        let is_repeated = it.is_away && it.stopped_buses.is_empty();
+        if !is_repeated {
+            *it = Handover {
+                site: context.target.name().to_owned(),
+                stopped_buses: BTreeSet::new(),
+                rules: work.rules.clone(),
+                spans: spans.clone(),
+                number: if has_retries { highest + 1 } else { 0 },
+                is_away: true,
+            };
+        }
+    };
+    let outcome = change(&records, &key(standby::HANDOVER, context), &hand_over).await;
+    let mut warnings = Vec::new();
+    if unless_denied(outcome).map_err(|it| context.source.describe(&it))?.is_none() {
+        warnings.push(format!(
+            "The source still fires the schedules and delivers the waiting retries of {} rules, which repeat at the \
+             target with the same delivery id. Pause these rules at the source; the mirror's user may not write to \
+             `{EVENT_RULES_TOPIC}` there.",
+            work.rules.len()
+        ));
+    } else if !has_retries {
+        warnings.push(
+            "The source keeps the waiting retries of its rules, because not all of them may have reached the target. \
+             The others repeat with the same delivery id."
+                .to_owned(),
+        );
+    }
+    for bus in buses_of(&work.rules) {
+        let count = unless_denied(dead_letters(context, &bus).await);
+        if let Some(count @ 1..) = count.map_err(|it| context.source.describe(&it))? {
+            warnings.push(format!(
+                "Up to {count} dead letters of the bus `{bus}` stay at the source; redrive them there."
+            ));
+        }
+    }
+    Ok(warnings)
+}
+
+/// Gives the work back to the source's rules when the mirror runs again, after a timeout or a restart.
+pub(super) async fn release(context: &Context) -> worker::Result<()> {
+    let records = context.configurations.source();
+    let Some(records) = records.filter(|_| context.mirror.phase == Phase::Running) else {
+        return Ok(());
+    };
+    let resume = |it: &mut Handover| (it.stopped_buses, it.is_away) = (BTreeSet::new(), false);
+    let outcome = change(&records, &key(standby::HANDOVER, context), &resume).await;
+    outcome.map_err(|it| context.source.describe(&it))
+}
+
+/// Lets a cluster fire the schedules again that it had handed over to `site`.
+pub(super) async fn welcome_back(records: &ConfigStore, site: &str) -> Result<(), Failed> {
+    for (key, _) in handovers(records).filter(|it| it.1.site == site) {
+        change(records, &key, &|it: &mut Handover| it.is_away = false).await?;
+    }
+    Ok(())
+}
+
+fn handovers(records: &ConfigStore) -> impl Iterator<Item = (String, Handover)> + use<> {
+    let prefix = format!("{}/", standby::HANDOVER);
+    let all = records.entries_under(&prefix).into_iter();
+    all.filter_map(move |(id, value)| Some((format!("{prefix}{id}"), value.read().ok()?)))
+}
+
+fn buses_of(rules: &BTreeSet<String>) -> BTreeSet<String> {
+    rules.iter().filter_map(|it| it.split_once('/')).map(|it| it.0.to_owned()).collect()
+}
+
+/// Counts the stored dead letters of a bus at the source, including those that were redriven.
+async fn dead_letters(context: &Context, bus: &str) -> Result<i64, Failed> {
+    let (site, topic) = (&context.source, events::rule::dead_letter_topic(bus));
+    let mut count = 0;
+    for queues in site.route_data(&topic).await?.iter().flat_map(|it| &it.queue_datas) {
+        for queue_id in 0..queues.read_queue_nums {
+            let broker = &queues.broker_name;
+            let end = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
+            count += site.ask(broker, &end).await?.0.offset;
+            count -=
+                site.ask(broker, &GetMinOffset { topic: topic.clone(), queue_id }).await?.0.offset;
+        }
+    }
+    Ok(count)
+}

@@ -1,0 +1,174 @@
+//! Stores how far the source's rules have come, so that a failover needs no answer from the source.
+//!
+//! A reader passes an event once it has stored the retries of that event. As for a consumer group, positions are
+//! therefore stored only when the retries behind them are held or copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use events::schedule::Claim;
+use events::standby::Source;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::header::offset::{GetMaxOffset, QueryConsumerOffset};
+use protocol::internal::EVENT_RETRY_TOPIC;
+use protocol::reply::ReplyCode;
+use serde::{Deserialize, Serialize};
+use worker::Queue;
+
+use super::configuration::get;
+use crate::checkpoints::Slot;
+use crate::context::{Context, Link};
+use crate::{discovery, held};
+
+const KEY: &str = "rules";
+const READS_AT_ONCE: usize = 64;
+/// A barrier may wait for an end that the source has lost, so it is replaced after this many rounds.
+const BARRIER_ROUNDS_MAX: u32 = 60;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Positions {
+    /// The offsets of each reader's consumer group, by `BROKER/ID`.
+    offsets: BTreeMap<String, BTreeMap<String, i64>>,
+    /// The last time for which each schedule has stored its deliveries, by the path of its rule.
+    pub(super) fired_ms: BTreeMap<String, i64>,
+}
+
+/// Moves the positions of the source through the barrier to the home broker.
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    stored: Option<Positions>,
+    barrier: Option<Barrier>,
+}
+
+#[derive(Debug)]
+struct Barrier {
+    positions: Positions,
+    /// The ends of the delay queues, which were read after the positions.
+    delayed: held::Ends,
+    /// The ends of the retry topic, which were read after `delayed` was reached.
+    due: Option<Vec<(Link, i64)>>,
+    rounds: u32,
+}
+
+impl Positions {
+    pub(super) async fn stored(context: &Context) -> worker::Result<Self> {
+        let Some(row) = context.home.read(KEY).await? else { return Ok(Self::default()) };
+        serde_json::from_slice(&row.value)
+            .map_err(|it| format!("the stored positions of rules are invalid: {it}").into())
+    }
+
+    /// Asks the source. The retries come last, because a retry that is added meanwhile lies behind their position.
+    pub(super) async fn read(context: &Context, source: &Source) -> worker::Result<Self> {
+        let (topics, retries) = (context.topics(), retry_group());
+        let mut readers = BTreeSet::from([(&*retries, EVENT_RETRY_TOPIC)]);
+        for rule in source.rules.values() {
+            readers.extend(rule.readers.values().map(|group| (group.as_str(), &*rule.topic)));
+        }
+        let mut reads = Vec::new();
+        for (group, topic) in readers {
+            for link in topics.get(topic).iter().flat_map(|it| &it.links) {
+                reads.push(committed(context, group, &link.source));
+            }
+        }
+        let found: Vec<_> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+        let mut all = Self::default();
+        for (group, queue, offset) in found.into_iter().filter(|it| it.2 > 0) {
+            all.offsets.entry(group).or_default().insert(queue, offset);
+        }
+        let records = context.configurations.source();
+        for path in source.rules.keys() {
+            let claim = records.as_ref().and_then(|it| get::<Claim>(it, &format!("claim/{path}")));
+            all.fired_ms.extend(claim.map(|it| (path.clone(), it.at_ms - i64::from(!it.done))));
+        }
+        Ok(all)
+    }
+
+    /// A reader without an offset begins at the start of a queue.
+    pub(super) fn offset(&self, group: &str, queue: &Queue) -> i64 {
+        self.offsets.get(group).and_then(|it| it.get(&queue.text())).copied().unwrap_or(0)
+    }
+}
+
+impl Tracker {
+    pub(super) async fn round(&mut self, context: &Context) -> worker::Result<()> {
+        let source = context.configurations.listed().filter(|it| !it.rules.is_empty());
+        let Some(source) = source else { return Ok(()) };
+        let mut barrier = match self.barrier.take() {
+            Some(barrier) => barrier,
+            None => {
+                let positions = Box::pin(Positions::read(context, &source)).await?;
+                if !context.topics().contains_key(EVENT_RETRY_TOPIC) {
+                    Box::pin(discovery::named(context, &[EVENT_RETRY_TOPIC.to_owned()])).await?;
+                }
+                if self.stored.as_ref() == Some(&positions) {
+                    return Ok(());
+                }
+                let delayed = Box::pin(held::ends(context)).await;
+                let delayed = delayed.map_err(|it| context.source.describe(&it))?;
+                Barrier { positions, delayed, due: None, rounds: 0 }
+            }
+        };
+        if Box::pin(barrier.has_passed(context)).await? {
+            let value = serde_json::to_vec(&barrier.positions).map_err(|it| it.to_string())?;
+            context.home.put(KEY, &value).await?;
+            self.stored = Some(barrier.positions);
+        } else if barrier.rounds < BARRIER_ROUNDS_MAX {
+            self.barrier = Some(Barrier { rounds: barrier.rounds + 1, ..barrier });
+        }
+        Ok(())
+    }
+}
+
+impl Barrier {
+    async fn has_passed(&mut self, context: &Context) -> worker::Result<bool> {
+        // The first rule creates the topic, and no retry is held before the topic is mapped.
+        let Some(topic) = context.topics().get(EVENT_RETRY_TOPIC).cloned() else {
+            return Ok(false);
+        };
+        if self.due.is_none() {
+            let reached = held::reached(context, &self.delayed).await;
+            if !reached.map_err(|it| context.target.describe(&it))? {
+                return Ok(false);
+            }
+            let mut due = Vec::new();
+            for link in &topic.links {
+                let Queue { topic, broker, id } = link.source.clone();
+                let request = GetMaxOffset { topic, queue_id: id, committed: true };
+                let end = context.source.ask(&broker, &request).await;
+                due.push((link.clone(), end.map_err(|it| context.source.describe(&it))?.0.offset));
+            }
+            self.due = Some(due);
+        }
+        for (link, end) in self.due.iter().flatten().filter(|it| it.1 > 0) {
+            if Slot::read(context, link).await?.checkpoint.is_none_or(|it| it.next < *end) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// The consumer group that reads the due retries of all rules.
+pub(super) fn retry_group() -> String {
+    events::rule::reader_group(&["", "RETRY"])
+}
+
+async fn committed(
+    context: &Context,
+    group: &str,
+    queue: &Queue,
+) -> worker::Result<(String, String, i64)> {
+    let request = QueryConsumerOffset {
+        consumer_group: group.to_owned(),
+        topic: queue.topic.clone(),
+        queue_id: queue.id,
+        set_zero_if_not_found: Some(false),
+    };
+    let absent = [ReplyCode::QueryNotFound, ReplyCode::SubscriptionGroupNotExist];
+    let offset = match context.source.ask(&queue.broker, &request).await {
+        Ok((reply, _)) => reply.offset,
+        Err(failed) if absent.into_iter().any(|code| failed.has_code(code)) => 0,
+        Err(failed) => return Err(context.source.describe(&failed)),
+    };
+    Ok((group.to_owned(), queue.text(), offset))
+}

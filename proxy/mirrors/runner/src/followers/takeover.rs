@@ -1,0 +1,189 @@
+//! Finds the copies that the source's rules have not processed, and gives them to the rules of the target.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use events::rule::{Rule, State};
+use events::schedule::Claim;
+use events::standby::{self, Copies, Source, SourceRule, Span, Takeover};
+use mirror::checkpoint::Checkpoint;
+use mirror::report::{FollowerKind, FollowerStatus};
+use protocol::internal::EVENT_RETRY_TOPIC;
+use worker::{ConfigStore, Queue};
+
+use super::configuration::{change, get};
+use super::positions::{Positions, retry_group};
+use crate::context::{Context, Topics};
+use crate::switch::list;
+use crate::{checkpoints, discovery};
+
+/// The work that a switch would pass to the target now.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    pub(super) statuses: Vec<FollowerStatus>,
+    /// The paths of the rules that continue at the target.
+    pub(super) rules: BTreeSet<String>,
+    pub(super) takeovers: Vec<Takeover>,
+    /// The claims of the target's schedules, by the paths of their rules.
+    claims: BTreeMap<String, Claim>,
+    /// The paths of the source's rules that nothing continues.
+    left_behind: Vec<String>,
+}
+
+/// The stored state from which the work is computed.
+struct Progress<'a> {
+    context: &'a Context,
+    topics: &'a Topics,
+    checkpoints: HashMap<Queue, Checkpoint>,
+    positions: Positions,
+}
+
+impl Work {
+    pub(super) async fn plan(
+        context: &Context,
+        target: &ConfigStore,
+        source: &Source,
+    ) -> worker::Result<Self> {
+        let mut work = Self::default();
+        if source.rules.is_empty() {
+            return Ok(work);
+        }
+        discovery::load(context).await?;
+        let (topics, positions) = (context.topics(), Positions::stored(context).await?);
+        let checkpoints = checkpoints::read_all(context).await?;
+        let progress = Progress { context, topics: &topics, checkpoints, positions };
+        // The targets that continue the work of each reader at the source.
+        let mut successors: BTreeMap<(&str, &str), BTreeSet<String>> = BTreeMap::new();
+        let retries = retry_group();
+        for (path, theirs) in &source.rules {
+            let rule = get::<Rule>(target, &format!("rule/{path}"));
+            let rule = rule.filter(|it| it.state != State::Disabled && it.copies != Copies::Ignore);
+            let Some(rule) = rule else {
+                work.left_behind.extend((!theirs.readers.is_empty()).then(|| path.clone()));
+                continue;
+            };
+            if rule.copies == Copies::Process {
+                continue;
+            }
+            for target in &rule.targets {
+                let readers = reader_of(theirs, &target.name).map(|it| (it, &*theirs.topic));
+                for reader in readers.into_iter().chain([(&*retries, EVENT_RETRY_TOPIC)]) {
+                    successors.entry(reader).or_default().insert(format!("{path}/{}", target.name));
+                }
+            }
+            work.add(path, &rule, theirs, &progress);
+        }
+        for ((group, topic), targets) in successors {
+            let all = progress.unprocessed(group, topic).into_iter();
+            work.takeovers.extend(all.map(|it| Takeover { targets: targets.clone(), ..it }));
+        }
+        Ok(work)
+    }
+
+    fn add(&mut self, path: &str, rule: &Rule, theirs: &SourceRule, progress: &Progress<'_>) {
+        let count = |group: &String| -> u64 {
+            let spans = progress.unprocessed(group, &theirs.topic).into_iter();
+            spans.map(|it| it.span.offsets.end.abs_diff(it.span.offsets.start)).sum()
+        };
+        let is_missing = |name: &&String| rule.targets.iter().all(|it| it.name != **name);
+        let missing: Vec<String> = theirs.readers.keys().filter(is_missing).cloned().collect();
+        let note = (!missing.is_empty()).then(|| {
+            format!("The waiting retries of {} stay at the source, because the rule has no such target here.", list(&missing))
+        });
+        self.statuses.push(FollowerStatus {
+            kind: FollowerKind::Rule,
+            name: path.to_owned(),
+            unprocessed: theirs.readers.values().map(count).max().unwrap_or(0),
+            note,
+        });
+        self.rules.insert(path.to_owned());
+        if let Some(at_ms) = progress.positions.fired_ms.get(path).copied() {
+            let claim = Claim { since_ms: rule.scheduled_ms, at_ms, done: true };
+            self.claims.insert(path.to_owned(), claim);
+        }
+    }
+
+    pub(super) fn warnings(&self, is_failover: bool) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if !self.left_behind.is_empty() {
+            warnings.push(format!(
+                "The rules {} do not continue at the target, where they are missing, disabled or set to ignore copies. \
+                 Their unprocessed events and waiting retries stay at the source.",
+                list(&self.left_behind)
+            ));
+        }
+        let behind = self.statuses.iter().filter(|it| is_failover || it.unprocessed > 0);
+        let behind: Vec<String> = behind.map(|it| it.name.clone()).collect();
+        if !behind.is_empty() {
+            let what = match is_failover {
+                true => {
+                    "the last known positions of the source, where their dead letters stay. Deliveries and \
+                         retries that the source made after these positions, or makes when it returns,"
+                }
+                false => {
+                    "the oldest event that the source had not finished. Later events that it had delivered"
+                }
+            };
+            warnings.push(format!(
+                "The rules {} continue at {what} repeat with the same delivery id.",
+                list(&behind)
+            ));
+        }
+        warnings
+    }
+
+    /// Writes the records, which the target ignores until its list of the source counts this switch.
+    pub(super) async fn store(
+        &self,
+        context: &Context,
+        target: &ConfigStore,
+    ) -> worker::Result<()> {
+        let describe = |failed| context.target.describe(&failed);
+        for (number, takeover) in self.takeovers.iter().enumerate() {
+            let key =
+                format!("{}/{}.{}.{number}", standby::TAKEOVER, context.id(), takeover.switch);
+            let replace = |stored: &mut Takeover| stored.clone_from(takeover);
+            change(target, &key, &replace).await.map_err(describe)?;
+        }
+        for (path, claim) in &self.claims {
+            let advance = |stored: &mut Option<Claim>| {
+                if stored.is_none_or(|it| it.at_ms < claim.at_ms) {
+                    *stored = Some(*claim);
+                }
+            };
+            change(target, &format!("claim/{path}"), &advance).await.map_err(describe)?;
+        }
+        Ok(())
+    }
+}
+
+impl Progress<'_> {
+    /// The copies of a topic that a reader at the source has not passed, without their targets.
+    fn unprocessed(&self, group: &str, topic: &str) -> Vec<Takeover> {
+        let mut all = Vec::new();
+        for link in self.topics.get(topic).iter().flat_map(|it| &it.links) {
+            let Some(checkpoint) = self.checkpoints.get(&link.source) else { continue };
+            let position = self.positions.offset(group, &link.source);
+            let offsets = position.max(checkpoint.first)..checkpoint.next;
+            if offsets.is_empty() {
+                continue;
+            }
+            let last_ms = checkpoint.last.map_or(0, |it| it.stored_ms);
+            // A reader that is still before a truncation has not seen the messages that the source lost in it.
+            let is_before = position <= checkpoint.first;
+            all.push(Takeover {
+                mirror_id: self.context.id().to_owned(),
+                switch: self.context.mirror.restarts + 1,
+                span: Span { topic: topic.to_owned(), queue: link.source.text(), offsets, last_ms },
+                generation: checkpoint.generation.saturating_sub(u32::from(is_before)),
+                queue: link.target.text(),
+                targets: BTreeSet::new(),
+            });
+        }
+        all
+    }
+}
+
+/// The reader at the source whose position a target continues. A target without a namesake takes that of the first.
+fn reader_of<'a>(rule: &'a SourceRule, target: &str) -> Option<&'a str> {
+    rule.readers.get(target).or_else(|| rule.readers.values().next()).map(String::as_str)
+}

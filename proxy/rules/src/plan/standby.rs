@@ -1,0 +1,138 @@
+//! The part of the plan that says whether this cluster or the other side of a mirror does the work of a rule.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use events::rule::{Bus, Rule};
+use events::standby::{Copies, HANDOVER, Handover, SOURCE, Source, TAKEOVER, Takeover, rule_path};
+use json::Exact;
+use mirror::held::SCHEDULED_QUEUE;
+use mirror::mark::Mark;
+use protocol::properties;
+use protocol::record::Record;
+use worker::Queue;
+
+use crate::names::Reader;
+use crate::plan::keys::read;
+
+/// The property of a retry with the highest number of all handovers at the time when it was stored.
+const HANDOVERS: &str = "EB_HANDOVERS";
+
+/// The sources of the mirrors that copy to this cluster, by the ids of the mirrors.
+pub type Sources = BTreeMap<String, Arc<Source>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Standby {
+    pub(crate) sources: Sources,
+    /// By the keys of their records.
+    takeovers: BTreeMap<String, Arc<Takeover>>,
+    handovers: BTreeMap<String, Handover>,
+}
+
+impl Standby {
+    /// Applies a changed record of one of the three kinds.
+    pub(super) fn change(&mut self, key: &str, value: Option<Exact>) -> Result<(), String> {
+        fn set<T>(all: &mut BTreeMap<String, T>, key: &str, value: Option<T>) {
+            match value {
+                Some(value) => all.insert(key.to_owned(), value),
+                None => all.remove(key),
+            };
+        }
+        match key.split_once('/') {
+            Some((SOURCE, id)) => set(&mut self.sources, id, read(value)?.map(Arc::new)),
+            Some((TAKEOVER, _)) => set(&mut self.takeovers, key, read(value)?.map(Arc::new)),
+            Some((HANDOVER, _)) => set(&mut self.handovers, key, read(value)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Whether a rule leaves an event of its bus to another cluster. A switch may give a copy back as a [`Takeover`].
+    pub(crate) fn skips_event(&self, rule: &Rule, queue: &Queue, record: &Record<'_>) -> bool {
+        if rule.copies == Copies::Auto && self.sources.is_empty() && self.handovers.is_empty() {
+            return false;
+        }
+        if let Some(mark) = Mark::of(record) {
+            return rule.copies == Copies::Ignore || self.follows(rule, mark.from.site);
+        }
+        let mut spans = self.handovers_of(rule).flat_map(|it| &it.spans);
+        spans.any(|it| {
+            it.offsets.contains(&record.queue_offset)
+                && record.store_timestamp <= it.last_ms
+                && (&it.topic, &it.queue) == (&queue.topic, &queue.text())
+        })
+    }
+
+    /// Whether a due retry is left to another cluster. Of the source's retries, a follower delivers those that a switch has
+    /// scheduled. The copies of the others were due at the source.
+    pub(crate) fn skips_retry(&self, rule: &Rule, record: &Record<'_>) -> bool {
+        if let Some(Mark { from, .. }) = Mark::of(record) {
+            return from.queue != SCHEDULED_QUEUE || !self.follows(rule, from.site);
+        }
+        let stamp = properties::get_number(record.properties, HANDOVERS).unwrap_or(0);
+        self.handovers_of(rule).any(|it| stamp < it.number)
+    }
+
+    /// Adds the properties by which a mirror and [`Self::skips_retry`] tell which cluster delivers a new retry.
+    pub(crate) fn stamp_retry(&self, bus: Option<&Bus>, stored: &mut Vec<u8>) {
+        if let Some(bus) = bus.filter(|it| it.topic() != it.name) {
+            properties::append(stored, mirror::rewrite::BUS_TOPIC, bus.topic().as_bytes());
+        }
+        if let Some(number @ 1..) = self.handovers.values().map(|it| it.number).max() {
+            properties::append(stored, HANDOVERS, number.to_string().as_bytes());
+        }
+    }
+
+    /// The site that fires the schedule of a rule in place of this cluster.
+    pub(crate) fn firing_site(&self, rule: &Rule) -> Option<&str> {
+        let path = rule_path(&rule.bus, &rule.name);
+        let mut sources = self.sources.values().filter(|it| it.is_following && !it.leads);
+        let source = sources.find(|it| it.rules.contains_key(&path)).map(|it| &*it.site);
+        let target = || self.handovers_of(rule).find(|it| it.is_away).map(|it| &*it.site);
+        source.or_else(target).filter(|_| rule.copies != Copies::Process)
+    }
+
+    /// Whether a promotion has stopped a reader in order to take its position.
+    pub(crate) fn stops(&self, reader: &Reader) -> bool {
+        let mut stopping = self.handovers.values().filter(|it| !it.stopped_buses.is_empty());
+        match reader {
+            Reader::Bus(bus) | Reader::Rule { bus, .. } | Reader::Target { bus, .. } => {
+                stopping.any(|it| it.stopped_buses.contains(bus))
+            }
+            Reader::Retries | Reader::Schedules => stopping.next().is_some(),
+            Reader::Replay { .. } | Reader::Archive { .. } => false,
+        }
+    }
+
+    /// The keys of the handovers that stop readers.
+    pub(crate) fn stopping(&self) -> BTreeSet<String> {
+        let stopping = self.handovers.iter().filter(|it| !it.1.stopped_buses.is_empty());
+        stopping.map(|it| it.0.clone()).collect()
+    }
+
+    pub(crate) fn has_takeovers(&self) -> bool {
+        !self.takeovers.is_empty()
+    }
+
+    /// The unfinished takeovers of completed switches in a queue, each with its key and the site of its copies.
+    pub(crate) fn takeovers<'a>(
+        &'a self,
+        queue: &'a Queue,
+    ) -> impl Iterator<Item = (&'a String, &'a Arc<Takeover>, &'a str)> {
+        let here = self.takeovers.iter().filter(|it| it.1.span.topic == queue.topic);
+        here.filter(|it| it.1.queue == queue.text()).filter_map(|(key, takeover)| {
+            let source = self.sources.get(&takeover.mirror_id)?;
+            (source.switches >= takeover.switch).then_some((key, takeover, &*source.site))
+        })
+    }
+
+    fn follows(&self, rule: &Rule, site: &str) -> bool {
+        let path = rule_path(&rule.bus, &rule.name);
+        rule.copies == Copies::Auto
+            && self.sources.values().any(|it| it.site == site && it.rules.contains_key(&path))
+    }
+
+    fn handovers_of(&self, rule: &Rule) -> impl Iterator<Item = &Handover> {
+        self.handovers.values().filter(|it| it.rules.contains(&rule_path(&rule.bus, &rule.name)))
+    }
+}
