@@ -86,14 +86,23 @@ impl Context {
         Self { backend, policy, file_directory, services, http, tokens, clusters }
     }
 
+    /// A context with the same connections, in which other brokers take the place of this cluster.
+    pub fn with_backend(self: &Arc<Self>, backend: Arc<Backend>) -> Arc<Self> {
+        self.derive(backend, Vec::new())
+    }
+
     /// A context in which connections that are not saved take the place of the saved ones with the same names.
     pub fn with_drafts(self: &Arc<Self>, drafts: Vec<Connection>) -> Arc<Self> {
         if drafts.is_empty() {
             return self.clone();
         }
+        self.derive(self.backend.clone(), drafts)
+    }
+
+    fn derive(self: &Arc<Self>, backend: Arc<Backend>, drafts: Vec<Connection>) -> Arc<Self> {
         let drafts = drafts.into_iter().map(Arc::new).collect();
         Arc::new(Self {
-            backend: self.backend.clone(),
+            backend,
             policy: self.policy.clone(),
             file_directory: self.file_directory.clone(),
             services: Box::new(WithDrafts { drafts, saved: self.clone() }),

@@ -68,6 +68,9 @@ pub struct FlowStatus {
     pub state: State,
     /// The distinct reasons for which tasks wait.
     pub waiting: Vec<String>,
+    /// The site whose flow of the same name does the work until a switch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
     #[serde(flatten)]
     pub figures: Option<Figures>,
     /// Lists omit the tasks.
@@ -121,6 +124,8 @@ pub enum State {
     Running,
     Waiting,
     Paused,
+    /// The flow of the same name at the source of a mirror does the work.
+    Following,
     /// A value of a later release.
     #[default]
     #[serde(other)]

@@ -1,5 +1,7 @@
 //! The settings that apply to a flow as a whole.
 
+use events::standby::Copies;
+
 use crate::field::{Checked, Field};
 
 const PARTITIONS_MAX: u64 = 256;
@@ -10,6 +12,7 @@ pub struct Options {
     pub partitions: u32,
     pub on_error: OnError,
     pub on_gap: OnGap,
+    pub copies: Copies,
     /// The limit on the state of this flow in one proxy.
     pub state_bytes_max: u64,
     /// How far the watermark of a queue stays behind its newest event time.
@@ -43,12 +46,15 @@ impl Options {
             |key| time.as_ref().map_or(Ok(None), |it| it.optional(key, Field::duration_ms));
         let on_error = [("deadLetter", OnError::DeadLetter), ("stop", OnError::Stop)];
         let on_gap = [("stop", OnGap::Stop), ("skip", OnGap::Skip)];
+        let copies =
+            [("auto", Copies::Auto), ("process", Copies::Process), ("ignore", Copies::Ignore)];
         let partitions = flow.optional("partitions", |it| it.integer(1..=PARTITIONS_MAX))?;
         let state_bytes_max = flow.optional("stateBytesMax", |it| it.integer(1024..=1 << 40))?;
         Ok(Self {
             partitions: partitions.unwrap_or(16) as u32,
             on_error: flow.optional("onError", |it| it.choice(&on_error))?.unwrap_or_default(),
             on_gap: flow.optional("onGap", |it| it.choice(&on_gap))?.unwrap_or_default(),
+            copies: flow.optional("copies", |it| it.choice(&copies))?.unwrap_or_default(),
             state_bytes_max: state_bytes_max.unwrap_or(256 << 20),
             lateness_ms: duration("lateness")?.unwrap_or(0),
             idle_ms: duration("idle")?.unwrap_or(5000),

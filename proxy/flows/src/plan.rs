@@ -17,7 +17,7 @@ use crate::time::EventTime;
 pub const STEPS_MAX: usize = 64;
 /// Each stateful step needs a shuffle topic and tasks of its own.
 const STATEFUL_STEPS_MAX: usize = 8;
-const FIELDS: [&str; 11] = [
+const FIELDS: [&str; 12] = [
     "name",
     "description",
     "source",
@@ -27,6 +27,7 @@ const FIELDS: [&str; 11] = [
     "partitions",
     "onError",
     "onGap",
+    "copies",
     "stateBytesMax",
     "tests",
 ];

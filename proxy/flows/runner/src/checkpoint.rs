@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use flow::api::Counts;
 use flow_state::Progress;
+use mirror::mark::Mark;
 use serde::{Deserialize, Serialize};
 
+use crate::host::is_zero;
 use crate::tally::Tally;
 
 /// The offset of an input that begins at the oldest message of its queue.
@@ -67,6 +69,36 @@ pub(crate) struct Work {
     /// not move to other queues then.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) layouts: BTreeMap<String, Layout>,
+    /// The number of records that a stateful task has sent to the next stage.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) shuffled: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) handover: Option<Handover>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inherited: Option<Inherited>,
+}
+
+/// A promotion has given the task's work to another site. The task does not run until the flow's state is replaced.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Handover {
+    pub(crate) site: String,
+    pub(crate) state_resets: u32,
+}
+
+/// The messages behind the position in a source queue that were processed before a switch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Inherited {
+    /// The position of the other site's flow in its own queue.
+    pub(crate) site: String,
+    pub(crate) broker: String,
+    pub(crate) queue: i32,
+    pub(crate) offset: i64,
+    /// The position for the messages that are not copies from that queue.
+    pub(crate) own_offset: i64,
+    /// The end of this cluster's queue at the switch.
+    pub(crate) end: i64,
 }
 
 /// What an outside source has said with its last committed chunk.
@@ -100,12 +132,38 @@ pub(crate) struct Position {
 pub(crate) struct Sender {
     /// The name of the source queue, or the number of the partition.
     pub(crate) name: String,
-    /// The position in the source queue. All events before it have been received.
+    /// The position in the source queue, or [`Work::shuffled`]. All events before it have been received.
     pub(crate) offset: i64,
     pub(crate) progress: Progress,
 }
 
+impl Handover {
+    pub(crate) fn reason(&self) -> String {
+        format!(
+            "the site `{}` has taken over the flow in a promotion; switch back, or run `ferromq flow reset --to \
+             current` to continue here without the state",
+            self.site
+        )
+    }
+}
+
+impl Inherited {
+    /// Whether the message at `offset` was processed before the switch.
+    pub(crate) fn includes(&self, offset: i64, mark: Option<&Mark<'_>>) -> bool {
+        let source = (self.site.as_str(), self.broker.as_str(), self.queue);
+        match mark.map(|it| it.from).filter(|it| (it.site, it.broker, it.queue) == source) {
+            Some(from) => offset < self.end && from.offset < self.offset,
+            None => offset < self.own_offset,
+        }
+    }
+}
+
 impl Checkpoint {
+    /// Whether a commit has output that is not in its topics yet.
+    pub(crate) fn has_overflow(&self) -> bool {
+        self.areas[2].parts > 0
+    }
+
     /// The id of the owner's proxy.
     pub(crate) fn proxy(&self) -> &str {
         self.owner.rsplit_once('@').map_or(&self.owner, |(proxy, _)| proxy)

@@ -15,11 +15,13 @@ use parking_lot::Mutex;
 use remoting::clock;
 
 use crate::draft::Draft;
+use crate::log::BrokerLog;
 use crate::meter::{PAUSE_MAX, TaskMeter};
 use crate::outside;
 use crate::parcel::Parcel;
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
+use crate::topology::Spec;
 
 /// The longest pause that a target can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -33,6 +35,8 @@ pub(crate) struct Deliverer {
     pub(crate) guarantee: Guarantee,
     /// The name of the stream, if the target recognizes repeated deliveries.
     pub(crate) stream: Option<String>,
+    /// The task that reads the outbox, if there is one.
+    pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
     /// The earliest time of the next attempt under the target's rate limit.
     next_attempt: Mutex<Instant>,
@@ -66,6 +70,7 @@ impl Deliverer {
             index,
             guarantee: Guarantee::AtLeastOnce,
             stream: None,
+            spec: None,
             opened: Mutex::default(),
             next_attempt: Mutex::new(clock::instant()),
         }
@@ -169,6 +174,14 @@ impl Deliverer {
                     continue;
                 }
             };
+            // A promotion may have given the events to another site while they waited.
+            if let Some(spec) = &self.spec
+                && (attempt > 1 || opened.target.target.batch.is_some())
+                && let Ok(Some(reason)) = Box::pin(BrokerLog::handover(&self.instance, spec)).await
+            {
+                retry.failed(reason).await;
+                continue;
+            }
             let error = match self.attempt(&opened, &batch, attempt).await {
                 Ok(Attempt { refused, mut failed })
                     if failed.is_empty() || self.stream.is_none() =>

@@ -29,6 +29,8 @@ pub(crate) struct Emitter {
     subjects: Vec<Subject>,
     /// The size of the output since the last [`Self::finish`].
     pub(crate) bytes: usize,
+    /// The place of the current source message at the site where it was born, if it is a mirror's copy.
+    pub(crate) birthplace: Option<Origin>,
 }
 
 #[derive(Debug)]
@@ -65,6 +67,7 @@ impl Emitter {
             tally,
             subjects: Vec::new(),
             bytes: 0,
+            birthplace: None,
         })
     }
 
@@ -262,11 +265,12 @@ impl Emitter {
         })
     }
 
-    /// The id is the same if the event is computed again after a takeover.
+    /// The id is the same if the event is computed again after a takeover, or at another site after a switch.
     fn delivery_id(&self, index: usize, event: &Event, origin: Option<Origin>) -> String {
-        let (flow, (queue, offset)) = (&self.instance.flow, origin.unwrap_or_default());
-        let place =
-            format!("{} {} {queue} {offset}", flow.identity.id, flow.identity.position_resets);
+        let flow = &self.instance.flow;
+        let (id, resets) = flow.identity.lineage();
+        let (queue, offset) = self.birthplace.or(origin).unwrap_or_default();
+        let place = format!("{id} {resets} {queue} {offset}");
         let target = &flow.plan.targets()[index].target.name;
         let mut parts = [&place, target, &event.source, &event.id].map(String::as_bytes);
         let first = names::hash(&parts);

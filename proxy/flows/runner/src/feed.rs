@@ -243,8 +243,9 @@ pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> worker::
         (&task.instance.flow.identity, matches!(task.spec.kind, Kind::Source { .. }));
     if is_source && work.position_resets != identity.position_resets {
         work.positions.clear();
-        work.partition = None;
+        (work.partition, work.inherited) = (None, None);
     }
+    work.handover.take_if(|it| it.state_resets != identity.state_resets);
     if is_source && work.state_resets != identity.state_resets {
         work.progress = None;
     }

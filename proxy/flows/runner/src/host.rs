@@ -18,6 +18,16 @@ pub struct Flow {
     pub revision: i64,
     pub paused: bool,
     pub identity: Identity,
+    /// The site whose flow of the same name does the work. No task runs meanwhile.
+    pub follows: Option<String>,
+}
+
+impl Flow {
+    /// Whether the source is a topic or a bus of the flow's cluster.
+    pub fn reads_own_cluster(&self) -> bool {
+        let source = self.plan.source();
+        source.nameserver.is_none() && source.outside.is_none()
+    }
 }
 
 /// The part of a flow that says where its positions and its state are stored. It is saved with the definition, and only
@@ -46,6 +56,35 @@ pub struct Identity {
     /// Those of them on which the flow has no work left. It treats them as if they did not exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<String>,
+    /// The number of switches that have moved the work of this flow from one site to another.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub takeovers: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
+}
+
+/// The flow of another site whose work a flow continues.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Lineage {
+    pub id: String,
+    /// The numbers of position resets of that flow and of this one, at the switch.
+    pub resets: u32,
+    pub own_resets: u32,
+}
+
+impl Identity {
+    /// The id and the number of position resets by which other systems know the flow. A switch keeps them.
+    pub fn lineage(&self) -> (&str, u32) {
+        match &self.lineage {
+            Some(it) => (&it.id, it.resets + self.position_resets.saturating_sub(it.own_resets)),
+            None => (&self.id, self.position_resets),
+        }
+    }
+}
+
+pub(crate) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// The settings of the proxy that concern flows.
@@ -70,8 +109,8 @@ pub struct BusMessage {
     pub entry: Entry,
 }
 
-/// The services that a runner needs from the event bridge. Only [`Host::pause`] may send requests to brokers, because
-/// step threads call the other methods.
+/// The services that a runner needs from the event bridge. Only [`Host::pause`] and [`Host::follows`] may send
+/// requests to brokers, because step threads call the other methods.
 pub trait Host: Send + Sync {
     /// Returns the topic of a bus, or `None` if the bus does not exist.
     fn bus_topic(&self, bus: &str) -> Option<String>;
@@ -92,6 +131,11 @@ pub trait Host: Send + Sync {
 
     /// Pauses a flow on all proxies, because one of its functions cannot be interrupted. Users see `reason`.
     fn pause<'a>(&'a self, flow: &'a Flow, reason: &'a str) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Whether a flow has begun to follow another site, even if this proxy has not been told yet.
+    fn follows<'a>(&'a self, _flow: &'a Flow) -> BoxFuture<'a, bool> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 impl fmt::Debug for dyn Host + '_ {

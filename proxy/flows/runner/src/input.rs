@@ -181,6 +181,11 @@ impl Pulled {
         self.records.len()
     }
 
+    /// Whether a message may be a mirror's copy.
+    pub(crate) fn may_have_copies(&self) -> bool {
+        memchr::memmem::find(&self.records, mirror::mark::FROM.as_bytes()).is_some()
+    }
+
     /// The store time of the first message.
     pub(crate) fn stored_ms(&self) -> Option<i64> {
         topics::decode(&self.records).next().map(|record| record.store_timestamp)

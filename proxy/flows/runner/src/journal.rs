@@ -71,6 +71,15 @@ impl From<worker::Error> for Halt {
     }
 }
 
+impl From<Halt> for worker::Error {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::Fenced => "another proxy has changed a checkpoint".into(),
+            Halt::Wait(reason) => reason.into(),
+        }
+    }
+}
+
 /// A message for a queue of the task's home broker.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Message {
@@ -161,7 +170,7 @@ impl<L: Log> Journal<L> {
     /// [`Halt::Wait`].
     pub(crate) async fn resume(&mut self) -> Result<Vec<u8>, Halt> {
         if self.checkpoint.areas[OVERFLOW].parts > 0 {
-            let stored = read_area(&self.log, &self.key, &self.checkpoint, OVERFLOW).await;
+            let stored = read_area(&self.log, &self.key, &self.checkpoint, OVERFLOW, 0).await;
             let stored = Bytes::from(self.unless_fenced(stored).await?);
             let messages = decode_messages(&stored).ok_or_else(damaged);
             let messages = self.unless_fenced(messages).await?;
@@ -351,7 +360,18 @@ pub(crate) async fn read_state(
     key: &str,
     checkpoint: &Checkpoint,
 ) -> worker::Result<Vec<u8>> {
-    read_area(log, key, checkpoint, state_area(checkpoint.snapshots)).await
+    read_changes(log, key, checkpoint, None).await
+}
+
+/// Like [`read_state`], but omits the state of an earlier checkpoint that has the same snapshot.
+pub(crate) async fn read_changes(
+    log: &impl Log,
+    key: &str,
+    checkpoint: &Checkpoint,
+    earlier: Option<&Checkpoint>,
+) -> worker::Result<Vec<u8>> {
+    let area = state_area(checkpoint.snapshots);
+    read_area(log, key, checkpoint, area, earlier.map_or(0, |it| it.areas[area].parts)).await
 }
 
 /// Returns all keys that a checkpoint refers to, and its own key.
@@ -366,9 +386,10 @@ async fn read_area(
     key: &str,
     checkpoint: &Checkpoint,
     area: usize,
+    first: u32,
 ) -> worker::Result<Vec<u8>> {
     let read = |index| async move { log.read(&part_key(key, area, index)).await };
-    let mut parts = stream::iter(0..checkpoint.areas[area].parts).map(read).buffered(READS_MAX);
+    let mut parts = stream::iter(first..checkpoint.areas[area].parts).map(read).buffered(READS_MAX);
     let mut bytes = Vec::new();
     while let Some(part) = parts.try_next().await? {
         bytes.extend_from_slice(&part.ok_or_else(damaged)?.1);
@@ -389,11 +410,11 @@ fn part_key(key: &str, area: usize, index: u32) -> String {
     format!("{key}#{area}.{index}")
 }
 
-fn encode(checkpoint: &Checkpoint) -> Bytes {
+pub(crate) fn encode(checkpoint: &Checkpoint) -> Bytes {
     serde_json::to_vec(checkpoint).expect("a checkpoint has only text keys").into()
 }
 
-fn encode_messages(messages: &[Message]) -> Bytes {
+pub(crate) fn encode_messages(messages: &[Message]) -> Bytes {
     let mut buffer = Vec::with_capacity(messages.iter().map(Message::bytes).sum());
     for message in messages {
         let (queue, offset) = message.origin.unwrap_or((u32::MAX, 0));
@@ -407,7 +428,7 @@ fn encode_messages(messages: &[Message]) -> Bytes {
     buffer.into()
 }
 
-fn decode_messages(stored: &Bytes) -> Option<Vec<Message>> {
+pub(crate) fn decode_messages(stored: &Bytes) -> Option<Vec<Message>> {
     let (mut rest, mut messages) = (&stored[..], Vec::new());
     while !rest.is_empty() {
         let queue = rest.try_get_i32().ok()?;

@@ -7,8 +7,10 @@ use connector::{CompiledTarget, Guarantee};
 use futures_util::future::join_all;
 use remoting::clock;
 
+use crate::log::BrokerLog;
 use crate::outside::{CALL_TIMEOUT, limited};
 use crate::shared::Instance;
+use crate::topology::Topology;
 
 /// How long a removal is repeated. A server needs a moment to notice that the flow's readers have gone.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -17,7 +19,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const STOP_PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) fn of_source(instance: &Instance) -> Option<String> {
-    let title = instance.outside.as_ref()?.as_ref().ok()?.row.title;
+    let outside = instance.outside.as_ref().filter(|_| instance.flow.follows.is_none());
+    let title = outside?.as_ref().ok()?.row.title;
     Some(format!(
         "the positions of the flow `{}` in its {title} source, and anything that it has created at that server",
         instance.flow.plan.name()
@@ -50,6 +53,16 @@ pub(crate) async fn await_stop(instance: &Instance) {
     while !instance.meter.tasks().is_empty() && started.elapsed() < PATIENCE {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+}
+
+/// Whether the flow of another site may use what this flow has created at the server of its source.
+pub(crate) async fn has_successor(instance: &Arc<Instance>) -> bool {
+    if instance.outside.is_none() || instance.flow.follows.is_some() {
+        return instance.outside.is_some();
+    }
+    let tasks = Topology::discover(instance).await.tasks(&instance.flow);
+    let Some(first) = tasks.first() else { return false };
+    matches!(BrokerLog::handover(instance, first).await, Ok(Some(_)))
 }
 
 pub(crate) async fn remove_source(instance: &Instance) -> worker::Result<()> {

@@ -25,7 +25,7 @@ const REFUSED_LETTER_BYTES: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct BrokerLog {
     instance: Arc<Instance>,
-    table: CheckpointTable,
+    pub(crate) table: CheckpointTable,
     /// Shows the reason while an append is repeated. A log that is only read has none.
     retry: Mutex<Option<Retry>>,
 }
@@ -48,6 +48,16 @@ impl BrokerLog {
     ) -> worker::Result<Option<Checkpoint>> {
         let (log, key) = (Self::new(instance, spec, None), spec.key(&instance.flow));
         Ok(journal::read_checkpoint(&log, &key).await?.map(|(_, checkpoint)| checkpoint))
+    }
+
+    /// The reason why a task must not run, if a promotion has given its work to another site.
+    pub(crate) async fn handover(
+        instance: &Arc<Instance>,
+        spec: &Spec,
+    ) -> worker::Result<Option<String>> {
+        let handover = Self::checkpoint(instance, spec).await?.and_then(|it| it.work.handover);
+        let resets = instance.flow.identity.state_resets;
+        Ok(handover.filter(|it| it.state_resets == resets).map(|it| it.reason()))
     }
 
     /// Deletes keys, whatever their values are.

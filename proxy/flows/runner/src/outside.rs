@@ -46,9 +46,9 @@ impl Outside {
             }
             let setup = SourceSetup {
                 flow: plan.name().to_owned(),
-                id: identity.map_or_else(crate::names::new_id, |it| it.id.clone()),
+                id: identity.map_or_else(crate::names::new_id, |it| it.lineage().0.to_owned()),
                 started_ms: identity.map_or_else(remoting::clock::now_ms, |it| it.started_ms),
-                resets: identity.map_or(0, |it| it.position_resets),
+                resets: identity.map_or(0, |it| it.lineage().1),
                 settings: row.validate(&config, connection.as_deref())?,
                 connection: connection.clone(),
             };

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::batch::{Cursor, Job, Outcome};
 use crate::checkpoint::Work;
 use crate::delivery::Deliverer;
+use crate::input::Pulled;
 use crate::outbox::{Forwarder, TargetReader};
 use crate::services::Services;
 use crate::shared::is_built_in;
@@ -71,6 +72,7 @@ impl Processor {
         let (identity, target) =
             (&instance.flow.identity, &instance.flow.plan.targets()[index].target);
         let mut deliverer = Deliverer::new(instance.clone(), task.meter.clone(), index);
+        deliverer.spec = Some(task.spec.clone());
         let mut batch = target.batch;
         // The other types have no defaults, and a missing API destination matters only when there is an event.
         if !is_built_in(target) {
@@ -97,6 +99,14 @@ impl Processor {
             Self::Stream(reader) => return Box::pin(reader.run(job)).await,
             Self::Steps(lease, requests, current) => (lease, requests, current),
         };
+        // A mirror announces its source's flows before it copies, but this proxy may read the copies first.
+        let (flow, host) = (&task.instance.flow, &task.instance.shared.host);
+        if matches!(task.spec.kind, Kind::Source { .. })
+            && job.pulls.iter().any(Pulled::may_have_copies)
+            && host.follows(flow).await
+        {
+            return Err("the flow begins to follow another site".into());
+        }
         let (sender, answer) = oneshot::channel();
         // If the future has ended, the answer says so.
         let _ = requests.send((Box::new(job), sender));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use backend::Backend;
 use bytes::Bytes;
 use connector::{Context, RequestPreview, SourceConnector};
 use events::event::Event;
@@ -16,7 +17,7 @@ use protocol::record::Record;
 use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::sync::watch;
-use worker::{Error, Members, Stop, Supervisor};
+use worker::{Error, Members, Queue, Stop, Supervisor};
 
 use crate::brokers::Brokers;
 use crate::host::{Flow, Host, Identity, Settings};
@@ -26,6 +27,7 @@ use crate::meter::FlowMeter;
 use crate::report::{Metrics, Status};
 use crate::shared::{Instance, Shared};
 use crate::source::{Cluster, Source};
+use crate::standby::{Namesake, Snapshot, Translation, install, snapshot};
 use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
 use crate::{check, dead_letters, inspect, journal, leftovers, names, outside, status, supervisor};
@@ -93,7 +95,8 @@ impl Runner {
         let mut flows = self.flows.subscribe();
         let mut revisions = Supervisor::new("the runner of flows".to_owned(), Stop::Cancel);
         while !self.shutdown.is_cancelled() {
-            let active = flows.borrow_and_update().clone().into_iter().filter(|it| !it.paused);
+            let active = flows.borrow_and_update().clone().into_iter();
+            let active = active.filter(|it| !it.paused && it.follows.is_none());
             revisions.set(active.map(|flow| (flow.identity.id.clone(), Revision(flow))));
             revisions.start(|Revision(flow), stop| {
                 Box::pin(supervisor::run(self.instance(flow), members.clone(), stop))
@@ -123,6 +126,8 @@ impl Runner {
             state_resets: 0,
             retiring,
             retired,
+            takeovers: 0,
+            lineage: None,
         })
     }
 
@@ -179,6 +184,9 @@ impl Runner {
         if with_targets {
             Box::pin(leftovers::forget_targets(&instance)).await?;
         }
+        if Box::pin(leftovers::has_successor(&instance)).await {
+            return Ok(());
+        }
         Ok(Box::pin(leftovers::remove_source(&instance)).await?)
     }
 
@@ -210,6 +218,7 @@ impl Runner {
                 .brokers()
                 .map(|(broker, is_capable)| Spec::redrive(old, broker, 0, is_capable)),
         );
+        specs.extend(topology.is_exactly_once().then(|| snapshot::spec(old)));
         // Deleting a checkpoint fences a task that has not stopped yet, so it comes first.
         for spec in specs
             .iter()
@@ -327,6 +336,47 @@ impl Runner {
         count: usize,
     ) -> Result<Vec<(usize, String)>, Error> {
         Box::pin(inspect::state_keys(&self.instance(flow), prefix, count)).await
+    }
+
+    /// A runner without tasks for the flows that are stored on these brokers. It has this proxy's buses and connections.
+    pub fn in_cluster(&self, backend: Arc<Backend>) -> Arc<Self> {
+        let Shared { context, host, settings, .. } = &*self.shared;
+        let context = context.with_backend(backend);
+        Self::new(context, host.clone(), settings.clone(), self.shutdown.clone())
+    }
+
+    /// Gives a mirror access to a flow at its source. `targets` has the names of that flow's targets.
+    pub fn namesake(&self, flow: &Flow, targets: Vec<String>) -> Namesake {
+        Namesake::new(self.instance(flow), targets)
+    }
+
+    /// A broker that lacks the conditional group append, if there is one.
+    pub async fn stock_broker(&self) -> Result<Option<String>, Error> {
+        Ok(self.shared.brokers.survey().await?.stock.first().cloned())
+    }
+
+    /// The translation from which the search for a flow's position among the copies in `queue` begins.
+    pub async fn floor(&self, flow: &Flow, queue: &Queue) -> Result<Translation, Error> {
+        Box::pin(install::floor(&self.instance(flow), queue)).await
+    }
+
+    /// Replaces the snapshot from which a flow continues after a switch. `None` deletes it.
+    pub async fn store_snapshot(&self, flow: &Flow, new: Option<&Snapshot>) -> Result<(), Error> {
+        Box::pin(snapshot::store(&self.instance(flow), new)).await
+    }
+
+    /// Returns the stored snapshot, if it has this value of [`Snapshot::mirror`] and fits the flow's plan.
+    pub async fn snapshot(&self, flow: &Flow, mirror: &str) -> Result<Option<Snapshot>, Error> {
+        Box::pin(snapshot::load(&self.instance(flow), mirror)).await
+    }
+
+    /// Prepares the next revision of a flow that follows to continue a snapshot. Save the returned identity, and then call
+    /// [`Self::delete_state`].
+    pub async fn install(&self, flow: &Flow, snapshot: &Snapshot) -> Result<Identity, Error> {
+        let identity = install::identity(flow, snapshot);
+        let next = Flow { identity, revision: flow.revision + 1, ..flow.clone() };
+        Box::pin(install::install(&self.instance(&next), snapshot)).await?;
+        Ok(next.identity)
     }
 
     async fn homes(&self, plan: &Plan, retiring: &[String]) -> Result<Vec<String>, Error> {

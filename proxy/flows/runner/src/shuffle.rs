@@ -27,13 +27,15 @@ pub(crate) enum Item<'a> {
 #[derive(Debug)]
 pub(crate) struct Writer {
     partitions: u32,
+    /// The number of records since a stateful task has last counted them.
+    pub(crate) records: i64,
     /// The message bodies by stage and partition.
     bodies: BTreeMap<(usize, u32), Vec<Vec<u8>>>,
 }
 
 impl Writer {
     pub(crate) fn new(partitions: u32) -> Self {
-        Self { partitions, bodies: BTreeMap::new() }
+        Self { partitions, records: 0, bodies: BTreeMap::new() }
     }
 
     pub(crate) fn record(&mut self, stage: usize, key: &[u8], time_ms: i64, payload: &[u8]) {
@@ -43,6 +45,7 @@ impl Writer {
             bodies.push(Vec::new());
         }
         let body = bodies.last_mut().expect("a body was just added");
+        self.records += 1;
         body.put_u8(RECORD);
         body.put_i64(time_ms);
         wire::put(body, key);

@@ -33,7 +33,8 @@ struct Examined {
 pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
     let (flow, topology) = (&instance.flow, Topology::discover(instance).await);
     let mut specs = topology.tasks(flow);
-    let shown = specs.len();
+    // The positions of a flow that follows are set only by a switch.
+    let shown = if flow.follows.is_some() { 0 } else { specs.len() };
     let with_checkpoints = topology.brokers().filter(|(_, is_capable)| *is_capable);
     specs.extend(with_checkpoints.map(|(broker, _)| Spec::redrive(flow, broker, 0, true)));
     let examining: Vec<_> =
@@ -60,6 +61,7 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
     waiting.extend(missing_brokers(&topology, &tasks));
     let state = match () {
         () if flow.paused => State::Paused,
+        () if flow.follows.is_some() => State::Following,
         () if !waiting.is_empty() => State::Waiting,
         () if tasks.iter().all(|task| task.has_started) => State::Running,
         () => State::Starting,
@@ -145,12 +147,14 @@ async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
     let mut work = checkpoint.work;
     examined.layouts = work.layouts_after(task.instance.flow.identity.state_resets);
     complete_positions(task, &mut work).await?;
+    // An idle task has not noticed that it was stopped.
+    let outcome = work.handover.as_ref().map_or(Ok(()), |it| Err(it.reason().into()));
     status.state_bytes = work.state_bytes;
     status.watermark_ms = work.progress.map(|it| it.watermark_ms).filter(|it| *it > i64::MIN);
     if let Some(partition) = &task.spec.partition {
         examined.has_started &= work.partition.is_some();
         measure_partition(task, partition, work.partition.unwrap_or_default(), examined);
-        return Ok(());
+        return outcome;
     }
     let mut unread = 0;
     for position in work.positions.iter().filter(|it| !task.is_retired(it)) {
@@ -161,7 +165,7 @@ async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
     if matches!(task.spec.kind, Kind::Source { .. }) {
         examined.lag_messages = unread;
     }
-    Ok(())
+    outcome
 }
 
 /// Adds the progress in a partition of an outside source. Its server is not asked.

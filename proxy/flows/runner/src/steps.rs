@@ -9,11 +9,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use connector::Chunk;
 use events::event::Event;
+use events::standby::Copies;
 use flow::api::Failure;
 use flow::{Input, Output, Stage};
 use flow_state::Progress;
+use mirror::mark::{self, Mark};
 use parking_lot::Mutex;
 use remoting::clock;
+use worker::Queue;
 
 use crate::batch::{BATCH_BYTES, Batch, Cursor, Job, Outcome};
 use crate::checkpoint::{Sender, Work};
@@ -239,10 +242,22 @@ impl Steps {
 
     async fn source(&mut self, queue: u32, bytes: &Bytes) -> worker::Result<()> {
         let record = input::record(bytes);
-        let (offset, stored_ms) = (record.queue_offset, record.store_timestamp);
+        let offset = record.queue_offset;
         let mut progress = self.cursor.work.progress.unwrap_or_default();
         let place = (record.physical_offset, offset, 0);
-        match self.instance.source.event(&record, bytes) {
+        let mark = Mark::of(&record).filter(|_| self.instance.flow.reads_own_cluster());
+        self.emitter.birthplace = mark.map(|Mark { origin, .. }| {
+            let (topic, broker) = (record.topic.to_owned(), origin.broker.to_owned());
+            (names::queue_number(&Queue { topic, broker, id: origin.queue }), origin.offset)
+        });
+        let inherited = self.cursor.work.inherited.as_ref();
+        // The copies that a switch has left to this flow belong to the windows that they would have had at the source.
+        let is_left = mark.is_some() && inherited.is_some_and(|it| offset < it.end);
+        let stored_ms = is_left.then(|| mark::stored_ms(&record)).flatten();
+        let stored_ms = stored_ms.unwrap_or(record.store_timestamp);
+        let is_skipped = inherited.is_some_and(|it| it.includes(offset, mark.as_ref()))
+            || mark.is_some() && self.instance.flow.plan.options().copies == Copies::Ignore;
+        match if is_skipped { Ok(None) } else { self.instance.source.event(&record, bytes) } {
             Ok(None) => {}
             Ok(Some(event)) => {
                 self.enter(event, stored_ms, (queue, offset), place, &mut progress).await?;
@@ -418,10 +433,14 @@ impl Steps {
 
     /// Adds this task's progress to the shuffle messages. Returns the time at which the other partitions should get it.
     fn report(&mut self, now_ms: i64) -> Option<i64> {
-        let (reporter, work) = (self.reporter.as_mut()?, &self.cursor.work);
+        let (reporter, work) = (self.reporter.as_mut()?, &mut self.cursor.work);
+        let records = std::mem::take(&mut self.emitter.shuffle.records);
         let (offset, progress) = match &self.role {
-            Role::Keyed(keyed) if keyed.reached_ms == i64::MIN => return None,
-            Role::Keyed(keyed) => (0, Progress::of_stage(keyed.reached_ms)),
+            Role::Keyed(keyed) if keyed.reached_ms == i64::MIN && records == 0 => return None,
+            Role::Keyed(keyed) => {
+                work.shuffled += records;
+                (work.shuffled, Progress::of_stage(keyed.reached_ms))
+            }
             _ => (work.positions[0].offset, work.progress.unwrap_or_default()),
         };
         let sender = Sender { name: reporter.name.clone(), offset, progress };

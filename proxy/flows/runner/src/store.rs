@@ -113,7 +113,7 @@ impl Task {
         }
     }
 
-    async fn claim(&self) -> Result<Journal<BrokerLog>, Halt> {
+    pub(crate) async fn claim(&self) -> Result<Journal<BrokerLog>, Halt> {
         let Self { instance, spec, meter } = self;
         let log = BrokerLog::new(instance, spec, Some(meter.retry(BROKER_PAUSE_MAX)));
         let owner = format!("{}@{:016x}", instance.shared.settings.proxy_id, rand::random::<u64>());
@@ -157,6 +157,9 @@ impl Store {
             Box::pin(task.leave_checkpoint()).await?;
             let work = task.stored().await?.unwrap_or_default().work;
             return Ok(Self::Group { work, deliverers: BTreeMap::new() });
+        }
+        if let Some(reason) = Box::pin(BrokerLog::handover(instance, spec)).await? {
+            return Err(Halt::Wait(reason));
         }
         let journal = task.claim().await?;
         let layouts = journal.checkpoint().work.layouts_after(instance.flow.identity.state_resets);

@@ -109,8 +109,21 @@ impl Spec {
 impl Topology {
     pub(crate) async fn discover(instance: &Instance) -> Self {
         let mut topology = Self::default();
-        Box::pin(topology.load(instance, LISTING_PERIOD)).await;
+        Box::pin(topology.update(instance)).await;
         topology
+    }
+
+    /// Like [`Self::refresh`], but accepts a recent list of partitions.
+    pub(crate) async fn update(&mut self, instance: &Instance) {
+        self.load(instance, LISTING_PERIOD).await;
+    }
+
+    /// Adds a source queue, or the partition for which it stands, even if it cannot be reached now.
+    pub(crate) fn add_source(&mut self, queue: Queue, partition: Option<String>) {
+        match partition {
+            Some(partition) => self.partitions.insert(partition),
+            None => self.sources.entry(String::new()).or_default().insert(queue),
+        };
     }
 
     pub(crate) async fn refresh(&mut self, instance: &Instance) {

@@ -51,7 +51,13 @@ impl Proxy {
         let (plan, runner) = (plan(yaml), self.runner.clone());
         // The connections must belong to the proxy's runtime, so that they close when the proxy is killed.
         let creating = self.runtime.as_ref().unwrap().spawn(async move {
-            Flow { identity: runner.create(&plan).await.unwrap(), plan, revision: 1, paused: false }
+            Flow {
+                identity: runner.create(&plan).await.unwrap(),
+                plan,
+                revision: 1,
+                paused: false,
+                follows: None,
+            }
         });
         self.run(creating.await.unwrap())
     }

@@ -1,0 +1,12 @@
+//! Moves the work of a flow from the source of a mirror to the flow of the same name in this cluster.
+//!
+//! A [`Namesake`] reads the other cluster's flow and takes a [`Snapshot`] of it. The snapshot is stored here, and a switch
+//! installs it in the checkpoints of this cluster's flow, which has not run meanwhile.
+
+mod in_flight;
+pub(crate) mod install;
+mod namesake;
+pub(crate) mod snapshot;
+
+pub use namesake::Namesake;
+pub use snapshot::{Snapshot, Translation};
