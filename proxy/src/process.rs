@@ -218,7 +218,8 @@ fn extensions() -> Vec<Box<dyn rules::Extension>> {
 fn events_of(proxy: &Proxy, bridge: Arc<Bridge>) -> Arc<Events> {
     let (Config { flows, runs_mirrors, body_bytes_max, .. }, id) = (&proxy.config, &proxy.own_id);
     let flows = Flows::new(bridge.clone(), id, proxy.ending.clone(), flows, *body_bytes_max);
-    let mirrors = Mirrors::new(bridge.clone(), id, proxy.ending.clone(), *runs_mirrors);
+    let mirrors =
+        Mirrors::new(bridge.clone(), flows.clone(), id, proxy.ending.clone(), *runs_mirrors);
     Arc::new(Events { bridge, flows, mirrors })
 }
 

@@ -8,7 +8,7 @@ use api::{Error, Result};
 use flow::{Definition, Plan};
 use flow_runner::{Flow, Runner};
 use parking_lot::Mutex;
-use rules::{Records, Snapshot};
+use rules::{Records, Snapshot, Sources};
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::warn;
@@ -16,6 +16,7 @@ use tracing::warn;
 use crate::compiler::Compiler;
 use crate::problem::{invalid, no_flow};
 use crate::record::Record;
+use crate::role;
 
 /// The interval between attempts to compile a stored flow that could not be compiled.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -43,15 +44,26 @@ pub(crate) struct Catalog {
     runner: Arc<Runner>,
     store: Records,
     /// The lock lets only one caller compile changes at a time.
-    records: tokio::sync::Mutex<watch::Receiver<Snapshot>>,
+    records: tokio::sync::Mutex<(watch::Receiver<Snapshot>, watch::Receiver<Sources>)>,
     entries: Mutex<Arc<Entries>>,
 }
 
 impl Catalog {
-    pub(crate) fn new(compiler: Compiler, runner: Arc<Runner>, store: Records) -> Self {
+    pub(crate) fn new(
+        compiler: Compiler,
+        runner: Arc<Runner>,
+        store: Records,
+        sources: watch::Receiver<Sources>,
+    ) -> Self {
         let mut records = store.watch();
         records.mark_changed();
-        Self { compiler, runner, store, records: records.into(), entries: Mutex::default() }
+        Self {
+            compiler,
+            runner,
+            store,
+            records: (records, sources).into(),
+            entries: Mutex::default(),
+        }
     }
 
     pub(crate) fn entries(&self) -> Arc<Entries> {
@@ -64,12 +76,13 @@ impl Catalog {
 
     /// Applies the changes that any proxy stores, until the future is dropped.
     pub(crate) async fn follow(&self) {
-        let mut records = self.records.lock().await.clone();
+        let (mut records, mut sources) = self.records.lock().await.clone();
         loop {
             self.refresh().await;
             let has_failures = self.entries().values().any(|entry| entry.compiled.is_err());
             tokio::select! {
                 Ok(()) = records.changed() => {}
+                Ok(()) = sources.changed() => {}
                 () = tokio::time::sleep(RETRY_INTERVAL), if has_failures => self.reload(true).await,
                 else => return,
             }
@@ -83,12 +96,15 @@ impl Catalog {
 
     async fn reload(&self, retries_failures: bool) {
         let mut receiver = self.records.lock().await;
-        if !retries_failures && !receiver.has_changed().unwrap_or(false) {
+        let changes = [receiver.0.has_changed(), receiver.1.has_changed()];
+        if !retries_failures && !changes.iter().any(|it| matches!(it, Ok(true))) {
             return;
         }
         // A request may be cancelled during this function, so the change is marked as seen only at the end.
         let mut seen = receiver.clone();
-        let records = seen.borrow_and_update().clone();
+        // A switch changes a flow before its source, so the flows must not be older than the sources.
+        let sources = seen.1.borrow_and_update().clone();
+        let records = seen.0.borrow_and_update().clone();
         let (before, mut after) = (self.entries(), Entries::new());
         for (name, stored) in records {
             let known = before.get(&name);
@@ -99,7 +115,7 @@ impl Catalog {
                 Some(entry) => Some(entry.clone()),
                 None => self.load(&name, stored, known).await,
             };
-            after.extend(entry.map(|entry| (name, entry)));
+            after.extend(entry.map(|entry| (name, with_role(entry, &sources))));
         }
         self.runner.set_flows(after.values().filter_map(|it| it.compiled.clone().ok()).collect());
         *self.entries.lock() = Arc::new(after);
@@ -121,7 +137,7 @@ impl Catalog {
         };
         let Record { revision, paused, identity, .. } = record.clone();
         let compiled = plan
-            .map(|plan| Arc::new(Flow { plan, revision, paused, identity }))
+            .map(|plan| Arc::new(Flow { plan, revision, paused, identity, follows: None }))
             .map_err(|problem| format!("this proxy cannot run the flow: {}", problem.message));
         if let (Err(error), None) = (&compiled, same_definition) {
             warn!(flow = name, error, "cannot load a flow; retrying");
@@ -132,4 +148,15 @@ impl Catalog {
     async fn compile(&self, record: &Record) -> Result<Plan> {
         self.compiler.compile(&Definition::from_json(&record.definition).map_err(invalid)?).await
     }
+}
+
+/// Sets the site that a flow follows.
+fn with_role(entry: Arc<Entry>, sources: &Sources) -> Arc<Entry> {
+    let Ok(flow) = &entry.compiled else { return entry };
+    let follows = role::followed(&flow.plan, &entry.record.roles, sources);
+    if follows == flow.follows {
+        return entry;
+    }
+    let compiled = Ok(Arc::new(Flow { follows, ..Flow::clone(flow) }));
+    Arc::new(Entry { stored: entry.stored.clone(), record: entry.record.clone(), compiled })
 }

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 
 use crate::compiler::compile_target;
 use crate::record::{Record, Store};
+use crate::role;
 
 impl Host for Store {
     fn bus_topic(&self, bus: &str) -> Option<String> {
@@ -39,6 +40,16 @@ impl Host for Store {
 
     fn sources(&self) -> &'static [SourceConnector] {
         self.bridge.sources()
+    }
+
+    fn follows<'a>(&'a self, flow: &'a Flow) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            self.bridge.catch_up().await;
+            let record = self.read(flow.plan.name()).ok().and_then(|slot| slot.record);
+            let roles = record.map(|it| it.roles).unwrap_or_default();
+            let sources = self.bridge.mirror_sources().borrow().clone();
+            role::followed(&flow.plan, &roles, &sources).is_some()
+        })
     }
 
     fn pause<'a>(&'a self, flow: &'a Flow, reason: &'a str) -> BoxFuture<'a, Result<(), String>> {

@@ -11,9 +11,11 @@ mod needs;
 mod problem;
 mod record;
 mod resource;
+mod role;
 mod routes;
 mod service;
 mod settings;
+mod standby;
 mod tracking;
 
 pub use flow::api::DeadLetter;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::problem::no_flow;
+use crate::role::Roles;
 
 /// The key prefix of the records of flows.
 pub(crate) const KIND: &str = "flow";
@@ -28,6 +29,8 @@ pub(crate) struct Record {
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pause_reason: Option<String>,
+    #[serde(default, skip_serializing_if = "Roles::is_empty")]
+    pub(crate) roles: Roles,
     pub(crate) created_ms: i64,
     pub(crate) modified_ms: i64,
     /// The fields of newer releases, which a change must keep.

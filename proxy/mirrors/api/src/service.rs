@@ -24,6 +24,7 @@ impl Mirrors {
     /// Without `runs_tasks`, the proxy serves the API but copies nothing.
     pub fn new(
         bridge: Arc<Bridge>,
+        flows: Arc<dyn mirror_runner::Flows>,
         proxy_id: &str,
         shutdown: Shutdown,
         runs_tasks: bool,
@@ -31,7 +32,8 @@ impl Mirrors {
         let settings = mirror_runner::Settings { proxy_id: proxy_id.to_owned() };
         let (context, store) =
             (bridge.sink_context(), Store { records: bridge.records(KIND), bridge });
-        let runner = Runner::new(context, Arc::new(store.clone()), settings, shutdown.clone());
+        let runner =
+            Runner::new(context, Arc::new(store.clone()), flows, settings, shutdown.clone());
         // The first watcher takes a snapshot, which must not see a configuration that is only partly read.
         drop(store.records.watch());
         Arc::new(Self { store, runner, runs_tasks, passing: Default::default(), shutdown })

@@ -9,16 +9,19 @@ use mirror::names;
 use worker::topics;
 
 use crate::context::Context;
+use crate::flows::{Flows, Standby};
 use crate::site::Site;
 use crate::{discovery, followers, status};
 
 /// The time that other proxies get to stop their tasks, which would create the topics again.
 const STOP_TIME: Duration = Duration::from_secs(1);
+/// The time limit for moving the flows that follow past the copies.
+const RELEASE_TIME: Duration = Duration::from_secs(15);
 const ADVICE: &str = "delete them with `ferromq topic delete`, because they prevent the retirement of their broker group";
 
 /// Returns a warning for each broker on which topics remain. A cluster that does not answer keeps its topics, so that a
 /// mirror to a lost cluster can be deleted. The home broker comes last, because its queue maps name the other brokers.
-pub(crate) async fn delete(context: &Arc<Context>) -> Vec<String> {
+pub(crate) async fn delete(context: &Arc<Context>, flows: &dyn Flows) -> Vec<String> {
     if !context.mirror.phase.has_ended() {
         tokio::time::sleep(STOP_TIME).await;
     }
@@ -29,6 +32,12 @@ pub(crate) async fn delete(context: &Arc<Context>) -> Vec<String> {
              ({reason}); {ADVICE}",
             home.site.name()
         )];
+    }
+    let releasing = tokio::time::timeout(RELEASE_TIME, flows.release(Standby(context.clone())));
+    if let Err(reason) = releasing.await.unwrap_or_else(|_| Err("no answer in time".into())) {
+        warnings.push(format!(
+            "flows at the target that followed the source may process its copies again ({reason}); pause or reset them"
+        ));
     }
     if let Err(reason) = status::limited(followers::end(context)).await {
         warnings.push(format!(

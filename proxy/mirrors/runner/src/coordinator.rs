@@ -9,13 +9,14 @@ use remoting::process::Shutdown;
 use worker::Seat;
 
 use crate::context::Context;
+use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
-use crate::{check, discovery, groups, held, observer, switch};
+use crate::{check, discovery, followers, groups, held, observer, switch};
 
 /// The names of the coordinator's parts in the keys of problems.
-pub(crate) const PARTS: [&str; 5] =
-    ["discovery", "groups", "held", followers::TASK, observer::TASK];
+pub(crate) const PARTS: [&str; 6] =
+    ["discovery", "groups", "held", flows::TASK, followers::TASK, observer::TASK];
 
 const COMPARISON_PAUSE: Duration = Duration::from_secs(2);
 
@@ -25,23 +26,24 @@ pub(crate) async fn run(
     gauge: Arc<Gauge>,
     seat: Arc<Seat>,
     host: Arc<dyn Host>,
+    flows: Arc<dyn Flows>,
 ) {
     let observing = || Box::pin(observer::run(&context, &gauge, &seat));
     let following = async {
-        tokio::join!(observing(), Box::pin(follow_source(&context)));
+        tokio::join!(observing(), Box::pin(follow_source(&context, &*flows)));
     };
     match context.mirror.phase {
         Phase::Running => following.await,
         Phase::Paused => observing().await,
         Phase::Promoting | Phase::FailingOver => {
-            Box::pin(switch::run(&context, &gauge, &*host, following)).await;
+            Box::pin(switch::run(&context, &gauge, &*host, &*flows, following)).await;
         }
         Phase::Promoted | Phase::FailedOver => {}
     }
     pending().await
 }
 
-async fn follow_source(context: &Arc<Context>) {
+async fn follow_source(context: &Arc<Context>, flows: &dyn Flows) {
     Box::pin(compare_sites(context)).await;
     let stop = Shutdown::new();
     tokio::join!(
@@ -49,6 +51,7 @@ async fn follow_source(context: &Arc<Context>) {
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
         Box::pin(followers::run(context)),
+        flows.follow(Standby(context.clone())),
     );
 }
 

@@ -14,6 +14,7 @@ mod coordinator;
 mod copy;
 mod discovery;
 mod earlier;
+mod flows;
 mod followers;
 mod gaps;
 mod gauge;
@@ -32,6 +33,7 @@ mod supervisor;
 mod switch;
 mod table;
 
+pub use flows::{Flows, Goal, Standby};
 pub use record::{HomeCluster, Host, Identity, Mirror, Settings, Switch};
 pub use runner::Runner;
 pub use worker::Error;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use worker::{Error, Members, Stop, Supervisor};
 
 use crate::context::Context;
+use crate::flows::Flows;
 use crate::gauge::Gauge;
 use crate::lag::Positions;
 use crate::record::{Host, Identity, Mirror, Settings};
@@ -42,6 +43,7 @@ impl Runner {
     pub fn new(
         connectors: Arc<connector::Context>,
         host: Arc<dyn Host>,
+        flows: Arc<dyn Flows>,
         settings: Settings,
         shutdown: Shutdown,
     ) -> Arc<Self> {
@@ -49,7 +51,7 @@ impl Runner {
         let members =
             Members::new(local.clone(), roster::WORKERS, settings.proxy_id, shutdown.clone());
         let (instances, changed) = Default::default();
-        let shared = Arc::new(Shared { local, members, host });
+        let shared = Arc::new(Shared { local, members, host, flows });
         Arc::new(Self { connectors, shared, instances, changed, shutdown })
     }
 
@@ -114,7 +116,7 @@ impl Runner {
     /// Returns the reasons why a promotion would wait now, and its warnings. Nothing is stored.
     pub async fn preview_promotion(&self, mirror: &Mirror, force: bool) -> SwitchReport {
         let Instance { context, gauge } = self.instance(mirror);
-        Box::pin(switch::preview(&context, &gauge, force)).await
+        Box::pin(switch::preview(&context, &gauge, &*self.shared.flows, force)).await
     }
 
     /// Describes the source brokers that [`Self::skip_gap`] would leave out. A source that does not answer has none.
@@ -153,7 +155,7 @@ impl Runner {
     /// Deletes the state and the held messages of a deleted mirror. The copied topics and groups stay. Returns warnings
     /// that name the topics that could not be deleted.
     pub async fn delete(&self, old: &Mirror) -> Vec<String> {
-        Box::pin(cleanup::delete(&self.instance(old).context)).await
+        Box::pin(cleanup::delete(&self.instance(old).context, &*self.shared.flows)).await
     }
 
     fn instance(&self, mirror: &Mirror) -> Instance {

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::gauge::Gauge;
 use crate::lag::{Effort, Positions};
 use crate::switch::journal;
-use crate::{bulletin, followers, groups, held, roster, site};
+use crate::{bulletin, flows, followers, groups, held, roster, site};
 
 const EFFORT: Effort = Effort { suspect: 512, calm: 256, budget: Duration::from_secs(1) };
 /// How long to wait for a source that already fails.
@@ -26,10 +26,11 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(4);
 const REGISTRATION_MS: i64 = 5000;
 
 pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backend) -> Status {
-    let (mut status, groups, followers, held, switch) = tokio::join!(
+    let (mut status, groups, followers, flows, held, switch) = tokio::join!(
         Box::pin(progress(context, gauge, local)),
         limited(groups::status(context)),
         limited(followers::status(context)),
+        limited(flows::status(context)),
         limited(held::status(context)),
         limited(journal::read(context)),
     );
@@ -45,6 +46,7 @@ pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backen
     let unread = groups::unread_warning(&status.groups).filter(|_| !status.phase.has_ended());
     status.problems.extend(unread.map(|message| problem(ProblemKind::Warning, message)));
     status.followers = followers.unwrap_or_default();
+    status.followers.extend(flows.unwrap_or_default());
     status.held = held.unwrap_or_default();
     status.switch = journal::current(&context.mirror, switch.ok().flatten());
     site::drop_misleading(&mut status.problems);

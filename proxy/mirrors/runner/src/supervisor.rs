@@ -11,6 +11,7 @@ use worker::{Members, Seat, SharedTask, Stop, Supervisor};
 use crate::bulletin::Publisher;
 use crate::context::Context;
 use crate::copy::Copier;
+use crate::flows::Flows;
 use crate::gauge::Gauge;
 use crate::meter::copy_task;
 use crate::record::{HomeCluster, Host};
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     pub(crate) local: Arc<Backend>,
     pub(crate) members: Arc<Members>,
     pub(crate) host: Arc<dyn Host>,
+    pub(crate) flows: Arc<dyn Flows>,
 }
 
 /// Resets the number of copied queues when the tasks are dropped.
@@ -81,8 +83,14 @@ async fn supervise(shared: &Shared, context: &Arc<Context>, gauge: &Arc<Gauge>, 
         supervisor.start(|link, _| match link {
             Some(link) => Box::pin(copier.clone().run(link.clone())),
             None => {
-                let host = shared.host.clone();
-                Box::pin(coordinator::run(context.clone(), gauge.clone(), seat.clone(), host))
+                let (host, flows) = (shared.host.clone(), shared.flows.clone());
+                Box::pin(coordinator::run(
+                    context.clone(),
+                    gauge.clone(),
+                    seat.clone(),
+                    host,
+                    flows,
+                ))
             }
         });
         supervisor.wait(maps.changed()).await;

@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use worker::topics;
 
 use crate::context::{Context, Link};
+use crate::flows::{self, Flows, Standby};
 use crate::gauge::{self, Gauge};
 use crate::lag::{Effort, Positions};
 use crate::record::Host;
@@ -39,6 +40,7 @@ pub(crate) async fn run(
     context: &Arc<Context>,
     gauge: &Gauge,
     host: &dyn Host,
+    flows: &dyn Flows,
     background: impl Future<Output = ()>,
 ) {
     let (mirror, mut background) = (&context.definition().name, Some(Box::pin(background)));
@@ -51,12 +53,12 @@ pub(crate) async fn run(
             {
                 tokio::select! {
                     biased;
-                    outcome = Box::pin(drain::run(context, gauge, &mut journal)) => outcome?,
+                    outcome = Box::pin(drain::run(context, gauge, flows, &mut journal)) => outcome?,
                     () = background => unreachable!("the background tasks never end"),
                 }
             }
             background = None;
-            let phase = Box::pin(finish(context, gauge, &mut journal)).await?;
+            let phase = Box::pin(finish(context, gauge, flows, &mut journal)).await?;
             host.set_phase(&context.mirror, phase).await.map(|()| phase)
         };
         match attempt.await {
@@ -79,6 +81,7 @@ pub(crate) async fn run(
 async fn finish(
     context: &Arc<Context>,
     gauge: &Gauge,
+    flows: &dyn Flows,
     journal: &mut Journal<'_>,
 ) -> worker::Result<Phase> {
     loop {
@@ -90,9 +93,10 @@ async fn finish(
             SwitchStep::TimedOut => return Ok(Phase::Running),
             SwitchStep::Done if report.is_failover => return Ok(Phase::FailedOver),
             SwitchStep::Done => return Ok(Phase::Promoted),
-            SwitchStep::Fencing => Box::pin(fence(context)).await,
+            SwitchStep::Fencing if report.is_failover => Box::pin(fence(context)).await,
+            SwitchStep::Fencing => Box::pin(stop_flows_and_fence(context, flows)).await,
             SwitchStep::Groups => Box::pin(set_groups(context, report)).await,
-            SwitchStep::Scheduling => Box::pin(schedule(context, gauge, report)).await,
+            SwitchStep::Scheduling => Box::pin(schedule(context, gauge, flows, report)).await,
         };
         match outcome {
             Ok(step) => journal.advance(step).await?,
@@ -103,6 +107,15 @@ async fn finish(
             }
         }
     }
+}
+
+/// The last results of the source's flows must be copied before the queues are fenced.
+async fn stop_flows_and_fence(
+    context: &Arc<Context>,
+    flows: &dyn Flows,
+) -> worker::Result<SwitchStep> {
+    flows.stop(Standby(context.clone())).await?;
+    fence(context).await
 }
 
 async fn fence(context: &Arc<Context>) -> worker::Result<SwitchStep> {
@@ -134,14 +147,18 @@ async fn set_groups(
 async fn schedule(
     context: &Arc<Context>,
     gauge: &Gauge,
+    flows: &dyn Flows,
     report: &mut SwitchReport,
 ) -> worker::Result<SwitchStep> {
     // The last pass of the groups may have mapped a retry topic.
     fence(context).await?;
     let (scheduled, warnings) = held::schedule(context).await?;
+    let of_flows = flows.take_over(Standby(context.clone()), report.is_failover).await?;
     Box::pin(followers::switch(context, report, warnings.is_empty())).await?;
     describe_queues(context, gauge, report).await?;
+    report.followers.extend(flows::status(context).await?);
     report.scheduled_messages = scheduled;
+    report.warnings.extend(of_flows);
     report.warnings.extend(warnings);
     report.warnings.extend(groups::unread_warning(&report.groups));
     report.warnings.extend(removal::warnings(context));

@@ -243,6 +243,7 @@ impl Control {
             layout: StateLayout::of(&draft.plan),
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
+            roles: crate::role::Roles::new(),
             created_ms: now_ms,
             modified_ms: now_ms,
             others: serde_json::Map::new(),

@@ -88,6 +88,6 @@ pub(super) fn advice(flow: &Flow) -> String {
     format!(
         "remove the objects whose names contain the flow's id {} at the server yourself, because a forgotten \
          replication slot or queue can fill its disk",
-        flow.identity.id
+        flow.identity.lineage().0
     )
 }

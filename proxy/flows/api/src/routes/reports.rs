@@ -82,7 +82,8 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
         }
     };
     waiting.extend(entry.record.pause_reason.clone());
-    FlowStatus { state, waiting, figures, tasks: with_tasks.then_some(tasks) }
+    let follows = entry.compiled.as_ref().ok().and_then(|flow| flow.follows.clone());
+    FlowStatus { state, waiting, follows, figures, tasks: with_tasks.then_some(tasks) }
 }
 
 fn shown(name: &str, entry: &Entry, status: Option<FlowStatus>) -> Flow<Raw> {

@@ -12,6 +12,7 @@ use worker::Queue;
 use super::journal::Journal;
 use super::transactions;
 use crate::context::Context;
+use crate::flows::{Flows, Standby};
 use crate::gauge::Gauge;
 use crate::lag::Positions;
 use crate::{discovery, followers, groups, held};
@@ -48,6 +49,7 @@ struct Drain<'a> {
 pub(super) async fn run(
     context: &Arc<Context>,
     gauge: &Gauge,
+    flows: &dyn Flows,
     journal: &mut Journal<'_>,
 ) -> worker::Result<()> {
     let switch = context.mirror.switch.ok_or("the mirror has no request for a switch")?;
@@ -57,7 +59,7 @@ pub(super) async fn run(
         let left_ms = switch.requested_ms.saturating_add(switch.timeout_ms) - clock::now_ms();
         let left = u64::try_from(left_ms).ok().filter(|_| switch.timeout_ms > 0);
         let round = match left.map(Duration::from_millis) {
-            Some(left) => tokio::time::timeout(left, Box::pin(drain.round())).await.ok(),
+            Some(left) => tokio::time::timeout(left, Box::pin(drain.round(flows))).await.ok(),
             None => None,
         };
         let blockers = &mut journal.report.blockers;
@@ -81,11 +83,17 @@ pub(super) async fn run(
 }
 
 /// Returns the reasons why a promotion would wait now. It changes nothing.
-pub(crate) async fn preview(context: &Arc<Context>, gauge: &Gauge, force: bool) -> SwitchReport {
+pub(crate) async fn preview(
+    context: &Arc<Context>,
+    gauge: &Gauge,
+    flows: &dyn Flows,
+    force: bool,
+) -> SwitchReport {
     let mut drain = Drain::new(context, gauge, force);
     let looking = async {
         drain.read_goals().await?;
         let mut blockers = drain.blockers().await?;
+        blockers.extend(flows.blockers(Standby(context.clone()), force).await?);
         if !force {
             blockers.extend(transactions::open(context, &mut drain.warnings).await?);
         }
@@ -104,7 +112,7 @@ impl<'a> Drain<'a> {
     }
 
     /// Returns the reasons why the promotion cannot continue yet.
-    async fn round(&mut self) -> worker::Result<Vec<String>> {
+    async fn round(&mut self, flows: &dyn Flows) -> worker::Result<Vec<String>> {
         let context = self.context;
         // The survey comes first, because it fails soonest if the source is down.
         self.read_goals().await?;
@@ -128,6 +136,9 @@ impl<'a> Drain<'a> {
             if unread > 0 && !self.force {
                 blockers.push(format!("{unread} records of delayed messages are not read yet"));
             }
+        }
+        if blockers.is_empty() {
+            blockers = flows.blockers(Standby(context.clone()), self.force).await?;
         }
         if blockers.is_empty() {
             blockers.extend(Box::pin(self.stopper.round(context)).await?);

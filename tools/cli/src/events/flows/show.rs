@@ -55,6 +55,12 @@ pub(super) fn flow(server: &Server, name: &str) -> Result<()> {
         let modified = time(&summary.modified_ms.into());
         say(&format!("flow:       {name} (revision {}, changed {modified})", summary.revision))?;
         say(&format!("state:      {}", words(status.state)))?;
+        if let Some(site) = &status.follows {
+            say(&format!(
+                "follows:    the flow of this name at the site `{site}`; messages that are produced here wait until a \
+                 switch, unless a mirror copies them to that site"
+            ))?;
+        }
         status.waiting.iter().try_for_each(|it| say(&format!("reason:     {it}")))?;
         status.figures.iter().try_for_each(print_figures)?;
         for source in tasks.iter().filter_map(|task| task.source.as_ref()) {

@@ -1,0 +1,233 @@
+//! Keeps the snapshot of one flow at the target up to date.
+//!
+//! A snapshot is stored only when the mirror has copied the input that it has read and the output that it has written.
+//! A failover can therefore use the stored snapshot at any time.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use backend::Backend;
+use flow_runner::{Flow, Namesake, Runner, Snapshot, Translation};
+use mirror_runner::Goal;
+use remoting::clock;
+use worker::{Queue, Result};
+
+use super::pair::{Pair, Sites};
+use super::switch;
+use crate::record::Record;
+use crate::role::Role;
+
+/// The rate at which the snapshots of one flow are written.
+const BYTES_PER_SECOND: f64 = 1_048_576.0;
+/// A reading can fail because the flow is busy, so a failure is shown only if it lasts this long.
+const FAILURE_PATIENCE: Duration = Duration::from_secs(3);
+const COPY_CHECK_PERIOD: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    session: Option<Session>,
+    warnings: Vec<String>,
+    /// The start and the latest reason of a series of failures.
+    failure: Option<(Instant, String)>,
+}
+
+/// The copying between one revision of each flow.
+#[derive(Debug)]
+pub(super) struct Session {
+    revisions: [(String, i64); 2],
+    backends: [Arc<Backend>; 2],
+    pub(super) namesake: Namesake,
+    target: Arc<Runner>,
+    flow: Flow,
+    /// For each source queue, the lowest translation, and the last position with its translation.
+    translations: HashMap<Queue, (Translation, i64, Translation)>,
+    /// Whether the target has messages that the source's flow has not read and that are no copies.
+    has_own_messages: bool,
+    /// A snapshot that waits for the mirror.
+    waiting: Option<(Snapshot, Vec<Goal>)>,
+    is_outdated: bool,
+    is_published: Option<bool>,
+    next_at: Instant,
+}
+
+impl Tracker {
+    pub(super) async fn round(&mut self, sites: &Sites<'_>, pair: &Pair) {
+        self.warnings.clear();
+        let since = self.failure.take().map_or_else(clock::instant, |it| it.0);
+        if let Err(reason) = Box::pin(self.advance(sites, pair)).await {
+            self.failure = Some((since, cannot_copy(&pair.name, &reason)));
+        }
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let failure = self.failure.iter().filter(|it| it.0.elapsed() >= FAILURE_PATIENCE);
+        self.warnings.iter().chain(failure.map(|it| &it.1)).cloned().collect()
+    }
+
+    async fn advance(&mut self, sites: &Sites<'_>, pair: &Pair) -> Result<()> {
+        let (name, standby) = (&pair.name, &sites.standby);
+        let Some(source) = &pair.source else {
+            return match sites.role(pair) {
+                Some(Role::Follows) => switch::leave(sites, pair).await,
+                _ => sites.assign(pair, None, None).await,
+            };
+        };
+        if pair.is_independent {
+            if self.session.take().is_some() {
+                standby.publish(name, None).await?;
+            }
+            return sites.assign(pair, Some(Role::Runs), None).await;
+        }
+        if let Some(obstacle) = &pair.obstacle {
+            self.warnings.push(cannot_continue(name, obstacle));
+            return sites.assign(pair, Some(Role::Follows), None).await;
+        }
+        let session = match self.session.take() {
+            Some(session) if session.fits(sites, pair, source)? => session,
+            _ => Session::new(sites, pair, source)?,
+        };
+        let session = self.session.insert(session);
+        let is_due = session.waiting.is_none() && clock::instant() >= session.next_at;
+        if is_due {
+            session.is_outdated |= Box::pin(session.namesake.read()).await?;
+        }
+        // After a promotion and a restart of the mirror, the work is still at the target.
+        if session.namesake.successor() == Some(sites.target_site()) {
+            session.translations.clear();
+            if session.is_published.replace(false) != Some(false) {
+                standby.publish(name, None).await?;
+            }
+            return sites.assign(pair, Some(Role::Runs), None).await;
+        }
+        sites.assign(pair, Some(Role::Follows), None).await?;
+        self.warnings.extend(session.has_own_messages.then(|| {
+            format!(
+                "messages that were not copied from the source wait for the flow `{name}`, which follows; it reads \
+                 them after a switch, unless retention deletes them first"
+            )
+        }));
+        if is_due && session.is_outdated {
+            Box::pin(session.take(sites)).await?;
+        }
+        Box::pin(session.store(sites)).await.map(drop)
+    }
+}
+
+impl Session {
+    pub(super) fn new(sites: &Sites<'_>, pair: &Pair, source: &Record) -> Result<Self> {
+        let backends = [sites.standby.source()?, sites.standby.target()?];
+        Ok(Self {
+            revisions: revisions(pair, source),
+            namesake: sites.namesake(pair, source)?,
+            target: sites.flows.runner.in_cluster(backends[1].clone()),
+            backends,
+            flow: sites.flow(pair)?,
+            translations: HashMap::new(),
+            has_own_messages: false,
+            waiting: None,
+            is_outdated: true,
+            is_published: None,
+            next_at: clock::instant(),
+        })
+    }
+
+    /// Stores a snapshot of a flow that is stopped.
+    pub(super) async fn finish(&mut self, sites: &Sites<'_>) -> Result<()> {
+        Box::pin(self.namesake.read()).await?;
+        Box::pin(self.take(sites)).await?;
+        while !Box::pin(self.store(sites)).await? {
+            tokio::time::sleep(COPY_CHECK_PERIOD).await;
+        }
+        Ok(())
+    }
+
+    /// Makes a snapshot of the last reading, and checks that it has a position in each mirrored queue.
+    pub(super) async fn snapshot(&self, sites: &Sites<'_>) -> Result<Snapshot> {
+        let (standby, run) = (&sites.standby, sites.run());
+        let mut snapshot = Box::pin(self.namesake.snapshot(sites.source_site(), &run)).await?;
+        let positions = self.positions(&snapshot);
+        for (queue, _) in standby.queues(&sites.inputs(&self.flow.plan)).await? {
+            if positions.iter().all(|it| it.0 != queue) {
+                let (topic, queue) = (&queue.topic, queue.text());
+                return Err(format!("the source does not list the queue {topic}/{queue}").into());
+            }
+        }
+        for (queue, offset) in positions {
+            let first = match standby.first_copied(&queue).await? {
+                Some(first) => first,
+                None => self.namesake.end(&queue).await?,
+            };
+            snapshot.uncopied += (first - offset.max(0)).max(0).unsigned_abs();
+        }
+        Ok(snapshot)
+    }
+
+    fn fits(&self, sites: &Sites<'_>, pair: &Pair, source: &Record) -> Result<bool> {
+        Ok(self.revisions == revisions(pair, source)
+            && Arc::ptr_eq(&self.backends[0], &sites.standby.source()?)
+            && Arc::ptr_eq(&self.backends[1], &sites.standby.target()?))
+    }
+
+    /// The positions in the queues of the mirror's source.
+    fn positions(&self, snapshot: &Snapshot) -> Vec<(Queue, i64)> {
+        if self.flow.reads_own_cluster() { snapshot.positions() } else { Vec::new() }
+    }
+
+    async fn take(&mut self, sites: &Sites<'_>) -> Result<()> {
+        let (snapshot, outputs) = (self.snapshot(sites).await?, sites.outputs(&self.flow.plan));
+        let goals = sites.standby.goals(&self.positions(&snapshot), outputs.as_deref()).await?;
+        self.waiting = Some((snapshot, goals));
+        Ok(())
+    }
+
+    /// Stores the waiting snapshot if the mirror has reached its goals. Returns false if it still waits.
+    async fn store(&mut self, sites: &Sites<'_>) -> Result<bool> {
+        let Some((mut snapshot, mut goals)) = self.waiting.take() else { return Ok(true) };
+        if !sites.standby.has_reached(&mut goals).await? {
+            self.waiting = Some((snapshot, goals));
+            return Ok(false);
+        }
+        let positions = self.positions(&snapshot);
+        Box::pin(self.translate(sites, &positions)).await?;
+        snapshot.translate(|queue| self.translations.get(queue).map(|it| it.2.clone()));
+        self.target.store_snapshot(&self.flow, Some(&snapshot)).await?;
+        sites.standby.publish(self.flow.plan.name(), Some(&positions)).await?;
+        let pause = Duration::from_secs_f64(snapshot.bytes() as f64 / BYTES_PER_SECOND);
+        (self.is_outdated, self.is_published) = (false, Some(true));
+        self.next_at = clock::instant() + pause;
+        Ok(true)
+    }
+
+    async fn translate(&mut self, sites: &Sites<'_>, positions: &[(Queue, i64)]) -> Result<()> {
+        self.has_own_messages = false;
+        for (source, target) in sites.standby.queues(&sites.inputs(&self.flow.plan)).await? {
+            let Some(&(_, position)) = positions.iter().find(|it| it.0 == source) else { continue };
+            let (floor, from) = match self.translations.get(&source) {
+                Some((floor, before, last)) if *before <= position => (floor.clone(), last.offset),
+                _ => {
+                    let floor = self.target.floor(&self.flow, &target).await?;
+                    (floor.clone(), floor.offset)
+                }
+            };
+            let (offset, is_own) =
+                sites.standby.translate((&source, position), from, floor.own_offset).await?;
+            self.has_own_messages |= is_own;
+            self.translations
+                .insert(source, (floor.clone(), position, Translation { offset, ..floor }));
+        }
+        Ok(())
+    }
+}
+
+fn revisions(pair: &Pair, source: &Record) -> [(String, i64); 2] {
+    [source, &pair.target].map(|it| (it.identity.id.clone(), it.revision))
+}
+
+pub(super) fn cannot_copy(flow: &str, reason: &worker::Error) -> String {
+    format!("the positions and the state of the flow `{flow}` cannot be copied: {reason}")
+}
+
+pub(super) fn cannot_continue(flow: &str, obstacle: &str) -> String {
+    format!("the flow `{flow}` cannot continue the work of its namesake at the source: {obstacle}")
+}

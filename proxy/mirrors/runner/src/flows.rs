@@ -1,0 +1,240 @@
+//! Offers a mirror to the flows that follow their namesakes at its source. `flow-api` implements [`Flows`].
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use backend::Backend;
+use events::standby::Source;
+use futures_util::future::BoxFuture;
+use mirror::checkpoint::Checkpoint;
+use mirror::definition::Definition;
+use mirror::report::{FollowerKind, FollowerStatus, ProblemKind};
+use serde::{Deserialize, Serialize};
+use worker::{ConfigStore, Queue, Result, offsets};
+
+use crate::checkpoints::{self, Slot};
+use crate::context::{Context, Link};
+use crate::followers::configuration;
+use crate::{discovery, groups};
+
+/// The name of the task in the keys of problems.
+pub(crate) const TASK: &str = "flows";
+/// The prefix of the keys of [`Positions`] on the home broker.
+const PREFIX: &str = "flow/";
+
+/// The part of a mirror's work that concerns flows. Each method can be interrupted and repeated.
+pub trait Flows: Send + Sync {
+    /// Copies the positions and the state of the source's flows, until the future is dropped.
+    fn follow(&self, standby: Standby) -> BoxFuture<'_, ()>;
+
+    /// Returns the reasons why a promotion must wait. It changes nothing.
+    fn blockers(&self, standby: Standby, is_forced: bool) -> BoxFuture<'_, Result<Vec<String>>>;
+
+    /// Stops the source's flows, and returns when the target has all that they have done. The queues are still copied.
+    fn stop(&self, standby: Standby) -> BoxFuture<'_, Result<()>>;
+
+    /// Lets the target's flows continue from the last copy, without asking the source. Returns the warnings for the report.
+    fn take_over(&self, standby: Standby, is_failover: bool) -> BoxFuture<'_, Result<Vec<String>>>;
+
+    /// Lets the target's flows run without a switch. They skip the copies that are stored so far.
+    fn release(&self, standby: Standby) -> BoxFuture<'_, Result<()>>;
+}
+
+/// A mirror, as flows use it. Queues are those of the source unless a method says otherwise.
+#[derive(Debug, Clone)]
+pub struct Standby(pub(crate) Arc<Context>);
+
+/// An offset up to which a queue must be copied.
+#[derive(Debug)]
+pub struct Goal {
+    link: Link,
+    offset: i64,
+    generation: u32,
+}
+
+/// The positions of a flow at the source, as of its last copy.
+#[derive(Debug, Serialize, Deserialize)]
+struct Positions {
+    restarts: u32,
+    /// The topic, the broker, the queue and the offset.
+    queues: Vec<(String, String, i32, i64)>,
+}
+
+impl Standby {
+    pub fn definition(&self) -> &Definition {
+        self.0.definition()
+    }
+
+    pub fn id(&self) -> &str {
+        self.0.id()
+    }
+
+    /// The number that the next switch has in [`Source::switches`].
+    pub fn switch(&self) -> u32 {
+        self.0.mirror.restarts + 1
+    }
+
+    pub fn source(&self) -> Result<Arc<Backend>> {
+        self.0.source.backend()
+    }
+
+    pub fn target(&self) -> Result<Arc<Backend>> {
+        self.0.target.backend()
+    }
+
+    /// Reads the target's configuration, if it lists the source's rules and flows.
+    pub async fn target_records(&self) -> Result<Option<(Arc<ConfigStore>, Source)>> {
+        configuration::announced(&self.0).await
+    }
+
+    /// Reads the source's configuration, if it has one.
+    pub async fn source_records(&self) -> Result<Option<Arc<ConfigStore>>> {
+        configuration::of_source(&self.0).await
+    }
+
+    /// Finds the topics that are new at the source.
+    pub async fn discover(&self) -> Result<()> {
+        Box::pin(discovery::once(&self.0)).await.map(drop)
+    }
+
+    /// Each queue of these topics, with the queue of the target that has its copies.
+    pub async fn queues(&self, topics: &[String]) -> Result<Vec<(Queue, Queue)>> {
+        discovery::load(&self.0).await?;
+        let all = self.0.topics();
+        let links = topics.iter().filter_map(|it| all.get(it)).flat_map(|topic| &topic.links);
+        Ok(links.map(|link| (link.source.clone(), link.target.clone())).collect())
+    }
+
+    /// The offset at which the copying of a queue began; `None` if the queue is not mirrored.
+    pub async fn first_copied(&self, queue: &Queue) -> Result<Option<i64>> {
+        let Some(link) = self.link(queue) else { return Ok(None) };
+        let checkpoint = self.checkpoint(&link).await?;
+        Ok(Some(if checkpoint.generation == 0 { checkpoint.first } else { 0 }))
+    }
+
+    /// The goals for these positions, and for the present ends of `topics`. `None` stands for all mirrored topics.
+    pub async fn goals(
+        &self,
+        positions: &[(Queue, i64)],
+        topics: Option<&[String]>,
+    ) -> Result<Vec<Goal>> {
+        let (known, source) = (self.0.topics(), self.source()?);
+        for topic in topics.unwrap_or_default() {
+            let is_missing = self.definition().has_topic(topic) && !known.contains_key(topic);
+            if is_missing && self.0.source.route_data(topic).await?.is_some() {
+                return Err(format!("the mirror has not found the topic `{topic}` yet").into());
+            }
+        }
+        let inputs = positions.iter().filter_map(|(queue, at)| Some((self.link(queue)?, *at)));
+        let mut ends: Vec<(Link, i64)> = inputs.collect();
+        let mut outputs = Vec::new();
+        for (name, topic) in known.iter() {
+            if topics.map_or(!mirror::map::is_of_group(name), |it| it.contains(name)) {
+                outputs.extend(topic.links.iter().cloned());
+            }
+        }
+        for link in outputs {
+            let broker = self.0.source.current_broker(&link.source);
+            let end = offsets::max(&source, &Queue { broker, ..link.source.clone() }).await?;
+            ends.push((link, end));
+        }
+        let checkpoints = checkpoints::read_all(&self.0).await?;
+        let goal = |(link, offset): (Link, i64)| {
+            let generation = checkpoints.get(&link.source).map_or(0, |it| it.generation);
+            Goal { link, offset, generation }
+        };
+        Ok(ends.into_iter().map(goal).collect())
+    }
+
+    /// Removes the goals that are reached, and returns whether none is left. A queue that a switch has stopped is finished.
+    pub async fn has_reached(&self, goals: &mut Vec<Goal>) -> Result<bool> {
+        while let Some(Goal { link, offset, generation }) = goals.last() {
+            let checkpoint = self.checkpoint(link).await?;
+            if checkpoint.generation != *generation {
+                let topic = &link.source.topic;
+                return Err(format!("the topic `{topic}` has lost messages at the source").into());
+            }
+            let is_fenced = checkpoint.stopped && checkpoint.restarts == self.0.mirror.restarts;
+            if checkpoint.next < *offset && !is_fenced && self.link(&link.source).is_some() {
+                return Ok(false);
+            }
+            goals.pop();
+        }
+        Ok(true)
+    }
+
+    /// Advances the offset `from` in the target's queue over the messages before `position`, and over the target's own
+    /// messages before `own_offset`. Also returns whether another message of the target is next.
+    pub async fn translate(
+        &self,
+        (queue, position): (&Queue, i64),
+        from: i64,
+        own_offset: i64,
+    ) -> Result<(i64, bool)> {
+        let link = self.link(queue).ok_or("the mirror no longer copies a source queue")?;
+        Box::pin(groups::translate(&self.0, &link, position, from.max(0), own_offset)).await
+    }
+
+    /// Stores the positions from which a flow would continue, for the status. `None` removes the flow from the status.
+    pub async fn publish(&self, flow: &str, positions: Option<&[(Queue, i64)]>) -> Result<()> {
+        let row = |(it, at): &(Queue, i64)| (it.topic.clone(), it.broker.clone(), it.id, *at);
+        let value = positions.map(|all| {
+            let queues = all.iter().filter(|it| self.link(&it.0).is_some()).map(row).collect();
+            let positions = Positions { restarts: self.0.mirror.restarts, queues };
+            serde_json::to_vec(&positions).expect("the positions have no maps")
+        });
+        self.0.home.put(&format!("{PREFIX}{flow}"), &value.unwrap_or_default()).await
+    }
+
+    /// Replaces the warnings about flows in the status of the mirror.
+    pub fn warn(&self, warnings: &BTreeSet<String>) {
+        let key = |warning: &String| format!("{TASK}/{warning}");
+        let (problems, prefix) = (&self.0.problems, format!("{TASK}/"));
+        for old in problems.all().into_keys() {
+            if old.strip_prefix(&prefix).is_some_and(|it| !warnings.contains(it)) {
+                problems.clear(&old);
+            }
+        }
+        warnings.iter().for_each(|it| problems.set(&key(it), ProblemKind::Warning, None, it));
+    }
+
+    fn link(&self, queue: &Queue) -> Option<Link> {
+        let topics = self.0.topics();
+        topics.get(&queue.topic)?.links.iter().find(|link| link.source == *queue).cloned()
+    }
+
+    async fn checkpoint(&self, link: &Link) -> Result<Checkpoint> {
+        Ok(Slot::read(&self.0, link).await?.checkpoint.unwrap_or_default())
+    }
+}
+
+/// The flows whose work this run of the mirror has copied. It does not ask the source.
+pub(crate) async fn status(context: &Context) -> Result<Vec<FollowerStatus>> {
+    let rows = context.home.scan(PREFIX).await?;
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+    discovery::load(context).await?;
+    let checkpoints = checkpoints::read_all(context).await?;
+    let unprocessed = |(topic, broker, id, offset): (String, String, i32, i64)| {
+        let copied = checkpoints.get(&Queue { topic, broker, id }).map_or(0, |it| it.next);
+        (copied - offset).max(0).unsigned_abs()
+    };
+    let status = |(key, row): (String, worker::Row)| {
+        let positions: Positions = serde_json::from_slice(&row.value).ok()?;
+        (positions.restarts == context.mirror.restarts).then(|| FollowerStatus {
+            kind: FollowerKind::Flow,
+            name: key[PREFIX.len()..].to_owned(),
+            unprocessed: positions.queues.into_iter().map(unprocessed).sum(),
+            note: None,
+        })
+    };
+    Ok(rows.into_iter().filter_map(status).collect())
+}
+
+impl fmt::Debug for dyn Flows + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Flows")
+    }
+}
