@@ -15,5 +15,6 @@ mod queues;
 mod runbooks;
 mod sites;
 mod slaves;
+mod standby_flows;
 mod switches;
 mod topologies;
