@@ -268,7 +268,7 @@ pub fn longest_pause(sent: &[Sent]) -> Duration {
 
 /// The first of a hundred ports, below those that the kernel gives away by itself.
 /// They are taken for as long as the listener on the last of them lives.
-fn free_ports() -> Result<(u16, TcpListener)> {
+pub fn free_ports() -> Result<(u16, TcpListener)> {
     let own = (std::process::id() % 100) as u16;
     let mut firsts = (0..100).map(|step| 20_000 + (own + step) % 100 * 100);
     let bind = |port: u16| TcpListener::bind(("127.0.0.1", port)).ok();

@@ -8,12 +8,14 @@ mod event_figures;
 mod failover;
 mod faults;
 mod flow_figures;
+mod http;
 mod matrix;
 mod operations;
 mod power;
 mod read_figures;
 mod relay;
 mod scale;
+mod sequences;
 mod soak;
 mod tiering;
 
@@ -27,6 +29,7 @@ usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the argume
   faults         runs three replicas under network and disk faults
   power          cuts the power of brokers and controllers under load
   soak           runs all features for hours under random faults
+  sequences      runs random sequences of operations, and compares the results with a model
   matrix         runs the official gRPC clients, and prints a table of results
   relay          records the traffic between RocketMQ's programs as golden files
   failover       measures how long producers wait for a new master
@@ -43,6 +46,7 @@ fn main() -> Result<ExitCode> {
     match command.as_str() {
         "matrix" => return matrix::main(arguments),
         "power" => return power::main(arguments),
+        "sequences" => return sequences::main(arguments),
         "soak" => return soak::main(arguments),
         "event-figures" => event_figures::main(arguments).map_err(|error| anyhow!("{error}"))?,
         "failover" => failover::main(arguments)?,

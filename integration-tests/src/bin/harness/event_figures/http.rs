@@ -1,29 +1,20 @@
-//! Just enough HTTP/1.1 to ask a proxy and to be its target.
+//! The requests to a proxy, and the target of its rules.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::Result;
+use crate::http;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// One side of a connection, with the last message that came.
-pub(crate) struct Connection {
-    stream: BufReader<TcpStream>,
-    head: String,
-    body: Vec<u8>,
-}
+/// A connection to a proxy.
+pub(crate) struct Connection(http::Connection);
 
 impl Connection {
     pub(crate) fn open(address: SocketAddr) -> Result<Self> {
-        Self::new(TcpStream::connect(address)?)
-    }
-
-    fn new(stream: TcpStream) -> Result<Self> {
-        stream.set_nodelay(true)?;
-        Ok(Self { stream: BufReader::new(stream), head: String::new(), body: Vec::new() })
+        Ok(Self(http::Connection::new(TcpStream::connect(address)?)?))
     }
 
     /// Saves rules, given with commas between them.
@@ -43,29 +34,15 @@ impl Connection {
         let request = format!(
             "POST {path} HTTP/1.1\r\nhost: localhost\r\n{headers}content-length: {length}\r\n\r\n{body}"
         );
-        self.stream.get_mut().write_all(request.as_bytes())?;
-        self.read()?;
-        match self.head.split(' ').nth(1) {
+        self.0.write(&request)?;
+        self.0.read()?;
+        match self.0.head.split(' ').nth(1) {
             Some("200" | "202") => Ok(()),
             _ => {
-                Err(format!("{path}: {}{}", self.head, String::from_utf8_lossy(&self.body)).into())
+                Err(format!("{path}: {}{}", self.0.head, String::from_utf8_lossy(&self.0.body))
+                    .into())
             }
         }
-    }
-
-    fn read(&mut self) -> Result<()> {
-        self.head.clear();
-        while !self.head.ends_with("\r\n\r\n") {
-            if self.stream.read_line(&mut self.head)? == 0 {
-                return Err("the connection was closed".into());
-            }
-        }
-        self.body.resize(self.number("content-length: ").unwrap_or(0), 0);
-        Ok(self.stream.read_exact(&mut self.body)?)
-    }
-
-    fn number(&self, header: &str) -> Option<usize> {
-        self.head.lines().find_map(|line| line.strip_prefix(header)?.parse().ok())
     }
 }
 
@@ -111,11 +88,11 @@ impl Target {
 }
 
 fn serve(stream: TcpStream, came: &Mutex<Came>) -> Result<()> {
-    let mut connection = Connection::new(stream)?;
+    let mut connection = http::Connection::new(stream)?;
     loop {
         connection.read()?;
         let one = (connection.number("ce-id: ").ok_or("no id")?, Instant::now());
         came.lock().unwrap_or_else(PoisonError::into_inner).push(one);
-        connection.stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")?;
+        connection.write("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")?;
     }
 }

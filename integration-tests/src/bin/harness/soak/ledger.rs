@@ -56,9 +56,9 @@ pub(crate) struct Counts {
 }
 
 /// The messages of one producer on one path.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Ledger {
-    promise: Promise,
+    pub(crate) promise: Promise,
     /// The due times of acknowledged messages, which must arrive.
     owed: BTreeMap<u64, i64>,
     /// The due times of sends without a successful answer. These can arrive once, and in any order.
@@ -128,6 +128,25 @@ impl Ledger {
     /// The number of acknowledged messages that have not arrived yet.
     pub(crate) fn owed(&self) -> usize {
         self.owed.len()
+    }
+
+    /// The numbers and the due times of these messages.
+    pub(crate) fn owed_messages(&self) -> impl Iterator<Item = (u64, i64)> {
+        self.owed.iter().map(|(number, due_ms)| (*number, *due_ms))
+    }
+
+    /// The selected messages need not arrive any more, but they still can.
+    pub(crate) fn excuse(&mut self, is_selected: impl Fn(u64, i64) -> bool) {
+        let is_excused = |(number, due_ms): &(u64, i64)| is_selected(*number, *due_ms);
+        let (excused, owed): (BTreeMap<_, _>, _) = self.owed_messages().partition(is_excused);
+        self.owed = owed;
+        self.unconfirmed.extend(excused);
+    }
+
+    /// The message must arrive, even if it has arrived before.
+    pub(crate) fn owe(&mut self, stamp: Stamp) {
+        self.unconfirmed.remove(&stamp.number);
+        self.owed.insert(stamp.number, stamp.due_ms);
     }
 }
 

@@ -5,10 +5,10 @@
 mod direct;
 mod disk;
 mod faults;
-mod ledger;
+pub(crate) mod ledger;
 mod paths;
 mod sdk;
-mod site;
+pub(crate) mod site;
 mod usage;
 
 use std::fs::{self, File};
@@ -155,7 +155,7 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
 }
 
 /// A panic ends only its request, so the process does not show it.
-fn check_log(log: &Path) -> Result<()> {
+pub(crate) fn check_log(log: &Path) -> Result<()> {
     for line in BufReader::new(File::open(log)?).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();
         ensure!(!line.contains("panicked"), "{}: {line}", log.display());

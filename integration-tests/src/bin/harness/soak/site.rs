@@ -71,7 +71,7 @@ impl Node {
     }
 }
 
-fn spawn(arguments: &[String], log: &Path) -> Result<Process> {
+pub(crate) fn spawn(arguments: &[String], log: &Path) -> Result<Process> {
     let mut command = cluster::ferromq();
     command.args(arguments);
     Process::start_with_log(command, log)

@@ -1,0 +1,201 @@
+//! Compares the sites with the model. Every check waits for its condition, because rules, flows and mirrors lag.
+
+use std::collections::BTreeSet;
+use std::thread::sleep;
+
+use anyhow::{Context, Result, bail, ensure};
+use remoting::clock;
+use serde_json::{Value, json};
+
+use crate::http;
+use crate::sequences::client;
+use crate::sequences::kinds::Reader;
+use crate::sequences::model::{self, Path, Topic};
+use crate::sequences::site::Site;
+use crate::sequences::world::{STEP, World};
+use crate::soak::ledger::Violation;
+
+/// Runs the consumers until everything has arrived that is due at a time, and then checks all stored data.
+pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
+    world.resume_mirror(i64::MAX)?;
+    world.consume()?;
+    settle(world, |world| world.topics.iter().try_for_each(|topic| arrivals(topic, time_ms)))?;
+    for index in 0..world.topics.len() {
+        settle(world, |world| contents(&mut world.sites[world.active], &world.topics[index]))?;
+        settle(world, |world| {
+            query(&mut world.sites[world.active], world.topics[index].kind.name)
+        })?;
+    }
+    settle(world, standby)?;
+    replays(world)?;
+    world.topics.iter_mut().for_each(Topic::finish_check);
+    Ok(())
+}
+
+/// Runs the consumers until a check succeeds. A [`Violation`] is final.
+fn settle(world: &mut World, mut check: impl FnMut(&mut World) -> Result<()>) -> Result<()> {
+    let started = clock::instant();
+    while let Err(error) = check(world) {
+        if error.is::<Violation>() {
+            return Err(error);
+        }
+        ensure!(started.elapsed() < world.patience, "after {:?}: {error:#}", world.patience);
+        sleep(STEP + started.elapsed() / 10);
+        world.consume()?;
+    }
+    if started.elapsed() > 10 * STEP {
+        world.log(&format!("a check has waited for {:?}", started.elapsed()));
+    }
+    Ok(())
+}
+
+fn arrivals(topic: &Topic, time_ms: i64) -> Result<()> {
+    for path in topic.paths.iter().filter(|path| path.is_group() || path.reader == Reader::Rule) {
+        let (missing, name, topic) = (path.overdue(time_ms), path.name, topic.kind.name);
+        ensure!(missing.is_empty(), "{name} has not received the messages {missing:?} of {topic}");
+    }
+    Ok(())
+}
+
+/// Checks the dead letters, the results of flows, the archives, and the topics without a group.
+fn contents(site: &mut Site, topic: &Topic) -> Result<()> {
+    for path in &topic.paths {
+        let name = path.name;
+        match path.reader {
+            Reader::Pull { .. } | Reader::Pop if !path.dead.is_empty() => {
+                let found = site.client.numbers(&format!("%DLQ%{name}"))?;
+                let missing = difference(&Vec::from_iter(path.dead.iter().copied()), &found);
+                ensure!(missing.is_empty(), "{name} lacks the dead letters {missing:?}");
+            }
+            Reader::Pull { .. } | Reader::Pop | Reader::Rule => {}
+            Reader::Stored => compare(topic, path, &site.client.numbers(topic.kind.name)?, 0)?,
+            Reader::Archive { .. } => {
+                compare(topic, path, &select(site, "data", &format!("archive('{name}')"))?, 0)?;
+            }
+            Reader::Flow { open_max, .. } => {
+                let results = site.client.read(name)?;
+                compare(topic, path, &client::numbers(&results), open_max)?;
+                let mut seen = BTreeSet::new();
+                // After a failover, each site continues from its own state.
+                let previous = results.iter().filter_map(|it| it.previous);
+                for number in previous.filter(|it| *it == 0 || *it > path.before_failover) {
+                    ensure!(seen.insert(number), "the flow {name} had the state {number} twice");
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn compare(topic: &Topic, path: &Path, found: &[u64], missing_max: usize) -> Result<()> {
+    let (mut path, now_ms) = (path.clone(), clock::now_ms());
+    let subject = format!("{} of the topic {}", path.name, topic.kind.name);
+    for number in found {
+        let stamp = model::stamp(&topic.stamps, *number);
+        stamp.and_then(|stamp| path.arrive(stamp, now_ms)).with_context(|| subject.clone())?;
+    }
+    let missing = path.overdue(i64::MAX);
+    ensure!(missing.len() <= missing_max, "{subject} lacks the messages {missing:?}");
+    Ok(())
+}
+
+/// SQL must return the messages that a consumer can read.
+fn query(site: &mut Site, topic: &str) -> Result<()> {
+    let (read, selected) = (site.client.numbers(topic)?, select_topic(site, topic)?);
+    same(&format!("SQL on {topic}"), &selected, &read)
+}
+
+pub(crate) fn select_topic(site: &Site, topic: &str) -> Result<Vec<u64>> {
+    select(site, "body", &format!("topic('{topic}')"))
+}
+
+/// The sorted numbers of the messages in a table, whose name may be followed by a condition.
+fn select(site: &Site, column: &str, table: &str) -> Result<Vec<u64>> {
+    column_of(site, &format!("SELECT {column} ->> '$.number' FROM {table} ORDER BY 1"))
+}
+
+fn column_of(site: &Site, sql: &str) -> Result<Vec<u64>> {
+    let lines = http::call(site.shell().proxy, "POST /v1/sql", &json!({"sql": sql}));
+    let lines = lines.with_context(|| sql.to_owned())?;
+    let last = lines.last().unwrap_or(&Value::Null);
+    ensure!(last["done"].is_object(), "{sql}: {last}");
+    let rows = lines.iter().filter_map(|line| line["rows"].as_array()).flatten();
+    rows.map(|row| row[0].as_u64().with_context(|| format!("{sql}: the row {row}"))).collect()
+}
+
+/// The standby must have each message of the active site, and no message more often.
+pub(crate) fn standby(world: &mut World) -> Result<()> {
+    let Some(standby) = world.standby() else { return Ok(()) };
+    for topic in &world.topics {
+        let flows = topic.paths.iter().filter(|path| matches!(path.reader, Reader::Flow { .. }));
+        for name in flows.map(|path| path.name).chain([topic.kind.name]) {
+            let mut read = |site: usize| -> Result<Vec<u64>> {
+                let numbers = world.sites[site].client.numbers(name)?.into_iter();
+                Ok(numbers.filter(|number| *number > topic.before_mirror).collect())
+            };
+            let (originals, copies) = (read(world.active)?, read(standby)?);
+            let missing = difference(&originals, &copies);
+            ensure!(missing.is_empty(), "the standby lacks the messages {missing:?} of {name}");
+            if let Some(pair) = copies.windows(2).find(|pair| pair[0] == pair[1]) {
+                return Err(Violation::Duplicate(pair[0]))
+                    .context(format!("{name} at the standby"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A replay and a query of the newer half of each archive must return the events of that time.
+fn replays(world: &mut World) -> Result<()> {
+    let paths =
+        world.topics.iter().flat_map(|topic| topic.paths.iter().map(|it| (topic.kind.name, it)));
+    let archives = paths.filter(|(_, path)| matches!(path.reader, Reader::Archive { .. }));
+    for (bus, archive) in Vec::from_iter(archives.map(|(bus, path)| (bus, path.name))) {
+        let table = format!("archive('{archive}')");
+        let (mut from_ms, mut expected) = (0, Vec::new());
+        settle(world, |world| {
+            let site = world.site();
+            let times = column_of(site, &format!("SELECT stored_ms FROM {table} ORDER BY 1"))?;
+            from_ms = times.get(times.len() / 2).copied().unwrap_or(0);
+            // The plus sign prevents the search by time.
+            expected = select(site, "data", &format!("{table} WHERE +stored_ms >= {from_ms}"))?;
+            let found = select(site, "data", &format!("{table} WHERE stored_ms >= {from_ms}"))?;
+            same(&format!("a search by time in {archive}"), &found, &expected)
+        })?;
+        let until_ms = clock::now_ms();
+        let name = format!("{archive}-{until_ms}");
+        let route = format!("/v1/buses/{bus}/replays/{name}");
+        let replay = json!({"archive": archive, "rules": ["replays"], "fromMs": from_ms, "untilMs": until_ms});
+        settle(world, |world| world.site().http(&format!("PUT {route}"), &replay).map(drop))?;
+        settle(world, |world| {
+            let state = world.site().http(&format!("GET {route}"), &Value::Null)?["state"].take();
+            ensure!(state == "finished", "the replay {name} is {state}");
+            Ok(())
+        })?;
+        world.take_deliveries()?;
+        // A replay delivers at least once.
+        let delivered = BTreeSet::from_iter(world.replays.remove(&name).unwrap_or_default());
+        same(&format!("the replay {name}"), &Vec::from_iter(delivered), &expected)?;
+        settle(world, |world| {
+            world.site().http(&format!("DELETE {route}"), &Value::Null).map(drop)
+        })?;
+    }
+    Ok(())
+}
+
+pub(crate) fn same(subject: &str, found: &[u64], expected: &[u64]) -> Result<()> {
+    if found != expected {
+        let (missing, surplus) = (difference(expected, found), difference(found, expected));
+        bail!(
+            "{subject} has {} messages instead of {}: it lacks {missing:?}, and adds {surplus:?}",
+            found.len(),
+            expected.len()
+        );
+    }
+    Ok(())
+}
+
+/// Both lists are sorted.
+fn difference(numbers: &[u64], others: &[u64]) -> Vec<u64> {
+    numbers.iter().copied().filter(|number| others.binary_search(number).is_err()).collect()
+}

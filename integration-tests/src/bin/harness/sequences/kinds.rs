@@ -1,0 +1,106 @@
+//! The table of the kinds of state. A seed selects some rows, and each site gets their topics, groups and definitions.
+
+/// A topic that receives traffic, with the readers of its messages.
+#[derive(Debug)]
+pub(crate) struct Kind {
+    /// Also the name of the topic.
+    pub(crate) name: &'static str,
+    /// The arguments of `topic create`.
+    pub(crate) flags: &'static str,
+    pub(crate) sending: Sending,
+    /// The name of each group, rule, flow or archive. No name may be a part of another, because plans are searched for them.
+    pub(crate) readers: &'static [(&'static str, Reader)],
+}
+
+impl Kind {
+    pub(crate) fn is_static(&self) -> bool {
+        self.flags.contains("--static")
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sending {
+    /// To all queues in turn, with these properties.
+    Spread(&'static [(&'static str, &'static str)]),
+    /// With one order key, whose queue is the last one.
+    Ordered,
+    /// With a few keys, whose values replace each other.
+    Keyed,
+    Delayed,
+    /// The transactions stay open for some seconds, and some are rolled back.
+    Transactional,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// A group that pulls and commits. If it `fails`, it has retries and dead letters.
+    Pull { fails: bool },
+    /// A group that pops, with retries and dead letters.
+    Pop,
+    /// A rule with an HTTP target, which refuses some first attempts.
+    Rule,
+    /// No group reads the topic, so it must keep its messages.
+    Stored,
+    /// A flow with these steps, in JSON. It writes to a topic with its own name, and can hold back `open_max` messages.
+    Flow { steps: &'static str, open_max: usize },
+    /// The pattern selects the even numbers.
+    Archive { has_pattern: bool },
+}
+
+const PLAIN: Sending = Sending::Spread(&[]);
+const PULL: Reader = Reader::Pull { fails: false };
+const FAILING_PULL: Reader = Reader::Pull { fails: true };
+const COPY: Reader = Reader::Flow { steps: "[]", open_max: 0 };
+/// Each result names the message before it, so a state that was lost or rolled back shows as a repeated name.
+const CHAIN: Reader = Reader::Flow {
+    steps: r#"[{"state": {"key": "$.data.key", "js": "export function onEvent(event, key) { const previous = key.state ?? 0; key.state = event.data.number; return {data: {...event.data, previous}}; }"}}]"#,
+    open_max: 0,
+};
+const PAIRS: Reader = Reader::Flow {
+    steps: r#"[{"window": {"count": 2, "fields": {"numbers": {"collect": "$.data.number"}}}}]"#,
+    open_max: 1,
+};
+
+const fn kind(
+    name: &'static str,
+    flags: &'static str,
+    sending: Sending,
+    readers: &'static [(&'static str, Reader)],
+) -> Kind {
+    Kind { name, flags, sending, readers }
+}
+
+#[rustfmt::skip]
+pub(crate) static KINDS: &[Kind] = &[
+    kind("pulled", "-q 2", PLAIN, &[("billing", FAILING_PULL)]),
+    kind("popped", "-q 2", PLAIN, &[("mailing", Reader::Pop)]),
+    kind("unread", "-q 2", PLAIN, &[("unread", Reader::Stored)]),
+    kind("fifo", "-q 2 -k fifo", Sending::Ordered, &[("packing", Reader::Pop)]),
+    kind("priority", "-q 2 -k priority", Sending::Spread(&[("_SYS_MSG_PRIORITY_", "1")]), &[("sorting", Reader::Pop)]),
+    kind("lite", "-q 1 -k lite", Sending::Spread(&[("__LITE_TOPIC", "session")]), &[("lite", Reader::Stored)]),
+    kind("compacted", "-q 2 --attribute cleanup.policy=COMPACTION", Sending::Keyed, &[("compacted", Reader::Stored)]),
+    kind("timers", "-q 2 -k delay", Sending::Delayed, &[("reminding", PULL)]),
+    kind("transactions", "-q 2 -k transaction", Sending::Transactional, &[("paying", PULL)]),
+    kind("static", "-q 2 --static", Sending::Ordered, &[("booking", PULL)]),
+    kind("rule", "-q 2", PLAIN, &[("shipping", Reader::Rule)]),
+    kind("static-rule", "-q 2 --static", PLAIN, &[("notifying", Reader::Rule)]),
+    kind("flow", "-q 2", PLAIN, &[("forwarding", COPY)]),
+    kind("static-flow", "-q 2 --static", PLAIN, &[("relaying", COPY)]),
+    kind("stateful-flow", "-q 2", PLAIN, &[("chaining", CHAIN)]),
+    kind("window", "-q 2", PLAIN, &[("pairing", PAIRS)]),
+    kind("archive", "-q 2", PLAIN, &[("auditing", Reader::Archive { has_pattern: false })]),
+    kind("pattern-archive", "-q 2", PLAIN, &[("sampling", Reader::Archive { has_pattern: true })]),
+];
+
+/// The kinds of state that belong to the deployment instead of a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Feature {
+    Tiered,
+    /// The first broker group of the first site has two members and a controller.
+    Replicas,
+    /// A second site has the same definitions, and a mirror copies to the site that is not in use.
+    Standby,
+}
+
+pub(crate) static FEATURES: &[(&str, Feature)] =
+    &[("tiered", Feature::Tiered), ("replicas", Feature::Replicas), ("standby", Feature::Standby)];

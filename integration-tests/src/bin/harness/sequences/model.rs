@@ -1,0 +1,263 @@
+//! The model: the messages that each reader must receive, and the losses and repeats that operations have allowed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, ensure};
+
+use crate::sequences::kinds::{Kind, Reader, Sending};
+use crate::soak::ledger::{Ledger, Promise, Stamp, Violation};
+
+/// The number of keys in a compacted topic.
+pub(crate) const KEYS: u64 = 8;
+
+/// The messages of one topic. They are numbered from 1.
+#[derive(Debug, Clone)]
+pub(crate) struct Topic {
+    pub(crate) kind: &'static Kind,
+    pub(crate) stamps: Vec<Stamp>,
+    /// The messages up to this number had been sent at the last complete check.
+    pub(crate) checked: u64,
+    /// The messages up to this number were sent before the mirror got its present direction.
+    pub(crate) before_mirror: u64,
+    pub(crate) open_transactions: Vec<Transaction>,
+    pub(crate) paths: Vec<Path>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Transaction {
+    pub(crate) stamp: Stamp,
+    pub(crate) end_ms: i64,
+    pub(crate) broker: String,
+    pub(crate) id: String,
+    pub(crate) queue_offset: i64,
+    pub(crate) log_offset: i64,
+}
+
+/// The messages of a topic for one reader.
+#[derive(Debug, Clone)]
+pub(crate) struct Path {
+    pub(crate) name: &'static str,
+    pub(crate) reader: Reader,
+    /// A reader that is checked by its contents has no arrivals here; each check uses a copy.
+    pub(crate) ledger: Ledger,
+    /// Retries and open transactions, with the time at which they should arrive.
+    pub(crate) waiting: BTreeMap<u64, i64>,
+    /// The messages whose first delivery the reader has refused.
+    pub(crate) failed: BTreeSet<u64>,
+    pub(crate) dead: BTreeSet<u64>,
+    /// These messages may arrive any number of times, and before the time of their retry.
+    pub(crate) repeatable: BTreeSet<u64>,
+    /// The messages that a reset has asked for again since the last complete check.
+    pub(crate) rewound: BTreeSet<u64>,
+    /// The site and the delivery id of each event that the target of a rule has accepted.
+    pub(crate) deliveries: BTreeMap<u64, (usize, String)>,
+    /// The events up to this number were sent before a failover. Both sites may have processed them.
+    pub(crate) before_failover: u64,
+}
+
+impl Topic {
+    pub(crate) fn new(kind: &'static Kind) -> Self {
+        let paths = kind.readers.iter().map(|(name, reader)| Path::new(kind, name, *reader));
+        let (stamps, open_transactions, paths) = (Vec::new(), Vec::new(), paths.collect());
+        Self { kind, stamps, checked: 0, before_mirror: 0, open_transactions, paths }
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.stamps.len() as u64
+    }
+
+    pub(crate) fn send(&mut self, stamp: Stamp) {
+        self.stamps.push(stamp);
+        self.paths.iter_mut().for_each(|path| path.ledger.send(stamp));
+    }
+
+    pub(crate) fn acknowledge(&mut self, stamp: Stamp) {
+        for path in &mut self.paths {
+            if self.kind.sending == Sending::Keyed {
+                path.ledger.excuse(|number, _| number % KEYS == stamp.number % KEYS);
+            }
+            let has_pattern = path.reader == Reader::Archive { has_pattern: true };
+            if !has_pattern || stamp.number.is_multiple_of(2) {
+                path.ledger.acknowledge(stamp);
+            }
+        }
+    }
+
+    /// Everything that was due has arrived, so no earlier change of the queues can affect the order any more.
+    pub(crate) fn finish_check(&mut self) {
+        self.checked = self.count();
+        for path in &mut self.paths {
+            path.rewound.clear();
+            path.ledger.promise.ordered = self.kind.sending == Sending::Ordered;
+        }
+    }
+
+    pub(crate) fn allow_reordering(&mut self) {
+        self.paths.iter_mut().for_each(|path| path.ledger.promise.ordered = false);
+    }
+
+    /// Consumer groups may receive all earlier messages again. Rules and flows keep their guarantees.
+    pub(crate) fn allow_repeats(&mut self) {
+        let count = self.count();
+        for path in self.paths.iter_mut().filter(|path| path.is_group()) {
+            path.repeatable.extend(1..=count);
+        }
+    }
+
+    /// The selected readers may lose the messages that are in the topic's queues now.
+    pub(crate) fn allow_removal(&mut self, now_ms: i64, is_selected: impl Fn(&Path) -> bool) {
+        let checked = self.checked;
+        for path in self.paths.iter_mut().filter(|path| is_selected(path)) {
+            let (reader, waiting) = (path.reader, &path.waiting);
+            path.ledger.excuse(|number, due_ms| match reader {
+                Reader::Stored | Reader::Archive { has_pattern: false } => true,
+                Reader::Flow { .. } | Reader::Archive { has_pattern: true } => number > checked,
+                // The retry of a pop stays in its queue. All other retries are copies.
+                Reader::Pop => due_ms <= now_ms,
+                Reader::Pull { .. } | Reader::Rule => {
+                    due_ms <= now_ms && !waiting.contains_key(&number)
+                }
+            });
+        }
+    }
+
+    /// A failover loses the messages since the last check that are not among the `copied` ones, and can repeat any message.
+    pub(crate) fn fail_over(&mut self, copied: &[u64]) {
+        let (checked, count) = (self.checked, self.count());
+        let open: Vec<_> = self.open_transactions.drain(..).map(|it| it.stamp.number).collect();
+        self.allow_repeats();
+        self.allow_reordering();
+        for path in &mut self.paths {
+            let rewound = &path.rewound;
+            path.ledger.excuse(|number, _| {
+                let is_uncopied = number > checked && !copied.contains(&number);
+                is_uncopied || open.contains(&number) || rewound.contains(&number)
+            });
+            // The dead letters of the group are not awaited by a check of the standby.
+            path.dead.clear();
+            path.before_failover = count;
+            if matches!(path.reader, Reader::Flow { .. }) {
+                path.repeatable.extend(1..=count);
+            }
+        }
+    }
+}
+
+impl Path {
+    fn new(kind: &Kind, name: &'static str, reader: Reader) -> Self {
+        let ordered = kind.sending == Sending::Ordered;
+        let promise = Promise { ordered, exactly_once: true, deadline_ms: i64::MAX };
+        let (waiting, failed, dead, repeatable, rewound, deliveries) = Default::default();
+        let (ledger, before_failover) = (Ledger::new(promise), 0);
+        Self {
+            name,
+            reader,
+            ledger,
+            waiting,
+            failed,
+            dead,
+            repeatable,
+            rewound,
+            deliveries,
+            before_failover,
+        }
+    }
+
+    pub(crate) fn is_group(&self) -> bool {
+        matches!(self.reader, Reader::Pull { .. } | Reader::Pop)
+    }
+
+    pub(crate) fn arrive(&mut self, stamp: Stamp, now_ms: i64) -> Result<(), Violation> {
+        let number = stamp.number;
+        let early_ms = self.waiting.remove(&number).map_or(0, |due_ms| due_ms - now_ms);
+        let is_repeatable = self.repeatable.contains(&number);
+        match self.ledger.arrive(stamp, now_ms) {
+            Err(Violation::Duplicate(_)) if is_repeatable => Ok(()),
+            Ok(()) if early_ms > 0 && !is_repeatable => {
+                Err(Violation::Early { number, ms: early_ms })
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// A rule may repeat a delivery with the same id. Only after a failover may the other site do that.
+    pub(crate) fn deliver(&mut self, stamp: Stamp, by: (usize, String), now_ms: i64) -> Result<()> {
+        let number = stamp.number;
+        let Some(first) = self.deliveries.get(&number) else {
+            self.deliveries.insert(number, by);
+            return Ok(self.arrive(stamp, now_ms)?);
+        };
+        ensure!(
+            first.1 == by.1 && (first.0 == by.0 || number <= self.before_failover),
+            "event {number} was delivered twice, with the sites and delivery ids {first:?} and {by:?}"
+        );
+        Ok(())
+    }
+
+    /// The acknowledged messages that should have arrived by a time.
+    pub(crate) fn overdue(&self, time_ms: i64) -> Vec<u64> {
+        let owed = self.ledger.owed_messages();
+        let due =
+            owed.filter(|(number, due_ms)| self.waiting.get(number).unwrap_or(due_ms) <= &time_ms);
+        due.map(|(number, _)| number).collect()
+    }
+}
+
+pub(crate) fn stamp(stamps: &[Stamp], number: u64) -> Result<Stamp, Violation> {
+    stamps.get((number as usize).wrapping_sub(1)).copied().ok_or(Violation::NeverSent(number))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sequences::kinds::KINDS;
+
+    /// A topic with four acknowledged messages, of which the first two were sent before the last check.
+    fn topic(name: &str) -> Topic {
+        let mut topic = Topic::new(KINDS.iter().find(|it| it.name == name).unwrap());
+        for number in 1..=4 {
+            let stamp = Stamp { number, due_ms: 0, rolled_back: false };
+            topic.send(stamp);
+            topic.acknowledge(stamp);
+        }
+        topic.checked = 2;
+        topic
+    }
+
+    #[test]
+    fn a_removal_excuses_only_the_messages_that_a_reader_has_in_the_topic() {
+        let cases: [(&str, &[u64]); 6] = [
+            ("pulled", &[1]),
+            ("popped", &[]),
+            ("rule", &[1]),
+            ("flow", &[1, 2]),
+            ("archive", &[]),
+            ("pattern-archive", &[2]),
+        ];
+        for (name, owed) in cases {
+            let mut topic = topic(name);
+            topic.paths[0].waiting.insert(1, 5);
+            topic.allow_removal(0, |_| true);
+            assert_eq!(topic.paths[0].overdue(5), owed, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_failover_excuses_only_recent_messages_that_were_not_copied() {
+        let mut topic = topic("pulled");
+        topic.fail_over(&[3]);
+        assert_eq!(topic.paths[0].overdue(0), [1, 2, 3]);
+    }
+
+    #[test]
+    fn the_other_site_repeats_a_delivery_only_after_a_failover_and_with_the_same_id() {
+        let mut topic = topic("rule");
+        let deliver = |topic: &mut Topic, site, id: &str| {
+            topic.paths[0].deliver(topic.stamps[0], (site, id.to_owned()), 0).is_ok()
+        };
+        assert!(deliver(&mut topic, 0, "a") && deliver(&mut topic, 0, "a"));
+        assert!(!deliver(&mut topic, 1, "a"));
+        topic.fail_over(&[]);
+        assert!(deliver(&mut topic, 1, "a") && !deliver(&mut topic, 1, "b"));
+    }
+}

@@ -1,0 +1,60 @@
+//! Switches between the sites. After each, a mirror runs in the other direction, as in the runbook for the way back.
+
+use anyhow::Result;
+use rand::Rng as _;
+
+use super::plan::Plan;
+use crate::sequences::client::WRITABLE;
+use crate::sequences::setup;
+use crate::sequences::world::{Clients, MIRRORS, World};
+
+/// A planned switch loses and repeats nothing, unless its report says that a group misses a reset.
+pub(super) fn promote(world: &mut World) -> Result<()> {
+    let to = 1 - world.active;
+    world.end_transactions(i64::MAX);
+    let line =
+        format!("mirror promote {} --timeout {}s --yes", MIRRORS[to], world.patience.as_secs());
+    let report = Plan(world.run_at(to, Clients::Stopped, &line)?);
+    for topic in &mut world.topics {
+        for path in &mut topic.paths {
+            if ["reset", "ahead"].iter().any(|text| report.says(path.name, text)) {
+                let rewound = &path.rewound;
+                path.ledger.excuse(|number, _| rewound.contains(&number));
+            }
+        }
+        // The producers find the queue of a key by the number of queues.
+        let mut queues = |site: usize| world.sites[site].client.queues(topic.kind.name, WRITABLE);
+        if queues(0)?.len() != queues(1)?.len() {
+            topic.allow_reordering();
+        }
+    }
+    switch(world);
+    setup::start_mirror(world)?;
+    world.produce(2);
+    Ok(())
+}
+
+pub(super) fn fail_over(world: &mut World) -> Result<()> {
+    let (from, to) = (world.active, 1 - world.active);
+    if world.random.random() {
+        world.pause_mirror(i64::MAX)?;
+        world.produce(2);
+        world.consume()?;
+    }
+    world.site().kill_all();
+    world.resume_ms = None;
+    world.must(to, &format!("mirror failover {} --yes", MIRRORS[to]))?;
+    for topic in &mut world.topics {
+        topic.fail_over(&world.sites[to].client.numbers(topic.kind.name)?);
+    }
+    switch(world);
+    world.produce(2);
+    world.consume()?;
+    world.sites[from].start()?;
+    setup::start_mirror(world)
+}
+
+fn switch(world: &mut World) {
+    world.active = 1 - world.active;
+    world.topics.iter_mut().for_each(|topic| topic.before_mirror = topic.count());
+}

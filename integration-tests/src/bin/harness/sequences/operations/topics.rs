@@ -1,0 +1,118 @@
+//! Operations on topics and on the offsets of their groups. The clients pause between a plan and its execution.
+
+use anyhow::{Context, Result};
+use rand::Rng as _;
+use rand::seq::IteratorRandom as _;
+use remoting::clock;
+
+use super::groups;
+use super::plan::Plan;
+use crate::sequences::kinds::{Reader, Sending};
+use crate::sequences::model::{self, Path, Topic};
+use crate::sequences::world::{Clients, World};
+use crate::sequences::{checks, setup};
+
+pub(super) fn is_static(topic: &Topic) -> bool {
+    topic.kind.is_static()
+}
+
+pub(super) fn is_ordinary(topic: &Topic) -> bool {
+    !is_static(topic)
+}
+
+pub(super) fn has_group(topic: &Topic) -> bool {
+    topic.paths.iter().any(Path::is_group)
+}
+
+/// The index and the name of a topic.
+fn choose(world: &mut World, is_eligible: fn(&Topic) -> bool) -> Result<(usize, &'static str)> {
+    let topics = world.topics.iter().enumerate().filter(|(_, topic)| is_eligible(topic));
+    let (index, topic) = topics.choose(&mut world.random).context("no topic is eligible")?;
+    Ok((index, topic.kind.name))
+}
+
+/// Runs a command that removes or hides messages, after the standby has them.
+fn remove(world: &mut World, line: &str) -> Result<Plan> {
+    world.until("the mirror", checks::standby)?;
+    let plan = Plan::of(world, line)?;
+    world.run(Clients::Stopped, &format!("{line} --yes"))?;
+    world.take_deliveries()?;
+    Ok(plan)
+}
+
+/// A plan that names a topic speaks for its consumers, but not for an archive that is stored in the topic.
+fn covers(plan: &Plan, path: &Path) -> bool {
+    path.reader != (Reader::Archive { has_pattern: false }) || plan.names(path.name)
+}
+
+pub(super) fn change_queues(world: &mut World) -> Result<()> {
+    let (index, name) = choose(world, is_ordinary)?;
+    let queues = [1, 1, 3, 4][world.random.random_range(0..4)];
+    let plan = remove(world, &format!("topic update {name} --queues {queues}"))?;
+    plan.allow_reordering(world);
+    world.topics[index].allow_removal(clock::now_ms(), |path| {
+        let is_archive = matches!(path.reader, Reader::Archive { .. });
+        plan.says(name, "hide") && covers(&plan, path) || is_archive && plan.names(path.name)
+    });
+    world.produce(4);
+    Ok(())
+}
+
+pub(super) fn move_queue(world: &mut World) -> Result<()> {
+    let ((_, name), group) = (choose(world, is_static)?, groups::choose(world));
+    let queue = world.random.random_range(0..2);
+    world
+        .run(Clients::Running, &format!("topic move {name} --queue {queue} --to {group} --yes"))?;
+    world.produce(2);
+    Ok(())
+}
+
+pub(super) fn purge(world: &mut World) -> Result<()> {
+    let (index, name) = choose(world, is_ordinary)?;
+    let plan = remove(world, &format!("topic purge {name}"))?;
+    // A delayed message can become due after the plan.
+    let is_delayed = world.topics[index].kind.sending == Sending::Delayed;
+    world.topics[index].allow_removal(clock::now_ms(), |path| match path.reader {
+        Reader::Rule => plan.0.contains(&format!("EVENTBRIDGE%{name}")),
+        _ => is_delayed || plan.0.contains(path.name),
+    });
+    world.produce(2);
+    Ok(())
+}
+
+pub(super) fn recreate(world: &mut World) -> Result<()> {
+    let (index, name) = choose(world, is_ordinary)?;
+    let plan = remove(world, &format!("topic delete {name}"))?;
+    setup::create_topic(world, world.active, world.topics[index].kind)?;
+    let time_ms = if plan.0.contains("delayed") { i64::MAX } else { clock::now_ms() };
+    world.topics[index].allow_removal(time_ms, |path| covers(&plan, path));
+    world.produce(2);
+    Ok(())
+}
+
+pub(super) fn reset_group(world: &mut World) -> Result<()> {
+    let (index, name) = choose(world, has_group)?;
+    let paths = &world.topics[index].paths;
+    let at = paths.iter().position(Path::is_group).context("the topic has no group")?;
+    let (group, is_to_start) = (paths[at].name, world.random.random_ratio(2, 3));
+    let to = if is_to_start { "start" } else { "end" };
+    let readable = world.site().client.numbers(name)?;
+    let line = format!("group reset {group} -t {name} --to {to}");
+    let plan = Plan::of(world, &line)?;
+    world.run(Clients::Stopped, &format!("{line} --yes"))?;
+    let topic = &mut world.topics[index];
+    if !is_to_start {
+        topic.allow_removal(clock::now_ms(), |path| plan.says(path.name, "skips"));
+        return Ok(());
+    }
+    topic.allow_reordering();
+    let path = &mut topic.paths[at];
+    // Retries are delivered in addition, and a switch can store a delayed message twice.
+    path.repeatable.extend(path.waiting.keys());
+    path.repeatable.extend(readable.windows(2).filter(|it| it[0] == it[1]).map(|it| it[0]));
+    for number in readable {
+        path.ledger.owe(model::stamp(&topic.stamps, number)?);
+        path.rewound.insert(number);
+    }
+    Ok(())
+}

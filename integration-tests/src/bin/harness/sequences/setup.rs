@@ -1,0 +1,101 @@
+//! Creates the topics, groups, rules, flows, archives and mirrors of the selected kinds of state.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use crate::sequences::kinds::{Kind, Reader, Sending};
+use crate::sequences::world::{MIRRORS, World};
+
+/// Receives the messages that fill log files.
+pub(crate) const FILLER: &str = "filler";
+
+/// Gives a site the definitions. All sites get the same ones.
+pub(crate) fn define(world: &mut World, site: usize) -> Result<()> {
+    let mut file = json!({"buses": [], "rules": [], "flows": [], "archives": []});
+    for kind in Vec::from_iter(world.topics.iter().map(|topic| topic.kind)) {
+        create_topic(world, site, kind)?;
+        for &(name, reader) in kind.readers {
+            match reader {
+                Reader::Pull { .. } | Reader::Pop => {
+                    let is_ordered = kind.sending == Sending::Ordered;
+                    world.must(site, &format!("group create {name} --ordered {is_ordered}"))?;
+                }
+                Reader::Flow { .. } => {
+                    drop(world.must(site, &format!("topic create {name} -q 1"))?)
+                }
+                Reader::Rule | Reader::Stored | Reader::Archive { .. } => {}
+            }
+            for (list, item) in definitions(kind.name, name, reader, &world.target.url(site, name))?
+            {
+                file[list].as_array_mut().into_iter().for_each(|list| list.push(item.clone()));
+            }
+        }
+    }
+    world
+        .until("the definitions", |world| world.sites[site].http("POST /v1/apply", &file))
+        .map(drop)
+}
+
+pub(crate) fn create_topic(world: &mut World, site: usize, kind: &Kind) -> Result<()> {
+    world.must(site, &format!("topic create {} {}", kind.name, kind.flags)).map(drop)
+}
+
+/// The entries that a reader needs in the lists of `ferromq apply`.
+fn definitions(
+    topic: &str,
+    name: &str,
+    reader: Reader,
+    url: &str,
+) -> Result<Vec<(&'static str, Value)>> {
+    let bus = ("buses", json!({"name": topic}));
+    let target = json!({"name": "out", "type": "http", "config": {"url": url}, "retry": {"profile": "BACKOFF_RETRY"}});
+    Ok(match reader {
+        Reader::Pull { .. } | Reader::Pop | Reader::Stored => Vec::new(),
+        Reader::Rule => {
+            vec![bus, ("rules", json!({"bus": topic, "name": name, "targets": [target]}))]
+        }
+        Reader::Flow { steps, .. } => {
+            let flow = json!({
+                "name": name,
+                "source": {"type": "rocketmq", "config": {"topic": topic, "start": "earliest"}},
+                "partitions": 1,
+                // Windows wait for both times.
+                "time": {"lateness": "1s", "idle": "1s"},
+                "steps": serde_json::from_str::<Value>(steps)?,
+                "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": name}}],
+            });
+            vec![("flows", flow)]
+        }
+        Reader::Archive { has_pattern } => {
+            let mut archive = json!({"bus": topic, "name": name, "retentionDays": 3});
+            if has_pattern {
+                archive["pattern"] = json!({"data": {"isEven": [true]}});
+            }
+            let pattern = json!({"ebreplay": [{"exists": true}]});
+            let rule =
+                json!({"bus": topic, "name": "replays", "pattern": pattern, "targets": [target]});
+            vec![bus, ("rules", rule), ("archives", archive)]
+        }
+    })
+}
+
+/// Creates or restarts the mirror from the active site to the other one.
+pub(crate) fn start_mirror(world: &mut World) -> Result<()> {
+    let Some(standby) = world.standby() else { return Ok(()) };
+    let (name, from, to) = (MIRRORS[standby], &world.sites[world.active], &world.sites[standby]);
+    let mirror = json!({
+        "from": {"site": from.name, "nameserver": from.shell().nameserver.to_string()},
+        "to": {"site": to.name},
+        "topics": ["*"],
+        "excludeTopics": [FILLER],
+        // A purge can leave a gap. The checks find any message that is skipped without such a reason.
+        "onGap": "skip",
+    });
+    let mirrors =
+        world.until("the list of mirrors", |it| it.must(standby, "mirror list -o json"))?;
+    if mirrors.contains(&format!("\"{name}\"")) {
+        world.must(standby, &format!("mirror restart {name} --yes")).map(drop)
+    } else {
+        world.sites[standby].http(&format!("PUT /v1/mirrors/{name}"), &mirror).map(drop)
+    }
+}

@@ -1,0 +1,276 @@
+//! The producers and the consumer groups. They work in steps on the thread of their seed, so no operation interrupts a request.
+
+use anyhow::{Context, Result};
+use integration_tests::ask;
+use integration_tests::wire::success;
+use protocol::header::offset::QueryConsumerOffsetReply;
+use protocol::header::pop::{AckMessage, PopMessage, PopMessageReply};
+use protocol::header::send::{ConsumerSendMsgBack, Send, SendMessageReply};
+use protocol::header::transaction::EndTransaction;
+use protocol::properties;
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use remoting::clock;
+use serde_json::json;
+
+use crate::sequences::client::{self, Client, Message, Queue, READABLE, WRITABLE};
+use crate::sequences::kinds::{Kind, Reader, Sending};
+use crate::sequences::model::{self, KEYS, Path, Topic, Transaction};
+use crate::sequences::site::Site;
+use crate::sequences::target::FAILING;
+use crate::soak::ledger::Stamp;
+
+const PRODUCER_GROUP: &str = "producers";
+/// The longer waits outlast most operations.
+const DELAYS_MS: [i64; 4] = [300, 1500, 5000, 12_000];
+const OPEN_MS: i64 = 3000;
+const INVISIBLE_MS: i64 = 8000;
+/// A retry blocks an ordered queue, so it is shorter.
+const ORDERED_INVISIBLE_MS: i64 = 2000;
+/// The level and its delay.
+const RETRY: (i32, i64) = (3, 10_000);
+/// A retry may come this much earlier, because timers are rounded.
+const TOLERANCE_MS: i64 = 1000;
+/// Groups make a dead letter of each message whose number is a multiple of this.
+const DEAD: u64 = 11;
+/// The values of `sysFlag` and `commitOrRollback`.
+const PREPARED: i32 = 4;
+const COMMIT: i32 = 8;
+const ROLLBACK: i32 = 12;
+
+/// Sends the next message of a topic.
+pub(crate) fn send(client: &mut Client, topic: &mut Topic) -> Result<()> {
+    let (Kind { name, sending, .. }, number) = (*topic.kind, topic.count() + 1);
+    let queues = client.queues(name, WRITABLE)?;
+    let last = queues.len().checked_sub(1).context("the topic has no writable queue")?;
+    let queue =
+        &queues[if sending == Sending::Ordered { last } else { number as usize % queues.len() }];
+    let is_transaction = sending == Sending::Transactional;
+    let delay_ms =
+        if sending == Sending::Delayed { DELAYS_MS[number as usize % DELAYS_MS.len()] } else { 0 };
+    let now_ms = clock::now_ms();
+    let rolled_back = is_transaction && number.is_multiple_of(5);
+    let stamp = Stamp { number, due_ms: now_ms + delay_ms, rolled_back };
+    let id = format!("{:032X}", rand::random::<u128>());
+    let (key, due) = ((number % KEYS).to_string(), stamp.due_ms.to_string());
+    let own: &[(&str, &str)] = match sending {
+        Sending::Spread(properties) => properties,
+        Sending::Ordered => &[("__SHARDINGKEY", "key")],
+        Sending::Keyed => &[("KEYS", key.as_str())],
+        Sending::Delayed => &[("TIMER_DELIVER_MS", due.as_str())],
+        Sending::Transactional => &[("TRAN_MSG", "true"), ("PGROUP", PRODUCER_GROUP)],
+    };
+    let properties = properties::encode(own.iter().copied().chain([("UNIQ_KEY", id.as_str())]));
+    let header = Send {
+        properties: Some(str::from_utf8(&properties)?),
+        born_timestamp: now_ms,
+        sys_flag: if is_transaction { PREPARED } else { 0 },
+        ..Send::plain(PRODUCER_GROUP, name, queue.id)
+    };
+    let body = json!({"number": number, "key": "one", "isEven": number.is_multiple_of(2)});
+    let request = ask::send(RequestCode::SendMessageV2, &header, body.to_string().into_bytes());
+    topic.send(stamp);
+    let reply = success(request.code, client.call(queue.address, request)?);
+    let reply: SendMessageReply =
+        reply.with_context(|| format!("message {number}"))?.fields.read()?;
+    topic.acknowledge(stamp);
+    if is_transaction {
+        // An offset id ends with the position in the log.
+        let log_offset = i64::from_str_radix(&reply.msg_id[reply.msg_id.len() - 16..], 16)?;
+        let (broker, queue_offset, end_ms) =
+            (queue.broker.clone(), reply.queue_offset, now_ms + OPEN_MS);
+        topic.open_transactions.push(Transaction {
+            stamp,
+            end_ms,
+            broker,
+            id,
+            queue_offset,
+            log_offset,
+        });
+        topic.paths.iter_mut().for_each(|path| path.waiting.extend([(number, end_ms)]));
+    }
+    Ok(())
+}
+
+/// Ends the transactions that should be ended by a time.
+pub(crate) fn end_transactions(site: &mut Site, topic: &mut Topic, time_ms: i64) -> Result<()> {
+    while let Some(open) = topic.open_transactions.first().filter(|it| it.end_ms <= time_ms) {
+        let header = EndTransaction {
+            topic: Some(topic.kind.name.to_owned()),
+            producer_group: PRODUCER_GROUP.to_owned(),
+            tran_state_table_offset: open.queue_offset,
+            commit_log_offset: open.log_offset,
+            commit_or_rollback: if open.stamp.rolled_back { ROLLBACK } else { COMMIT },
+            from_transaction_check: Some(false),
+            msg_id: open.id.clone(),
+            transaction_id: Some(open.id.clone()),
+        };
+        let reply = site.client.call(site.master(&open.broker)?, ask::request(&header))?;
+        let number = topic.open_transactions.remove(0).stamp.number;
+        for path in &mut topic.paths {
+            path.waiting.remove(&number);
+        }
+        success(RequestCode::EndTransaction.to_wire(), reply)
+            .with_context(|| format!("transaction {number}"))?;
+    }
+    Ok(())
+}
+
+/// One step of a consumer group. A broken promise is an error of the type `Violation`.
+pub(crate) struct Consumer<'a> {
+    pub(crate) client: &'a mut Client,
+    pub(crate) kind: &'static Kind,
+    pub(crate) stamps: &'a [Stamp],
+    pub(crate) path: &'a mut Path,
+}
+
+impl Consumer<'_> {
+    /// Processes all messages that the group can get now. A queue that fails does not stop the others.
+    pub(crate) fn consume(&mut self) -> Vec<anyhow::Error> {
+        let mut topics = vec![self.kind.name.to_owned()];
+        if self.path.reader == (Reader::Pull { fails: true }) {
+            topics.push(format!("%RETRY%{}", self.path.name));
+        }
+        let mut errors = Vec::new();
+        for topic in topics {
+            let queues = self.client.queues(&topic, READABLE);
+            for queue in queues.map_err(|error| errors.push(error)).unwrap_or_default() {
+                let outcome = match self.path.reader {
+                    Reader::Pull { fails } => self.pull(&topic, &queue, fails),
+                    Reader::Pop if queue.id == 0 => self.pop(&queue),
+                    _ => Ok(()),
+                };
+                let Queue { broker, id, .. } = queue;
+                errors.extend(outcome.with_context(|| format!("{topic} on {broker}/{id}")).err());
+            }
+        }
+        errors
+    }
+
+    fn pull(&mut self, topic: &str, queue: &Queue, fails: bool) -> Result<()> {
+        let consumed = (self.path.name.to_owned(), topic.to_owned(), queue.id);
+        let reply = self.client.call(queue.address, ask::request(&ask::query_offset(&consumed)))?;
+        let committed = if reply.code == ReplyCode::QueryNotFound.to_wire() {
+            0
+        } else {
+            let reply = success(RequestCode::QueryConsumerOffset.to_wire(), reply)?;
+            reply.fields.read::<QueryConsumerOffsetReply>()?.offset
+        };
+        let (messages, next) = self.client.pull(self.path.name, topic, queue, committed)?;
+        for message in &messages {
+            let number = message.body.number;
+            let retry_ms = clock::now_ms() + RETRY.1;
+            if fails && self.is_first_failure(number) && self.send_back(queue, message, RETRY.0) {
+                self.wait_for_retry(number, retry_ms);
+            } else {
+                self.accept(queue, message, fails)?;
+            }
+        }
+        if next != committed || committed == 0 {
+            let outcome = self.client.ask(queue.address, &ask::update_offset(&consumed, next));
+            if outcome.is_err() {
+                self.path.repeatable.extend(messages.iter().map(|it| it.body.number));
+            }
+            outcome?;
+        }
+        Ok(())
+    }
+
+    /// Pops from all queues on the broker of `queue`.
+    fn pop(&mut self, queue: &Queue) -> Result<()> {
+        let is_ordered = self.kind.sending == Sending::Ordered;
+        loop {
+            let header = PopMessage {
+                // An ordered retry also repeats the later messages of its batch.
+                max_msg_nums: 1,
+                invisible_time: if is_ordered { ORDERED_INVISIBLE_MS } else { INVISIBLE_MS },
+                born_time: clock::now_ms(),
+                order: Some(is_ordered),
+                ..PopMessage::plain(self.path.name, self.kind.name)
+            };
+            let reply = self.client.call(queue.address, ask::request(&header))?;
+            let empty =
+                [ReplyCode::PullNotFound, ReplyCode::PollingTimeout].map(ReplyCode::to_wire);
+            if empty.contains(&reply.code) {
+                return Ok(());
+            }
+            let reply = success(RequestCode::PopMessage.to_wire(), reply)?;
+            let Some(message) = client::messages(&reply.body)?.pop() else { return Ok(()) };
+            if self.is_first_failure(message.body.number) {
+                self.wait_for_retry(message.body.number, header.born_time + header.invisible_time);
+            } else {
+                self.accept(queue, &message, true)?;
+                self.acknowledge(queue, &reply.fields.read::<PopMessageReply>()?, message)?;
+            }
+        }
+    }
+
+    fn acknowledge(
+        &mut self,
+        queue: &Queue,
+        pop: &PopMessageReply,
+        message: Message,
+    ) -> Result<()> {
+        let Message { queue_id, offset, .. } = message;
+        let PopMessageReply { pop_time, invisible_time, revive_qid, .. } = pop;
+        let broker = &queue.broker;
+        let handle = || {
+            format!(
+                "{offset} {pop_time} {invisible_time} {revive_qid} 0 {broker} {queue_id} {offset}"
+            )
+        };
+        let (group, topic) = (self.path.name, self.kind.name);
+        let extra_info = message.handle.unwrap_or_else(handle);
+        // The fifth field says from which topic the broker has taken the message.
+        let topic = match extra_info.split(' ').nth(4) {
+            Some("1") => format!("%RETRY%{group}_{topic}"),
+            Some("2") => format!("%RETRY%{group}+{topic}"),
+            _ => topic.to_owned(),
+        };
+        let header = AckMessage {
+            consumer_group: group.to_owned(),
+            topic,
+            queue_id,
+            extra_info,
+            offset,
+            lite_topic: None,
+        };
+        let outcome = self.client.ask(queue.address, &header);
+        self.path.repeatable.extend(outcome.is_err().then_some(message.body.number));
+        outcome.map(drop)
+    }
+
+    fn is_first_failure(&mut self, number: u64) -> bool {
+        number.is_multiple_of(FAILING) && self.path.failed.insert(number)
+    }
+
+    fn wait_for_retry(&mut self, number: u64, retry_ms: i64) {
+        self.path.waiting.insert(number, retry_ms - TOLERANCE_MS);
+    }
+
+    fn accept(&mut self, queue: &Queue, message: &Message, fails: bool) -> Result<()> {
+        let number = message.body.number;
+        let stamp = model::stamp(self.stamps, number);
+        stamp
+            .and_then(|stamp| self.path.arrive(stamp, clock::now_ms()))
+            .with_context(|| format!("queue {}, offset {}", message.queue_id, message.offset))?;
+        if fails && number.is_multiple_of(DEAD) && self.send_back(queue, message, -1) {
+            self.path.dead.insert(number);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the broker has taken the message. The level -1 makes a dead letter.
+    fn send_back(&mut self, queue: &Queue, message: &Message, delay_level: i32) -> bool {
+        let header = ConsumerSendMsgBack {
+            offset: message.log_offset,
+            group: self.path.name.to_owned(),
+            delay_level,
+            origin_msg_id: message.id.clone(),
+            origin_topic: Some(self.kind.name.to_owned()),
+            unit_mode: false,
+            max_reconsume_times: Some(16),
+        };
+        self.client.ask(queue.address, &header).is_ok()
+    }
+}
