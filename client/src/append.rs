@@ -33,13 +33,17 @@ use crate::{Code, Credentials, Error, Message};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUTE_LIFETIME: Duration = Duration::from_secs(30);
+/// How long an append waits for a queue that is moving.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(3);
+const MOVE_PAUSE: Duration = Duration::from_millis(50);
 const ROUTES_MAX: usize = 1024;
 /// The broker id of a master.
 const MASTER: i64 = 0;
 /// The keys with which producers hash a message group to select its queue.
 const SIP_KEYS: (u64, u64) = (0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
 
-/// A client for the conditional group append. It never repeats a request.
+/// A client for the conditional group append. It repeats a request only if a queue of a static topic has moved, in which
+/// case nothing was stored.
 #[derive(Debug)]
 pub struct Appender {
     servers: Vec<String>,
@@ -110,17 +114,58 @@ impl Appender {
                 "it has a message for a lite topic; send that with a producer",
             ));
         }
+        let started = clock::instant();
+        loop {
+            match self.append_once(condition, messages).await {
+                Err(Error::Refused { code, .. })
+                    if code == ReplyCode::NotLeaderForQueue.to_wire()
+                        && started.elapsed() < MOVE_TIMEOUT =>
+                {
+                    tokio::time::sleep(MOVE_PAUSE).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn append_once(
+        &self,
+        condition: Option<Condition<'_>>,
+        messages: &[Message],
+    ) -> Result<Appended, Error> {
         let topics: BTreeSet<&str> = messages.iter().map(|it| it.topic.as_str()).collect();
         let mut routes = BTreeMap::new();
         for topic in topics {
             routes.insert(topic, self.route(topic).await?);
         }
-        let (broker, address) = self.master_of(&routes, perm::WRITE)?;
+        let leaders: BTreeMap<&str, Leaders<'_>> =
+            routes.iter().filter_map(|(topic, route)| Some((*topic, leaders(route)?))).collect();
+        let leads_all = |broker: &str| {
+            let is_led = |it: &Message| {
+                let leaders = leaders.get(it.topic.as_str());
+                leaders.is_none_or(|leaders| static_queue_for(it, leaders, broker, 0).is_some())
+            };
+            messages.iter().all(is_led)
+        };
+        let chosen = self.master_of(&routes, perm::WRITE, leads_all);
+        let (broker, address) = chosen.map_err(|error| {
+            match leaders.iter().find(|(_, leaders)| leaders.contains(&None)) {
+                Some((topic, _)) => Error::Refused {
+                    code: ReplyCode::NotLeaderForQueue.to_wire(),
+                    reason: format!(
+                        "a queue of the static topic {topic} is moving, or its broker is down"
+                    ),
+                },
+                None => error,
+            }
+        })?;
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let stored: Vec<Vec<u8>> = messages.iter().map(stored_properties).collect();
         let entries = messages.iter().zip(&stored).map(|(message, properties)| {
             let topic = message.topic.as_str();
-            let queue_id = queue_for(message, &routes[topic], &broker, turn);
+            let led =
+                leaders.get(topic).and_then(|it| static_queue_for(message, it, &broker, turn));
+            let queue_id = led.unwrap_or_else(|| queue_for(message, &routes[topic], &broker, turn));
             GroupEntry::plain(topic, queue_id, &message.body, properties)
         });
         let entries: Vec<_> = entries.collect();
@@ -136,7 +181,7 @@ impl Appender {
     /// Returns the newest message of a key in a compacted topic, or `None` if the key is absent or deleted.
     pub async fn read_key(&self, topic: &str, key: &str) -> Result<Option<KeyValue>, Error> {
         let routes = BTreeMap::from([(topic, self.route(topic).await?)]);
-        let (broker, address) = self.master_of(&routes, perm::READ)?;
+        let (broker, address) = self.master_of(&routes, perm::READ, |_| true)?;
         let header = ReadKey { broker_name: Some(broker), topic: topic.into(), key: key.into() };
         let reply = self.call(&address, Command::request(ReadKey::CODE.to_wire(), &header)).await?;
         if reply.body.is_empty() {
@@ -150,11 +195,13 @@ impl Appender {
         }))
     }
 
-    /// The name and address of the first master on which all topics have the permission `needed`.
+    /// The name and address of the first master on which all topics have the permission `needed`, and that leads the
+    /// queues of static topics that the caller needs.
     fn master_of(
         &self,
         routes: &BTreeMap<&str, Arc<TopicRouteData>>,
         needed: i32,
+        leads_all: impl Fn(&str) -> bool,
     ) -> Result<(String, String), Error> {
         let first = routes.values().next().ok_or_else(|| invalid("the group", "it is empty"))?;
         let has_all = |broker: &str| {
@@ -162,7 +209,8 @@ impl Appender {
                 route.queue_datas.iter().any(|it| it.broker_name == broker && it.perm & needed != 0)
             })
         };
-        let brokers = || first.broker_datas.iter().filter(|it| has_all(&it.broker_name));
+        let holders = || first.broker_datas.iter().filter(|it| has_all(&it.broker_name));
+        let brokers = || holders().filter(|it| leads_all(&it.broker_name));
         let masters =
             brokers().filter_map(|it| Some((&it.broker_name, it.broker_addrs.get(&MASTER)?)));
         if let Some((name, address)) = masters.min() {
@@ -174,8 +222,15 @@ impl Appender {
             let reason = format!("the broker of the topics {topics} has no master");
             return Err(Error::Server { code: ReplyCode::ServiceNotAvailable.to_wire(), reason });
         }
-        let why =
-            format!("no single broker currently serves all of {topics}; create them on one broker");
+        let why = match holders().next() {
+            Some(_) => format!(
+                "no broker that has all of {topics} leads all their static queues that the group needs; bring these \
+                 queues together with `ferromq topic move`"
+            ),
+            None => format!(
+                "no single broker currently serves all of {topics}; create them on one broker"
+            ),
+        };
         Err(invalid("the topics", &why))
     }
 
@@ -231,7 +286,37 @@ impl Appender {
 /// The queue of a message on `broker`. The messages of a message group share a queue, and other messages take turns.
 fn queue_for(message: &Message, route: &TopicRouteData, broker: &str, turn: u32) -> i32 {
     let queues = route.queue_datas.iter().find(|it| it.broker_name == broker);
-    let queues = queues.map_or(1, |it| it.write_queue_nums.max(1));
+    choice(message, turn, queues.map_or(1, |it| it.write_queue_nums.max(1)))
+}
+
+/// The broker group that leads each queue of a static topic, if one does.
+type Leaders<'r> = Vec<Option<&'r str>>;
+
+fn leaders(route: &TopicRouteData) -> Option<Leaders<'_>> {
+    let mappings = route.topic_queue_mapping_by_broker.as_ref()?.values();
+    let total = mappings.clone().max_by_key(|it| it.epoch)?.total_queues;
+    let leader = |queue_id: i32| {
+        let claims = mappings.clone().filter(|it| it.curr_id_map.contains_key(&queue_id));
+        claims.max_by_key(|it| it.epoch).map(|it| it.bname.as_str())
+    };
+    Some((0..total.clamp(1, u16::MAX.into())).map(leader).collect())
+}
+
+/// The queue of a message for a static topic, if `broker` leads it. A message group keeps its queue when that moves.
+fn static_queue_for(
+    message: &Message,
+    leaders: &Leaders<'_>,
+    broker: &str,
+    turn: u32,
+) -> Option<i32> {
+    let first = choice(message, turn, leaders.len() as i32) as usize;
+    let tries = if message.message_group.is_some() { 1 } else { leaders.len() };
+    let mut queues = (first..first + tries).map(|at| at % leaders.len());
+    queues.find(|at| leaders[*at] == Some(broker)).map(|at| at as i32)
+}
+
+/// One of `queues` queues.
+fn choice(message: &Message, turn: u32, queues: i32) -> i32 {
     let number = message.message_group.as_ref().map_or_else(
         || i64::from(turn),
         |group| {

@@ -111,6 +111,10 @@ impl Update {
             // No message may enter between the record of the mapping and the change of the next offset.
             broker.store.seal(broker.queue(topic, *queue)?);
         }
+        merged.keep_origins(|queue| {
+            let given = handovers.get(&queue).and_then(|it| it.origin.as_deref());
+            given.or_else(|| old?.origin(queue)).or_else(|| self.given.origin(queue))
+        });
         if old != Some(&merged) {
             events.push(Event::StaticTopic(merged));
         }

@@ -42,6 +42,8 @@ pub(crate) struct Claim {
 pub(crate) struct Handover {
     /// The offset after the last message.
     pub(crate) end: i64,
+    /// The broker group on which the queue was created.
+    pub(crate) origin: Option<String>,
     /// The offset of each consumer group in the whole queue.
     offsets: BTreeMap<String, i64>,
     /// The groups whose consumers have not seen a reset of their offset yet.
@@ -100,7 +102,8 @@ pub fn give(context: &Context<'_>) -> Outcome {
     }
     let end = broker.store.seal(broker.queue(&topic, queue_id)?);
     let locks = broker.state.locks.of_queue(&topic, queue_id, clock::now_ms());
-    let mut handover = Handover { end, locks, ..Handover::default() };
+    let origin = known.mapping.as_ref().and_then(|it| it.origin(queue_id)).map(str::to_owned);
+    let mut handover = Handover { end, origin, locks, ..Handover::default() };
     let offsets = &broker.state.offsets;
     for group in offsets.groups_of(&topic) {
         let progress = Progress { broker, topic: &known, queue_id, group: &group };

@@ -125,9 +125,10 @@ fn stop_leading(broker: &Broker, report: &Report) -> Result<(), Refusal> {
             "queue {queue_id} of topic {topic} has returned to this broker"
         )));
     }
-    let mut mapping = mapping.clone();
-    mapping.hosted_queues.insert(*queue_id, given.clone());
-    broker.record(&[Event::StaticTopic(mapping)])?;
+    let mut sealed = mapping.clone();
+    sealed.hosted_queues.insert(*queue_id, given.clone());
+    sealed.keep_origins(|queue| mapping.origin(queue));
+    broker.record(&[Event::StaticTopic(sealed)])?;
     warn!(
         topic,
         queue_id, "this broker had lost the record that a queue moved, and no longer leads it"
@@ -277,11 +278,12 @@ fn remove_expired(
     if !Arc::ptr_eq(&broker.topic(&topic.name)?, topic) {
         return Ok(());
     }
-    let mut mapping = mapping.clone();
+    let mut rest = mapping.clone();
     for (queue_id, count) in counts {
-        mapping.hosted_queues.entry(queue_id).or_default().drain(..count);
+        rest.hosted_queues.entry(queue_id).or_default().drain(..count);
     }
-    broker.record(&[Event::StaticTopic(mapping)])?;
+    rest.keep_origins(|queue| mapping.origin(queue));
+    broker.record(&[Event::StaticTopic(rest)])?;
     info!(topic = &*topic.name, "removed expired segments of a static topic");
     Ok(())
 }

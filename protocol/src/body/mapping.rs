@@ -57,12 +57,30 @@ pub struct TopicQueueMappingDetail {
     pub dirty: bool,
     pub epoch: i64,
     pub hosted_queues: BTreeMap<i32, Vec<LogicQueueMappingItem>>,
+    /// A field of FerroMQ: the [origin](Self::origin) of each queue whose first segment has been removed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub origins: BTreeMap<i32, String>,
     pub scope: String,
     pub topic: String,
     pub total_queues: i32,
 }
 
 impl TopicQueueMappingDetail {
+    /// The broker group on which a queue was created. Readers name the queue after it, wherever the queue is now.
+    pub fn origin(&self, queue_id: i32) -> Option<&str> {
+        let first = self.hosted_queues.get(&queue_id)?.first()?;
+        Some(self.origins.get(&queue_id).unwrap_or(&first.bname))
+    }
+
+    /// Keeps the origins that `known` gives, after a change of the segments.
+    pub fn keep_origins<'k>(&mut self, known: impl Fn(i32) -> Option<&'k str>) {
+        let kept = self.hosted_queues.iter().filter_map(|(queue_id, items)| {
+            let origin = known(*queue_id)?;
+            (items.first()?.bname != origin).then(|| (*queue_id, origin.to_owned()))
+        });
+        self.origins = kept.collect();
+    }
+
     /// The last segment of a queue, if this broker leads the queue: it has that segment, and its first offset is decided.
     pub fn led_segment(&self, queue_id: i32) -> Option<&LogicQueueMappingItem> {
         let last = self.hosted_queues.get(&queue_id)?.last()?;
@@ -83,6 +101,7 @@ impl Default for TopicQueueMappingDetail {
             dirty: false,
             epoch: 0,
             hosted_queues: BTreeMap::new(),
+            origins: BTreeMap::new(),
             scope: SCOPE.to_owned(),
             topic: String::new(),
             total_queues: 0,

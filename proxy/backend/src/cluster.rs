@@ -1,6 +1,6 @@
 //! The backend for remote brokers, found through nameservers.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -67,7 +67,10 @@ pub struct Cluster {
     asks: Asks,
     mode: Mode,
     shutdown: Shutdown,
-    routes: Arc<Cache<Route>>,
+    pub(super) routes: Arc<Cache<Route>>,
+    /// The topics whose last route was that of a static topic.
+    pub(super) static_topics: Mutex<HashSet<String>>,
+    pub(super) origins: Arc<Cache<Origins>>,
     topics: Arc<Cache<TopicConfig>>,
     groups: Arc<Cache<SubscriptionGroupConfig>>,
     tables: Arc<Cache<Brokers>>,
@@ -80,6 +83,9 @@ pub struct Cluster {
     /// The version of each broker, by address, taken from its responses.
     versions: Mutex<HashMap<String, i32>>,
 }
+
+/// The broker group on which each queue of a static topic was created, by queue id.
+pub type Origins = BTreeMap<i32, String>;
 
 /// The connection settings for a cluster that this proxy is not part of.
 #[derive(Clone)]
@@ -140,6 +146,8 @@ impl Cluster {
             mode: Mode::default(),
             shutdown,
             routes: Cache::new(CACHE_RULES),
+            static_topics: Mutex::default(),
+            origins: Cache::new(CACHE_RULES),
             topics: Cache::new(CACHE_RULES),
             groups: Cache::new(CACHE_RULES),
             tables: Cache::new(Rules {
@@ -258,7 +266,13 @@ impl Cluster {
                 self.invalidate_masters();
             }
         }
-        Ok(Some(Route::new(&data)).filter(|route| !route.brokers.is_empty()))
+        let (route, mut static_topics) = (Route::new(&data), self.static_topics.lock());
+        if route.leaders.is_empty() {
+            static_topics.remove(&topic);
+        } else {
+            static_topics.insert(topic);
+        }
+        Ok(Some(route).filter(|route| !route.brokers.is_empty()))
     }
 
     async fn route_data(&self, topic: String) -> Result<Option<TopicRouteData>, Failed> {

@@ -8,6 +8,7 @@ mod commands;
 mod directory;
 pub mod faults;
 pub mod handle;
+mod leaders;
 pub mod local;
 pub mod overdue;
 pub mod route;

@@ -13,6 +13,9 @@ pub struct Route {
     pub writable: Vec<(usize, i32)>,
     /// The queue ids of a static topic do not start at 0 on each broker, so consumers take from all queues of a broker.
     pub is_static: bool,
+    /// The broker group that leads each queue of a static topic, by queue id; `None` while the queue moves, or while
+    /// its group is not registered. Other topics have no entries.
+    pub leaders: Vec<Option<String>>,
 }
 
 /// One broker's queues of a topic.
@@ -57,19 +60,23 @@ impl Route {
         let mappings = data.topic_queue_mapping_by_broker.iter().flat_map(|it| it.values());
         let Some(newest) = mappings.clone().max_by_key(|it| it.epoch) else { return route };
         // Every queue is listed, even without a leader, so that a message group always selects the same queue.
-        let place = |queue_id: i32| {
+        let leader = |queue_id: i32| {
             let claims = mappings.clone().filter(|it| it.curr_id_map.contains_key(&queue_id));
-            let leader = &claims.max_by_key(|it| it.epoch).unwrap_or(newest).bname;
+            claims.max_by_key(|it| it.epoch).map(|it| it.bname.clone())
+        };
+        let leaders: Vec<_> = (0..newest.total_queues).take(QUEUES_MAX).map(leader).collect();
+        let place = |(queue_id, leader): (i32, &Option<String>)| {
+            let leader = leader.as_ref().unwrap_or(&newest.bname);
             (route.brokers.iter().position(|it| it.broker == *leader).unwrap_or(0), queue_id)
         };
         if !route.writable.is_empty() {
-            route.writable = (0..newest.total_queues).take(QUEUES_MAX).map(place).collect();
+            route.writable = (0..).zip(&leaders).map(place).collect();
         }
         // A topic that is and always was on one broker is like any other.
         let mut with_queues = route.brokers.iter().filter(|it| it.read_queues > 0);
         let is_plain = with_queues.next().is_some_and(|it| it.read_queues == newest.total_queues)
             && with_queues.next().is_none();
-        Self { is_static: !is_plain, ..route }
+        Self { is_static: !is_plain, leaders, ..route }
     }
 
     /// Builds a route from brokers that are sorted by name.
@@ -78,7 +85,7 @@ impl Route {
         let writable =
             writable.flat_map(|(at, broker)| (0..broker.write_queues).map(move |id| (at, id)));
         let writable = writable.take(QUEUES_MAX).collect();
-        Self { brokers, writable, is_static: false }
+        Self { brokers, writable, is_static: false, leaders: Vec::new() }
     }
 
     /// Returns the entry of `writable` for a key, such as a message group or a lite topic. Stock proxies choose the
@@ -94,6 +101,11 @@ impl Route {
     pub fn readable_first(&self) -> impl Iterator<Item = &Holder> {
         let with = |readable| self.brokers.iter().filter(move |it| it.readable == readable);
         with(true).chain(with(false))
+    }
+
+    /// The broker group that leads a queue of a static topic.
+    pub fn leader(&self, queue_id: i32) -> Option<&str> {
+        self.leaders.get(usize::try_from(queue_id).ok()?)?.as_deref()
     }
 
     /// Returns the queues on the broker with this name.

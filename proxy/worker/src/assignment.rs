@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Backend;
+use backend::route::Route;
 use futures_util::FutureExt as _;
 use remoting::process::Shutdown;
 use tokio::task::JoinSet;
@@ -132,16 +133,22 @@ impl<W: Workload> Assignment<W> {
         let mut assigned = BTreeSet::new();
         let mut reachable: BTreeMap<String, bool> = BTreeMap::new();
         for (key, task) in tasks {
-            let Some(queues) = queues(&self.backend, task).await else {
+            let Some((queues, route)) = queues(&self.backend, task).await else {
                 // The topic's route is unavailable, so keep running this task for the same queues.
                 assigned.extend(self.running.keys().filter(|(other, _)| other == key).cloned());
                 continue;
             };
+            // A broker must know all members before it decides about a queue that has moved to it.
+            let is_static = !route.leaders.is_empty();
+            for holder in route.brokers.iter().filter(|_| is_static) {
+                self.join(&holder.broker, &mut reachable).await;
+            }
             for (index, queue) in queues.into_iter().enumerate() {
-                let broker = queue.broker.clone();
-                if !reachable.contains_key(&broker) {
-                    reachable.insert(broker.clone(), self.membership.join_group(&broker).await);
-                }
+                let index = if is_static { queue.id.unsigned_abs() as usize } else { index };
+                let leader = route.leader(queue.id);
+                let leader = leader.filter(|_| reachable.get(&queue.broker) != Some(&true));
+                let broker = leader.unwrap_or(&queue.broker).to_owned();
+                self.join(&broker, &mut reachable).await;
                 let is_owner = self.membership.is_owner(&broker, &task.name, index);
                 let instance = (key.clone(), queue);
                 let runs_here = if self.running.contains_key(&instance) {
@@ -158,6 +165,13 @@ impl<W: Workload> Assignment<W> {
         assigned
     }
 
+    /// Refreshes the member list of a broker once in each rebalance, and notes whether the broker has answered.
+    async fn join(&mut self, broker: &str, reachable: &mut BTreeMap<String, bool>) {
+        if !reachable.contains_key(broker) {
+            reachable.insert(broker.to_owned(), self.membership.join_group(broker).await);
+        }
+    }
+
     fn start(&mut self, instance: (W::Key, Queue)) {
         let stop = self.shutdown.child_token();
         self.running.insert(instance.clone(), stop.clone());
@@ -172,13 +186,16 @@ impl<W: Workload> Assignment<W> {
     }
 }
 
-/// Returns the queues of a task's topic, or `None` if the route lookup fails.
-async fn queues(backend: &Backend, task: &Task) -> Option<Vec<Queue>> {
+/// Returns the queues and the route of a task's topic, or `None` if the lookup fails.
+async fn queues(backend: &Backend, task: &Task) -> Option<(Vec<Queue>, Arc<Route>)> {
     let topic = &task.topic;
     let route = match task.create_queues {
         Some(count) => topics::ensure(backend, topic, count).await.map(Some),
         None => backend.route(topic).await,
     };
     let route = route.inspect_err(|failed| debug!(topic, %failed, "cannot get a topic's route"));
-    Some(route.ok()?.map(|route| topics::queues(topic, &route)).unwrap_or_default())
+    let route = route.ok()?.unwrap_or_default();
+    let queues = topics::named_queues(backend, topic, &route).await;
+    let queues = queues.inspect_err(|failed| debug!(topic, %failed, "cannot get a topic's queues"));
+    Some((queues.ok()?, route))
 }

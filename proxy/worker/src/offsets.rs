@@ -1,17 +1,25 @@
 //! Queries and commits of queue offsets.
 
-use std::ops::Range;
-
 use protocol::frame::Command;
 use protocol::header::offset::{
     CountMessages, CountMessagesReply, GetMaxOffset, GetMinOffset, QueryConsumerOffset,
     SearchOffset, UpdateConsumerOffset,
 };
 use protocol::reply::ReplyCode;
-use protocol::request::RequestCode;
+use protocol::request::Request;
 
 use crate::topics::{self, Queue};
 use backend::{Backend, Failed};
+
+/// Sends a request about a queue to the queue's broker, or to its leader if the topic is static.
+pub async fn ask<R: Request + Sync>(
+    backend: &Backend,
+    queue: &Queue,
+    request: &R,
+) -> Result<(R::Reply, Command<'static>), Failed> {
+    let call = |broker: String| async move { backend.ask(&broker, request, Vec::new()).await };
+    backend.at_leader((&queue.topic, queue.id), &queue.broker, call).await
+}
 
 /// Returns the offset that a consumer group has committed, if any.
 pub async fn committed(
@@ -25,7 +33,7 @@ pub async fn committed(
         queue_id: queue.id,
         set_zero_if_not_found: Some(false),
     };
-    match backend.ask(&queue.broker, &header, Vec::new()).await {
+    match ask(backend, queue, &header).await {
         Ok((reply, _)) => Ok(Some(reply.offset)),
         Err(failed) if failed.has_code(ReplyCode::QueryNotFound) => Ok(None),
         Err(failed) => Err(failed),
@@ -45,25 +53,29 @@ pub async fn commit(
         queue_id: queue.id,
         commit_offset: offset,
     };
-    match backend.ask(&queue.broker, &header, Vec::new()).await {
-        Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
-            topics::create_group(backend, &queue.broker, group).await?;
-            backend.ask(&queue.broker, &header, Vec::new()).await.map(|_| ())
+    let header = &header;
+    let commit = |broker: String| async move {
+        match backend.ask(&broker, header, Vec::new()).await {
+            Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
+                topics::create_group(backend, &broker, group).await?;
+                backend.ask(&broker, header, Vec::new()).await.map(|_| ())
+            }
+            outcome => outcome.map(|_| ()),
         }
-        outcome => outcome.map(|_| ()),
-    }
+    };
+    backend.at_leader((&queue.topic, queue.id), &queue.broker, commit).await
 }
 
 /// Returns the offset after the last message of a queue.
 pub async fn max(backend: &Backend, queue: &Queue) -> Result<i64, Failed> {
     let header = GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
-    Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
+    Ok(ask(backend, queue, &header).await?.0.offset)
 }
 
 /// Returns the offset of the oldest message that a queue still has.
 pub async fn min(backend: &Backend, queue: &Queue) -> Result<i64, Failed> {
     let header = GetMinOffset { topic: queue.topic.clone(), queue_id: queue.id };
-    Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
+    Ok(ask(backend, queue, &header).await?.0.offset)
 }
 
 /// Returns the offset of the first message that was stored at or after `at_ms`.
@@ -75,7 +87,7 @@ pub async fn at_time(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64
         timestamp: at_ms,
         boundary_type: None,
     };
-    Ok(backend.ask(&queue.broker, &header, Vec::new()).await?.0.offset)
+    Ok(ask(backend, queue, &header).await?.0.offset)
 }
 
 /// Returns the number of messages at some offsets, which can have gaps. If the broker cannot count them, every offset counts.

@@ -25,7 +25,8 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// The flag that turns a pull into a long poll.
 const SUSPEND: i32 = 2;
 
-/// A queue of a topic.
+/// A queue of a topic. For a static topic, `broker` only names the queue: the functions of this crate send their
+/// requests to the queue's current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Queue {
     pub topic: String,
@@ -149,8 +150,44 @@ pub(crate) async fn wait_for_route(backend: &Backend, topic: &str) -> Result<Arc
     })
 }
 
+/// Like [`queues`], for readers that store the names of queues or derive ids from them. A queue of a static topic is
+/// named after the broker group on which it was created, so a move does not change its name.
+pub async fn named_queues(
+    backend: &Backend,
+    topic: &str,
+    route: &Arc<Route>,
+) -> Result<Vec<Queue>, Failed> {
+    if route.leaders.is_empty() || route.brokers.iter().all(|it| !it.readable) {
+        return Ok(queues(topic, route));
+    }
+    let origins = match Box::pin(backend.origins(topic, route)).await {
+        // Another cluster may hide the settings of a topic. If it has all queues on one broker, they keep their names.
+        Err(failed) if !route.is_static && is_denied(&failed) => return Ok(queues(topic, route)),
+        origins => origins?,
+    };
+    let queue = |(id, origin): (&i32, &String)| Queue {
+        topic: topic.to_owned(),
+        broker: origin.clone(),
+        id: *id,
+    };
+    Ok(origins.iter().map(queue).collect())
+}
+
+fn is_denied(failed: &Failed) -> bool {
+    failed.has_code(ReplyCode::NoPermission) || failed.has_code(ReplyCode::RequestCodeNotSupported)
+}
+
 /// Returns the readable queues of a topic. The order is the same on all proxies.
 pub fn queues(topic: &str, route: &Route) -> Vec<Queue> {
+    if !route.leaders.is_empty() {
+        // A queue without a leader is listed too, so that its readers fail instead of leaving it out.
+        let queue = |(id, leader): (i32, &Option<String>)| {
+            let holder = leader.as_deref().and_then(|it| route.holder(it));
+            let holder = holder.or_else(|| route.brokers.first()).filter(|it| it.readable)?;
+            Some(Queue { topic: topic.to_owned(), broker: holder.broker.clone(), id })
+        };
+        return (0..).zip(&route.leaders).filter_map(queue).collect();
+    }
     let of = |holder: &Holder| {
         let broker = holder.broker.clone();
         (0..holder.read_queues).map(move |id| Queue {
@@ -174,13 +211,17 @@ pub async fn pull(
         request.sys_flag |= SUSPEND;
         request.suspend_timeout_millis = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
     }
-    match backend.pull(broker, &request, polling).await {
-        Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
-            create_group(backend, broker, &request.consumer_group).await?;
-            backend.pull(broker, &request, polling).await
+    let request = &request;
+    let pull = |broker: String| async move {
+        match backend.pull(&broker, request, polling).await {
+            Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
+                create_group(backend, &broker, &request.consumer_group).await?;
+                backend.pull(&broker, request, polling).await
+            }
+            outcome => outcome,
         }
-        outcome => outcome,
-    }
+    };
+    backend.at_leader((&request.topic, request.queue_id), broker, pull).await
 }
 
 /// Iterates over the records of a pull response, up to the first one that cannot be decoded.
@@ -339,9 +380,13 @@ async fn send_batch(
         tried.push(holder);
         let broker = &route.brokers[holder].broker;
         let born_ms = clock::now_ms();
-        let outgoing = SendRequest { topic, queue_id, sys_flag: 0, born_ms, messages: entries };
-        match backend.send(broker, outgoing).await {
-            Ok(stored) => return Ok((broker.clone(), queue_id, stored)),
+        let send = |broker: String| async move {
+            let outgoing = SendRequest { topic, queue_id, sys_flag: 0, born_ms, messages: entries };
+            let stored = backend.send(&broker, outgoing).await?;
+            Ok((broker, queue_id, stored))
+        };
+        match backend.at_leader((topic, queue_id), broker, send).await {
+            Ok(placed) => return Ok(placed),
             Err(failed) => failure = failed,
         }
         if queue.is_some() {

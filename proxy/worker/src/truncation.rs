@@ -71,6 +71,13 @@ pub async fn first_replaced(
     if offset >= next {
         return Ok(None);
     }
+    // The segments of a moved queue have the times of different clocks, so an earlier message can seem newer.
+    let last = read(backend, group, queue, next - 1, 1).await?;
+    let is_unchanged = topics::decode(&last)
+        .any(|record| record.queue_offset == next - 1 && record.store_timestamp <= newest_ms);
+    if is_unchanged {
+        return Ok(None);
+    }
     // Old brokers return the offset nearest to the time, which can be one too low.
     let records = read(backend, group, queue, offset, 2).await?;
     let replaced = topics::decode(&records)

@@ -24,6 +24,7 @@ use futures_util::stream::FuturesUnordered;
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset, SearchOffset};
 use protocol::perm;
+use protocol::reply::ReplyCode;
 
 use crate::failure::Failure;
 use crate::target::Target;
@@ -347,7 +348,12 @@ async fn follow(
     args: &Args,
     printer: &mut Printer<'_>,
 ) -> Result<()> {
-    let mut known: HashSet<_> = readings.iter().map(|it| it.broker_queue.queue.clone()).collect();
+    let route = cluster.route_if_any(&args.topic).await.ok().flatten().unwrap_or_default();
+    let is_static = route.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty());
+    // A queue of a static topic stays the same when it moves to another broker group.
+    let identity =
+        |it: &BrokerQueue| ((!is_static).then(|| it.queue.broker_name.clone()), it.queue.queue_id);
+    let mut known: HashSet<_> = readings.iter().map(|it| identity(&it.broker_queue)).collect();
     let start = |reading: Reading, after: Duration| -> Pulling<'_> {
         Box::pin(async move {
             tokio::time::sleep(after).await;
@@ -370,17 +376,20 @@ async fn follow(
                     pulls.push(start(reading, Duration::ZERO));
                 }
                 Err(error) => {
-                    notice(&format!("{}: {error}; trying again", reading.broker_queue.address));
+                    if !error.is(ReplyCode::NotLeaderForQueue) {
+                        notice(&format!("{}: {error}; trying again", reading.broker_queue.address));
+                    }
                     // The broker group may have a new master.
                     let mut all = current_queues(cluster, args).await.into_iter();
-                    let moved = all.find(|it| it.queue == reading.broker_queue.queue);
+                    let moved = all.find(|it| identity(it) == identity(&reading.broker_queue));
                     reading.broker_queue = moved.unwrap_or(reading.broker_queue);
                     pulls.push(start(reading, RETRY));
                 }
             },
             _ = route_refresh.tick() => {
                 for broker_queue in current_queues(cluster, args).await {
-                    if args.offset.is_none() && known.insert(broker_queue.queue.clone()) {
+                    let is_wanted = args.offset.is_none() && is_selected(&broker_queue, args);
+                    if is_wanted && known.insert(identity(&broker_queue)) {
                         let reading = start_of(cluster, broker_queue, Some(From::Start)).await?;
                         pulls.push(start(reading, Duration::ZERO));
                     }
@@ -391,10 +400,10 @@ async fn follow(
     Ok(())
 }
 
-/// The selected queues of the topic, or none if the route cannot be read.
+/// The queues of the topic, or none if the route cannot be read.
 async fn current_queues(cluster: &Cluster, args: &Args) -> Vec<BrokerQueue> {
     let route = cluster.route_if_any(&args.topic).await.ok().flatten().unwrap_or_default();
-    queues(&args.topic, &route, perm::READ).into_iter().filter(|it| is_selected(it, args)).collect()
+    queues(&args.topic, &route, perm::READ)
 }
 
 fn wanted(args: &Args) -> Pull<'_> {

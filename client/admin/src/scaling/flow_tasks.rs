@@ -4,6 +4,7 @@
 //! its checkpoint the flow's next revision, which its owner refuses to run. The checkpoints and the state are then
 //! copied, and the record of that revision names the new home. `docs/internals/storage-format.md` describes the keys.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::body::{ClusterInfo, TopicConfig};
@@ -28,7 +29,9 @@ const STOP_ATTEMPTS: usize = 200;
 /// A task whose home is the source.
 struct Task {
     key: String,
-    /// The topics with its keys on the source and on the target.
+    /// The broker group that becomes its home.
+    home: String,
+    /// The topics with its keys on the source and on that group.
     topics: [String; 2],
 }
 
@@ -37,6 +40,8 @@ pub(super) struct FlowMover<'a> {
     pub(super) info: &'a ClusterInfo,
     /// The checkpoints of the source's tasks without state.
     pub(super) checkpoints: Values,
+    /// The static topics that the source has.
+    pub(super) static_topics: &'a BTreeSet<String>,
 }
 
 impl FlowMover<'_> {
@@ -79,9 +84,10 @@ impl FlowMover<'_> {
         let prefix = format!("{id}/source/");
         let sources = self.checkpoints.range(prefix.clone()..).map(|it| it.0);
         for key in sources.take_while(|it| it.starts_with(&prefix)).filter(|it| !it.contains('#')) {
-            if is_foreign {
-                let topics = [stateless.clone(), flows::checkpoint_topic(&target.name)];
-                stopped.push(Task { key: key.clone(), topics });
+            let home = if is_foreign { Some(&target.name) } else { self.next_home(flow, key) };
+            if let Some(home) = home.cloned() {
+                let topics = [stateless.clone(), flows::checkpoint_topic(&home)];
+                stopped.push(Task { key: key.clone(), home, topics });
                 self.stop(flow, &stopped[stopped.len() - 1]).await?;
             } else if has_overflow(&checkpoint(source, &stateless, key).await?.1) {
                 return Ok(false);
@@ -100,7 +106,7 @@ impl FlowMover<'_> {
                     return Ok(false);
                 }
                 if *home == source.name {
-                    stopped.push(Task { key, topics });
+                    stopped.push(Task { key, home: target.name.clone(), topics });
                     self.stop(flow, &stopped[stopped.len() - 1]).await?;
                 }
             }
@@ -123,6 +129,20 @@ impl FlowMover<'_> {
             }
         }
         Ok(true)
+    }
+
+    /// The home at which the runner looks for a source task after the retirement, if its queue is one of a static
+    /// topic. The key is `ID/source/TOPIC/ORIGIN/QUEUE`. Other queues end with their broker group.
+    fn next_home<'f>(&'f self, flow: &'f Flow, key: &str) -> Option<&'f String> {
+        let (source, homes) = (&self.mover.source.name, &flow.identity.homes);
+        let name = key.split_once('/')?.1;
+        let (topic, queue) = name.strip_prefix("source/")?.split_once('/')?;
+        if queue.rsplit_once('/')?.0 == source && !self.static_topics.contains(topic) {
+            return None;
+        }
+        let home =
+            homes.get((flows::hash(&[name.as_bytes()]) as usize).checked_rem(homes.len())?)?;
+        Some(if home == source { &self.mover.target.name } else { home })
     }
 
     async fn stop(&self, flow: &Flow, task: &Task) -> Result<(), Error> {
@@ -156,11 +176,16 @@ impl FlowMover<'_> {
     async fn copy(
         &self,
         flow: &Flow,
-        Task { key, topics: [from, to] }: &Task,
+        Task { key, home, topics: [from, to] }: &Task,
     ) -> Result<(), Error> {
-        let Mover { source, target, .. } = self.mover;
+        let (source, target) = (&self.mover.source, &self.group(home)?);
         let (Some(_), value) = checkpoint(source, from, key).await? else { return Ok(()) };
-        let (mut offset, text) = (target.get(to, key).await?.map(|it| it.0), value.to_string());
+        let ((mut offset, known), text) = (checkpoint(target, to, key).await?, value.to_string());
+        // A reset or a cancelled retirement leaves an old checkpoint behind, while the task continues elsewhere.
+        let age = |it: &Value| (it["work"]["positionResets"].as_u64(), it["sequence"].as_u64());
+        if age(&known) > age(&value) {
+            return Ok(());
+        }
         if !flow.is_current().await? {
             return Err(Error::refusal(
                 ReplyCode::PreconditionFailed,
@@ -203,7 +228,9 @@ async fn is_read(
     loop {
         let mut offset =
             position(home, topic, key, &format!("{}/{}/{}", queue.0, holder.name, queue.1)).await?;
-        if holder.read(queue, tags, &mut offset).await?.is_none() {
+        if holder.read(queue, tags, &mut offset).await?.is_none()
+            && !has_overflow(&checkpoint(home, topic, key).await?.1)
+        {
             return Ok(true);
         }
         if flow.record["paused"] == true || started.elapsed() > PATIENCE {

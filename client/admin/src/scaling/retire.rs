@@ -284,7 +284,9 @@ async fn move_messages(
             checkpoints.extend(source.values((&topic, queue_id)).await?);
         }
     }
-    let flow_mover = FlowMover { mover, info, checkpoints };
+    let mapped = source.topics().await?.topic_queue_mapping_detail_map;
+    let static_topics = &std::collections::BTreeSet::from_iter(mapped.into_keys());
+    let flow_mover = FlowMover { mover, info, checkpoints, static_topics };
     for flow in stored.flows.iter_mut().filter(|it| !it.has_left(&source.name)) {
         if !flow.is_leaving(&source.name) {
             // Proxies get until the next round to stop writing to the source's queues.

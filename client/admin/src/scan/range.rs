@@ -105,9 +105,12 @@ impl Cluster {
         };
         let stats = self.topic_stats_at(address, &first.topic).await?.offset_table;
         let (broker, mut ranges) = (Arc::<str>::from(&*first.broker_name), Vec::new());
+        // The statistics of a moved queue begin at the leader's own segment.
+        let is_static = stats.values().any(|it| it.min_offset > 0)
+            && self.is_static_at(address, &first.topic).await?;
         for place in places {
             let stats = stats.get(&place.queue);
-            let (start, end) = match stats {
+            let (start, end) = match stats.filter(|_| !is_static) {
                 Some(stats) => (stats.min_offset, stats.max_offset),
                 // Some stock brokers list only the writable queues.
                 None => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::body::TopicQueueMappingDetail;
 use protocol::fields::Fields;
+use protocol::frame::Command;
 use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
@@ -34,17 +35,34 @@ struct WithMapping {
     mapping_detail: Option<TopicQueueMappingDetail>,
 }
 
+impl Cluster {
+    /// Whether a broker has a mapping for a topic. A broker that refuses the question has none.
+    pub(crate) async fn is_static_at(&self, address: &str, topic: &str) -> Result<bool, Error> {
+        match self.config_with_mapping(address, topic).await {
+            Ok(reply) => Ok(body::<WithMapping>(&reply)?.mapping_detail.is_some()),
+            Err(Error::Refused { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn config_with_mapping(
+        &self,
+        address: &str,
+        topic: &str,
+    ) -> Result<Command<'static>, Error> {
+        // A broker returns the mapping only if the request asks for logical queues.
+        let fields = Fields::of(&GetTopicConfig { topic: topic.to_owned() }).with("lo", "true");
+        self.with_fields(address, RequestCode::GetTopicConfig, fields, Vec::new()).await
+    }
+}
+
 impl Mappings {
     /// A topic that does not exist has no queues.
     pub async fn read(cluster: &Cluster, topic: &str) -> Result<Self, Error> {
         let masters = cluster.masters().await?.into_iter().map(|it| (it.name, it.address));
         let (masters, mut parts) = (masters.collect::<BTreeMap<_, _>>(), BTreeMap::new());
         for (broker, address) in &masters {
-            // A broker returns the mapping only if the request asks for logical queues.
-            let fields = Fields::of(&GetTopicConfig { topic: topic.to_owned() }).with("lo", "true");
-            let reply =
-                cluster.with_fields(address, RequestCode::GetTopicConfig, fields, Vec::new());
-            let reply = match reply.await {
+            let reply = match cluster.config_with_mapping(address, topic).await {
                 Err(error) if error.is(ReplyCode::TopicNotExist) => continue,
                 reply => reply?,
             };

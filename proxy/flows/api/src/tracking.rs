@@ -51,6 +51,8 @@ impl Flows {
             Some(true) => {}
         }
         let Record { topic, queue_id, queue_offset, .. } = *record;
+        let origin = self.runner.origin(topic, queue_id).await;
+        let broker = origin.as_deref().unwrap_or(broker);
         let status = self.runner.status(flow).await;
         let mut positions = status.tasks.iter().flat_map(|task| &task.positions);
         let next =

@@ -30,7 +30,22 @@ pub(crate) struct Checkpoint {
     pub(crate) areas: [Area; 3],
     /// The number of messages in the third area that have been stored in their topics.
     pub(crate) overflow_sent: usize,
+    /// The next messages of the third area, if they may have been stored on another broker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) transfer: Option<Transfer>,
+    /// The offset of the task's receipt on each broker that has had a transfer.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) receipts: BTreeMap<String, i64>,
     pub(crate) work: Work,
+}
+
+/// An append of output at the leader of a static topic's queue.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Transfer {
+    pub(crate) broker: String,
+    pub(crate) messages: usize,
+    /// The value of the receipt that is stored together with the messages.
+    pub(crate) id: String,
 }
 
 /// A byte string that is stored under numbered keys.
@@ -69,37 +84,13 @@ pub(crate) struct Work {
     /// not move to other queues then.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) layouts: BTreeMap<String, Layout>,
-    /// The number of records that a stateful task has sent to the next stage.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(crate) shuffled: i64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) handover: Option<Handover>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) inherited: Option<Inherited>,
+    /// The lanes of static target topics.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) lanes: BTreeMap<String, Lanes>,
 }
 
-/// A promotion has given the task's work to another site. The task does not run until the flow's state is replaced.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Handover {
-    pub(crate) site: String,
-    pub(crate) state_resets: u32,
-}
-
-/// The messages behind the position in a source queue that were processed before a switch.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Inherited {
-    /// The position of the other site's flow in its own queue.
-    pub(crate) site: String,
-    pub(crate) broker: String,
-    pub(crate) queue: i32,
-    pub(crate) offset: i64,
-    /// The position for the messages that are not copies from that queue.
-    pub(crate) own_offset: i64,
-    /// The end of this cluster's queue at the switch.
-    pub(crate) end: i64,
-}
+/// The queues of a static topic, by the broker to which a task addresses their messages.
+pub(crate) type Lanes = BTreeMap<String, Vec<u32>>;
 
 /// What an outside source has said with its last committed chunk.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -159,8 +150,8 @@ impl Inherited {
 }
 
 impl Checkpoint {
-    /// Whether a commit has output that is not in its topics yet.
-    pub(crate) fn has_overflow(&self) -> bool {
+    /// Whether the third area has output that is not in its topics yet.
+    pub(crate) fn has_unsent_output(&self) -> bool {
         self.areas[2].parts > 0
     }
 

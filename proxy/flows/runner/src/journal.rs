@@ -6,12 +6,14 @@
 
 #[cfg(test)]
 mod simulation;
+mod transfer;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::checkpoint::{Checkpoint, Work};
 use crate::wire;
+pub(crate) use transfer::receipt_key;
 
 /// The index of the area for output that did not fit into its commit.
 const OVERFLOW: usize = 2;
@@ -36,6 +38,12 @@ pub(crate) trait Log {
 
     /// Returns the offset and the value of a key. It never returns a write that a failover can remove.
     async fn read(&self, key: &str) -> worker::Result<Option<(i64, Bytes)>>;
+
+    /// The broker that leads the queue of each message, if that is another one. The list is empty if there is none.
+    async fn leaders(&self, messages: &[Message]) -> Vec<Option<String>>;
+
+    /// The same interface to another broker, which [`Self::leaders`] has named.
+    fn at(&self, broker: &str) -> Self;
 
     /// Converts a message that the broker refuses to a dead letter.
     fn reject(&self, message: &Message, reason: &str) -> worker::Result<Message>;
@@ -71,16 +79,7 @@ impl From<worker::Error> for Halt {
     }
 }
 
-impl From<Halt> for worker::Error {
-    fn from(halt: Halt) -> Self {
-        match halt {
-            Halt::Fenced => "another proxy has changed a checkpoint".into(),
-            Halt::Wait(reason) => reason.into(),
-        }
-    }
-}
-
-/// A message for a queue of the task's home broker.
+/// A message for a queue of the task's home broker, or for a queue of a static topic that has moved.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Message {
     pub(crate) topic: String,
@@ -198,7 +197,16 @@ impl<L: Log> Journal<L> {
         };
         let mut parts = self.cut(&bytes, state_area(snapshots), &mut valid);
         let mut overflow = Vec::new();
-        if messages.iter().map(Message::bytes).sum::<usize>() > self.limits.group_bytes {
+        let leaders = self.log.leaders(&messages).await;
+        let has_moved = !leaders.is_empty();
+        if has_moved {
+            // The sort is stable, so each queue keeps its order.
+            let mut sorted: Vec<_> = leaders.into_iter().zip(messages).collect();
+            sorted.sort_by(|one, other| one.0.cmp(&other.0));
+            messages = sorted.into_iter().map(|it| it.1).collect();
+        }
+        if has_moved || messages.iter().map(Message::bytes).sum::<usize>() > self.limits.group_bytes
+        {
             overflow = std::mem::take(&mut messages);
             parts.extend(self.cut(&encode_messages(&overflow), OVERFLOW, &mut valid));
         }
@@ -228,24 +236,67 @@ impl<L: Log> Journal<L> {
 
     /// Moves the messages of the overflow area to their topics, in several appends.
     async fn send_overflow(&mut self, mut messages: Vec<Message>) -> Result<(), Halt> {
-        while self.checkpoint.areas[OVERFLOW].parts > 0 {
+        let (total, mut leaders) = (messages.len(), self.log.leaders(&messages).await);
+        leaders.resize(total, None);
+        // The index of a message that another broker has refused, and the reason.
+        let mut invalid: Option<(usize, String)> = None;
+        while self.checkpoint.has_unsent_output() {
             let mut next = self.checkpoint.clone();
-            let rest = messages.get_mut(next.overflow_sent..).unwrap_or_default();
-            let mut bytes = 0;
-            let fitting = rest.iter().take_while(|message| {
-                bytes += message.bytes();
-                bytes <= self.limits.group_bytes
-            });
-            let count = fitting.count().max(1).min(rest.len());
-            let mut values = Vec::new();
-            next.overflow_sent += count;
-            if count == rest.len() {
-                (next.areas[OVERFLOW].parts, next.overflow_sent) = (0, 0);
-                self.delete_unused(&mut next, &mut values);
+            let first = next.overflow_sent.min(total);
+            if let Some(begun) = next.transfer.take() {
+                let stored = transfer::settle(&self.log, &self.key, &begun, &mut next).await?;
+                self.write_sent(next, stored, total, &mut []).await?;
+                continue;
             }
-            self.write(next, values, &mut rest[..count]).await?;
+            if let Some((_, reason)) = invalid.take_if(|it| it.0 == first) {
+                let letter = self.log.reject(&messages[first], &reason)?;
+                let counts = &mut next.work.counts;
+                (counts.written, counts.dead) = (counts.written.saturating_sub(1), counts.dead + 1);
+                self.write_sent(next, 1, total, &mut [letter]).await?;
+                continue;
+            }
+            let (end, mut bytes) = (invalid.as_ref().map_or(total, |it| it.0), 0);
+            let fitting = (first..end).take_while(|index| {
+                bytes += messages[*index].bytes();
+                bytes <= self.limits.group_bytes && leaders[*index] == leaders[first]
+            });
+            let count = fitting.count().max(1).min(total - first);
+            let sent = &mut messages[first..first + count];
+            let Some(broker) = leaders.get(first).cloned().flatten() else {
+                self.write_sent(next, count, total, sent).await?;
+                continue;
+            };
+            let begun = transfer::begin(broker, count, &next);
+            self.write(Checkpoint { transfer: Some(begun.clone()), ..next }, Vec::new(), &mut [])
+                .await?;
+            let mut next = Checkpoint { transfer: None, ..self.checkpoint.clone() };
+            match transfer::store(&self.log, &self.key, &begun, &mut next, sent).await {
+                Ok(()) => self.write_sent(next, count, total, &mut []).await?,
+                Err(NotAppended::Invalid(index, reason)) => invalid = Some((first + index, reason)),
+                Err(NotAppended::Conflict) => {}
+                Err(NotAppended::Unknown(reason) | NotAppended::Refused(reason)) => {
+                    return Err(Halt::Wait(reason));
+                }
+            }
         }
         Ok(())
+    }
+
+    /// Records that `count` more of the `total` messages in the overflow area are stored, and stores `messages`.
+    async fn write_sent(
+        &mut self,
+        mut next: Checkpoint,
+        count: usize,
+        total: usize,
+        messages: &mut [Message],
+    ) -> Result<(), Halt> {
+        let mut values = Vec::new();
+        next.overflow_sent += count;
+        if next.overflow_sent >= total {
+            (next.areas[OVERFLOW].parts, next.overflow_sent) = (0, 0);
+            self.delete_unused(&mut next, &mut values);
+        }
+        self.write(next, values, messages).await
     }
 
     /// Replaces the checkpoint, together with other keys and messages.

@@ -1,6 +1,6 @@
 //! A task's home broker, as the journal uses it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backend::append::{AppendError, GroupEntry};
@@ -103,6 +103,13 @@ impl BrokerLog {
     }
 }
 
+/// The topics of messages, without those of flows.
+fn target_topics(messages: &[Message]) -> BTreeSet<&str> {
+    let runs = messages.chunk_by(|one, other| one.topic == other.topic);
+    let topics = runs.map(|run| run[0].topic.as_str());
+    topics.filter(|topic| !protocol::flows::is_of_flows(topic)).collect()
+}
+
 impl Log for BrokerLog {
     async fn append(
         &self,
@@ -121,6 +128,11 @@ impl Log for BrokerLog {
             Ok(()) => self.table.commit(self.backend(), commit).await,
             Err(failed) => Err(AppendError::Failed(failed).into()),
         };
+        if outcome.as_ref().is_err_and(|it| it.refusal(ReplyCode::NotLeaderForQueue).is_some()) {
+            for topic in target_topics(messages) {
+                self.backend().refresh_route(topic).await;
+            }
+        }
         let outcome = outcome.map(|it| it.offset).map_err(|it| self.explain(it, messages.len()));
         if !matches!(outcome, Err(NotAppended::Unknown(_))) {
             self.retry.lock().iter_mut().for_each(Retry::succeeded);
@@ -136,6 +148,27 @@ impl Log for BrokerLog {
         })?;
         self.retry.lock().iter_mut().for_each(Retry::succeeded);
         Ok(row.map(|row| (row.offset, row.value)))
+    }
+
+    async fn leaders(&self, messages: &[Message]) -> Vec<Option<String>> {
+        let mut routes = BTreeMap::new();
+        for topic in target_topics(messages) {
+            routes.extend(self.backend().static_route(topic).await.map(|route| (topic, route)));
+        }
+        let leader = |message: &Message| {
+            let leader = routes.get(message.topic.as_str())?.leader(message.queue)?;
+            (leader != self.table.broker).then(|| leader.to_owned())
+        };
+        if routes.is_empty() || messages.iter().all(|it| leader(it).is_none()) {
+            return Vec::new();
+        }
+        messages.iter().map(leader).collect()
+    }
+
+    fn at(&self, broker: &str) -> Self {
+        let (topic, queues) = (names::checkpoint_topic(broker), self.table.queues);
+        let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
+        Self { instance: self.instance.clone(), table, retry: Mutex::new(None) }
     }
 
     fn reject(&self, message: &Message, reason: &str) -> worker::Result<Message> {

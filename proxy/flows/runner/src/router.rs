@@ -4,16 +4,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use backend::route::consistent_hash;
+use backend::route::{Route, consistent_hash};
 use protocol::perm;
 use protocol::record::JavaHash;
 use remoting::clock;
 
-use crate::checkpoint::Layout;
+use crate::checkpoint::{Lanes, Layout};
 use crate::draft::{self, Choice, Destination, Draft, Envelope};
 use crate::journal::Message;
-use crate::names;
 use crate::shared::Instance;
+use crate::{lanes, names};
 
 /// How long the queues of a topic are reused.
 const LAYOUT_PERIOD: Duration = Duration::from_secs(5);
@@ -30,6 +30,12 @@ pub(crate) struct Router {
     cached: HashMap<String, (Layout, Instant)>,
     /// The layouts for the next checkpoint.
     pub(crate) stored: BTreeMap<String, Layout>,
+    /// The broker for each queue of the static topics in `cached`.
+    statics: HashMap<String, Vec<String>>,
+    /// The lanes of the last checkpoint, and after [`Self::route`] those for the next one.
+    pub(crate) lanes: BTreeMap<String, Lanes>,
+    /// A message that has passed an outbox enters no other one, where later messages could overtake it.
+    pub(crate) is_forwarder: bool,
 }
 
 impl Router {
@@ -38,7 +44,8 @@ impl Router {
         home: String,
         stored: BTreeMap<String, Layout>,
     ) -> Self {
-        Self { instance, home, cached: HashMap::new(), stored }
+        let (cached, statics, lanes) = Default::default();
+        Self { instance, home, cached, stored, statics, lanes, is_forwarder: false }
     }
 
     /// Makes the next message for each topic look up its queues again.
@@ -60,7 +67,11 @@ impl Router {
                     if self.cached.get(&name).is_none_or(|(_, until)| *until < now) {
                         Box::pin(self.refresh(&name, is_bus)).await?;
                     }
-                    match choose(&self.cached[&name].0, &self.home, &queue) {
+                    let chosen = match self.statics.get(&name) {
+                        Some(brokers) => choose_static(brokers, &queue),
+                        None => choose(&self.cached[&name].0, &self.home, &queue),
+                    };
+                    match chosen {
                         (broker, queue) if *broker == self.home => (name, queue, entry),
                         (broker, queue) => outbox(names::broker_tag(broker), name, queue, entry),
                     }
@@ -82,6 +93,10 @@ impl Router {
     async fn refresh(&mut self, topic: &str, is_bus: bool) -> worker::Result<()> {
         let brokers = &self.instance.shared.brokers;
         let route = brokers.target_route(topic, is_bus).await?;
+        if !route.leaders.is_empty() {
+            return self.refresh_static(topic, &route).await;
+        }
+        self.statics.remove(topic);
         let survey = brokers
             .survey()
             .await
@@ -119,22 +134,59 @@ impl Router {
         if layout.len() > 1 && self.stored.len() < STORED_MAX {
             self.stored.insert(topic.to_owned(), layout.clone());
         }
-        if self.cached.len() >= CACHED_MAX {
-            self.cached.clear();
-        }
-        self.cached.insert(topic.to_owned(), (layout, clock::instant() + LAYOUT_PERIOD));
+        self.cache(topic, layout);
         Ok(())
     }
+
+    async fn refresh_static(&mut self, topic: &str, route: &Route) -> worker::Result<()> {
+        if route.writable.is_empty() {
+            return Err(format!("the target topic `{topic}` has no writable queue").into());
+        }
+        let mut brokers = vec![self.home.clone(); route.leaders.len()];
+        if !self.is_forwarder {
+            let old = self.lanes.get(topic);
+            let new = lanes::switch(&self.instance, &self.home, old, route).await?;
+            for (broker, queues) in &new {
+                queues.iter().for_each(|queue| brokers[*queue as usize].clone_from(broker));
+            }
+            if self.lanes.remove(topic).is_some() || self.lanes.len() < STORED_MAX {
+                self.lanes.insert(topic.to_owned(), new);
+            }
+        }
+        self.cache(topic, Layout::new());
+        self.statics.insert(topic.to_owned(), brokers);
+        Ok(())
+    }
+
+    fn cache(&mut self, topic: &str, layout: Layout) {
+        if self.cached.len() >= CACHED_MAX {
+            self.cached.clear();
+            self.statics.clear();
+        }
+        self.cached.insert(topic.to_owned(), (layout, clock::instant() + LAYOUT_PERIOD));
+    }
+}
+
+/// Returns a broker and a queue of a static topic. The queue does not depend on where the queues are.
+fn choose_static<'b>(brokers: &'b [String], choice: &Choice) -> (&'b String, u32) {
+    let total = brokers.len() as u32;
+    let queue = match choice {
+        Choice::Key(key) => queue_of_key(key, total),
+        Choice::Spread(number) => number % total,
+    };
+    (&brokers[queue as usize], queue)
+}
+
+fn queue_of_key(key: &str, total: u32) -> u32 {
+    let hash = i64::from(JavaHash::default().with(key.as_bytes()).0);
+    consistent_hash(hash, total.cast_signed()).unsigned_abs()
 }
 
 /// Returns a broker and a queue of a layout that is not empty.
 fn choose<'l>(layout: &'l Layout, home: &str, choice: &Choice) -> (&'l String, u32) {
     let total: u32 = layout.values().sum();
     let mut index = match choice {
-        Choice::Key(key) => {
-            let hash = i64::from(JavaHash::default().with(key.as_bytes()).0);
-            consistent_hash(hash, total.cast_signed()).unsigned_abs()
-        }
+        Choice::Key(key) => queue_of_key(key, total),
         Choice::Spread(number) => match layout.get_key_value(home) {
             Some((home, queues)) => return (home, number % queues),
             None => number % total,

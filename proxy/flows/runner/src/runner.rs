@@ -21,6 +21,7 @@ use worker::{Error, Members, Queue, Stop, Supervisor};
 
 use crate::brokers::Brokers;
 use crate::host::{Flow, Host, Identity, Settings};
+use crate::journal::Log as _;
 use crate::log::BrokerLog;
 use crate::lookup::Tables;
 use crate::meter::FlowMeter;
@@ -226,7 +227,12 @@ impl Runner {
         {
             if let Some(checkpoint) = BrokerLog::checkpoint(&instance, spec).await? {
                 let keys = journal::keys(&spec.key(old), &checkpoint);
-                BrokerLog::new(&instance, spec, None).delete(keys).await?;
+                let log = BrokerLog::new(&instance, spec, None);
+                log.delete(keys).await?;
+                for broker in checkpoint.receipts.keys() {
+                    // The broker may have been retired.
+                    let _ = log.at(broker).delete(vec![journal::receipt_key(&spec.key(old))]).await;
+                }
             }
         }
         self.delete_state(old).await?;
@@ -242,7 +248,10 @@ impl Runner {
         }
         let sources = specs.iter().filter(|spec| matches!(spec.kind, Kind::Source { .. }));
         let sources = sources.filter(|spec| spec.partition.is_none());
-        let holders: BTreeSet<&String> = sources.map(|spec| &spec.inputs[0].broker).collect();
+        let mut holders: BTreeSet<&String> = sources.map(|spec| &spec.inputs[0].broker).collect();
+        // The queues of a static topic take their groups along when they move.
+        let is_local = !holders.is_empty() && !source.cluster.is_remote();
+        holders.extend(all.iter().copied().filter(|_| is_local));
         for group_name in groups {
             let request = DeleteSubscriptionGroup { group_name, clean_offset: true };
             for broker in &holders {
@@ -256,6 +265,13 @@ impl Runner {
     /// Returns the state of a flow in the whole cluster. Brokers that do not answer appear as reasons for waiting.
     pub async fn status(&self, flow: &Flow) -> Status {
         Box::pin(status::status(&self.instance(flow))).await
+    }
+
+    /// The broker group after which flows name a queue of this cluster, if its topic is static.
+    pub async fn origin(&self, topic: &str, queue_id: i32) -> Option<String> {
+        let backend = &self.shared.brokers.backend;
+        let route = backend.static_route(topic).await?;
+        backend.origins(topic, &route).await.ok()?.get(&queue_id).cloned()
     }
 
     /// Whether the filter of a plan's source accepts a message of this cluster; `None` if the plan does not read its topic.

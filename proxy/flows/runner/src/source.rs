@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::route::Route;
 use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
 use connector::Context;
@@ -129,7 +130,7 @@ impl Cluster {
             queue_id: queue.id,
             set_zero_if_not_found: Some(false),
         };
-        match self.backend()?.ask(&queue.broker, &request, Vec::new()).await {
+        match offsets::ask(&*self.backend()?, queue, &request).await {
             // Older brokers also answer 0 if the group has no offset.
             Ok((reply, command)) if reply.offset == 0 && command.version < version::V5_1_3 => {
                 Ok(None)
@@ -185,6 +186,14 @@ impl Source {
 
     /// Returns the readable queues of a name in the definition, or the reason why there are none.
     pub(crate) async fn queues(&self, name: &str) -> worker::Result<Vec<Queue>> {
+        Ok(self.queues_and_route(name).await?.0)
+    }
+
+    /// The same with the route. Queues of a static topic are missing while none of their brokers answers.
+    pub(crate) async fn queues_and_route(
+        &self,
+        name: &str,
+    ) -> worker::Result<(Vec<Queue>, Arc<Route>)> {
         /// The number of queues that the event bridge gives a bus on each broker.
         const BUS_QUEUES: i32 = 4;
         let topic = self.topic(name).ok_or_else(|| format!("the bus `{name}` does not exist"))?;
@@ -196,11 +205,11 @@ impl Source {
         };
         let route = route.map_err(unavailable)?;
         let route = route.ok_or_else(|| format!("the source topic `{topic}` does not exist"))?;
-        let queues = topics::queues(&topic, &route);
+        let queues = topics::named_queues(&backend, &topic, &route).await.map_err(unavailable)?;
         if queues.is_empty() {
             return Err(format!("the source topic `{topic}` has no readable queue").into());
         }
-        Ok(queues)
+        Ok((queues, route))
     }
 
     /// The tags by which brokers filter. A stateful flow reads all messages, because their store times show that a queue

@@ -163,7 +163,8 @@ impl Store {
         }
         let journal = task.claim().await?;
         let layouts = journal.checkpoint().work.layouts_after(instance.flow.identity.state_resets);
-        let router = Router::new(instance.clone(), spec.home.clone(), layouts);
+        let mut router = Router::new(instance.clone(), spec.home.clone(), layouts);
+        router.is_forwarder = spec.kind == Kind::Forward;
         Ok(Self::Journal(Box::new(journal), router))
     }
 
@@ -192,7 +193,9 @@ impl Store {
         work.counts += before;
         match self {
             Self::Journal(journal, router) => {
+                router.lanes.clone_from(&journal.checkpoint().work.lanes);
                 let messages = router.route(drafts).await?;
+                work.lanes = std::mem::take(&mut router.lanes);
                 work.layouts.clone_from(&router.stored);
                 journal.commit(work, state, messages).await?;
             }

@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use remoting::clock;
 use worker::Queue;
 
 use crate::brokers::Survey;
 use crate::host::Flow;
 use crate::meter::Listing;
-use crate::names;
 use crate::shared::{Instance, is_inside};
+use crate::{home, names};
 
 /// How long requests reuse the partitions that an outside source has listed. A supervisor asks more often.
 const LISTING_PERIOD: Duration = Duration::from_secs(25);
@@ -49,6 +50,10 @@ pub(crate) enum Kind {
 pub(crate) struct Topology {
     /// The queues by the names in the definition.
     sources: BTreeMap<String, BTreeSet<Queue>>,
+    /// The home of the task of each source queue that belongs to a static topic of this cluster.
+    homes: BTreeMap<Queue, String>,
+    /// The sources with queues that are not known yet.
+    incomplete: BTreeSet<String>,
     /// The partitions of an outside source.
     partitions: BTreeSet<String>,
     survey: Survey,
@@ -145,8 +150,13 @@ impl Topology {
             Err(failed) => self.problems.push(format!("cannot list the brokers: {failed}")),
         }
         for name in &instance.flow.plan.source().names {
-            match instance.source.queues(name).await {
-                Ok(queues) => {
+            match instance.source.queues_and_route(name).await {
+                Ok((queues, route)) if !route.leaders.is_empty() => {
+                    Box::pin(self.load_static(instance, name, queues, route.leaders.len())).await;
+                }
+                Ok((queues, _)) => {
+                    self.incomplete.remove(name);
+                    self.homes.retain(|queue, _| queue.topic != queues[0].topic);
                     queues.iter().for_each(|queue| instance.add_source_queue(queue));
                     let known = self.sources.entry(name.clone()).or_default();
                     known.retain(|old| {
@@ -171,6 +181,47 @@ impl Topology {
         self.problems.extend(self.survey.stock.first().and_then(|it| refusal_of_stock(plan, it)));
     }
 
+    /// Adds the queues of a static topic, which has `total` of them. They keep their names when they move.
+    async fn load_static(
+        &mut self,
+        instance: &Instance,
+        name: &str,
+        mut queues: Vec<Queue>,
+        total: usize,
+    ) {
+        queues.iter().for_each(|queue| instance.add_source_queue(queue));
+        let topic = queues[0].topic.clone();
+        if !instance.source.cluster.is_remote() {
+            let (survey, homes) = (&self.survey, &self.homes);
+            let new: Vec<&Queue> = queues.iter().filter(|it| !homes.contains_key(it)).collect();
+            let finding: Vec<_> = new.iter().map(|it| home::find(instance, survey, it)).collect();
+            let found = join_all(finding).await;
+            for (queue, home) in new.into_iter().zip(found) {
+                match home {
+                    Ok(home) => drop(self.homes.insert(queue.clone(), home)),
+                    Err(reason) => self.problems.push(reason.into()),
+                }
+            }
+            self.problems.dedup();
+            queues.retain(|queue| self.homes.contains_key(queue));
+        }
+        let listed: BTreeSet<i32> = queues.iter().map(|queue| queue.id).collect();
+        let known = self.sources.entry(name.to_owned()).or_default();
+        known.retain(|old| {
+            old.topic == topic && (old.id as usize) < total && !listed.contains(&old.id)
+        });
+        known.extend(queues);
+        if known.len() >= total {
+            self.incomplete.remove(name);
+            return;
+        }
+        self.incomplete.insert(name.to_owned());
+        self.problems.push(format!(
+            "only {} of the {total} queues of the static topic `{topic}` can be read; start the other broker groups",
+            known.len()
+        ));
+    }
+
     /// Whether all brokers have the conditional group append.
     pub(crate) fn is_exactly_once(&self) -> bool {
         self.survey.stock.is_empty()
@@ -191,7 +242,8 @@ impl Topology {
             tasks.iter().map(|task| names::queue_name(&task.inputs[0])).collect();
         let (partitions, homes) = (flow.plan.options().partitions, &flow.identity.state_homes);
         // Stateful tasks would take partitions that could not be listed for removed ones, and close their windows.
-        let is_unknown = flow.plan.source().outside.is_some() && self.partitions.is_empty();
+        let is_unknown = flow.plan.source().outside.is_some() && self.partitions.is_empty()
+            || !self.incomplete.is_empty();
         for stage in (1..flow.plan.stages()).filter(|_| !is_unknown) {
             let topic = names::shuffle_topic(&flow.identity, stage);
             tasks.extend((0..partitions).zip(homes.iter().cycle()).map(|(partition, home)| Spec {
@@ -237,7 +289,7 @@ impl Topology {
             let name = format!("source/{}", names::queue_name(queue));
             let home = match flow.plan.source().nameserver {
                 Some(_) => &homes[names::hash(&[name.as_bytes()]) as usize % homes.len()],
-                None => &queue.broker,
+                None => self.homes.get(queue).unwrap_or(&queue.broker),
             };
             Spec {
                 home: home.clone(),

@@ -123,6 +123,16 @@ impl Log for &RefCell<Broker> {
         if broker.fails() { Err("no answer".into()) } else { Ok(broker.keys.get(key).cloned()) }
     }
 
+    /// The queues move all the time. All brokers share one table, in which their keys differ.
+    async fn leaders(&self, messages: &[Message]) -> Vec<Option<String>> {
+        let has_moved = self.borrow_mut().random.random_bool(0.3);
+        messages.iter().filter(|_| has_moved).map(|_| Some("other".to_owned())).collect()
+    }
+
+    fn at(&self, _: &str) -> Self {
+        self
+    }
+
     fn reject(&self, _: &Message, reason: &str) -> worker::Result<Message> {
         Err(reason.into())
     }

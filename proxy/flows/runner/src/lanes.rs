@@ -1,0 +1,137 @@
+//! Chooses the way of a task's output to each queue of a static topic, and changes it without reordering messages.
+//!
+//! A message goes through the outbox to the forwarder on the queue's leader, or directly if that is the task's home.
+//! If the queue has moved meanwhile, the journal transfers the message to the new leader. A task takes another way only
+//! when its earlier messages have arrived.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use backend::route::Route;
+use remoting::clock;
+use worker::{CheckpointTable, Queue, offsets};
+
+use crate::checkpoint::{Checkpoint, Lanes};
+use crate::names;
+use crate::shared::Instance;
+
+/// How long a task waits for a forwarder before it shows the reason.
+const PATIENCE: Duration = Duration::from_secs(5);
+const CHECK_PERIOD: Duration = Duration::from_millis(50);
+
+/// Returns the lanes for a route, as soon as the lanes that they replace are empty. Without `old`, any broker of the
+/// route may have had a lane.
+pub(crate) async fn switch(
+    instance: &Instance,
+    home: &str,
+    old: Option<&Lanes>,
+    route: &Route,
+) -> worker::Result<Lanes> {
+    let identity = &instance.flow.identity;
+    let new = lanes(home, old, &route.leaders, &identity.retiring);
+    let replaced: Vec<&String> = match old {
+        Some(old) => {
+            let keeps = |broker: &String, queues: &[u32]| {
+                new.get(broker).is_some_and(|it| queues.iter().all(|id| it.contains(id)))
+            };
+            old.iter().filter(|(broker, queues)| !keeps(broker, queues)).map(|it| it.0).collect()
+        }
+        None => route.brokers.iter().map(|it| &it.broker).collect(),
+    };
+    for broker in replaced.into_iter().filter(|it| *it != home && !identity.retired.contains(it)) {
+        wait_until_forwarded(instance, home, broker).await?;
+    }
+    Ok(new)
+}
+
+/// A queue without a leader keeps its lane. A retiring broker gets no lane, because its forwarder will end.
+fn lanes(
+    home: &str,
+    old: Option<&Lanes>,
+    leaders: &[Option<String>],
+    retiring: &[String],
+) -> Lanes {
+    let mut previous = BTreeMap::new();
+    for (broker, queues) in old.into_iter().flatten() {
+        previous.extend(queues.iter().map(|queue| (*queue, broker)));
+    }
+    let mut lanes = Lanes::new();
+    for (queue, leader) in (0u32..).zip(leaders) {
+        let broker = leader.as_ref().or_else(|| previous.get(&queue).copied());
+        let broker = broker.filter(|it| !retiring.contains(it)).map_or(home, String::as_str);
+        lanes.entry(broker.to_owned()).or_default().push(queue);
+    }
+    lanes
+}
+
+/// Waits until the forwarder on `broker` has stored the messages that the outbox on `home` has for it now.
+async fn wait_until_forwarded(instance: &Instance, home: &str, broker: &str) -> worker::Result<()> {
+    let (identity, backend) = (&instance.flow.identity, &instance.shared.brokers.backend);
+    let waiting = |reason: &dyn std::fmt::Display| {
+        format!("earlier output for a static topic must first pass the broker `{broker}`: {reason}")
+    };
+    let outbox = Queue { topic: names::outbox_topic(identity), broker: home.to_owned(), id: 0 };
+    let end = offsets::max(backend, &outbox).await.map_err(|it| waiting(&it))?;
+    if end == 0 {
+        return Ok(());
+    }
+    let (topic, queues) = (names::checkpoint_topic(broker), names::KEY_QUEUES.cast_signed());
+    let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
+    let (key, name) = (format!("{}/forward/{broker}", identity.id), names::queue_name(&outbox));
+    let (tag, started) = (names::broker_tag(broker), clock::instant());
+    loop {
+        let row = table.read(backend, &key).await.map_err(|it| waiting(&it))?;
+        let stored = row.map(|row| serde_json::from_slice::<Checkpoint>(&row.value)).transpose();
+        let stored = stored.map_err(|it| waiting(&it))?.unwrap_or_default();
+        let position = stored.work.positions.iter().find(|it| it.queue == name);
+        let offset = position.map_or(0, |it| it.offset.max(0));
+        if !stored.has_unsent_output() && is_empty(instance, &outbox, offset..end, &tag).await? {
+            return Ok(());
+        }
+        if started.elapsed() > PATIENCE {
+            return Err(waiting(&"it is still being forwarded").into());
+        }
+        tokio::time::sleep(CHECK_PERIOD).await;
+    }
+}
+
+/// Whether some offsets of an outbox have no message with this tag.
+async fn is_empty(
+    instance: &Instance,
+    outbox: &Queue,
+    mut offsets: std::ops::Range<i64>,
+    tag: &str,
+) -> worker::Result<bool> {
+    use backend::PullResult::{Found, Moved, Nothing};
+    while !offsets.is_empty() {
+        let pulling =
+            instance.shared.local.pull(outbox, offsets.start, 1, Some(tag), Duration::ZERO);
+        match pulling.await.map_err(|failed| format!("cannot read the outbox: {failed}"))? {
+            Found { records, .. } => {
+                let first = worker::topics::decode(&records).next();
+                return Ok(first.is_some_and(|it| it.queue_offset >= offsets.end));
+            }
+            Nothing { next_offset } | Moved { next_offset } if next_offset > offsets.start => {
+                offsets.start = next_offset;
+            }
+            Nothing { .. } | Moved { .. } => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_keeps_its_lane_without_a_leader_and_leaves_a_retiring_broker() {
+        let leaders = [Some("b"), None, Some("gone"), None].map(|it| it.map(str::to_owned));
+        let old = Lanes::from([("c".to_owned(), vec![0, 1])]);
+        let expected = [("a", vec![2, 3]), ("b", vec![0]), ("c", vec![1])];
+        assert_eq!(
+            lanes("a", Some(&old), &leaders, &["gone".to_owned()]),
+            Lanes::from(expected.map(|(broker, queues)| (broker.to_owned(), queues)))
+        );
+    }
+}
