@@ -17,6 +17,7 @@ use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::query::{is_compacted, is_internal};
 use crate::setup::{self, Kind, Setup};
+use crate::static_topics::import as static_topics;
 use crate::topics::review::{self, Review};
 use crate::validate;
 
@@ -168,6 +169,10 @@ impl ImportPlan {
         outcome
     }
 
+    fn is_static(&self, topic: &str) -> bool {
+        self.desired.topics.get(topic).is_some_and(|it| !it.static_queues.is_empty())
+    }
+
     /// The changes in order, split into batches of one kind. A batch has either only deletions or no deletions.
     fn batches(&self) -> Vec<&[Change]> {
         let key = |it: &Change| (it.kind, it.action == Action::Delete);
@@ -181,9 +186,19 @@ impl ImportPlan {
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
         let (kind, action) = (changes[0].kind, changes[0].action);
-        for master in self.cluster.masters().await? {
+        let masters = self.cluster.masters().await?;
+        let is_static = |it: &Change| {
+            kind == Kind::Topic && action != Action::Delete && self.is_static(&it.name)
+        };
+        for Change { name, .. } in changes.iter().filter(|it| is_static(it)) {
+            let (new, old) = (&self.desired.topics[name], self.current.topics.get(name));
+            Box::pin(static_topics::put(&self.cluster, name, new, old)).await?;
+            count(masters.len());
+        }
+        for master in masters {
             let names: Vec<&str> = changes
                 .iter()
+                .filter(|it| !is_static(it))
                 .filter(|it| (kind, it.action) != (Kind::User, Action::Create))
                 .filter(|it| it.masters.is_empty() || it.masters.contains(&master))
                 .map(|it| it.name.as_str())
@@ -220,7 +235,7 @@ impl ImportPlan {
                 if !setups
                     .iter()
                     .filter_map(|it| it.topics.get(name))
-                    .any(|it| is_compacted(&it.attributes))
+                    .any(|it| is_compacted(&it.attributes) || !it.static_queues.is_empty())
                 {
                     missing.entry((Kind::Topic, name)).or_default().push(master.clone());
                 }
@@ -262,6 +277,7 @@ impl ImportPlan {
                         &topics[topics.len() - 1],
                         old.filter(|_| exists).map(|it| &it.attributes),
                     )
+                    .and_then(|()| static_topics::check(&desired.topics[name], old))
                 }
                 (Kind::Group, _) => {
                     let old = current.groups.get(name).filter(|_| exists);
@@ -330,18 +346,16 @@ impl ImportPlan {
             let configs = self.cluster.topic_configs(&master.address).await?.topic_config_table;
             for (change, current) in &mut existing {
                 let (old, new) = (configs.get(&change.name), &self.desired.topics[&change.name]);
-                let spreads = every_broker && !is_compacted(&current.attributes);
+                let is_static = !new.static_queues.is_empty();
+                let spreads = every_broker && !is_compacted(&current.attributes) && !is_static;
                 if change.action == Action::Change && (old.is_some() || spreads) {
                     change.masters.push(master.clone());
                 }
                 let is_changed = change.masters.contains(master);
-                let mut config = is_changed.then(|| topic_config(&change.name, new, None));
-                if let Some(config) = &mut config
-                    && current.attributes.contains_key(RESERVE_TIME)
-                    && !new.attributes.contains_key(RESERVE_TIME)
-                {
-                    config.attributes.insert(format!("-{RESERVE_TIME}"), String::new());
-                }
+                let config = is_changed.then(|| match old.filter(|_| is_static) {
+                    Some(old) => static_topics::change(old, new, None),
+                    None => topic_config(&change.name, new, None),
+                });
                 review.add(&self.cluster, master, old, config.as_ref()).await?;
             }
         }

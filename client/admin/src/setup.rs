@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use protocol::body::{GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig};
+use protocol::body::{
+    GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig, TopicConfigAndMappingSerializeWrapper,
+    TopicQueueMappingDetail,
+};
 use protocol::internal::is_of_proxies;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
@@ -30,13 +33,16 @@ pub struct Setup {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub struct Topic {
-    /// The number of readable queues on each broker.
+    /// The number of readable queues on each broker, or in the whole cluster if the topic is static.
     pub read_queues: i32,
     pub write_queues: i32,
     /// The permission bits: 4 allows reading, 2 allows writing, and 6 allows both.
     pub perm: i32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
+    /// For a static topic, the broker group of each queue.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub static_queues: Vec<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
 }
@@ -48,6 +54,7 @@ impl Default for Topic {
             write_queues: DEFAULT_QUEUES,
             perm: protocol::perm::READ_WRITE,
             ordered: false,
+            static_queues: Vec::new(),
             attributes: BTreeMap::new(),
         }
     }
@@ -109,14 +116,33 @@ impl Setup {
         self
     }
 
-    /// Fills the optional group settings that are missing with their values in `current`.
+    /// Fills the optional group settings that are missing with their values in `current`. The queues of an existing
+    /// static topic stay where they are.
     pub(crate) fn completed_by(mut self, current: &Self) -> Self {
+        for (name, topic) in &mut self.topics {
+            let old = current.topics.get(name).map_or(&[][..], |it| &it.static_queues);
+            let is_same = topic.static_queues.is_empty() || topic.static_queues.len() == old.len();
+            topic.set_static_queues(if is_same {
+                old.to_vec()
+            } else {
+                topic.static_queues.clone()
+            });
+        }
         for (name, group) in &mut self.groups {
             let Some(old) = current.groups.get(name) else { continue };
             group.retry_queues = group.retry_queues.or(old.retry_queues);
             group.retry_policy = group.retry_policy.take().or_else(|| old.retry_policy.clone());
         }
         self
+    }
+}
+
+impl Topic {
+    fn set_static_queues(&mut self, queues: Vec<String>) {
+        if !queues.is_empty() {
+            let count = i32::try_from(queues.len()).unwrap_or(i32::MAX);
+            (self.read_queues, self.write_queues, self.static_queues) = (count, count, queues);
+        }
     }
 }
 
@@ -127,6 +153,7 @@ impl From<&TopicConfig> for Topic {
             write_queues: it.write_queue_nums,
             perm: it.perm,
             ordered: it.order,
+            static_queues: Vec::new(),
             attributes: it.attributes.clone(),
         }
     }
@@ -157,9 +184,15 @@ impl Admin {
 
 pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
     let info = cluster.info().await?;
-    let mut export = Partial::<Setup>::default();
+    let (mut export, mut mappings) = (Partial::<Setup>::default(), BTreeMap::<_, Vec<_>>::new());
     for Master { name: broker, address } in cluster.masters().await? {
-        for (name, config) in cluster.user_topics(&address, false).await?.topic_config_table {
+        let table: TopicConfigAndMappingSerializeWrapper = cluster.table(&address).await?;
+        for (name, mapping) in table.topic_queue_mapping_detail_map {
+            mappings.entry(name).or_default().push(mapping);
+        }
+        for (name, mut config) in cluster.user_topics(&address, false).await?.topic_config_table {
+            // This attribute is the state of a mirror, which sets and removes it.
+            config.attributes.remove(protocol::attributes::MIRROR_READ_ONLY);
             // Each broker and cluster has an internal topic with its own name.
             if name != broker && !info.cluster_addr_table.contains_key(&name) {
                 export.value.topics.entry(name).or_insert_with(|| Topic::from(&config));
@@ -170,7 +203,22 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
         }
         add_users(cluster, &address, &mut export).await?;
     }
+    for (name, mappings) in mappings {
+        if let Some(topic) = export.value.topics.get_mut(&name) {
+            topic.set_static_queues(leaders(&mappings));
+        }
+    }
     Ok(Partial { value: export.value.without_event_runtime(), ..export })
+}
+
+/// The broker group of each queue of a static topic. The name is empty if no master knows the queue.
+fn leaders(mappings: &[TopicQueueMappingDetail]) -> Vec<String> {
+    let leader = |queue: i32| {
+        let known = mappings.iter().filter_map(|it| it.hosted_queues.get(&queue)?.last());
+        known.max_by_key(|last| last.r#gen).map(|last| last.bname.clone()).unwrap_or_default()
+    };
+    let total = mappings.iter().map(|it| it.total_queues).max().unwrap_or(0);
+    (0..total.min(u16::MAX.into())).map(leader).collect()
 }
 
 /// Adds the users of one broker with their permissions. If the broker refuses to list them, adds a warning instead.

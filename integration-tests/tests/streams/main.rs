@@ -13,3 +13,4 @@ mod events;
 mod flows;
 mod mirrors;
 mod sql;
+mod static_topics;

@@ -76,13 +76,6 @@ pub struct Import {
 pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     let admin = Admin::from(args.common.target.cluster()?);
     let setup = load(&admin).await?;
-    if let Ok(names @ [first, ..]) = admin.static_topics().await.as_deref() {
-        notice(&format!(
-            "warning: {} static topics, such as {first}, are exported as ordinary topics; \
-             before you import the file into another cluster, create them there with `ferromq topic create --static`",
-            names.len()
-        ));
-    }
     if !setup.users.is_empty() {
         notice(
             "the file lacks the passwords of users; another cluster needs `ferromq user create`",

@@ -1,0 +1,202 @@
+//! Flows, rules, queries and exports with static topics whose queues move.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use client::{Appender, Error, Message};
+use integration_tests::cluster::Process;
+use serde_json::{Value, json};
+
+use crate::mirrors::harness::{Site, printed};
+
+const KEYS: u64 = 8;
+const ROUND: u64 = 40;
+
+/// Publishes the numbers of one round to `in`.
+fn publish(site: &Site, round: u64) {
+    let line = |n: u64| json!({"key": format!("k{}", n % KEYS), "n": n}).to_string() + "\n";
+    let lines: String = (round * ROUND..(round + 1) * ROUND).map(line).collect();
+    site.ok("pub in --key-field key --order-by-key", &lines);
+}
+
+/// The numbers of each key, in the order of their queue.
+fn numbers(site: &Site, topic: &str) -> BTreeMap<String, Vec<u64>> {
+    let mut all = BTreeMap::<String, Vec<u64>>::new();
+    for line in site.ok(&format!("sub {topic} --since start --no-follow -o body"), "").lines() {
+        let body: Value = serde_json::from_str(line).unwrap();
+        let key = body["key"].as_str().unwrap().to_owned();
+        all.entry(key).or_default().push(body["n"].as_u64().unwrap());
+    }
+    all
+}
+
+/// Waits until each topic has the numbers from the round `first` up to the round `end`, once and in order.
+#[track_caller]
+fn assert_arrived(site: &Site, topics: &[&str], first: u64, end: u64) {
+    let of_key = |key| (first * ROUND..end * ROUND).filter(|n| n % KEYS == key).collect();
+    let expected: BTreeMap<String, Vec<u64>> =
+        (0..KEYS).map(|key| (format!("k{key}"), of_key(key))).collect();
+    for topic in topics {
+        let is_whole = |all: &BTreeMap<String, Vec<u64>>| {
+            expected.iter().all(|(key, it)| all.get(key).and_then(|it| it.last()) == it.last())
+        };
+        let mut found = site.wait(topic, || Some(numbers(site, topic)).filter(is_whole));
+        found.values_mut().for_each(|all| all.retain(|n| *n >= first * ROUND));
+        assert_eq!(found, expected, "{topic}");
+    }
+}
+
+const TARGETS: [&str; 3] = ["copied", "unique", "ruled"];
+
+/// A stateless flow, a stateful flow and a rule, each from the static topic `in` to another static topic.
+fn start(brokers: usize, proxies: usize) -> Site {
+    let site = Site::separate("a", brokers, proxies, &[]);
+    for topic in ["in"].iter().chain(&TARGETS) {
+        site.ok(&format!("topic create {topic} --static --queues 4 --kind mixed"), "");
+    }
+    let target = |topic: &str| json!({"name": "t", "type": "rocketmq", "config": {"topic": topic, "group": "$.data.key"}});
+    let source = json!({"type": "rocketmq", "config": {"topic": "in", "start": "earliest"}});
+    let count = json!({"dedupe": {"key": "$.data.n", "ttl": "1d"}});
+    let mut ordered = target("ruled");
+    ordered["order"] = json!("queue");
+    site.apply(json!({
+        "buses": [{"name": "b", "topic": "in"}],
+        "rules": [{"bus": "b", "name": "r", "targets": [ordered]}],
+        "flows": [
+            {"name": "copy", "source": source, "targets": [target("copied")]},
+            {"name": "unique", "source": source, "partitions": 1, "steps": [count], "targets": [target("unique")]},
+        ],
+    }));
+    site
+}
+
+/// Publishes rounds from `first` on while `change` runs, and one afterwards. Returns the next round.
+fn under_load(site: &Site, first: u64, change: impl FnOnce()) -> u64 {
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let publisher = scope.spawn(|| {
+            let mut round = first;
+            loop {
+                let is_last = is_done.load(Ordering::Relaxed);
+                publish(site, round);
+                round += 1;
+                if is_last {
+                    return round;
+                }
+            }
+        });
+        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(change));
+        is_done.store(true, Ordering::Relaxed);
+        outcome.unwrap();
+        publisher.join().unwrap()
+    })
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn flows_and_rules_keep_order_and_count_while_queues_move_on_and_back() {
+    let mut site = start(3, 2);
+    publish(&site, 0);
+    assert_arrived(&site, &TARGETS, 0, 1);
+    let mut round = under_load(&site, 1, || {
+        for (from, to) in [("a", "b"), ("b", "c"), ("c", "a"), ("a", "c")] {
+            for topic in ["in"].iter().chain(&TARGETS) {
+                site.ok(&format!("topic move {topic} --from broker-{from} --to broker-{to}"), "");
+            }
+        }
+    });
+    assert_arrived(&site, &TARGETS, 0, round);
+    // New proxies find the same tasks.
+    site.replace_proxy(0);
+    site.replace_proxy(0);
+    publish(&site, round);
+    round += 1;
+    assert_arrived(&site, &TARGETS[..2], 0, round);
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
+    let mut site = start(2, 1);
+    publish(&site, 0);
+    assert_arrived(&site, &TARGETS, 0, 1);
+    let round = under_load(&site, 1, || {
+        site.ok("broker retire broker-a --grace 1s --skip-unconsumed --yes", "");
+    });
+    site.kill_broker(0);
+    publish(&site, round);
+    assert_arrived(&site, &TARGETS, round, round + 1);
+    site.replace_proxy(0);
+    publish(&site, round + 1);
+    assert_arrived(&site, &TARGETS[..2], round, round + 2);
+    // The messages on the retired group are gone, but none has come again.
+    for topic in &TARGETS[..2] {
+        assert!(numbers(&site, topic).values().all(|it| it.is_sorted_by(|a, b| a + KEYS == *b)));
+    }
+}
+
+#[test]
+fn queries_and_a_subscriber_read_all_segments() {
+    let site = Site::separate("a", 2, 1, &[]);
+    site.ok("topic create in --static --queues 4", "");
+    let subscriber = Process::start(site.command("sub in --since start -o body")).unwrap();
+    publish(&site, 0);
+    subscriber.line(|line| line.contains("\"n\"").then_some(())).unwrap();
+    site.ok("topic move in --from broker-a", "");
+    publish(&site, 1);
+    assert_arrived(&site, &["in"], 0, 2);
+    let count = || subscriber.said().matches("\"n\"").count() as u64;
+    site.wait("the subscriber", || (count() >= 2 * ROUND).then_some(()));
+    assert_eq!(count(), 2 * ROUND);
+    let mut query = site.command("sql -o csv");
+    query.args(["--proxy", &site.proxy().to_string(), "SELECT count(*) FROM topic('in')"]);
+    let answer = printed(&query.output().unwrap());
+    assert!(answer.lines().any(|line| line == (2 * ROUND).to_string()), "{answer}");
+}
+
+#[test]
+fn an_appender_keeps_a_message_group_in_its_queue() {
+    let site = Site::separate("a", 2, 0, &[]);
+    site.ok("topic create in --static --queues 4", "");
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _inside = runtime.enter();
+    let appender = Appender::new(&site.nameserver.to_string()).unwrap();
+    let message = |key: u64| Message::builder("in", "x").message_group(format!("k{key}")).build();
+    let all: Vec<Message> = (0..KEYS).map(|key| message(key).unwrap()).collect();
+    let queues = || -> Vec<i32> {
+        let one = |it| runtime.block_on(appender.append(None, std::slice::from_ref(it))).unwrap();
+        all.iter().map(|it| one(it).messages[0].queue_id).collect()
+    };
+    let before = queues();
+    let apart = runtime.block_on(appender.append(None, &all));
+    assert!(
+        matches!(&apart, Err(Error::Invalid { why, .. }) if why.contains("topic move")),
+        "{apart:?}"
+    );
+    assert_eq!(queues(), before);
+    site.ok("topic move in --from broker-a", "");
+    assert_eq!(queues(), before);
+    assert_eq!(runtime.block_on(appender.append(None, &all)).unwrap().broker, "broker-b");
+}
+
+#[test]
+fn an_export_creates_a_static_topic_again_on_other_broker_groups() {
+    let (old, new) = (Site::separate("a", 3, 1, &[]), Site::separate("b", 2, 1, &[]));
+    old.ok("topic create in --static --queues 3 --kind fifo", "");
+    old.ok("topic move in --queue 0 --to broker-b", "");
+    let queues = |site: &Site| site.json("export")["topics"]["in"]["staticQueues"].take();
+    assert_eq!(queues(&old), json!(["broker-b", "broker-b", "broker-c"]));
+    for (export, import) in [("export", "import -"), ("export --manifest", "apply -f -")] {
+        new.ok(import, &old.ok(export, ""));
+        assert_eq!(queues(&new), json!(["broker-b", "broker-b", "broker-a"]));
+        publish(&new, 0);
+        assert_arrived(&new, &["in"], 0, 1);
+        new.ok("topic delete in --yes", "");
+    }
+    let file = old.ok("export", "");
+    assert_eq!(old.ok("import - -o json", &file).trim(), "[]");
+    old.ok("import - --yes", &file.replace("FIFO", "MIXED"));
+    assert_eq!(old.ok("export", ""), file.replace("FIFO", "MIXED"));
+    new.create_topic("in", 1);
+    new.fails("import -", &file, &["cannot become static"]);
+}
