@@ -6,6 +6,7 @@ mod events;
 mod finding;
 mod groups;
 mod mirrors;
+mod trust;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,6 +33,7 @@ pub use events::flow_finding;
 use finding::FindingCode as Code;
 pub use finding::{Finding, FindingCode, Remedy, Severity};
 pub use mirrors::mirror_finding;
+pub use trust::unverified_sides;
 
 /// The result of all checks.
 #[derive(Debug, Clone, Default)]
@@ -175,6 +177,7 @@ async fn brokers(
     }
     findings.extend(settings_that_differ(&reports));
     findings.extend(safety(info, &reports));
+    findings.extend(trust::of_brokers(reports.iter().map(|it| (it.name.as_str(), &it.settings))));
     let addresses: Vec<_> = controller_addresses(&reports).into_iter().map(str::to_owned).collect();
     let (found, used, of_clocks) = tokio::join!(
         controllers(cluster, &reports),

@@ -37,6 +37,12 @@ pub async fn run(
         let admin = Admin::from(common.target.cluster()?);
         let mut findings = admin.doctor().await;
         flows::check(&admin, &common.target, proxy.clone(), &mut findings).await?;
+        if common.target.encryption.accepts_any_server(&common.target.context()?)? {
+            let message =
+                "this command connects with TLS, but without `--trust` accepts any server";
+            let advice = "add --trust FILE, or set it in the context";
+            findings.push(Finding::warning("TLS of the command line", message, advice));
+        }
         findings.extend(disk.as_deref().map(measure).transpose()?);
         findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
         for finding in &mut findings {

@@ -42,6 +42,13 @@ pub struct Encryption {
 }
 
 impl Encryption {
+    /// Whether TLS is enabled without certificates against which servers are verified.
+    pub(crate) fn accepts_any_server(&self, context: &Context) -> Result<bool, Failure> {
+        let has_trust =
+            self.trust.is_some() || set("FERROMQ_TRUST").is_some() || context.trust.is_some();
+        Ok(!has_trust && self.connector(context)?.is_some())
+    }
+
     /// The TLS connector, if TLS is enabled. Flags override the environment, which overrides the context.
     pub(crate) fn connector(&self, context: &Context) -> Result<Option<tls::Connector>, Failure> {
         let file =

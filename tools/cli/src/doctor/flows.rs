@@ -1,7 +1,7 @@
 //! Checks the flows and mirrors of a cluster through a proxy.
 
 use admin::Admin;
-use admin::doctor::{Finding, flow_finding, mirror_finding};
+use admin::doctor::{Finding, flow_finding, mirror_finding, unverified_sides};
 use admin::setup::{FLOW_HEARTBEAT_TOPIC, MIRROR_HEARTBEAT_TOPIC};
 use protocol::mirrors::mirror_id;
 use protocol::name::EVENT_RULES_TOPIC;
@@ -67,7 +67,8 @@ fn of_list(
     let items =
         items.as_array().into_iter().flatten().filter(|it| it["status"]["state"] != "ended");
     let mut findings: Vec<Finding> = items.clone().filter_map(check).collect();
-    let healthy = items.count() - findings.len();
+    let healthy = items.clone().count() - findings.len();
+    findings.extend(items.flat_map(unverified_sides));
     let verb = if healthy == 1 { "is" } else { "are" };
     findings.extend((healthy > 0).then(|| Finding::ok(kind, format!("{healthy} {verb} running"))));
     findings

@@ -1,0 +1,63 @@
+//! Finds TLS connections that accept any server.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::finding::Finding;
+
+/// A warning about the brokers, given by name and settings, that do not verify the servers to which they connect.
+pub(super) fn of_brokers<'a>(
+    brokers: impl Iterator<Item = (&'a str, &'a BTreeMap<String, String>)>,
+) -> Option<Finding> {
+    let is_unverified = |settings: &BTreeMap<String, String>| {
+        let is_set =
+            |key: &str| settings.get(key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        is_set("tls.enable") && (!is_set("tls.client.authServer") || is_set("tls.test.mode.enable"))
+    };
+    let mut names: Vec<&str> = brokers.filter(|it| is_unverified(it.1)).map(|it| it.0).collect();
+    names.dedup();
+    let message =
+        format!("the brokers {} connect with TLS, but trust any server", names.join(", "));
+    let advice = "on all servers, set `tls.client.authServer=true` and `tls.client.trustCertPath`, and do not set \
+                  `tls.test.mode.enable`";
+    (!names.is_empty()).then(|| Finding::warning("TLS of brokers", message, advice))
+}
+
+/// A warning for each side of an item of `GET /v1/mirrors` that uses TLS without `trust`.
+pub fn unverified_sides(mirror: &Value) -> Vec<Finding> {
+    let of_side = |field: &str| {
+        let (name, side) = (mirror["name"].as_str()?, &mirror["definition"][field]);
+        let site =
+            side["site"].as_str().filter(|_| side["tls"] == true && side["trust"].is_null())?;
+        let message = format!(
+            "connects to the site `{site}` with TLS, but without `trust` accepts any server"
+        );
+        let advice = format!("set `{field}.trust` to the certificates that sign those of the site");
+        Some(Finding::warning(format!("mirror {name}"), message, &advice))
+    };
+    ["from", "to"].into_iter().filter_map(of_side).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_tls_without_verification_is_a_warning() {
+        for (keys, warns) in [
+            ("", false),
+            ("tls.enable", true),
+            ("tls.enable tls.client.authServer", false),
+            ("tls.enable tls.client.authServer tls.test.mode.enable", true),
+        ] {
+            let settings = keys.split(' ').map(|it| (it.to_owned(), "true".to_owned())).collect();
+            assert_eq!(of_brokers([("a", &settings)].into_iter()).is_some(), warns, "{keys}");
+        }
+        let definition = json!({"from": {"site": "a", "tls": true}, "to": {"site": "b", "tls": true, "trust": "x"}});
+        let found = unverified_sides(&json!({"name": "m", "definition": definition}));
+        assert!(matches!(&found[..], [only] if only.advice.contains("from.trust")), "{found:?}");
+    }
+}
