@@ -44,6 +44,9 @@ pub const QUEUE_TYPE: &str = "queue.type";
 /// The hours for which the object store keeps the messages of a topic.
 pub const RESERVE_TIME: &str = "reserve.time";
 
+/// The name of the mirror that keeps a topic read-only. Brokers then accept only copies for the topic.
+pub const MIRROR_READ_ONLY: &str = "mirror.read.only";
+
 /// The retention that a topic sets for itself with [`RESERVE_TIME`]. A negative value selects that of the broker.
 pub fn reserved_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
     let hours: i64 = attributes.get(RESERVE_TIME)?.parse().ok()?;
@@ -51,7 +54,7 @@ pub fn reserved_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 5] = [
+pub static TOPIC: [Attribute; 6] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     fixed(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
     attribute(
@@ -69,6 +72,7 @@ pub static TOPIC: [Attribute; 5] = [
     ),
     attribute(RESERVE_TIME, Values::Range(-1, i64::MAX)),
     attribute("lite.topic.expiration", Values::Range(-1, 43_200)),
+    attribute(MIRROR_READ_ONLY, Values::Text),
 ];
 
 /// Attributes of groups.

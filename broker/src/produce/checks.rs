@@ -1,5 +1,6 @@
 //! The checks that sends and group appends have in common.
 
+use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::body::scaling::Phase;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{flows, mirrors, name, perm};
@@ -39,6 +40,17 @@ pub(super) fn may_send_to(config: &Config, topic: &Topic) -> Result<(), Refusal>
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
     Ok(())
+}
+
+/// Refuses a topic that a mirror keeps read-only. Copies need not pass this check.
+pub(super) fn is_not_standby(topic: &Topic) -> Result<(), Refusal> {
+    let Some(mirror) = topic.config.attributes.get(MIRROR_READ_ONLY) else { return Ok(()) };
+    let remark = format!(
+        "the topic {} is read-only here, because the mirror `{mirror}` copies it from another cluster; send to that \
+         cluster, or switch with `ferromq mirror promote {mirror}`",
+        topic.name
+    );
+    Err(Refusal::new(ReplyCode::NoPermission, remark))
 }
 
 /// Refuses new messages on a retiring broker group. Retries, rules and flows can still finish their work.

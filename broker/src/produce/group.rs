@@ -285,6 +285,9 @@ impl Encoder<'_> {
         let found = self.context.broker.state.topics.made(topic);
         let found = found.ok_or_else(|| topic_missing(topic))?;
         checks::may_send_to(self.config, &found)?;
+        if !is_copy {
+            checks::is_not_standby(&found)?;
+        }
         // For a send, the route keeps clients away from a read-only topic.
         if !perm::may_write(found.config.perm) {
             let remark = format!("topic {topic} is not writable on this broker");

@@ -248,6 +248,7 @@ impl SendBatch {
             }
         };
         checks::may_send_to(config, &topic)?;
+        checks::is_not_standby(&topic)?;
         // The generation from before the look-up: a change in between is seen by the next message.
         let traffic = Uncounted::default();
         let is_of_users = discovery::is_of_users(&topic.name);

@@ -22,6 +22,7 @@ const ADDRESSES_MAX: usize = 16;
 /// The length of a list of addresses, including its separators and spaces.
 const ADDRESS_LIST_BYTES_MAX: usize = 4608;
 const TRUST_BYTES_MAX: usize = 32 * 1024;
+const USER_BYTES_MAX: usize = 255;
 const HOST_BYTES_MAX: usize = 255;
 const POP_SAFETY_MS: i64 = 15 * 60_000;
 const POP_SAFETY_MS_MAX: i64 = 7 * 86_400_000;
@@ -65,6 +66,12 @@ pub struct Definition {
     /// Whether delayed messages that still wait are held at the target.
     #[serde(default = "yes")]
     pub delayed: bool,
+    /// Whether the topics at the target refuse the sends of applications until a switch.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// The names of the users that are copied with their secrets and permissions. `*` stands for any characters.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<String>,
 }
 
 /// One of the two clusters of a mirror. A side without an address is this cluster.
@@ -146,6 +153,7 @@ impl Definition {
             let reason = "system topics are not copied, and retry and dead-letter topics are copied with their group";
             return invalid(format!("topics[{index}]"), reason);
         }
+        self.check_users()?;
         if !(1..=HOPS_MAX).contains(&self.hops) {
             return invalid("hops", format!("must be between 1 and {HOPS_MAX}"));
         }
@@ -232,6 +240,40 @@ impl Definition {
         let is_reader = [&self.from, &self.to].iter().any(|it| it.group.as_deref() == Some(group));
         let is_internal = name::is_system_group(group) || is_of_proxies(group) || is_reader;
         !is_internal && selects(&self.groups, &self.exclude_groups, group)
+    }
+
+    /// The sides that use TLS without verifying the servers, each with the name of its field.
+    pub fn unverified_sides(&self) -> impl Iterator<Item = (&'static str, &Side)> {
+        let sides = [("from", &self.from), ("to", &self.to)].into_iter();
+        sides.filter(|(_, side)| side.tls && side.trust.is_none())
+    }
+
+    /// Whether the mirror copies a user.
+    pub fn has_user(&self, user: &str) -> bool {
+        selects(&self.users, &[], user)
+    }
+
+    fn check_users(&self) -> Result<(), Invalid> {
+        if self.users.len() > PATTERNS_MAX {
+            return invalid(
+                "users",
+                format!("must not have more than {PATTERNS_MAX} entries; use `*`"),
+            );
+        }
+        let is_invalid = |it: &String| !is_word(&it.replace(['*', '.', '@'], "_"), USER_BYTES_MAX);
+        if let Some(index) = self.users.iter().position(is_invalid) {
+            let reason = format!(
+                "must consist of 1 to {USER_BYTES_MAX} letters, digits, `_`, `-`, `.`, `@` and `*`, which stands for any characters"
+            );
+            return invalid(format!("users[{index}]"), reason);
+        }
+        // Otherwise an administrator could send the secrets of this cluster, which no request shows, to any server.
+        if self.from.is_local() && !self.users.is_empty() {
+            let reason = "this cluster does not give the secrets of its users away; create the mirror at the target, with \
+                          the cluster credentials of the source in `from.connection`";
+            return invalid("users", reason);
+        }
+        Ok(())
     }
 
     /// The names of the connections that the mirror uses.

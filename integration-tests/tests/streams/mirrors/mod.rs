@@ -9,12 +9,12 @@ mod faults;
 mod groups;
 mod guards;
 #[allow(dead_code, reason = "each test uses a part of the harness")]
-mod harness;
+pub(crate) mod harness;
 mod management;
 mod queues;
 mod runbooks;
 mod sites;
 mod slaves;
-mod standby_flows;
+mod standby;
 mod switches;
 mod topologies;

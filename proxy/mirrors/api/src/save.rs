@@ -131,6 +131,9 @@ async fn predict(
     let of_mirror = |error| refusal(error).of("mirror", name);
     // The sites cannot be asked with credentials that are not stored yet.
     let can_ask = !definition.connections().any(is_new);
+    if can_ask {
+        runner.check_read_only(definition).await.map_err(of_mirror)?;
+    }
     let Some(before) = store.read(name)?.record else {
         if can_ask {
             let (identity, warning) =

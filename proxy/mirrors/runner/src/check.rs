@@ -20,7 +20,7 @@ use worker::{Error, Queue, topics};
 
 use crate::record::{HomeCluster, Identity};
 use crate::site::{Site, TIMEOUT, unless_denied};
-use crate::{discovery, gauge};
+use crate::{discovery, gauge, read_only, users};
 
 /// The time limit of each test.
 const TEST_TIME: Duration = Duration::from_secs(5);
@@ -72,9 +72,18 @@ pub(crate) async fn check(
     let reached = names.as_ref().map(|_| format!("the site `{}` answers", source.name()));
     let mut checks =
         vec![result("source", reached.map_err(Clone::clone)), result("target", writing)];
+    let is_reached = checks.iter().all(|check| check.ok);
+    checks.extend(definition.unverified_sides().map(|(field, side)| {
+        let warning = format!(
+            "warning: TLS does not verify the site `{}`, so any server is accepted; set `{field}.trust`",
+            side.site
+        );
+        result("tls", Ok(warning))
+    }));
     let Ok(names) = names else { return checks };
-    if checks.iter().all(|check| check.ok) {
+    if is_reached {
         checks.push(result("clusters", Box::pin(sites.test_pair()).await));
+        checks.extend(Box::pin(sites.test_options(definition)).await);
     }
     let (names, of_groups): (Vec<&String>, Vec<_>) =
         names.iter().partition(|name| definition.has_topic(name));
@@ -131,6 +140,22 @@ impl Sites {
              have one"
                 .to_owned(),
         ))
+    }
+
+    async fn test_options(&self, definition: &Definition) -> Vec<Check> {
+        let (Self { source, target, .. }, mut checks) = (self, Vec::new());
+        if definition.read_only {
+            let supported = limited(target, read_only::check_target(target)).await;
+            let summary = "the target can keep the topics read-only".to_owned();
+            checks.push(result("readOnly", supported.map(|()| summary)));
+        }
+        if !definition.users.is_empty() {
+            checks.push(result(
+                "users",
+                limited(source, users::test(source, target, definition)).await,
+            ));
+        }
+        checks
     }
 
     async fn test_pair(&self) -> worker::Result<String> {

@@ -11,12 +11,11 @@ use worker::topics;
 use crate::context::Context;
 use crate::flows::{Flows, Standby};
 use crate::site::Site;
-use crate::{discovery, followers, status};
+use crate::{discovery, read_only, status};
 
 /// The time that other proxies get to stop their tasks, which would create the topics again.
 const STOP_TIME: Duration = Duration::from_secs(1);
-/// The time limit for moving the flows that follow past the copies.
-const RELEASE_TIME: Duration = Duration::from_secs(15);
+const RELEASE_TIME: Duration = Duration::from_secs(20);
 const ADVICE: &str = "delete them with `ferromq topic delete`, because they prevent the retirement of their broker group";
 
 /// Returns a warning for each broker on which topics remain. A cluster that does not answer keeps its topics, so that a
@@ -26,12 +25,15 @@ pub(crate) async fn delete(context: &Arc<Context>, flows: &dyn Flows) -> Vec<Str
         tokio::time::sleep(STOP_TIME).await;
     }
     let (id, home, mut warnings) = (context.id(), &context.home, Vec::new());
-    if let Err(reason) = status::limited(discovery::load(context)).await {
-        return vec![format!(
+    let loaded = status::limited(discovery::load(context)).await;
+    warnings.extend(Box::pin(release(context, loaded.is_ok())).await);
+    if let Err(reason) = loaded {
+        warnings.push(format!(
             "the topics MIRROR_STATE_{id}_* and MIRROR_HELD_{id}* remain at the site `{}`, and possibly at the target \
              ({reason}); {ADVICE}",
             home.site.name()
-        )];
+        ));
+        return warnings;
     }
     let releasing = tokio::time::timeout(RELEASE_TIME, flows.release(Standby(context.clone())));
     if let Err(reason) = releasing.await.unwrap_or_else(|_| Err("no answer in time".into())) {
@@ -55,6 +57,23 @@ pub(crate) async fn delete(context: &Arc<Context>, flows: &dyn Flows) -> Vec<Str
     let outcome = Box::pin(delete_on(&home.site, &home.stored.broker, id)).await;
     warnings.extend(outcome.err().map(|it| remaining(&home.site, &home.stored.broker, id, &it)));
     warnings
+}
+
+/// Makes the topics at the target writable, and returns warnings about those that may not be.
+async fn release(context: &Context, is_loaded: bool) -> Vec<String> {
+    let releasing = tokio::time::timeout(RELEASE_TIME, read_only::release(context));
+    let reason = match is_loaded {
+        true => match releasing.await {
+            Ok(Ok(warnings)) => return warnings,
+            Ok(Err(reason)) => reason.to_string(),
+            Err(_) => "the target does not answer in time".to_owned(),
+        },
+        false if context.definition().read_only && !context.mirror.phase.has_ended() => {
+            "the state of the mirror cannot be read".to_owned()
+        }
+        false => return Vec::new(),
+    };
+    vec![format!("topics at the target may still be read-only ({reason}); {}", read_only::advice())]
 }
 
 fn topics_on(broker: &str, id: &str) -> [String; 3] {

@@ -12,11 +12,11 @@ use crate::context::Context;
 use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
-use crate::{check, discovery, followers, groups, held, observer, switch};
+use crate::{check, discovery, groups, held, observer, read_only, switch, users};
 
 /// The names of the coordinator's parts in the keys of problems.
 pub(crate) const PARTS: [&str; 6] =
-    ["discovery", "groups", "held", flows::TASK, followers::TASK, observer::TASK];
+    ["discovery", "groups", "held", observer::TASK, read_only::TASK, users::TASK];
 
 const COMPARISON_PAUSE: Duration = Duration::from_secs(2);
 
@@ -28,7 +28,10 @@ pub(crate) async fn run(
     host: Arc<dyn Host>,
     flows: Arc<dyn Flows>,
 ) {
-    let observing = || Box::pin(observer::run(&context, &gauge, &seat));
+    let observing = || async {
+        let observer = Box::pin(observer::run(&context, &gauge, &seat));
+        tokio::join!(observer, Box::pin(read_only::run(&context)));
+    };
     let following = async {
         tokio::join!(observing(), Box::pin(follow_source(&context, &*flows)));
     };
@@ -50,8 +53,7 @@ async fn follow_source(context: &Arc<Context>, flows: &dyn Flows) {
         Box::pin(discovery::run(context.clone(), stop.clone())),
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
-        Box::pin(followers::run(context)),
-        flows.follow(Standby(context.clone())),
+        Box::pin(users::run(context)),
     );
 }
 

@@ -23,6 +23,7 @@ mod held;
 mod lag;
 mod meter;
 mod observer;
+mod read_only;
 mod record;
 mod removal;
 mod roster;
@@ -32,6 +33,7 @@ mod status;
 mod supervisor;
 mod switch;
 mod table;
+mod users;
 
 pub use flows::{Flows, Goal, Standby};
 pub use record::{HomeCluster, Host, Identity, Mirror, Settings, Switch};

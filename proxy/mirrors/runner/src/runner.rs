@@ -96,6 +96,16 @@ impl Runner {
         Box::pin(check::identity(&self.connectors, definition, &self.shutdown)).await
     }
 
+    /// Refuses a definition with `readOnly` if the target is known not to support it.
+    pub async fn check_read_only(&self, definition: &Definition) -> Result<(), Error> {
+        if !definition.read_only {
+            return Ok(());
+        }
+        let target = Site::new(&self.connectors, &definition.to, self.shutdown.clone());
+        let checking = Box::pin(crate::read_only::check_target(&target));
+        tokio::time::timeout(backend::ANSWER_TIMEOUT, checking).await.unwrap_or(Ok(()))
+    }
+
     /// Returns a warning if a new mirror would copy messages that the target already has.
     pub async fn find_earlier_copies(&self, definition: &Definition) -> Option<String> {
         let target = Site::new(&self.connectors, &definition.to, self.shutdown.clone());

@@ -271,6 +271,11 @@ impl Site {
         self.leaders.lock().keys().map(|(topic, _)| topic.clone()).collect()
     }
 
+    /// The credentials with which the mirror signs its requests to another cluster.
+    pub(crate) fn signer(&self) -> worker::Result<Option<auth::Credentials>> {
+        Ok(access::Secrets::of(&self.connectors, &self.side)?.signer)
+    }
+
     /// Adds the name of the site to an error.
     pub(crate) fn describe(&self, failed: &Failed) -> worker::Error {
         self.describe_credentials(failed)
@@ -293,9 +298,7 @@ impl Site {
     /// The current broker of a queue, if its topic is static.
     async fn leader_of(&self, (topic, queue_id): &(String, i32)) -> Option<String> {
         let data = self.route_data(topic).await.ok()??;
-        let mappings = data.topic_queue_mapping_by_broker.as_ref()?.values();
-        let claims = mappings.filter(|it| it.curr_id_map.contains_key(queue_id));
-        claims.max_by_key(|it| it.epoch).map(|it| it.bname.clone())
+        backend::route::Route::new(&data).leader(*queue_id).map(str::to_owned)
     }
 
     fn access(&self) -> worker::Result<Arc<Access>> {

@@ -52,7 +52,8 @@ pub(super) async fn prepare(
     let brokers = catalog.open_brokers(site).await.map_err(|failed| cannot(&failed))?;
     // The copy tasks report a broker that is down.
     missing.retain(|broker, _| brokers.contains(broker));
-    let model = model(context, source, map, &found).await.map_err(|failed| cannot(&failed))?;
+    let mut model = model(context, source, map, &found).await.map_err(|failed| cannot(&failed))?;
+    crate::read_only::mark(context, topic, &mut model).await?;
     let mut layout = found.writable_layout();
     layout.extend(missing);
     let lacking = more.saturating_sub(map.unused(&map::places(&layout)).len());

@@ -21,7 +21,7 @@ use super::liveness::Liveness;
 /// The values that a side takes from connections. A user can change them without changing the mirror.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Secrets {
-    signer: Option<Credentials>,
+    pub(super) signer: Option<Credentials>,
     certificate: Option<ClientCertificate>,
 }
 

@@ -49,6 +49,12 @@ pub(super) struct CreateArgs {
     /// Do not hold the delayed messages that still wait at the source.
     #[arg(long)]
     no_delayed: bool,
+    /// Make the topics at the target refuse the sends of applications until a switch.
+    #[arg(long)]
+    read_only: bool,
+    /// The users to copy with their secrets and permissions; --from-connection must have the source's cluster credentials.
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    users: Option<Vec<String>>,
     /// Create the mirror without starting it.
     #[arg(long)]
     paused: bool,
@@ -128,6 +134,7 @@ fn definition(it: &CreateArgs) -> Result<Value> {
             "trust": to_trust, "certificate": it.to_certificate, "group": it.to_group},
         "topics": it.topics, "groups": it.groups,
         "excludeTopics": it.exclude_topics, "excludeGroups": it.exclude_groups,
+        "readOnly": it.read_only.then_some(true), "users": it.users,
         "hops": it.hops, "start": it.start, "bandwidth": it.bandwidth, "onGap": it.on_gap,
         "popSafety": it.pop_safety.map(|it| format!("{}ms", it.as_millis())), "delayed": !it.no_delayed,
     });
