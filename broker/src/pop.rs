@@ -10,4 +10,5 @@ pub mod requests;
 pub mod retries;
 pub mod stock;
 pub mod take;
+pub mod transfer;
 mod wait;

@@ -30,7 +30,7 @@ use crate::history::requests as history;
 use crate::lite;
 use crate::moved::{handover, outbox, sync};
 use crate::placement::Check;
-use crate::pop::requests as pop;
+use crate::pop::{requests as pop, transfer};
 use crate::produce::{group as append, read_key, reply};
 use crate::replica::{commits, epochs, log_range};
 use crate::scaling;
@@ -287,6 +287,10 @@ pub const TABLE: &[Request] = &[
         .writes_progress()
         .names(AckHeader),
     both(SUB_OR_GET, Code::PollingInfo, AtOnce(pop::polling_info)).not_on_fast_port(),
+    both(SUB_OR_GET, Code::GetPopState, Blocking(transfer::get)).master_only(),
+    both(SUB_OR_UPDATE, Code::MergePopState, BlockingCommitted(transfer::merge))
+        .writes_progress()
+        .routine(),
     consume(Code::QueryAssignment, Own(assignment::query)).names(Body(resources::group_of_topic)),
     // Consuming lite topics
     consume(Code::PopLiteMessage, Own(lite::requests::pop)).writes_progress().not_on_fast_port(),

@@ -265,6 +265,8 @@ requests! {
     300049  GetTopicSize:                      GetTopicSize                     => GetTopicSizeReply,         Broker;
     300050  ListClients:                       Empty                            => Empty,                     Broker;
     300055  DeleteSubscription:                DeleteSubscription               => Empty,                     Broker;
+    300056  GetPopState:                       GetPopState                      => Empty,                     Broker;
+    300057  MergePopState:                     MergePopState                    => MergePopStateReply,        Broker;
     300060  ReadHistory:                       Empty                            => Empty,                     Broker;
     300061  ReadChanges:                       Empty                            => Empty,                     Broker;
     300062  GetHealth:                         Empty                            => Empty,                     Broker;

@@ -15,6 +15,7 @@ use crate::answer::{Context, Outcome};
 use crate::consume::readable::Readable;
 use crate::state::pops::Kind;
 use crate::state::pops::ledger::Hold;
+use crate::state::pops::merge;
 
 /// Longer tags and keys are cut off, so that a list fits into a frame.
 const TEXT_CHARS_MAX: usize = 64;
@@ -79,7 +80,7 @@ pub(super) fn pending(
         queue_id,
         offset,
         attempts: hold.map(|it| it.attempts.into()),
-        delivered_ms: hold.map(|it| it.popped_ms),
+        delivered_ms: hold.map(|it| it.popped_ms).filter(|it| *it != merge::ELSEWHERE_MS),
         visible_ms: hold.map(|it| it.invisible_until_ms),
         ..PendingMessage::default()
     }

@@ -4,6 +4,7 @@ pub mod event;
 pub mod journal;
 pub mod last_request;
 pub mod ledger;
+pub mod merge;
 #[cfg(test)]
 mod model;
 pub mod pulled;

@@ -127,3 +127,40 @@ header! {
         pub order_count_info: Option<String>,
     }
 }
+
+header! {
+    /// Requests a group's pop state in the queues of one topic, and in its retry queues. It is a FerroMQ extension.
+    pub struct GetPopState {
+        pub consumer_group: String,
+        pub topic: String,
+        /// The number of ledgers that earlier responses have covered.
+        pub skip: i32 = 0,
+        /// The version of the last response. If it is still current, the response has no ledgers.
+        pub known_version: Option<i64>,
+    }
+}
+
+header! {
+    /// Adds the progress that a group has made at another site to one ledger. It is a FerroMQ extension.
+    pub struct MergePopState {
+        pub consumer_group: String,
+        pub topic: String,
+        /// The body says nothing about the offsets before this one. Nothing changes unless the group has passed them.
+        pub from_offset: i64,
+        /// If the ledger still has this version, the body replaces it, and can therefore set the group back.
+        pub replaces_version: Option<i64>,
+        /// Dead letters were redriven to the group, so it reads its retry topic even if it pops in order.
+        pub redriven: bool = false,
+    }
+}
+
+header! {
+    pub struct MergePopStateReply {
+        /// The offset of the first message that is not acknowledged.
+        pub committed: i64,
+        pub ledger_version: i64,
+        pub changed: bool = false,
+        /// The messages that are acknowledged in the ledger, and not in the body.
+        pub ahead: i64 = 0,
+    }
+}
