@@ -122,6 +122,8 @@ pub enum GroupState {
     Synchronized,
     /// The group has passed messages at the source that are not copied yet.
     Behind,
+    /// The group would skip messages after a switch, for example after a reset at the source. `note` has their number.
+    Ahead,
     /// The group consumes at the target, so the mirror does not change its offsets.
     ActiveAtTarget,
     /// The offsets cannot be translated. `note` has the reason.
@@ -306,7 +308,7 @@ impl Status {
 impl GroupStatus {
     /// Whether the group belongs in a report. A group that has offsets only in its retry topic normally does not.
     pub fn is_notable(&self) -> bool {
-        !self.topics.is_empty() || self.state == GroupState::Failed
+        !self.topics.is_empty() || matches!(self.state, GroupState::Failed | GroupState::Ahead)
     }
 }
 

@@ -5,8 +5,10 @@
 //! from a third site. The group has passed it if it has passed a copy of it, or of a later message of the same origin
 //! queue, at the source.
 
+mod distance;
 mod history;
 mod pages;
+mod places;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -14,6 +16,7 @@ mod tests;
 pub use history::History;
 pub use pages::{Hop, Message, Origin, Page, Reader, Side};
 use pages::{Interrupt, PAGE, Pages};
+pub use places::Places;
 pub use scan::Scans;
 
 /// The distance from a scheduled message within which the copy of its original is looked for, and the reads for that in

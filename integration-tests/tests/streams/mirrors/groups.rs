@@ -3,19 +3,19 @@
 use integration_tests::wire::{Wire, bodies};
 use protocol::body::{SubscriptionGroupConfig, SubscriptionGroupWrapper};
 use protocol::header::pop::{AckMessage, PopMessage};
-use protocol::header::send::ConsumerSendMsgBack;
 use protocol::json::{self, Dialect};
 use protocol::record::Record;
 use protocol::request::RequestCode;
 use remoting::clock;
 use serde_json::{Value, json};
 
+use super::pops::Consumer;
 use crate::mirrors::harness::Site;
 
 const TOPIC: &str = "orders";
 
 #[test]
-fn groups_arrive_with_their_settings_and_their_offsets_only_move_forward() {
+fn groups_arrive_with_their_settings_and_their_offsets_follow_the_source() {
     let (a, b) = (Site::ours("a"), Site::ours("b"));
     a.create_topic(TOPIC, 2);
     a.send_all(TOPIC, 0, 0..100);
@@ -50,7 +50,8 @@ fn groups_arrive_with_their_settings_and_their_offsets_only_move_forward() {
     a.commit("audit", TOPIC, 0, 70);
     b.wait_for_offset("audit", TOPIC, 0, 70);
     b.wait_for_status("m", |status| group(status, "moved")["state"] == "activeAtTarget");
-    assert_eq!([b.offset("billing", TOPIC, 0), b.offset("moved", TOPIC, 0)], [Some(40); 2]);
+    b.wait("the reset", || b.offset("billing", TOPIC, 0).filter(|it| *it == 10));
+    assert_eq!(b.offset("moved", TOPIC, 0), Some(40));
     drop(consumer);
     b.wait_for_offset("moved", TOPIC, 0, 60);
 
@@ -60,7 +61,11 @@ fn groups_arrive_with_their_settings_and_their_offsets_only_move_forward() {
         assert_eq!(pop(&a, "popping", 60_000, text != 2), Some(text.to_string()));
     }
     b.wait_for_offset("popping", TOPIC, 0, 2);
-    assert_eq!(pop(&b, "popping", 60_000, true).as_deref(), Some("2"));
+    // The message stays invisible, and the acknowledged one behind it does not return.
+    b.wait("the ledger", || Consumer::new(&b, "popping").ledger(false).filter(|it| it.0 == 4));
+    assert_eq!(pop(&b, "popping", 60_000, true).as_deref(), Some("4"));
+    a.commit("popping", TOPIC, 0, 6);
+    b.wait_for_offset("popping", TOPIC, 0, 6);
 
     // That consumer has sent no heartbeat, but has moved the offset.
     let mut offsets = 10..;
@@ -104,18 +109,7 @@ fn an_offset_passes_a_failed_message_only_when_its_retry_survives_a_failover() {
     b.mirror("m", a.remote(), b.local(), json!({"topics": [TOPIC]}));
     b.wait_for_offset("billing", TOPIC, 0, 0);
     let stored = a.read(TOPIC).remove(0);
-    let fail = |index: usize, delay_level| {
-        let request = ConsumerSendMsgBack {
-            offset: stored[index].physical_offset,
-            group: "billing".to_owned(),
-            delay_level,
-            origin_msg_id: None,
-            origin_topic: Some(TOPIC.to_owned()),
-            unit_mode: false,
-            max_reconsume_times: Some(16),
-        };
-        a.at_queue(TOPIC, 0, |wire, _| wire.ask(&request));
-    };
+    let fail = |index: usize, level| a.send_back("billing", TOPIC, &stored[index], level);
     fail(0, 1);
     a.wait_for("%RETRY%billing", 1);
     fail(1, 2);

@@ -9,9 +9,12 @@ mod faults;
 mod groups;
 mod guards;
 #[allow(dead_code, reason = "each test uses a part of the harness")]
-pub(crate) mod harness;
+mod harness;
+mod leftovers;
 mod management;
+mod pops;
 mod queues;
+mod resets;
 mod runbooks;
 mod sites;
 mod slaves;

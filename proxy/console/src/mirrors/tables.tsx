@@ -145,7 +145,13 @@ export function QueueList({ mirror, queues, empty }: Props & { queues: Queue[]; 
 }
 
 /** The states of a group in the order of their urgency. */
-const GROUP_TONES = { failed: "bad", behind: "warn", activeAtTarget: undefined, synchronized: "good" } as const;
+const GROUP_TONES = {
+  failed: "bad",
+  ahead: "warn",
+  behind: "warn",
+  activeAtTarget: undefined,
+  synchronized: "good",
+} as const;
 
 export function Groups({ mirror }: Props) {
   const columns: Column<Group>[] = [

@@ -72,12 +72,14 @@ export default {
   groupStates: {
     synchronized: "In sync",
     behind: "Behind",
+    ahead: "Ahead",
     activeAtTarget: "Active at the target",
     failed: "Failed",
   },
   groupNotes: {
     synchronized: "The offsets at the target match those at the source.",
     behind: "The group has passed messages at the source that are not copied yet.",
+    ahead: "The group would skip messages after a switch.",
     activeAtTarget: "The group consumes at the target, so the mirror does not change its offsets.",
     failed: "The offsets cannot be translated.",
   },

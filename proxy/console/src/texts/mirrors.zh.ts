@@ -71,12 +71,14 @@ export default {
   groupStates: {
     synchronized: "已同步",
     behind: "滞后",
+    ahead: "超前",
     activeAtTarget: "正在目标集群消费",
     failed: "失败",
   },
   groupNotes: {
     synchronized: "目标集群的位点与源集群一致。",
     behind: "该组在源集群已消费的部分消息尚未复制。",
+    ahead: "切换后该组会跳过部分消息。",
     activeAtTarget: "该组正在目标集群消费，因此镜像不会修改它的位点。",
     failed: "无法转换位点。",
   },

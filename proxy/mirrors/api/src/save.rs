@@ -161,8 +161,8 @@ async fn predict(
     (outcome.phase, outcome.before) = (after.phase, Some(json!(old)));
     outcome.warnings.extend(phase_warning(name, after.phase, options));
     if definition.adds_topics_to(&old) && !after.phase.has_ended() {
-        let warning = "The retries and dead letters that the added topics already have are not copied for groups that \
-                       the mirror already copies. Consume them at the source before a switch.";
+        let warning = "The retries and dead letters that the added topics already have are copied behind the newer ones of \
+                       their groups, so a group can repeat some of these retries after a switch.";
         outcome.warnings.push(warning.to_owned());
     }
     if old.start != definition.start {

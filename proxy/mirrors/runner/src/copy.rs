@@ -4,6 +4,7 @@
 //! and the checkpoint under the condition that the checkpoint is unchanged. No task owns a queue: after any failure or
 //! conflict, a task reads the checkpoint and continues from there.
 
+pub(crate) mod backfill;
 mod budget;
 mod commit;
 mod fetch;

@@ -2,20 +2,30 @@
 //!
 //! One proxy runs the task. A round reads the offsets at the source (`offsets`), sets back those that may have passed
 //! messages in flight (`setback`), waits until the retries behind them are at the target (`barrier`), and moves the
-//! offsets at the target (`follower`). The task keeps no position: another proxy continues from the target's offsets.
+//! offsets at the target (`track`). The ledgers of groups that pop from FerroMQ (`pop_state`) pass the same barrier. The
+//! task keeps no position: another proxy continues from the target's offsets.
 
 mod barrier;
 mod catalog;
 mod consumers;
+mod dead_letters;
 mod follower;
 mod group;
+pub(crate) mod leftovers;
+mod notes;
 mod offsets;
+mod placed;
+mod pop_copy;
 mod pop_retries;
+mod pop_state;
 mod position;
 mod reader;
+mod reset;
 mod round;
 mod setback;
 mod statuses;
+mod track;
+mod untranslated;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +42,9 @@ use catalog::Catalog;
 pub(crate) use catalog::{unlisted, unmatched};
 use group::Group;
 use offsets::Poller;
-pub(crate) use position::translate;
+pub(crate) use offsets::committed;
+use placed::Placements;
+pub(crate) use reader::pull;
 use round::{Mode, Round, concurrently};
 use statuses::Statuses;
 pub(crate) use statuses::{status, unread_warning};
@@ -57,7 +69,8 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
             sleep(PERIOD.saturating_sub(started.elapsed()).max(PAUSE_MIN)).await;
         }
     };
-    stop.run_until_cancelled(Box::pin(rounds)).await;
+    let both = async { tokio::join!(Box::pin(rounds), Box::pin(leftovers::run(&context))) };
+    stop.run_until_cancelled(both).await;
 }
 
 /// Sets the groups for the last time, after the queues are fenced. Without the source, it completes the offsets that the
@@ -128,12 +141,15 @@ struct Task<'c> {
     poller: Poller,
     groups: BTreeMap<String, Group>,
     statuses: Statuses,
+    placements: Placements,
+    /// The groups at the source whose offsets at the target the mirror has set.
+    placed: Vec<String>,
 }
 
 impl<'c> Task<'c> {
     fn new(context: &'c Context, mode: Mode) -> Self {
-        let (topics, catalog, poller, groups, statuses) = Default::default();
-        Self { context, mode, topics, catalog, poller, groups, statuses }
+        let (topics, catalog, poller, groups, statuses, placements, placed) = Default::default();
+        Self { context, mode, topics, catalog, poller, groups, statuses, placements, placed }
     }
 
     /// Reads the groups and their offsets. If a broker fails, the offsets of the other brokers are still used.
@@ -153,18 +169,35 @@ impl<'c> Task<'c> {
             _ => self.catalog.read(context, &self.topics, has_new_queues).await,
         };
         let polled = self.poller.poll(context, self.catalog.names(context)).await;
-        if let Some(mut all) = self.poller.take_changed() {
+        if self.mode != Mode::Failover {
+            self.placements.load(context).await?;
+        }
+        // A group that was created again has no offsets at the source, but keeps those at the target.
+        let placed = self.placements.groups().filter(|it| self.catalog.config(it).is_some());
+        let placed: Vec<String> = placed.cloned().collect();
+        let is_new = placed != self.placed;
+        self.placed = placed;
+        if let Some(mut all) = self.poller.take_changed(is_new) {
+            for name in &self.placed {
+                all.entry(name.clone()).or_default();
+            }
             // The target may have groups of its own.
             all.retain(|name, _| {
                 self.mode != Mode::Failover || self.catalog.config(name).is_some()
             });
             self.groups.retain(|name, _| all.contains_key(name));
             while let Some((name, offsets)) = all.pop_first() {
-                let group = self.groups.entry(name).or_insert_with_key(|name| Group::new(name));
+                let new = |name: &String| Group::new(name, self.placements.of(name));
+                let group = self.groups.entry(name).or_insert_with_key(new);
                 group.set_offsets(context, self.mode, &self.topics, offsets, has_new_queues);
             }
         }
-        polled.and(listed)
+        let (now_ms, mut reads) = (clock::now_ms(), Vec::new());
+        for group in self.groups.values_mut().filter(|group| group.must_read(now_ms)) {
+            reads.push(Box::pin(group.read_pops(context)));
+        }
+        let read: worker::Result<()> = concurrently(reads).await.into_iter().collect();
+        polled.and(listed).and(read)
     }
 
     /// Creates the groups at the target, moves their offsets, and stores their states.
@@ -184,6 +217,9 @@ impl<'c> Task<'c> {
         });
         report(context, "groups/offsets", ProblemKind::Warning, failed.map_or(Ok(()), Err));
         let stored = self.statuses.store(&round, current, self.poller.is_complete()).await;
+        for (name, group) in &self.groups {
+            self.placements.store(&round, name, &group.placed).await?;
+        }
         created.and(stored)
     }
 }

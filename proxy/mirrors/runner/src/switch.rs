@@ -156,9 +156,7 @@ async fn schedule(
     let of_flows = flows.take_over(Standby(context.clone()), report.is_failover).await?;
     Box::pin(followers::switch(context, report, warnings.is_empty())).await?;
     describe_queues(context, gauge, report).await?;
-    let released = Box::pin(crate::read_only::release(context)).await?;
-    report.warnings.extend(Box::pin(crate::users::finish(context, report.is_failover)).await);
-    report.warnings.extend(released);
+    Box::pin(groups::leftovers::finish(context, report)).await;
     report.scheduled_messages = scheduled;
     report.warnings.extend(of_flows);
     report.warnings.extend(warnings);

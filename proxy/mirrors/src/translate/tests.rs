@@ -255,3 +255,65 @@ fn a_history_returns_an_offset_that_is_at_least_as_old_as_the_safety_period() {
     assert_eq!(history.record(300_200, 50, SAFETY_MS), Some(7));
     assert_eq!(history.record(300_300, 60, 0), Some(60));
 }
+
+/// Runs a call of a translator, and returns its result and the number of its reads.
+fn run<T>(
+    sites: &Sites,
+    call: impl AsyncFnOnce(Translator<Counting<'_>>) -> Result<T, Infallible>,
+) -> (T, usize) {
+    let mut reads = [0; 2];
+    let polled = {
+        let future = call(Translator::new(Counting { sites, reads: &mut reads }));
+        pin!(future).poll(&mut Context::from_waker(Waker::noop()))
+    };
+    let Poll::Ready(Ok(result)) = polled else { panic!("the model never waits") };
+    (result, reads.iter().sum())
+}
+
+#[test]
+fn the_places_are_exactly_those_of_the_unacknowledged_messages() {
+    for seed in 0..36 {
+        let (mut random, writers) = (Random(seed), seed as usize % 3 + 1);
+        let (mut sites, mut places) = (Sites::default(), Places::new(0));
+        let (mut next, mut open) = (0, Vec::new());
+        for _ in 0..150 {
+            let count = [1, 3, 20, 150][random.below(4)];
+            let (from, to) = (random.below(writers), random.below(3));
+            match random.below(6) {
+                0 | 1 => sites.send(from, count),
+                2..=4 if from != to => sites.copy(from, to, count * 3),
+                _ => {
+                    let end = (next + count as i64).min(sites.queues[0].len() as i64);
+                    open.extend(std::mem::replace(&mut next, end)..end);
+                    open.retain(|_| random.below(3) == 0);
+                }
+            }
+            let (to, progress) = (sites.translate(places.until, next).0, sites.progress(next));
+            run(&sites, async |mut it| it.locate(&mut places, to, &open, progress, 4).await);
+            let searched = sites.queues[1][..places.until as usize].iter().zip(0..);
+            let expected = searched.filter_map(|(stored, offset)| {
+                let source = open.iter().find(|it| sites.queues[0][**it as usize].id == stored.id);
+                Some((offset, *source?))
+            });
+            assert!(expected.eq(places.found.clone()), "seed {seed}");
+        }
+        assert!(places.until > 0 || writers > 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_long_queue_needs_few_reads_for_its_places_and_for_a_reset() {
+    let mut sites = Sites::default();
+    sites.send(0, 50_000);
+    sites.copy(0, 1, 50_000);
+    let (mut places, open) = (Places::new(0), Vec::from_iter((0..50_000).step_by(7)));
+    let progress = sites.progress(50_000);
+    let ((), reads) =
+        run(&sites, async |mut it| it.locate(&mut places, 50_000, &open, progress, 64).await);
+    assert_eq!((places.until, places.found.len(), reads), (50_000, open.len(), 2));
+    for (committed, expected) in [(50_000, 40_000), (39_999, 39_999), (12_345, 12_345), (0, 0)] {
+        let (progress, scans) = (sites.progress(committed), &mut Scans::default());
+        let (to, reads) = run(&sites, async |mut it| it.retreat(40_000, progress, scans, 64).await);
+        assert!(to == Some(expected) && reads < 32, "{committed}: {to:?} after {reads} reads");
+    }
+}

@@ -13,7 +13,7 @@ use protocol::body::{ClusterInfo, TopicRouteData};
 use protocol::header::offset::{GetMaxOffset, GetMinOffset, QueryConsumerOffset};
 use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::header::route::GetRouteInfo;
-use protocol::header::send::{RecallMessage, Send, SendMessageReply};
+use protocol::header::send::{ConsumerSendMsgBack, RecallMessage, Send, SendMessageReply};
 use protocol::header::topic::CreateTopic;
 use protocol::json;
 use protocol::record::Record;
@@ -210,6 +210,21 @@ impl Site {
             recall_handle: sent.recall_handle.clone().expect("the send returned no handle"),
         };
         self.at_queue(topic, queue, |wire, _| wire.ask(&request));
+    }
+
+    /// Returns a message of the first broker as failed. With the level -1, it becomes a dead letter.
+    #[track_caller]
+    pub(crate) fn send_back(&self, group: &str, topic: &str, message: &Stored, delay_level: i32) {
+        let request = ConsumerSendMsgBack {
+            offset: message.physical_offset,
+            group: group.to_owned(),
+            delay_level,
+            origin_msg_id: None,
+            origin_topic: Some(topic.to_owned()),
+            unit_mode: false,
+            max_reconsume_times: Some(16),
+        };
+        self.at_queue(topic, 0, |wire, _| wire.ask(&request));
     }
 
     /// All messages in each queue.

@@ -220,20 +220,20 @@ impl<'t> Task<'t> {
         }
         Fault::source(self.link, failed)
     }
+}
 
-    /// Returns the target's name of a source topic if the mirror copies that topic.
-    fn rename(self, topic: &str) -> Option<String> {
-        // An orderly consumer names the topic of a dead letter without its namespace.
-        let name = self.context.source.short_name(topic).unwrap_or_else(|| topic.to_owned());
-        // A mirror without a namespace finds it in the name of the group.
-        let group = self.link.source.topic.strip_prefix(DEAD_LETTER_PREFIX);
-        let group = group.filter(|_| self.context.source.namespace().is_none());
-        let prefix = group.and_then(|it| it.split_once('%')).filter(|_| !topic.contains('%'));
-        let prefixed = prefix.map(|(namespace, _)| format!("{namespace}%{topic}"));
-        let mut names = std::iter::once(name).chain(prefixed);
-        let name = names.find(|it| self.context.definition().has_topic(it))?;
-        Some(self.context.target.full_name(&name))
-    }
+/// Returns the target's name of the topic that a retry or dead letter in `queue` came from, if the mirror copies that topic.
+pub(super) fn rename(context: &Context, queue: &worker::Queue, topic: &str) -> Option<String> {
+    // An orderly consumer names the topic of a dead letter without its namespace.
+    let name = context.source.short_name(topic).unwrap_or_else(|| topic.to_owned());
+    // A mirror without a namespace finds it in the name of the group.
+    let group = queue.topic.strip_prefix(DEAD_LETTER_PREFIX);
+    let group = group.filter(|_| context.source.namespace().is_none());
+    let prefix = group.and_then(|it| it.split_once('%')).filter(|_| !topic.contains('%'));
+    let prefixed = prefix.map(|(namespace, _)| format!("{namespace}%{topic}"));
+    let mut names = std::iter::once(name).chain(prefixed);
+    let name = names.find(|it| context.definition().has_topic(it))?;
+    Some(context.target.full_name(&name))
 }
 
 impl<'t> Session<'_, 't> {
@@ -302,7 +302,7 @@ impl<'t> Session<'_, 't> {
             self.check_history().await?;
             self.epoch = epoch;
         }
-        let rename = |topic: &str| task.rename(topic);
+        let rename = |topic: &str| rename(task.context, &task.link.source, topic);
         let (definition, Link { source, target, .. }) = (task.context.definition(), task.link);
         let (from_site, to_site) = (&definition.from.site, &definition.to.site);
         let is_of_group = mirror::map::is_of_group(&source.topic);

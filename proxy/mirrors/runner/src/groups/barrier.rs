@@ -17,7 +17,7 @@ use protocol::reply::ReplyCode;
 use remoting::pool::successful;
 use worker::Queue;
 
-use super::offsets::Offsets;
+use super::position::Position;
 use super::round::{Round, concurrently};
 use crate::site::{Site, TIMEOUT, unless_denied};
 use crate::{discovery, held};
@@ -27,8 +27,8 @@ const UNMAPPED_QUEUES_MAX: i32 = 64;
 
 #[derive(Debug)]
 pub(super) struct Barrier {
-    /// The offsets that may be translated once the barrier has passed.
-    pub(super) offsets: Offsets,
+    /// The position that may be translated once the barrier has passed.
+    pub(super) position: Position,
     stage: Stage,
 }
 
@@ -40,9 +40,9 @@ enum Stage {
 }
 
 impl Barrier {
-    /// `ends` must have been read after `offsets`.
-    pub(super) fn new(offsets: Offsets, ends: Arc<held::Ends>) -> Self {
-        Self { offsets, stage: Stage::Delayed(ends) }
+    /// `ends` must have been read after `position`.
+    pub(super) fn new(position: Position, ends: Arc<held::Ends>) -> Self {
+        Self { position, stage: Stage::Delayed(ends) }
     }
 
     /// `popped` are the full names of the topics that the group pops from RocketMQ.
@@ -108,7 +108,8 @@ impl Barrier {
             };
             topics.extend(POP_SEPARATORS.map(|separator| (name(separator), 1)));
         }
-        let brokers: BTreeSet<&String> = self.offsets.keys().map(|queue| &queue.broker).collect();
+        let brokers: BTreeSet<&String> =
+            self.position.offsets.keys().map(|queue| &queue.broker).collect();
         let mut queues = BTreeSet::new();
         for (topic, count) in topics {
             let mapped = source.short_name(&topic).and_then(|name| round.topics.get(&name));
@@ -134,7 +135,7 @@ impl Barrier {
             Err(failed) if is_dead_letter_denial(queue, &failed) => 0,
             outcome => outcome?.0.offset,
         };
-        if end <= self.offsets.get(queue).copied().unwrap_or(0) {
+        if end <= self.position.committed(queue) {
             return Ok(None);
         }
         let first = site.ask(&queue.broker, &GetMinOffset { topic, queue_id }).await?.0.offset;

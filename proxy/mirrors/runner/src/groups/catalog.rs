@@ -167,6 +167,18 @@ impl Catalog {
     }
 }
 
+/// Returns the groups that the definition names, and the mirrored groups that these brokers of the source list.
+pub(super) async fn all_names(
+    context: &Context,
+    brokers: &BTreeSet<&str>,
+) -> Result<Vec<String>, Failed> {
+    let mut catalog = Catalog::default();
+    for broker in brokers {
+        catalog.source.extend(list(context, &context.source, broker).await?.unwrap_or_default());
+    }
+    Ok(catalog.names(context))
+}
+
 /// Returns a description if the definition has a pattern of groups, and a source broker does not list its groups.
 pub(crate) async fn unlisted(context: &Context) -> worker::Result<Option<String>> {
     if context.definition().groups.iter().all(|it| pattern::is_literal(it)) {

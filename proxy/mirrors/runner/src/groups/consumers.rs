@@ -68,9 +68,32 @@ async fn pops(site: &Site, queues: Vec<&Queue>, group: &str) -> bool {
     concurrently(asks).await.contains(&true)
 }
 
-/// Returns the consumers that commit offsets at the broker, which broadcasting consumers do not. Consumers connect to all
-/// brokers of their topics, so one response is enough.
+/// Returns the number of a group's broadcasting consumers at the source, and the mirrored topics that they read.
+pub(super) async fn broadcasting(
+    context: &Context,
+    brokers: &BTreeSet<&str>,
+    group: &str,
+) -> Result<Option<(usize, Vec<String>)>, Failed> {
+    let found = connections(&context.source, brokers.clone(), group).await?;
+    Ok(found.filter(|it| it.message_model == MessageModel::Broadcasting).and_then(|found| {
+        let names = found.subscription_table.keys().filter_map(|it| context.source.short_name(it));
+        let topics: Vec<_> = names.filter(|it| context.definition().has_topic(it)).collect();
+        (!topics.is_empty()).then_some((found.connection_set.len(), topics))
+    }))
+}
+
+/// Returns the consumers that commit offsets at the broker, which broadcasting consumers do not.
 async fn members(
+    site: &Site,
+    brokers: BTreeSet<&str>,
+    group: &str,
+) -> Result<Option<ConsumerConnection>, Failed> {
+    let found = connections(site, brokers, group).await?;
+    Ok(found.filter(|it| it.message_model != MessageModel::Broadcasting))
+}
+
+/// Consumers connect to all brokers of their topics, so one response is enough.
+async fn connections(
     site: &Site,
     brokers: BTreeSet<&str>,
     group: &str,
@@ -87,7 +110,6 @@ async fn members(
     }
     match failure {
         Some(failed) if lists.is_empty() => Err(failed),
-        _ => Ok(ConsumerConnection::merge(lists)
-            .filter(|it| it.message_model != MessageModel::Broadcasting)),
+        _ => Ok(ConsumerConnection::merge(lists)),
     }
 }

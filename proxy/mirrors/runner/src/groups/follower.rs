@@ -48,15 +48,40 @@ impl Follower {
         self.last.is_some_and(|(_, stop)| stop == Stop::Limit)
     }
 
-    /// Whether a message that the source has never received holds the offset back.
-    pub(super) fn is_blocked(&self) -> bool {
-        self.last
-            .is_some_and(|(progress, stop)| stop == Stop::Foreign && !has_other_sites(progress))
+    /// The target offset of a foreign message at which the translation has ended, and the input of that translation.
+    pub(super) fn obstacle(&self) -> Option<(i64, Progress)> {
+        let (progress, _) = self.last.filter(|(_, stop)| *stop == Stop::Foreign)?;
+        Some((self.offset?, progress))
     }
 
-    /// Whether the copy of the queue began after this offset of the source.
-    pub(super) fn began_after(&self, offset: i64) -> bool {
-        self.last.is_some_and(|(it, _)| it.generation == 0 && offset < it.generation_start)
+    /// The number of source offsets between this one and the beginning of the copy of the queue.
+    pub(super) fn uncopied_from(&self, offset: i64) -> i64 {
+        let first = self.last.filter(|(it, _)| it.generation == 0);
+        first.map_or(0, |(it, _)| (it.generation_start - offset).max(0))
+    }
+
+    /// The last known offset at the target.
+    pub(super) fn offset(&self) -> Option<i64> {
+        self.offset
+    }
+
+    /// Records that the mirror has moved the offset at the target by other means.
+    pub(super) fn set_offset(&mut self, offset: i64) {
+        self.offset = Some(offset);
+    }
+
+    /// Returns false, and leaves the target alone for a while, if another client has moved the offset to this value.
+    pub(super) fn finds(&mut self, offset: i64, now_ms: i64) -> bool {
+        let is_expected = self.offset.replace(offset).is_none_or(|known| known == offset);
+        if !is_expected {
+            self.yield_until_ms = now_ms + YIELD_MS;
+        }
+        is_expected
+    }
+
+    /// The time until which the target is left alone.
+    pub(super) fn free_ms(&self) -> i64 {
+        self.yield_until_ms
     }
 
     pub(super) fn has_other_writer(&self, now_ms: i64) -> bool {

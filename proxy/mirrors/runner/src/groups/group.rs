@@ -10,12 +10,16 @@ use worker::Queue;
 
 use super::barrier::Barrier;
 use super::consumers;
-use super::follower::Follower;
+use super::notes::{Count, Differences};
 use super::offsets::Offsets;
+use super::placed::{ByQueue, Placed};
 use super::pop_retries::PopRetries;
+use super::pop_state::PopReader;
+use super::position::Position;
 use super::round::{Mode, Round, concurrently};
 use super::setback::Setback;
 use super::statuses::UNREAD_NOTE;
+use super::track::{Goal, Track};
 use crate::context::{Context, Link, Topics};
 
 /// How often the target is asked for consumers while the group has some there, or has pop retries to hand over.
@@ -34,19 +38,25 @@ pub(super) struct Group {
     topics: Vec<String>,
     /// All queues of these topics and of the retry topics, including those in which the group has no offset.
     links: Vec<Link>,
+    /// The queues in which the mirror has set an offset, of topics in which the group has no offset at the source any more.
+    former: Vec<Link>,
     pop_retries: Vec<PopRetries>,
-    /// The offsets at the source, and whether they have changed since the last barrier began.
-    current: Offsets,
+    /// The offsets and the ledgers as they were read at the source.
+    offsets: Offsets,
+    pops: PopReader,
+    /// Both together, and whether they have changed since the last barrier began.
+    current: Position,
     is_changed: bool,
     setback: Setback,
     barrier: Option<Barrier>,
     barrier_since_ms: i64,
     /// The barriers that were replaced since one has passed.
     replaced_barriers: u32,
-    /// The offsets whose barrier has passed.
-    safe: Offsets,
-    followers: HashMap<Queue, Follower>,
-    /// The time at which the followers have work again.
+    /// The position whose barrier has passed.
+    safe: Position,
+    tracks: HashMap<Queue, Track>,
+    pub(super) placed: ByQueue,
+    /// The time at which the tracks have work again.
     follow_ms: i64,
     is_active_at_target: bool,
     consumers_ms: i64,
@@ -56,8 +66,8 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub(super) fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), ..Self::default() }
+    pub(super) fn new(name: &str, placed: ByQueue) -> Self {
+        Self { name: name.to_owned(), placed, ..Self::default() }
     }
 
     /// In a failover, `offsets` are those at the target, and only show which topics the group consumes.
@@ -69,17 +79,56 @@ impl Group {
         offsets: Offsets,
         has_new_queues: bool,
     ) {
-        if has_new_queues || !offsets.keys().eq(self.current.keys()) {
+        if has_new_queues || offsets.is_empty() || !offsets.keys().eq(self.offsets.keys()) {
             let site = if mode == Mode::Failover { &context.target } else { &context.source };
             let full: BTreeSet<&String> = offsets.keys().map(|queue| &queue.topic).collect();
             self.set_topics(
                 topics,
                 full.into_iter().filter_map(|it| site.short_name(it)).collect(),
             );
+            self.set_former(context, topics);
         }
-        if offsets != self.current && mode != Mode::Failover {
-            (self.current, self.is_changed) = (offsets, true);
+        if offsets != self.offsets && mode != Mode::Failover {
+            self.pops.set_offsets(&self.offsets, &offsets);
+            self.offsets = offsets;
+            self.set_current(context);
         }
+    }
+
+    pub(super) fn must_read(&self, now_ms: i64) -> bool {
+        self.pops.is_due(now_ms)
+    }
+
+    /// Reads the ledgers that are due. Call it after the offsets were read, and before the round begins.
+    pub(super) async fn read_pops(&mut self, context: &Context) -> worker::Result<()> {
+        let (is_changed, failure) = self.pops.read(&context.source, &self.name).await;
+        if is_changed {
+            self.set_current(context);
+        }
+        failure.map_or(Ok(()), |failed| Err(context.source.describe(&failed)))
+    }
+
+    fn set_current(&mut self, context: &Context) {
+        let ledgers = self.pops.ledgers(&context.source, &self.name);
+        let current = Position::new(self.offsets.clone(), ledgers);
+        if current != self.current {
+            self.safe.limit_to(&current);
+            if let Some(barrier) = &mut self.barrier {
+                barrier.position.limit_to(&current);
+            }
+            (self.current, self.is_changed, self.follow_ms) = (current, true, 0);
+        }
+    }
+
+    fn set_former(&mut self, context: &Context, topics: &Topics) {
+        let followed: BTreeSet<&String> = self.links.iter().map(|it| &it.source.topic).collect();
+        let placed: BTreeSet<&String> = self.placed.keys().map(|queue| &queue.topic).collect();
+        let names = placed.difference(&followed).filter_map(|it| context.source.short_name(it));
+        let links = names.filter_map(|name| topics.get(&name)).flat_map(|topic| &topic.links);
+        self.former = links.filter(|it| self.placed.contains_key(&it.source)).cloned().collect();
+        let kept: BTreeSet<&Queue> =
+            self.links.iter().chain(&self.former).map(|it| &it.source).collect();
+        self.tracks.retain(|queue, _| kept.contains(queue));
     }
 
     fn set_topics(&mut self, topics: &Topics, mut names: BTreeSet<String>) {
@@ -123,7 +172,7 @@ impl Group {
     pub(super) fn is_unfinished(&self) -> bool {
         self.failure.is_none()
             && !self.is_active_at_target
-            && self.followers.values().any(Follower::is_unfinished)
+            && self.tracks.values().any(Track::is_unfinished)
     }
 
     pub(super) fn is_set_back(&self) -> bool {
@@ -148,14 +197,18 @@ impl Group {
         }
         if self.is_changed {
             let (checked, ends) = tokio::join!(
-                self.setback.check(round, &self.name, &self.current),
+                self.setback.check(round, &self.name, &self.current.offsets),
                 round.delay_ends()
             );
             self.setback.has_unreadable_retries = checked.and(ends)?.unreadable;
         }
-        let offsets = self.setback.apply(round, &self.name, &self.current);
-        if offsets != self.safe {
-            self.barrier = Some(Barrier::new(offsets, round.delay_ends().await?));
+        let offsets = self.setback.apply(round, &self.name, &self.current.offsets);
+        // A ledger would take its queue past an offset that is set back.
+        let mut ledgers = self.current.ledgers.clone();
+        ledgers.retain(|queue, _| offsets.get(queue) == self.current.offsets.get(queue));
+        let position = Position { offsets, ledgers };
+        if position != self.safe {
+            self.barrier = Some(Barrier::new(position, round.delay_ends().await?));
             self.barrier_since_ms = round.now_ms;
         }
         self.is_changed = false;
@@ -169,7 +222,7 @@ impl Group {
         // After an error, a new barrier begins, because this one may wait for a broker that no longer exists.
         self.is_changed |= outcome.is_err();
         if outcome? {
-            (self.safe, self.follow_ms, self.replaced_barriers) = (barrier.offsets, 0, 0);
+            (self.safe, self.follow_ms, self.replaced_barriers) = (barrier.position, 0, 0);
         } else if round.now_ms - self.barrier_since_ms < BARRIER_MS << self.replaced_barriers {
             self.barrier = Some(barrier);
             return Ok(false);
@@ -196,7 +249,11 @@ impl Group {
                 self.consumers_ms = now_ms + CONSUMERS_PERIOD_MS;
             }
         }
-        if is_due && !self.is_active_at_target {
+        if self.is_active_at_target {
+            // The consumers take the target ahead, which must be found when they have left.
+            self.tracks.values_mut().for_each(|track| track.comparison = Default::default());
+            self.follow_ms = self.follow_ms.min(self.consumers_ms);
+        } else if is_due {
             self.move_offsets(round).await?;
         }
         if has_retries && (self.is_active_at_target || round.mode != Mode::Running) {
@@ -205,9 +262,8 @@ impl Group {
             }
         }
         let is_behind = self.links.iter().any(|link| {
-            self.followers
-                .get(&link.source)
-                .is_none_or(|it| it.is_behind(committed(&self.safe, &link.source)))
+            let goal = goal(&self.current, &self.safe, &link.source, false);
+            self.tracks.get(&link.source).is_none_or(|track| track.is_behind(goal))
         });
         self.behind_since_ms = is_behind.then(|| self.behind_since_ms.unwrap_or(now_ms));
         Ok(())
@@ -216,21 +272,23 @@ impl Group {
     async fn move_offsets(&mut self, round: &Round<'_>) -> worker::Result<()> {
         let (name, now_ms) = (&self.name, round.now_ms);
         let mut steps = Vec::new();
-        for link in &self.links {
-            let mut follower = self.followers.remove(&link.source).unwrap_or_default();
-            let committed = committed(&self.safe, &link.source);
+        let links = self.links.iter().map(|link| (link, false));
+        for (link, is_former) in links.chain(self.former.iter().map(|link| (link, true))) {
+            let mut track = self.tracks.remove(&link.source).unwrap_or_default();
+            let mut placed = self.placed.remove(&link.source).unwrap_or_default();
+            let goal = goal(&self.current, &self.safe, &link.source, is_former);
             steps.push(async move {
-                let mut outcome = Ok(false);
-                if follower.due_ms(committed) <= now_ms {
-                    outcome = Box::pin(follower.follow(round, name, link, committed)).await;
-                }
-                (link, follower, outcome)
+                let outcome = Box::pin(track.step(round, (name, link), goal, &mut placed)).await;
+                (link, track.due_ms(round.mode, goal), track, placed, outcome)
             });
         }
         let (mut follow_ms, mut failure) = (i64::MAX, None);
-        for (link, follower, outcome) in concurrently(steps).await {
-            follow_ms = follow_ms.min(follower.due_ms(committed(&self.safe, &link.source)));
-            self.followers.insert(link.source.clone(), follower);
+        for (link, due_ms, track, placed, outcome) in concurrently(steps).await {
+            follow_ms = follow_ms.min(due_ms);
+            self.tracks.insert(link.source.clone(), track);
+            if placed != Placed::default() {
+                self.placed.insert(link.source.clone(), placed);
+            }
             match outcome {
                 Ok(true) => self.updated_ms = Some(now_ms),
                 Ok(false) => {}
@@ -242,22 +300,28 @@ impl Group {
     }
 
     pub(super) fn status(&self, round: &Round<'_>) -> GroupStatus {
-        let has_other_writer = self.followers.values().any(|it| it.has_other_writer(round.now_ms));
+        let has_other_writer =
+            self.tracks.values().any(|it| it.follower.has_other_writer(round.now_ms));
+        let differences = self.differences(round.mode);
         let patience_ms = if round.mode == Mode::Running { BEHIND_MS } else { 0 };
         let is_long = |since_ms: i64| round.now_ms - since_ms >= patience_ms;
-        let waits_long =
-            self.safe.is_empty() || self.replaced_barriers > 0 || is_long(self.barrier_since_ms);
+        let waits_long = self.safe.offsets.is_empty()
+            || self.replaced_barriers > 0
+            || is_long(self.barrier_since_ms);
         let (state, note) = match &self.failure {
             Some((error, _)) => (GroupState::Failed, Some(error.clone())),
             None if self.is_active_at_target || has_other_writer => {
                 (GroupState::ActiveAtTarget, None)
             }
+            None if differences.is_ahead() => (GroupState::Ahead, self.note(&differences)),
             None if self.barrier.is_some() && waits_long => {
                 let note = "The offsets wait until the group's retries are copied or held.";
                 (GroupState::Behind, Some(note.to_owned()))
             }
-            None if self.behind_since_ms.is_some_and(is_long) => (GroupState::Behind, self.note()),
-            None => (GroupState::Synchronized, self.note()),
+            None if self.behind_since_ms.is_some_and(is_long) => {
+                (GroupState::Behind, self.note(&differences))
+            }
+            None => (GroupState::Synchronized, self.note(&differences)),
         };
         let notes: Vec<String> = self.unread_note(round).into_iter().chain(note).collect();
         let note = (!notes.is_empty()).then(|| notes.join(" "));
@@ -270,22 +334,34 @@ impl Group {
         if round.context.definition().start == Start::Earliest || round.mode == Mode::Failover {
             return None;
         }
-        let unread = self.followers.iter();
-        let unread = unread.filter(|(queue, it)| it.began_after(committed(&self.current, queue)));
-        let topic = unread.map(|(queue, _)| &queue.topic).min()?;
-        Some(format!("{UNREAD_NOTE} in `{topic}`, which are not copied."))
+        let mut unread = Count::default();
+        for (queue, track) in &self.tracks {
+            unread.add(&queue.topic, track.follower.uncopied_from(self.current.committed(queue)));
+        }
+        Some(format!("{UNREAD_NOTE}, which are not copied: up to {}.", unread.text()?))
     }
 
-    fn note(&self) -> Option<String> {
-        let blocked = self.followers.iter().filter(|(_, follower)| follower.is_blocked());
-        let blocked = blocked.map(|(queue, _)| &queue.topic).min().map(|topic| {
-            format!("An offset in `{topic}` stays before a message at the target that did not come from the source.")
-        });
-        self.setback.note().map(str::to_owned).or(blocked)
+    fn differences(&self, mode: Mode) -> Differences<'_> {
+        let mut all = Differences::default();
+        for (queue, track) in &self.tracks {
+            let [acknowledged, waiting] =
+                track.uncopied(mode, goal(&self.current, &self.safe, queue, false));
+            all.ahead.add(&queue.topic, track.ahead());
+            all.acknowledged.add(&queue.topic, acknowledged);
+            all.waiting.add(&queue.topic, waiting);
+            all.blocked.add(&queue.topic, track.blocked);
+        }
+        self.pops.uncopied().for_each(|(topic, messages)| all.delivered.add(topic, messages));
+        all
+    }
+
+    fn note(&self, differences: &Differences<'_>) -> Option<String> {
+        let notes: Vec<String> = differences.sentences().chain(self.setback.note()).collect();
+        (!notes.is_empty()).then(|| notes.join(" "))
     }
 }
 
-/// A queue without an offset gets one before its first message, because a consumer might otherwise start at its end.
-fn committed(offsets: &Offsets, queue: &Queue) -> i64 {
-    offsets.get(queue).copied().unwrap_or(0)
+fn goal<'a>(current: &Position, safe: &'a Position, queue: &Queue, is_former: bool) -> Goal<'a> {
+    let (current, ledgers) = (current.offsets.get(queue).copied(), safe.ledgers.get(queue));
+    Goal { current, committed: safe.committed(queue), ledgers, is_former }
 }

@@ -98,9 +98,9 @@ impl Poller {
         failure.map_or(Ok(()), |failed| Err(site.describe(failed)))
     }
 
-    /// Returns all offsets if any has changed since the previous call.
-    pub(super) fn take_changed(&mut self) -> Option<ByGroup> {
-        std::mem::take(&mut self.is_changed).then(|| {
+    /// Returns all offsets if any has changed since the previous call, or with `anyway`.
+    pub(super) fn take_changed(&mut self, anyway: bool) -> Option<ByGroup> {
+        (std::mem::take(&mut self.is_changed) || anyway).then(|| {
             let mut all = ByGroup::new();
             for (group, offsets) in self.brokers.values().flat_map(|it| it.offsets.iter().flatten())
             {
@@ -289,7 +289,7 @@ impl Broker {
 }
 
 /// Returns the offset of a group, whose name has no namespace.
-pub(super) async fn committed(
+pub(crate) async fn committed(
     site: &Site,
     group: &str,
     queue: &Queue,

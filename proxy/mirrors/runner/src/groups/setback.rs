@@ -15,6 +15,7 @@ use protocol::name::{RETRY_PREFIX, retry_topic};
 use protocol::reply::ReplyCode;
 use worker::Queue;
 
+use super::notes::counted;
 use super::offsets::Offsets;
 use super::round::{Round, concurrently};
 use crate::site::unless_denied;
@@ -47,6 +48,8 @@ pub(super) struct Setback {
     histories: HashMap<Queue, History>,
     /// Set while an offset differs from the source's.
     reason: Option<Reason>,
+    /// The sum of these differences.
+    messages: i64,
 }
 
 impl Setback {
@@ -59,8 +62,8 @@ impl Setback {
         self.reason.is_some_and(|reason| reason != Reason::PopRetries)
     }
 
-    pub(super) fn note(&self) -> Option<&'static str> {
-        Some(match self.reason? {
+    pub(super) fn note(&self) -> Option<String> {
+        let cause = match self.reason? {
             Reason::Pops => {
                 "The group pops from Apache RocketMQ, so its offsets are set back by `popSafety`. A message that \
                  a consumer keeps invisible for longer is not protected."
@@ -74,7 +77,8 @@ impl Setback {
             Reason::UnreadableRetries => {
                 "The source does not permit reading the retries that wait, so the offsets are set back by `popSafety`."
             }
-        })
+        };
+        Some(format!("{cause} A switch repeats up to {}.", counted(self.messages, "message")))
     }
 
     /// Checks whether the group pops the topics in which it has moved. Call it after the offsets were read.
@@ -136,7 +140,7 @@ impl Setback {
         let policy = round.catalog.config(group).map(|it| it.group_retry_policy.clone());
         let [first_ms, longest_ms] = back_offs(policy.unwrap_or_default());
         let mut result = offsets.clone();
-        self.reason = None;
+        (self.reason, self.messages) = (None, 0);
         for (queue, offset) in &mut result {
             let reason = match self.popped.contains(&queue.topic) {
                 true if queue.topic.starts_with(RETRY_PREFIX) => Reason::PopRetries,
@@ -155,6 +159,7 @@ impl Setback {
             };
             let history = self.histories.entry(queue.clone()).or_default();
             let earlier = history.record(round.now_ms, *offset, safety_ms).unwrap_or(0);
+            self.messages += *offset - earlier;
             if std::mem::replace(offset, earlier) != earlier {
                 self.reason = Some(self.reason.map_or(reason, |known| known.min(reason)));
             }

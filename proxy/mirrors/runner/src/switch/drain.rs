@@ -99,7 +99,11 @@ pub(crate) async fn preview(
         }
         worker::Result::<_>::Ok(blockers)
     };
-    let outcome = tokio::time::timeout(PREVIEW_TIME, Box::pin(looking)).await;
+    let (outcome, leftovers) = tokio::join!(
+        tokio::time::timeout(PREVIEW_TIME, Box::pin(looking)),
+        Box::pin(groups::leftovers::preview(context, PREVIEW_TIME))
+    );
+    drain.warnings.extend(leftovers);
     let outcome = outcome.unwrap_or_else(|_| Err(UNCONFIRMED.into()));
     let blockers = outcome.unwrap_or_else(|reason| vec![reason.into()]);
     SwitchReport { blockers, warnings: drain.warnings, ..SwitchReport::default() }

@@ -163,11 +163,16 @@ pub(super) fn groups(server: &Server, groups: &[GroupStatus], limit: usize) -> R
     })
 }
 
-pub(super) fn followers(server: &Server, mut all: Vec<FollowerStatus>, limit: usize) -> Result<()> {
-    all.sort_by_key(|it| (it.note.is_none(), Reverse(it.unprocessed)));
-    table(server, (all, limit), ["FOLLOWER", "KIND", "UNPROCESSED", "NOTE"], |it| {
-        [it.name, words(it.kind), it.unprocessed.to_string(), or_empty(it.note)]
-    })
+/// The notes of the groups as lines of a plan, beginning with the groups that are not synchronized.
+pub(super) fn notes(groups: &[GroupStatus], limit: usize) -> Vec<String> {
+    let mut noted: Vec<_> = groups.iter().filter_map(|it| Some((it, it.note.as_ref()?))).collect();
+    noted.sort_by_key(|(it, _)| it.state == GroupState::Synchronized);
+    let line =
+        |(it, note): &(&GroupStatus, &String)| format!("warning: group `{}`: {note}", it.group);
+    let more = noted.len().saturating_sub(limit);
+    let rest =
+        format!("warning: {more} more groups have notes; `ferromq mirror show --all` lists them");
+    noted.iter().take(limit).map(line).chain((more > 0).then_some(rest)).collect()
 }
 
 /// Prints the queues that have uncopied messages. With `all`, only the queues that are known to be empty are left out.

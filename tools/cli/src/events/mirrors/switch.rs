@@ -132,6 +132,7 @@ fn plan(mirror: Mirror, goal: Phase) -> Vec<String> {
     ];
     let problems = status.problems.iter().take(ROWS_DEFAULT);
     lines.extend(problems.map(|it| format!("{}: {}", show::severity(it), it.message)));
+    lines.extend(show::notes(&status.groups, ROWS_DEFAULT));
     if let Some(report) = status.switch.filter(|_| goal == Phase::Promoted) {
         lines.extend(report.blockers.iter().map(|it| format!("blocked by: {it}")));
         lines.extend(report.warnings.iter().map(|it| format!("warning: {it}")));

@@ -1,0 +1,246 @@
+//! Copies the retries and dead letters that the mirror has passed while their topic was not mirrored.
+//!
+//! The queues of a group are shared by all its topics. A pass compares the passed part of such a queue with the copies at
+//! the target, so it can be interrupted and repeated at any moment. The late copies follow the newer ones in their queue.
+
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+
+use backend::append::AppendError;
+use mirror::batch::{Batch, Route};
+use mirror::checkpoint::Checkpoint;
+use mirror::mark::Mark;
+use mirror::ranges;
+use mirror::rewrite::{self, Hop};
+use protocol::flows::hash;
+use protocol::name::{DEAD_LETTER_PREFIX, retry_group};
+use protocol::record::Record;
+use protocol::reply::ReplyCode;
+use serde::{Deserialize, Serialize};
+use worker::{Commit, Output, Queue, topics};
+
+use super::sends::send_run;
+use super::task::rename;
+use crate::checkpoints::Slot;
+use crate::context::{Context, Link};
+use crate::groups::{committed, pull};
+
+const KEY_PREFIX: &str = "backfill/";
+const READ_MESSAGES: i64 = 32;
+/// Each append of late copies counts from this sequence number, so that no translation of offsets jumps over them.
+const SEQUENCE: u64 = 1 << 62;
+
+/// The numbers of messages that the target has refused, by their group and their original topic.
+pub(crate) type Refused = BTreeMap<(String, String), u64>;
+
+/// How far a queue was compared.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Cursor {
+    /// A hash of the topic patterns and of the generation of the queue. With another one, the comparison begins again.
+    selection: u64,
+    /// The values of the checkpoint at that time.
+    next: i64,
+    sequence: u64,
+    /// The copies of later messages are at or after this target offset.
+    target: i64,
+    /// By the original topic.
+    refused: BTreeMap<String, u64>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Backfill {
+    /// The position up to which each queue is complete, and its refused messages.
+    done: HashMap<Queue, (i64, BTreeMap<String, u64>)>,
+}
+
+struct Pass<'a> {
+    context: &'a Context,
+    link: &'a Link,
+    slot: Slot,
+    key: String,
+    /// The stored cursor, and its offset in the table.
+    cursor: Cursor,
+    offset: Option<i64>,
+}
+
+impl Backfill {
+    /// Completes all retry and dead-letter queues. Without `writes`, it only reads the earlier refusals.
+    pub(crate) async fn pass(
+        &mut self,
+        context: &Context,
+        checkpoints: &HashMap<Queue, Checkpoint>,
+        writes: bool,
+    ) -> worker::Result<Refused> {
+        let (topics, mut all, mut failure) = (context.topics(), Refused::new(), None);
+        for (name, topic) in &*topics {
+            let Some(group) = retry_group(name).or(name.strip_prefix(DEAD_LETTER_PREFIX)) else {
+                continue;
+            };
+            for link in &topic.links {
+                let checkpoint = checkpoints.get(&link.source);
+                let Some(next) = checkpoint.filter(|it| has_filtered(it)).map(|it| it.next) else {
+                    continue;
+                };
+                if self.done.get(&link.source).is_none_or(|(done, _)| *done != next) {
+                    match Box::pin(complete(context, link, retry_group(name), writes)).await {
+                        Ok(refused) => drop(self.done.insert(link.source.clone(), (next, refused))),
+                        Err(error) => failure = Some(error),
+                    }
+                }
+                for (topic, count) in self.done.get(&link.source).into_iter().flat_map(|it| &it.1) {
+                    *all.entry((group.to_owned(), topic.clone())).or_default() += count;
+                }
+            }
+        }
+        failure.map_or(Ok(all), Err)
+    }
+}
+
+/// Whether the mirror may have passed a message without copying it.
+fn has_filtered(checkpoint: &Checkpoint) -> bool {
+    checkpoint.generation > 0
+        || checkpoint.sequence + checkpoint.skipped != checkpoint.next.abs_diff(checkpoint.first)
+}
+
+/// Completes one queue, and returns its refused messages. `consumer` is the group if the queue has its retries.
+async fn complete(
+    context: &Context,
+    link: &Link,
+    consumer: Option<&str>,
+    writes: bool,
+) -> worker::Result<BTreeMap<String, u64>> {
+    let (slot, definition) = (Slot::read(context, link).await?, context.definition());
+    let checkpoint = slot.checkpoint.clone().unwrap_or_default();
+    let patterns = [definition.topics.join(" "), definition.exclude_topics.join(" ")].join("\n");
+    let selection = hash(&[patterns.as_bytes(), &checkpoint.generation.to_be_bytes()]);
+    let key = format!("{KEY_PREFIX}{}/{}", link.source.topic, link.source.text());
+    let row = slot.table.read(&key).await?;
+    let stored = row.as_ref().and_then(|it| serde_json::from_slice::<Cursor>(&it.value).ok());
+    let cursor = stored.filter(|it| it.selection == selection && it.next <= checkpoint.next);
+    let cursor =
+        cursor.unwrap_or(Cursor { selection, next: checkpoint.first, ..Cursor::default() });
+    let copies = checkpoint.sequence.saturating_sub(cursor.sequence);
+    let is_whole = checkpoint.generation == 0 && copies == checkpoint.next.abs_diff(cursor.next);
+    if !writes || is_whole || cursor.next == checkpoint.next {
+        return Ok(cursor.refused);
+    }
+    let mut first = cursor.next;
+    if let Some(group) = consumer {
+        let offset = committed(&context.source, group, &link.source).await;
+        first = first.max(offset.map_err(|it| context.source.describe(&it))?.unwrap_or(0));
+    }
+    let mut pass = Pass { context, link, slot, key, cursor, offset: row.map(|it| it.offset) };
+    let (copied, target) = pass.read_target(&checkpoint).await?;
+    let (mut refused, passed) = (pass.cursor.refused.clone(), first..checkpoint.next);
+    pass.copy(&ranges::without(&[passed], &copied), &mut refused).await?;
+    let Checkpoint { next, sequence, .. } = checkpoint;
+    let cursor = Cursor { selection, next, sequence, target, refused };
+    let value = serde_json::to_vec(&cursor).map_err(|error| error.to_string())?;
+    let written = pass.slot.table.write(&pass.key, pass.offset, &value).await?;
+    written.map(|_| cursor.refused).ok_or_else(|| "another proxy compares the same queue".into())
+}
+
+impl Pass<'_> {
+    /// Returns the source offsets that have a copy behind the cursor, and the target offset for the next cursor.
+    async fn read_target(&self, checkpoint: &Checkpoint) -> worker::Result<(Vec<Range<i64>>, i64)> {
+        let (site, source) = (&self.context.target, &self.link.source);
+        let own = (self.context.source.name(), &*source.broker, source.id, checkpoint.generation);
+        let (mut copied, mut offset, mut later) = (Vec::new(), self.cursor.target, None);
+        loop {
+            let pulled = pull(site, &self.link.target, offset, READ_MESSAGES).await;
+            let Ok(records) = pulled.map_err(|it| site.describe(&it))? else { break };
+            let before = offset;
+            for record in topics::decode(&records) {
+                offset = record.queue_offset + 1;
+                let place = Mark::of(&record).map(|mark| mark.from);
+                match place.filter(|it| (it.site, it.broker, it.queue, it.generation) == own) {
+                    Some(it) if it.offset < checkpoint.next => ranges::push(&mut copied, it.offset),
+                    Some(_) => later = later.or(Some(record.queue_offset)),
+                    None => {}
+                }
+            }
+            offset = offset.max(before + 1);
+        }
+        copied.sort_by_key(|range| range.start);
+        Ok((copied, later.unwrap_or(offset)))
+    }
+
+    /// Copies the messages of mirrored topics at these source offsets.
+    async fn copy(
+        &mut self,
+        missing: &[Range<i64>],
+        refused: &mut BTreeMap<String, u64>,
+    ) -> worker::Result<()> {
+        let (context, mut read_until) = (self.context, 0);
+        for range in missing {
+            while range.start.max(read_until) < range.end {
+                let offset = range.start.max(read_until);
+                let pulled = pull(&context.source, &self.link.source, offset, READ_MESSAGES).await;
+                let Ok(bytes) = pulled.map_err(|it| context.source.describe(&it))? else {
+                    return Ok(());
+                };
+                let mut records: Vec<Record<'_>> = topics::decode(&bytes).collect();
+                read_until = records.last().map_or(offset, |it| it.queue_offset.max(offset)) + 1;
+                records.retain(|it| {
+                    let index = missing.partition_point(|range| range.end <= it.queue_offset);
+                    missing.get(index).is_some_and(|range| range.contains(&it.queue_offset))
+                });
+                if self.slot.is_atomic && self.store(&records).await? {
+                    continue;
+                }
+                for record in &records {
+                    if !self.store(std::slice::from_ref(record)).await? {
+                        let topic = rewrite::original_topic(record).unwrap_or(record.topic);
+                        *refused.entry(topic.to_owned()).or_default() += 1;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the target refuses the copies for good. RocketMQ gets one at a time.
+    async fn store(&mut self, records: &[Record<'_>]) -> worker::Result<bool> {
+        let (context, Link { source, target, .. }) = (self.context, self.link);
+        let (definition, rename) = (context.definition(), |it: &str| rename(context, source, it));
+        let (from_site, to_site) = (&definition.from.site, &definition.to.site);
+        let route = Route {
+            hop: Hop { from_site, to_site, hops: definition.hops },
+            source_broker: &source.broker,
+            source_queue: source.id,
+            target_topic: &target.topic,
+            target_queue: target.id,
+            originals: Some(&rename),
+        };
+        let generation = self.slot.checkpoint.as_ref().map_or(0, |it| it.generation);
+        let start = Checkpoint { generation, sequence: SEQUENCE, ..Checkpoint::default() };
+        let mut batch = Batch::new(route, &start);
+        records.iter().for_each(|record| batch.add(record.clone()));
+        let entries: Vec<_> = batch.entries().collect();
+        if entries.is_empty() {
+            return Ok(true);
+        }
+        let outcome = if self.slot.is_atomic {
+            let value = serde_json::to_vec(&self.cursor).map_err(|error| error.to_string())?;
+            let (table, output) = (&self.slot.table, Output::Copies(&entries));
+            let commit = Commit { output, ..Commit::new(&self.key, self.offset, &value) };
+            let committed = table.stored.commit(&*table.site.backend()?, commit).await;
+            committed.map(|it| self.offset = Some(it.offset)).map_err(|error| error.cause)
+        } else {
+            send_run(&context.target, &target.broker, &entries).await
+        };
+        match outcome {
+            Ok(()) => {
+                context.counters.copied_messages.add(entries.len() as u64);
+                Ok(true)
+            }
+            Err(AppendError::Failed(failed) | AppendError::Invalid { refusal: failed, .. })
+                if failed.has_code(ReplyCode::MessageIllegal) =>
+            {
+                Ok(false)
+            }
+            Err(error) => Err(format!("cannot store copies in `{}`: {error}", target.topic).into()),
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Purges the dead letters at the target that were redriven or purged at the source, so that they are not pending twice.
+
+use std::collections::{HashMap, HashSet};
+use std::ops::Range;
+
+use backend::Failed;
+use mirror::ranges;
+use mirror::translate::{Message, Page, Reader as _, Side};
+use protocol::body::{DeadLetterList, DeadLetterOffsets, dead_letter_index, dead_letter_offsets};
+use protocol::flows::hash;
+use protocol::frame::Command;
+use protocol::header::dead_letter::{GetDeadLetters, SettleDeadLetters};
+use protocol::header::offset::GetMinOffset;
+use protocol::json::{self, Dialect};
+use protocol::name::{DEAD_LETTER_PREFIX, retry_topic};
+use protocol::request::Request as _;
+use remoting::pool::successful;
+use worker::Queue;
+
+use super::notes::counted;
+use super::reader::LinkReader;
+use super::round::Round;
+use crate::context::Link;
+use crate::gauge;
+use crate::site::{self, Site, TIMEOUT, unless_denied};
+
+const READ_MESSAGES: i64 = 256;
+/// The number of ranges in one purge.
+const RANGES_MAX: usize = 1000;
+
+type Ranges = Vec<Range<i64>>;
+
+#[derive(Debug, Default)]
+pub(super) struct DeadLetters {
+    /// The settled source offsets that the target has followed, with the generation of their queue.
+    followed: HashMap<Queue, (u32, Ranges)>,
+}
+
+impl DeadLetters {
+    /// Returns the warnings for a switch, and the last failure. Without `purges`, it changes nothing.
+    pub(super) async fn follow(
+        &mut self,
+        round: &Round<'_>,
+        purges: bool,
+    ) -> (Vec<String>, Option<String>) {
+        let (mut warnings, mut failure) = (Vec::new(), None);
+        for (name, topic) in round.topics {
+            let Some(group) = name.strip_prefix(DEAD_LETTER_PREFIX) else { continue };
+            let (mut early, mut settled) = (0, 0);
+            for link in &topic.links {
+                match Box::pin(self.follow_queue(round, group, link, purges)).await {
+                    Ok(counts) => (early, settled) = (early + counts[0], settled + counts[1]),
+                    Err(error) => {
+                        failure = Some(format!(
+                            "Cannot compare the dead letters of the group `{group}`: {error}."
+                        ))
+                    }
+                }
+            }
+            warnings.extend((early > 0).then(|| {
+                let letters = counted(early, "dead letter");
+                format!("The group `{group}` has {letters} from before the mirror's `start`, which the target lacks.")
+            }));
+            warnings.extend((settled > 0).then(|| {
+                let letters = counted(settled, "dead letter");
+                format!(
+                    "The target still lists up to {letters} of the group `{group}` that the source has redriven or purged."
+                )
+            }));
+        }
+        (warnings, failure)
+    }
+
+    /// Returns the number of pending dead letters before the first copy, and of settled ones that the target keeps.
+    async fn follow_queue(
+        &mut self,
+        round: &Round<'_>,
+        group: &str,
+        link: &Link,
+        purges: bool,
+    ) -> worker::Result<[i64; 2]> {
+        let (source, target) = (&round.context.source, &round.context.target);
+        let progress = round.progress(link, 0).await?;
+        if progress.copied == 0 {
+            return Ok([0; 2]);
+        }
+        let open = pending(source, group, &link.source).await.map_err(|it| source.describe(&it))?;
+        let Some(open) = open else { return Ok([0; 2]) };
+        let early = match progress.generation {
+            0 => ranges::count(&ranges::without(&open, &one(progress.generation_start..i64::MAX))),
+            _ => 0,
+        };
+        let request = GetMinOffset { topic: link.source.topic.clone(), queue_id: link.source.id };
+        let first = source.ask(&link.source.broker, &request).await;
+        let first = first.map_err(|it| source.describe(&it))?.0.offset;
+        let settled = ranges::without(&one(first..progress.copied), &open);
+        let known = self.followed.get(&link.source).filter(|it| it.0 == progress.generation);
+        let new = ranges::without(&settled, known.map_or(&[], |it| &it.1));
+        if new.is_empty() {
+            return Ok([early, 0]);
+        }
+        let listed =
+            pending(target, group, &link.target).await.map_err(|it| target.describe(&it))?;
+        let Some(listed) = listed else { return Ok([early, ranges::count(&new)]) };
+        if !purges {
+            return Ok([early, 0]);
+        }
+        let copies = find_copies(round, link, &new, &listed).await?;
+        if !copies.is_empty() {
+            let is_purged = has_redriven_copies(round, group, &link.source.broker).await?
+                && purge(target, group, &link.target, &copies)
+                    .await
+                    .map_err(|it| target.describe(&it))?;
+            if !is_purged {
+                return Ok([early, ranges::count(&copies)]);
+            }
+        }
+        self.followed.insert(link.source.clone(), (progress.generation, settled));
+        Ok([early, 0])
+    }
+}
+
+fn one(range: Range<i64>) -> [Range<i64>; 1] {
+    [range]
+}
+
+/// The offsets of the pending dead letters in a queue, or `None` if the broker does not tell.
+async fn pending(site: &Site, group: &str, queue: &Queue) -> Result<Option<Ranges>, Failed> {
+    if !site.kind(&queue.broker).await?.stores_copies {
+        return Ok(None);
+    }
+    let request = GetDeadLetters { consumer_group: Some(site.full_name(group)) };
+    let Some((_, reply)) = unless_denied(site.ask(&queue.broker, &request).await)? else {
+        return Ok(None);
+    };
+    let indexes = site::read::<DeadLetterList>(&reply)?.groups.into_iter().flat_map(|it| it.ranges);
+    let of_queue = indexes.map(|it| dead_letter_offsets(&it)).filter(|it| it.0 == queue.id);
+    Ok(Some(of_queue.map(|(_, offsets)| offsets).collect()))
+}
+
+/// Returns the `listed` offsets at the target whose messages are at the `settled` offsets of the source.
+async fn find_copies(
+    round: &Round<'_>,
+    link: &Link,
+    settled: &[Range<i64>],
+    listed: &[Range<i64>],
+) -> Result<Ranges, String> {
+    let (mut reader, mut ids, mut copies) =
+        (LinkReader { round, link }, HashSet::new(), Vec::new());
+    if listed.is_empty() {
+        return Ok(copies);
+    }
+    for (side, all) in [(Side::Source, settled), (Side::Target, listed)] {
+        for &Range { mut start, end } in all {
+            while start < end {
+                let page = reader.read(side, start, READ_MESSAGES.min(end - start)).await?;
+                let Page::Messages(messages) = page else { break };
+                for message in messages.iter().filter(|it| (start..end).contains(&it.offset)) {
+                    match (side, id(message)) {
+                        (Side::Source, id) => ids.extend(id),
+                        (_, Some(id)) if ids.contains(&id) => {
+                            ranges::push(&mut copies, message.offset)
+                        }
+                        _ => {}
+                    }
+                }
+                start = messages.last().map_or(end, |last| last.offset.max(start) + 1);
+            }
+        }
+    }
+    Ok(copies)
+}
+
+/// A number that a dead letter shares only with its copies, in either direction.
+fn id(message: &Message) -> Option<u64> {
+    let (origin, offset) = message.origin.as_ref()?;
+    let numbers = [origin.queue.into(), *offset, message.born_ms].map(i64::to_be_bytes);
+    Some(hash(&[origin.site.as_bytes(), origin.broker.as_bytes(), numbers.as_flattened()]))
+}
+
+/// Whether the mirror has passed the end of the queue to which a broker redrives. Until then, a failover needs the dead letters.
+async fn has_redriven_copies(round: &Round<'_>, group: &str, broker: &str) -> worker::Result<bool> {
+    let (source, name) = (&round.context.source, retry_topic(group));
+    let queue = Queue { topic: source.full_name(&name), broker: broker.to_owned(), id: 0 };
+    let end = gauge::end(source, &queue).await.map_err(|it| source.describe(&it))?;
+    let mut links = round.topics.get(&name).into_iter().flat_map(|topic| &topic.links);
+    match links.find(|link| link.source == queue) {
+        Some(link) => Ok(round.progress(link, 0).await?.copied >= end),
+        None => Ok(end == 0),
+    }
+}
+
+/// Returns false if the target does not permit it.
+async fn purge(
+    site: &Site,
+    group: &str,
+    queue: &Queue,
+    all: &[Range<i64>],
+) -> Result<bool, Failed> {
+    let request = SettleDeadLetters { consumer_group: site.full_name(group), redrive: false };
+    let index = |offset| dead_letter_index(queue.id, offset);
+    for part in all.chunks(RANGES_MAX) {
+        let ranges = part.iter().map(|it| index(it.start)..index(it.end)).collect();
+        let body = json::write(&DeadLetterOffsets { ranges }, Dialect::Standard);
+        let command = Command::request(SettleDeadLetters::CODE.to_wire(), &request).with_body(body);
+        if unless_denied(site.call(&queue.broker, command, TIMEOUT).await.and_then(successful))?
+            .is_none()
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

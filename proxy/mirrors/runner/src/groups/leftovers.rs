@@ -1,0 +1,169 @@
+//! The slow work beside the offsets, and the warnings about everything that a switch leaves at the source.
+//!
+//! The running mirror stores the warnings, because a failover cannot ask the source.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mirror::report::SwitchReport;
+use remoting::clock;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Catalog;
+use super::dead_letters::DeadLetters;
+use super::notes::Count;
+use super::round::{Mode, Round};
+use super::untranslated;
+use crate::checkpoints;
+use crate::context::Context;
+use crate::copy::backfill::Backfill;
+
+const KEY: &str = "leftovers";
+/// The pause between two passes over the retries and dead letters.
+const PAUSE: Duration = Duration::from_secs(5);
+/// How often the state that cannot be translated is counted.
+const COUNT_PERIOD_MS: i64 = 60_000;
+const WARNINGS_MAX: usize = 50;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Leftovers {
+    warnings: Vec<String>,
+    /// The retries and dead letters that the target has refused.
+    uncopied: u64,
+    /// The checks that have failed. They are not stored, because the outage before a failover would fill the report.
+    #[serde(skip)]
+    failures: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+struct Survey {
+    backfill: Backfill,
+    dead_letters: DeadLetters,
+    /// The warnings of `untranslated`, and the time at which they are renewed.
+    untranslated: Vec<String>,
+    count_ms: i64,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(context: &Context) {
+    let (mut survey, mut stored, mut topics) =
+        (Survey::default(), None, context.topics.subscribe());
+    loop {
+        if !topics.borrow_and_update().is_empty() {
+            let leftovers = Box::pin(survey.pass(context, true)).await;
+            if stored.is_none() {
+                stored = load(context).await.ok();
+            }
+            // A pass with a failure may lack warnings that still hold.
+            let is_news = |known: &Leftovers| match leftovers.failures.is_empty() {
+                true => known.warnings != leftovers.warnings,
+                false => leftovers.warnings.iter().any(|it| !known.warnings.contains(it)),
+            };
+            if stored.as_ref().is_some_and(is_news)
+                && let Ok(value) = serde_json::to_vec(&leftovers)
+                && context.home.put(KEY, &value).await.is_ok()
+            {
+                stored = Some(leftovers);
+            }
+        }
+        if tokio::time::timeout(PAUSE, topics.changed()).await.is_ok() {
+            survey.count_ms = 0;
+        }
+    }
+}
+
+/// Returns the warnings for the plan of a promotion. It changes nothing.
+pub(crate) async fn preview(context: &Context, limit: Duration) -> Vec<String> {
+    match tokio::time::timeout(limit, Box::pin(Survey::default().pass(context, false))).await {
+        Ok(leftovers) => [leftovers.warnings, leftovers.failures].concat(),
+        Err(_) => load(context).await.unwrap_or_default().warnings,
+    }
+}
+
+/// Completes the retries and dead letters after the queues are fenced, and adds to the report what is left.
+pub(crate) async fn finish(context: &Context, report: &mut SwitchReport) {
+    let leftovers = match report.is_failover {
+        true => load(context).await.unwrap_or_else(|error| Leftovers {
+            warnings: vec![format!("Cannot read the last warnings of the mirror: {error}.")],
+            ..Leftovers::default()
+        }),
+        false => Box::pin(Survey::default().pass(context, true)).await,
+    };
+    report.uncopied_messages += leftovers.uncopied;
+    report.warnings.extend(leftovers.warnings.into_iter().chain(leftovers.failures));
+}
+
+async fn load(context: &Context) -> worker::Result<Leftovers> {
+    let row = context.home.read(KEY).await?;
+    Ok(row.and_then(|it| serde_json::from_slice(&it.value).ok()).unwrap_or_default())
+}
+
+impl Survey {
+    async fn pass(&mut self, context: &Context, writes: bool) -> Leftovers {
+        let (topics, catalog) = (context.topics(), Catalog::default());
+        let mut leftovers = Leftovers::default();
+        if let Err(error) = self.copy_retries(context, writes, &mut leftovers).await {
+            leftovers.failures.push(format!(
+                "Cannot check whether the target has the older retries and dead letters of added topics: {error}."
+            ));
+        }
+        let is_due = self.count_ms <= clock::now_ms();
+        let round = Round::new(context, Mode::Running, &topics, &catalog);
+        let (warnings, failure) = self.dead_letters.follow(&round, writes).await;
+        leftovers.warnings.extend(warnings);
+        leftovers.failures.extend(failure);
+        if is_due {
+            let counted = untranslated::warnings(&round).await;
+            // After a failure, the last counts remain the best ones.
+            match counted.map_err(|it| context.source.describe(&it)) {
+                Ok(new) => {
+                    (self.untranslated, self.count_ms) = (new, round.now_ms + COUNT_PERIOD_MS)
+                }
+                Err(error) => leftovers
+                    .failures
+                    .push(format!("Cannot count the positions that are not translated: {error}.")),
+            }
+        }
+        let warnings = &mut leftovers.warnings;
+        warnings.extend(self.untranslated.iter().cloned());
+        let more = warnings.len().saturating_sub(WARNINGS_MAX);
+        warnings.truncate(WARNINGS_MAX);
+        warnings
+            .extend((more > 0).then(|| format!("{more} more warnings about groups are omitted.")));
+        leftovers
+    }
+
+    async fn copy_retries(
+        &mut self,
+        context: &Context,
+        writes: bool,
+        leftovers: &mut Leftovers,
+    ) -> worker::Result<()> {
+        let checkpoints = checkpoints::read_all(context).await?;
+        let mut skipped = Count::default();
+        for (queue, checkpoint) in &checkpoints {
+            skipped.add(&queue.topic, i64::try_from(checkpoint.skipped).unwrap_or(i64::MAX));
+        }
+        leftovers.warnings.extend(skipped.text().map(|it| {
+            format!(
+                "The mirror has skipped {it} because of gaps or refusals, so the target lacks them."
+            )
+        }));
+        let mut by_group = BTreeMap::<_, Count<'_>>::new();
+        let refused = self.backfill.pass(context, &checkpoints, writes).await?;
+        for ((group, topic), count) in &refused {
+            by_group
+                .entry(group)
+                .or_default()
+                .add(topic, i64::try_from(*count).unwrap_or(i64::MAX));
+            leftovers.uncopied += count;
+        }
+        for (group, count) in by_group {
+            leftovers.warnings.extend(count.text().map(|it| {
+                format!("The target has refused older retries or dead letters of the group `{group}`: {it}.")
+            }));
+        }
+        Ok(())
+    }
+}

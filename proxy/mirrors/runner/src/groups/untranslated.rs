@@ -1,0 +1,147 @@
+//! Counts the state at the source that a mirror cannot carry over: positions that it cannot translate, and delayed messages
+//! that it does not hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use backend::Failed;
+use protocol::body::{ConsumerOffsetFile, TimerList};
+use protocol::frame::Command;
+use protocol::header::Empty;
+use protocol::header::timer::ListTimers;
+use protocol::light;
+use protocol::request::RequestCode;
+use remoting::pool::successful;
+
+use super::notes::{Count, counted};
+use super::round::{Round, concurrently};
+use super::{catalog, consumers};
+use crate::context::Context;
+use crate::site::{self, TIMEOUT, unless_denied};
+
+/// The delayed messages of one broker are counted in this many pages of this size at most.
+const TIMER_PAGES: (usize, i32) = (16, 1000);
+/// The number of topics that a broker is asked about singly.
+const TIMER_TOPICS_MAX: usize = 64;
+
+/// Returns one sentence for each group or kind of message that a switch leaves behind.
+pub(super) async fn warnings(round: &Round<'_>) -> Result<Vec<String>, Failed> {
+    let (context, links) = (round.context, round.topics.values().flat_map(|it| &it.links));
+    let brokers: BTreeSet<&str> = links.map(|link| link.source.broker.as_str()).collect();
+    let mut warnings = Vec::from_iter(delayed(round, &brokers).await?);
+    warnings.extend(light_queues(context, &brokers).await?);
+    let groups = catalog::all_names(context, &brokers).await?;
+    let asks: Vec<_> =
+        groups.iter().map(|it| consumers::broadcasting(context, &brokers, it)).collect();
+    for (group, outcome) in groups.iter().zip(concurrently(asks).await) {
+        let Some((count, topics)) = outcome? else { continue };
+        warnings.push(format!(
+            "The group `{group}` has {} of `{}`, whose own offsets are not translated. Delete their offset files and \
+             choose their start at the target, or they miss or repeat messages.",
+            counted(count as i64, "broadcasting consumer"),
+            topics.join("`, `")
+        ));
+    }
+    Ok(warnings)
+}
+
+async fn light_queues(context: &Context, brokers: &BTreeSet<&str>) -> Result<Vec<String>, Failed> {
+    let (site, definition) = (&context.source, context.definition());
+    // The number of queues of each group, and the sum of its offsets.
+    let mut groups = BTreeMap::<String, (i64, i64)>::new();
+    for broker in brokers {
+        let command = Command::request(RequestCode::GetAllConsumerOffset.to_wire(), &Empty {});
+        let reply = unless_denied(site.call(broker, command, TIMEOUT).await.and_then(successful))?;
+        let Some(reply) = reply else { continue };
+        for (key, offsets) in site::read::<ConsumerOffsetFile>(&reply)?.offset_table {
+            let Some((queue, group)) = key.rsplit_once('@').filter(|it| light::is_light(it.0))
+            else {
+                continue;
+            };
+            // A light queue does not name its topics, so it may belong to a mirrored one.
+            let is_mirrored = light::lite_topic(queue).is_none_or(|(parent, _)| {
+                site.short_name(parent).is_some_and(|it| definition.has_topic(&it))
+            });
+            let group = site.short_name(group).filter(|it| is_mirrored && definition.has_group(it));
+            if let Some(group) = group {
+                let (queues, consumed) = groups.entry(group).or_default();
+                (*queues, *consumed) = (*queues + 1, *consumed + offsets.values().sum::<i64>());
+            }
+        }
+    }
+    let describe = |(group, (queues, consumed))| {
+        format!(
+            "The group `{group}` has {} in lite topics or light queues, which a mirror does not translate. At the target \
+             it starts as a new group, and can repeat {} or miss unread ones.",
+            counted(queues, "position"),
+            counted(consumed, "consumed message")
+        )
+    };
+    Ok(groups.into_iter().map(describe).collect())
+}
+
+async fn delayed(round: &Round<'_>, brokers: &BTreeSet<&str>) -> Result<Option<String>, Failed> {
+    let context = round.context;
+    if context.definition().delayed {
+        return Ok(None);
+    }
+    let (mut by_topic, mut is_exact) = (BTreeMap::new(), true);
+    for broker in brokers {
+        if let Some(is_whole) = count_timers(context, broker, None, &mut by_topic).await? {
+            is_exact &= is_whole;
+            continue;
+        }
+        // The user may have access only to the mirrored topics.
+        let mut topics = Vec::new();
+        for topic in round.topics.values() {
+            if context.definition().has_topic(&topic.name)
+                && let Some(link) = topic.links.iter().find(|it| it.source.broker == *broker)
+            {
+                topics.push(link.source.topic.clone());
+            }
+        }
+        is_exact &= topics.len() <= TIMER_TOPICS_MAX;
+        topics.truncate(TIMER_TOPICS_MAX);
+        for topic in topics {
+            is_exact &=
+                count_timers(context, broker, Some(topic), &mut by_topic).await? == Some(true);
+        }
+    }
+    let mut count = Count::default();
+    by_topic.iter().for_each(|(topic, messages)| count.add(topic, *messages));
+    let amount = match (count.text(), is_exact) {
+        (None, true) => return Ok(None),
+        (Some(text), true) => text,
+        (Some(text), false) => format!("at least {text}"),
+        (None, false) => "the source does not show their number".to_owned(),
+    };
+    Ok(Some(format!(
+        "With `delayed: false`, the waiting delayed messages stay at the source: {amount}."
+    )))
+}
+
+/// Adds the delayed messages of mirrored topics on one broker. Returns whether it has seen all, or `None` after a refusal.
+async fn count_timers(
+    context: &Context,
+    broker: &str,
+    topic: Option<String>,
+    by_topic: &mut BTreeMap<String, i64>,
+) -> Result<Option<bool>, Failed> {
+    let (site, (from_ms, until_ms, after, key)) = (&context.source, Default::default());
+    let mut request = ListTimers { topic, from_ms, until_ms, max_num: TIMER_PAGES.1, after, key };
+    for _ in 0..TIMER_PAGES.0 {
+        let Some((page, reply)) = unless_denied(site.ask(broker, &request).await)? else {
+            return Ok(None);
+        };
+        for timer in site::read::<TimerList>(&reply)?.timers {
+            let name = site.short_name(&timer.topic);
+            if let Some(name) = name.filter(|it| context.definition().has_topic(it)) {
+                *by_topic.entry(name).or_default() += 1;
+            }
+        }
+        request.after = page.after;
+        if request.after.is_none() {
+            return Ok(Some(true));
+        }
+    }
+    Ok(Some(false))
+}
