@@ -148,7 +148,7 @@ async fn check_route(
 }
 
 /// The nameservers that answered the last registration; before the first one, those of the configuration.
-fn nameservers(broker: &Broker) -> Vec<String> {
+pub(crate) fn nameservers(broker: &Broker) -> Vec<String> {
     let registered = broker.registered.borrow();
     if registered.is_empty() {
         return broker.config.load().nameservers.clone();
@@ -157,7 +157,7 @@ fn nameservers(broker: &Broker) -> Vec<String> {
 }
 
 /// The body of an answer; an empty one if the nameserver has no such topic or namespace.
-async fn fetch<T: DeserializeOwned + Default>(
+pub(crate) async fn fetch<T: DeserializeOwned + Default>(
     broker: &Broker,
     nameserver: &str,
     request: &impl Request,

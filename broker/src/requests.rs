@@ -27,6 +27,7 @@ use crate::delay::requests as timers;
 use crate::discovery::requests as discovery;
 use crate::figures;
 use crate::history::requests as history;
+use crate::known_groups;
 use crate::lite;
 use crate::moved::{handover, outbox, sync};
 use crate::placement::Check;
@@ -332,6 +333,10 @@ pub const TABLE: &[Request] = &[
     cluster(UPDATE, Code::ApplyScalingChange, Announced(scaling::change)).writes(),
     cluster(UPDATE, Code::ReleaseTimers, BlockingCommitted(scaling::release_timers)).writes(),
     cluster(UPDATE, Code::ImportRecords, BlockingCommitted(scaling::import::records)).writes(),
+    // The list of broker groups. Every user may read it, because it shows whether a result is complete.
+    cluster(GET, Code::GetKnownGroups, AtOnce(known_groups::get)).names(Later),
+    cluster(UPDATE, Code::ShareKnownGroups, Committed(known_groups::merge)).writes().routine(),
+    cluster(UPDATE, Code::UpdateKnownGroups, Committed(known_groups::merge)).writes(),
     // Messages that wait for their time
     topic(GET, Code::ListTimers, Blocking(timers::list)),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),

@@ -456,6 +456,7 @@ impl State {
             }
             Event::DeadLettersRedriven(group) => self.dead_letters.mark_redriven(group),
             Event::GroupStatus(status) => self.set_group_status(status, now_ms),
+            Event::KnownGroups(known) => self.scaling.merge_known_groups(known),
             Event::Imported(cursor) => self.scaling.set_cursor(cursor),
             Event::Timers(change) => self.timers.lock().apply(*change),
             Event::Locked(held) => self.locks.put(held, now_ms),

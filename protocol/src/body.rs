@@ -18,6 +18,7 @@ mod figures;
 mod group;
 mod heartbeat;
 pub mod history;
+pub mod known_groups;
 mod lite;
 mod lock;
 mod mapping;

@@ -285,6 +285,9 @@ requests! {
     300130  BeginBackup:                       Empty                            => Empty,                     Broker;
     300131  ReadBackup:                        Empty                            => Empty,                     Broker;
     300132  EndBackup:                         Empty                            => Empty,                     Broker;
+    300140  GetKnownGroups:                    Empty                            => Empty,                     Broker;
+    300141  ShareKnownGroups:                  Empty                            => Empty,                     Broker;
+    300142  UpdateKnownGroups:                 Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

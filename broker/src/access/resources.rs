@@ -33,7 +33,7 @@ pub enum Resources {
     OptionalHeader,
     /// In its body, which this function reads.
     Body(fn(&Command<'_>, &[Action], &mut Check<'_>) -> Checked),
-    /// Nowhere: the permission is checked later. See [`super::permit::Permit`] for requests about a stored message.
+    /// Nowhere: the permission is checked later, if one is needed. See [`super::permit::Permit`] for requests about a stored message.
     Later,
 }
 

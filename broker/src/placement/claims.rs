@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// The namespace of the claims in the key-value configuration of nameservers.
-pub const NAMESPACE: &str = "FERROMQ_COMPACTED_TOPICS";
+pub use protocol::body::known_groups::CLAIMS_NAMESPACE as NAMESPACE;
 
 /// Pairs of a compacted topic and a broker group that holds it, each as `TOPIC@BROKER`.
 ///

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use auth::Acl;
+use protocol::body::known_groups::KnownGroups;
 use protocol::body::scaling::{GroupStatus, ImportCursor};
 use protocol::body::{
     LockBatchRequestBody, SetMessageRequestModeRequestBody, SubscriptionGroupConfig, TopicConfig,
@@ -89,6 +90,8 @@ pub enum Event {
     DeadLettersRedriven(String),
     /// This broker group is drained, retiring or in service again.
     GroupStatus(GroupStatus),
+    /// Entries to merge into the list of broker groups.
+    KnownGroups(KnownGroups),
     /// The messages before this event came from a retiring broker group.
     Imported(ImportCursor),
 }
@@ -106,6 +109,7 @@ impl Event {
             Self::Locked(held) => return json_line(out, "locked", held),
             Self::Unlocked(held) => return json_line(out, "unlocked", held),
             Self::GroupStatus(status) => return json_line(out, "group-status", status),
+            Self::KnownGroups(known) => return json_line(out, "known-groups", known),
             Self::Imported(cursor) => return json_line(out, "imported", cursor),
             Self::UsersKey(sealed) => format!("users-key {sealed}\n"),
             // A name from `plain_acl.yml` or the configuration may hold any character.
@@ -160,6 +164,7 @@ impl Event {
             "locked" => Self::Locked(json::read(rest.as_bytes()).ok()?),
             "unlocked" => Self::Unlocked(json::read(rest.as_bytes()).ok()?),
             "group-status" => Self::GroupStatus(json::read(rest.as_bytes()).ok()?),
+            "known-groups" => Self::KnownGroups(json::read(rest.as_bytes()).ok()?),
             "imported" => Self::Imported(json::read(rest.as_bytes()).ok()?),
             "users-key" => Self::UsersKey(word()?),
             "user-deleted" => Self::UserDeleted(rest.to_owned()),
@@ -309,6 +314,7 @@ mod tests {
     fn the_lines_of_a_retirement_keep_their_format() {
         for line in [
             r#"group-status {"phase":"closed","drainedMs":7,"retirement":{"id":5,"target":"b","moving":{"t":6}},"hasReleasedTimers":true}"#,
+            r#"known-groups {"groups":{"a":{"version":1,"cluster":"c"}}}"#,
             r#"imported {"source":"a","retirement":5,"topic":"t","queueId":1,"position":901,"offset":4,"count":3,"storedMs":7}"#,
         ] {
             let mut text = Vec::new();

@@ -1,8 +1,10 @@
-//! Whether this broker group is drained or retiring, and how much it has imported from retiring groups.
+//! Whether this broker group is drained or retiring, which other groups it knows, and how much it has imported from
+//! retiring groups.
 
 use std::collections::HashMap;
 
 use parking_lot::RwLock;
+use protocol::body::known_groups::KnownGroups;
 use protocol::body::scaling::{GroupStatus, ImportCursor, Phase};
 
 use super::events::Event;
@@ -10,6 +12,7 @@ use super::events::Event;
 #[derive(Debug, Default)]
 pub struct Scaling {
     status: RwLock<GroupStatus>,
+    known_groups: RwLock<KnownGroups>,
     /// The cursors by topic. A topic has at most one for each source group and queue.
     cursors: RwLock<HashMap<String, Vec<ImportCursor>>>,
 }
@@ -23,6 +26,10 @@ impl Scaling {
         self.status.read().phase
     }
 
+    pub fn known_groups(&self) -> KnownGroups {
+        self.known_groups.read().clone()
+    }
+
     /// Returns the stored cursor that continues `first`, or `first` if this retirement has imported nothing yet.
     pub fn cursor(&self, first: ImportCursor) -> ImportCursor {
         let cursors = self.cursors.read();
@@ -33,6 +40,10 @@ impl Scaling {
 
     pub(super) fn set_status(&self, status: &GroupStatus) {
         self.status.write().clone_from(status);
+    }
+
+    pub(super) fn merge_known_groups(&self, other: &KnownGroups) {
+        self.known_groups.write().merge(other);
     }
 
     pub(super) fn set_cursor(&self, cursor: &ImportCursor) {
@@ -49,9 +60,11 @@ impl Scaling {
 
     pub(super) fn events(&self) -> Vec<Event> {
         let status = Some(self.status()).filter(|it| *it != GroupStatus::default());
+        let known = Some(self.known_groups()).filter(|it| !it.groups.is_empty());
         let cursors = self.cursors.read();
         let cursors = cursors.values().flatten().cloned().map(Event::Imported);
-        status.map(Event::GroupStatus).into_iter().chain(cursors).collect()
+        let single = [status.map(Event::GroupStatus), known.map(Event::KnownGroups)];
+        single.into_iter().flatten().chain(cursors).collect()
     }
 }
 
