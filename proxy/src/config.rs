@@ -202,7 +202,10 @@ const REMOTING_PORT: u16 = 8080;
 const HTTP_PORT: u16 = 5558;
 
 impl Config {
-    pub(crate) fn event_settings(&self) -> rules::Settings {
+    pub(crate) fn event_settings(
+        &self,
+        cluster: Option<admin::cluster::Cluster>,
+    ) -> rules::Settings {
         let near = self.listeners.iter().all(|listener| listener.bind.ip().is_loopback());
         let loopback = std::net::Ipv4Addr::LOCALHOST.into();
         rules::Settings {
@@ -212,6 +215,7 @@ impl Config {
             event_files: self.event_files.clone(),
             body_bytes_max: self.body_bytes_max,
             local_address: self.listeners.first().map_or(loopback, |first| first.bind.ip()),
+            cluster,
         }
     }
 

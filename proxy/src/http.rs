@@ -71,7 +71,7 @@ fn table(
         .merge(events.map(|it| apply_route(it, catalogs)).unwrap_or_default())
         .merge(flows.as_ref().map(flow_api::routes).unwrap_or_default())
         .merge(events.map(|it| mirror_api::routes(&it.mirrors)).unwrap_or_default())
-        .merge(sql_api::routes(context, bridge.clone(), proxy.known_brokers.clone()))
+        .merge(sql_api::routes(context, bridge.clone()))
         .merge(catalog_api::routes(catalogs))
         .merge(messages::routes(context, bridge, flows))
 }

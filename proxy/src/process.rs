@@ -146,11 +146,17 @@ fn serve(
     serving.spawn(acceptor.clone().watch(period, shutdown.clone()).boxed());
     let brokers = Connector::new(&proxy.config.tls)?;
     let health = Health::new(shutdown.clone());
+    // A proxy that shares its process with a broker serves only that broker.
+    let is_remote = matches!(*proxy.backend, Backend::Cluster(_));
+    let remote = cluster.context.admin.clone().ok().filter(|_| is_remote);
+    if let Some(admin) = remote.clone() {
+        serving.spawn(crate::known_groups::record(admin, shutdown.clone()).boxed());
+    }
     let bridge = match proxy.config.event_bridge {
         true => {
             let vault = Vault::open(proxy.config.event_key_file.as_deref())?;
             let (backend, ending) = (proxy.backend.clone(), proxy.ending.clone());
-            let settings = proxy.config.event_settings();
+            let settings = proxy.config.event_settings(remote.map(|it| it.cluster().clone()));
             Some(Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions()))
         }
         false => None,

@@ -55,8 +55,6 @@ pub struct Proxy {
     pub stats: Stats,
     /// The changes that were made through the HTTP API and are not yet reported to a master.
     pub changes: Arc<PendingChanges>,
-    /// The broker groups that SQL queries must not miss.
-    pub known_brokers: Arc<sql_api::KnownBrokers>,
     pub started_ms: i64,
     /// The same by a clock that nobody sets.
     pub started: Instant,
@@ -146,7 +144,6 @@ impl Proxy {
             turn: AtomicUsize::new(0),
             stats: Stats::default(),
             changes: Arc::default(),
-            known_brokers: Arc::default(),
             started_ms: clock::now_ms(),
         })
     }

@@ -214,7 +214,6 @@ impl Reporter {
     async fn brokers(&mut self) -> Vec<String> {
         self.unsupported.retain(|_, answered| answered.elapsed() < UNSUPPORTED_PAUSE);
         let mut brokers = self.proxy.backend.brokers().await.unwrap_or_default();
-        self.proxy.known_brokers.observe(&brokers, clock::now_ms());
         brokers.retain(|broker| !self.unsupported.contains_key(broker));
         brokers
     }

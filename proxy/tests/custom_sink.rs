@@ -111,6 +111,7 @@ async fn start(connectors: &'static [Connector], folder: &Path, shutdown: Shutdo
         event_files: None,
         body_bytes_max: 1024,
         local_address: [127, 0, 0, 1].into(),
+        cluster: None,
     };
     let bridge =
         Bridge::new(Arc::new(local), "test", shutdown, settings, Vault::default(), Vec::new());

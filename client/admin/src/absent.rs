@@ -1,4 +1,4 @@
-//! Finds the hazards of changing a topic or group while a broker group has no master.
+//! Finds the hazards of changing a topic or group while a broker group has no master or is missing.
 
 use futures_util::future::join_all;
 use protocol::body::{ClusterInfo, TopicRouteData};
@@ -43,10 +43,14 @@ impl Object<'_> {
     /// The hazard of a deletion, unless a replica of each group without a master says that it lacks the object.
     pub(crate) async fn revival(self, cluster: &Cluster, info: &ClusterInfo) -> Option<Hazard> {
         for group in info.broker_addr_table.values() {
-            let Some(replica) = address_of(group).filter(|_| Master::of(group).is_none()) else {
+            if Master::of(group).is_some() {
                 continue;
+            }
+            let is_free = match address_of(group) {
+                Some(replica) => self.is_on(cluster, replica).await == Ok(false),
+                None => false,
             };
-            if self.is_on(cluster, replica).await != Ok(false) {
+            if !is_free {
                 let (kind, name) = match self {
                     Self::Topic(name) => ("topic", name.to_owned()),
                     Self::Group(name) => ("group", name.to_owned()),

@@ -129,6 +129,7 @@ impl Admin {
                 all.newest_ms = all.newest_ms.max(found.newest_ms);
             }
         }
+        missing.extend(absent(&cluster).await);
         Ok((counts, missing))
     }
 
@@ -233,7 +234,7 @@ impl Admin {
             if self.cluster.route_if_any(&name::retry_topic(group)).await?.is_none() {
                 self.group(group).await?;
             }
-            return Ok((Vec::new(), Missing::new()));
+            return Ok((Vec::new(), absent(&self.cluster).await));
         };
         let (brokers, cluster) = (brokers_of(&route), self.cluster.with_timeout(PATIENCE));
         let answers =
@@ -245,9 +246,15 @@ impl Admin {
         }
         match missing.first().filter(|_| missing.len() == asked) {
             Some((_, error)) => Err(error.clone()),
-            None => Ok((shares, missing)),
+            None => Ok((shares, [missing, absent(&cluster).await].concat())),
         }
     }
+}
+
+/// The missing broker groups, which may have dead letters although no route shows them.
+async fn absent(cluster: &Cluster) -> Missing {
+    let groups = cluster.missing_groups_if_known().await;
+    groups.into_iter().map(|it| (it.broker.clone(), it.into())).collect()
 }
 
 impl DeadLetterPlan {

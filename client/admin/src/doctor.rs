@@ -117,6 +117,9 @@ impl Admin {
             Box::pin(clocks::of_nameservers(cluster))
         );
         findings.extend(of_clocks);
+        // Without a nameserver, the list of broker groups cannot be read either.
+        let info =
+            if info.broker_addr_table.is_empty() { info } else { cluster.with_missing(info).await };
         let health =
             ask_each(&info, |master| async move { cluster.health_at(&master.address).await });
         let ((reports, of_controllers), of_brokers, health, mut closed, rules, of_groups, dead) = tokio::join!(
@@ -476,7 +479,14 @@ fn safety(info: &ClusterInfo, reports: &[BrokerReport]) -> Vec<Finding> {
         let mut members = reports.iter().filter(|it| it.name == *name);
         let elects = members
             .any(|it| it.settings.get("enableControllerMode").is_some_and(|it| it == "true"));
-        if !group.broker_addrs.contains_key(&0) {
+        if group.broker_addrs.is_empty() {
+            let message = "the broker group is missing: none of its brokers is registered, so its messages cannot be read";
+            let advice = format!(
+                "start its brokers; if it will not return, run `ferromq broker forget {name}`"
+            );
+            findings
+                .push(Finding::problem(subject, message, &advice).coded(Code::NoMaster, values));
+        } else if !group.broker_addrs.contains_key(&0) {
             let advice =
                 "start the other brokers of the group; their logs show what they are waiting for";
             let message = "the broker group has no master, so producers cannot send to it";

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use protocol::body::BrokerData;
 use protocol::reply::ReplyCode;
 use remoting::peer::CallError;
 use remoting::pool::Failed;
@@ -179,6 +180,18 @@ pub struct MissingBroker {
 impl MissingBroker {
     pub(crate) fn new(broker: &str, error: &impl ToString) -> Self {
         Self { broker: broker.to_owned(), error: error.to_string() }
+    }
+
+    /// A group that has only replicas, or no registered broker at all.
+    pub(crate) fn without_master(group: &BrokerData) -> Self {
+        let name = &group.broker_name;
+        if !group.broker_addrs.is_empty() {
+            return Self::new(name, &"it has no master");
+        }
+        let reason = format!(
+            "it has left the nameservers (if it will not return, run `ferromq broker forget {name}`)"
+        );
+        Self::new(name, &reason)
     }
 }
 

@@ -174,13 +174,13 @@ impl Admin {
         let members = self.cluster.member_count(group).await;
         let progress = self.cluster.progress(group, None).await.unwrap_or_default();
         let lag = progress.offset_table.values().map(backlog).sum();
-        let info = self.cluster.info().await?;
+        let info = self.cluster.known_info().await?;
         hazards.extend(Object::Group(group).revival(&self.cluster, &info).await);
         Ok(GroupDeletion { group: group.to_owned(), members, lag, hazards, admin: self.clone() })
     }
 
     async fn group_hazards(&self, group: &str) -> Result<Vec<Hazard>, Error> {
-        let info = self.cluster.info().await?;
+        let info = self.cluster.known_info().await?;
         let absent = Object::Group(group).absent_masters(&self.cluster, &info, None).await?;
         Ok(Hazard::of_group(group).into_iter().chain(absent).collect())
     }

@@ -2,6 +2,8 @@
 //!
 //! A new hazard needs a variant, its row in [`Hazard::summary`], and code in a plan that detects it.
 
+use std::collections::BTreeMap;
+
 use protocol::body::ClusterInfo;
 use protocol::internal;
 use schemars::JsonSchema;
@@ -94,6 +96,20 @@ pub enum Hazard {
         name: String,
         broker: String,
     },
+    /// `compacted` are the compacted topics of the group.
+    ForgottenBroker {
+        broker: String,
+        compacted: Vec<String>,
+    },
+    /// `messages` counts the delayed messages and open transactions of deleted topics, in words.
+    OrphanedMessages {
+        messages: String,
+        topics: Vec<String>,
+    },
+    /// The number of popped messages that consumer groups have not acknowledged.
+    DiscardedRetries {
+        count: i64,
+    },
     /// These broker groups have the topic of a reset, but not its group.
     SkippedQueues {
         brokers: Vec<String>,
@@ -185,6 +201,13 @@ impl Hazard {
                 skipped(&Vec::from_iter(brokers.iter().map(|it| it.broker.clone())))),
             Self::RevivedObject { kind, name, broker } => ("comesBack", Confirmation,
                 format!("leave the {kind} `{name}` on {broker}, which has no master, so that it comes back; repeat the deletion when {broker} has a master")),
+            Self::ForgottenBroker { broker, compacted } => ("forgetsBroker", Confirmation,
+                format!("give up all messages, delayed messages, offsets and archived events on {broker}{}, so that queries, replays, exports and backups succeed without them",
+                    if compacted.is_empty() { String::new() } else { format!(", and its compacted topics ({})", listed(compacted, ", ")) })),
+            Self::OrphanedMessages { messages, topics } => ("orphansMessages", Warning,
+                format!("leave {messages} of {} without a topic; each is lost when it becomes due or is committed, unless the topic has been created again and receives it", listed(topics, ", "))),
+            Self::DiscardedRetries { count } => ("discardsRetries", Warning,
+                format!("discard {count} popped message{} an acknowledgement or a retry", if *count == 1 { " that awaits" } else { "s that await" })),
             Self::SkippedQueues { brokers } => ("skipsQueues", Warning,
                 format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
             Self::DiscardedDeadLetters { group, count } => ("discardsDeadLetters", Warning,
@@ -217,6 +240,11 @@ impl Hazard {
     pub(crate) fn of_missing(missing: &[MissingBroker]) -> Option<Self> {
         let brokers = missing.iter().map(|it| it.broker.clone());
         Self::if_any(brokers, |brokers| Self::SkippedBrokers { brokers })
+    }
+
+    /// The hazard of removing the messages that these groups have popped and not acknowledged.
+    pub(crate) fn of_unacknowledged(counts: &BTreeMap<String, i64>) -> Option<Self> {
+        (!counts.is_empty()).then(|| Self::DiscardedRetries { count: counts.values().sum() })
     }
 
     /// A hazard for these names, unless there are none.

@@ -19,6 +19,7 @@ use crate::query::{is_compacted, is_internal};
 use crate::setup::{self, Kind, Setup};
 use crate::static_topics::import as static_topics;
 use crate::topics::review::{self, Review};
+use crate::topics::waiting::Waiting;
 use crate::validate;
 
 /// The timeout of each request of an import. A broker waits for its disk and for its nameservers before it replies.
@@ -95,7 +96,7 @@ impl Admin {
         }
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
-        let info = plan.cluster.info().await?;
+        let info = plan.cluster.known_info().await?;
         plan.changes.retain(|Change { kind, name, action, .. }| {
             *action != Action::Delete
                 || !(*kind == Kind::Topic && is_internal(&info, name) || keeps(*kind, name))
@@ -105,6 +106,8 @@ impl Admin {
         let deleted: Vec<&str> = deleted.map(|it| it.name.as_str()).collect();
         if !deleted.is_empty() {
             plan.hazards.extend(review::emptying(&plan.cluster, &info, &deleted).await?);
+            let waiting = Box::pin(Waiting::count(&plan.cluster, &masters, &deleted)).await;
+            plan.hazards.extend(waiting.hazard());
         }
         plan.hazards.extend(Hazard::of_brokers(&info));
         for change in plan.changes.iter().filter(|it| it.action == Action::Delete) {

@@ -18,6 +18,7 @@ pub mod hazard;
 mod hidden;
 pub mod history;
 pub mod import;
+pub mod known_groups;
 mod listing;
 pub mod locate;
 pub mod masters;

@@ -96,7 +96,9 @@ impl Admin {
         let cluster = self.cluster.with_timeout(PATIENCE.min(self.cluster.timeout));
         let mut answers = join_all(brokers.iter().map(|it| find(&cluster, it, topic, id))).await;
         if answers.iter().all(|it| matches!(it, Ok(None))) {
-            return Err(missing());
+            // The message may be on a group that has left the route.
+            let absent = cluster.missing_groups_if_known().await.into_iter().next();
+            return Err(absent.map_or_else(missing, Error::from));
         }
         let error = answers.iter().find_map(|it| it.as_ref().err().cloned());
         answers.retain(|it| matches!(it, Ok(Some(_))));

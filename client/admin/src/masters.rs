@@ -38,7 +38,7 @@ impl<T> Answers<Option<T>> {
 pub(crate) fn split(info: &ClusterInfo) -> (Vec<Master>, Vec<MissingBroker>) {
     let groups = info.broker_addr_table.values();
     let without = groups.clone().filter(|it| Master::of(it).is_none());
-    let missing = without.map(|it| MissingBroker::new(&it.broker_name, &"it has no master"));
+    let missing = without.map(MissingBroker::without_master);
     (groups.filter_map(Master::of).collect(), missing.collect())
 }
 
@@ -69,10 +69,10 @@ impl Admin {
         Ok(ask_each(&info, |master| ask(cluster.clone(), master)).await)
     }
 
-    /// A client whose timeout is [`QUERY_TIMEOUT`], and the brokers of the cluster.
+    /// A client whose timeout is [`QUERY_TIMEOUT`], and the brokers of the cluster, including its missing groups.
     pub(crate) async fn for_query(&self) -> Result<(Cluster, ClusterInfo), Error> {
         let cluster = self.cluster.with_timeout(QUERY_TIMEOUT);
-        let info = cluster.info().await?;
+        let info = cluster.known_info().await?;
         Ok((cluster, info))
     }
 }

@@ -149,7 +149,7 @@ impl Admin {
             Ok(_) => Box::pin(self.locate_message(topic, key)).await.ok(),
             Err(_) => None,
         };
-        let (masters, missing) = split(&self.cluster.info().await?);
+        let (masters, missing) = split(&self.cluster.known_info().await?);
         Ok(CancelPlan {
             key: located.map_or_else(|| key.to_owned(), |it| it.message.id()),
             hazards: Vec::from_iter(Hazard::of_missing(&missing)),

@@ -9,7 +9,7 @@ use protocol::request::RequestCode;
 use serde::Serialize;
 
 use crate::cluster::{Outcome, address_of};
-use crate::error::Error;
+use crate::error::{Error, MissingBroker};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::replicas::BrokerGroupState;
@@ -34,7 +34,7 @@ pub struct NameserverStatus {
 }
 
 /// A broker with its load. If it does not answer, `error` is set and the statistics are `None`.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerStatus {
     pub name: String,
@@ -42,6 +42,7 @@ pub struct BrokerStatus {
     pub role: &'static str,
     pub address: String,
     /// `dead` if the broker does not answer. Otherwise its group is `ok`, `noMaster`, `drained`, `retiring` or `retired`.
+    /// A group of which no broker is known has one row, which is `missing` and has no role or address.
     pub state: &'static str,
     /// Whether the broker is in the controller's in-sync set. It is absent without a controller.
     pub in_sync: Option<bool>,
@@ -109,6 +110,16 @@ impl Admin {
             let ids =
                 info.broker_addr_table.get(&group.name).into_iter().flat_map(|it| &it.broker_addrs);
             let round = |number: Option<f64>| number.map(|it| (it * 100.0).round() / 100.0);
+            let missing =
+                info.broker_addr_table.get(&group.name).filter(|_| group.replicas.is_empty());
+            all.extend(missing.map(|it| BrokerStatus {
+                name: group.name.clone(),
+                state: "missing",
+                cluster: group.cluster.clone(),
+                id: -1,
+                error: Some(MissingBroker::without_master(it).error),
+                ..BrokerStatus::default()
+            }));
             all.extend(group.replicas.into_iter().map(|it| BrokerStatus {
                 name: group.name.clone(),
                 role: if it.master { "master" } else { "replica" },

@@ -127,8 +127,9 @@ pub(crate) async fn read(
     cluster: &Cluster,
     groups: Vec<&BrokerData>,
 ) -> (Vec<BrokerSettings>, Vec<MissingBroker>) {
-    let mut requests = Vec::new();
+    let (mut requests, mut missing) = (Vec::new(), Vec::new());
     for group in groups {
+        missing.extend(group.broker_addrs.is_empty().then(|| MissingBroker::without_master(group)));
         for address in group.broker_addrs.values() {
             requests.push(async move {
                 let values = cluster.settings(address, RequestCode::GetBrokerConfig).await;
@@ -136,7 +137,7 @@ pub(crate) async fn read(
             });
         }
     }
-    let (mut all, mut missing) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
     for (broker, reply) in join_all(requests).await {
         match reply {
             Ok(settings) => all.push(settings),

@@ -14,6 +14,7 @@ use crate::access::PolicyEntry;
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
+use crate::masters::{self, MissingBroker};
 use crate::update::DEFAULT_QUEUES;
 
 /// The topic through which the proxies that run flows find each other. It exists once a flow has run.
@@ -178,7 +179,15 @@ impl Admin {
     /// Reads the topics, groups and users of the cluster. If masters differ, the first master's values are used. Buses,
     /// destinations and rules are not included, because proxies hold them.
     pub async fn export(&self) -> Result<Partial<Setup>, Error> {
-        read(&self.cluster).await
+        let mut export = read(&self.cluster).await?;
+        for missing in masters::split(&self.cluster.known_info().await?).1 {
+            let MissingBroker { broker, error } = &missing;
+            export.warnings.push(format!(
+                "warning: THE EXPORT IS INCOMPLETE: it lacks the topics, groups and users that only {broker} has, because {error}"
+            ));
+            export.errors.push(missing.into());
+        }
+        Ok(export)
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub mod contents;
 pub(crate) mod review;
+pub mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -26,6 +27,7 @@ use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
 use crate::validate;
 pub use access::Access;
 use review::Review;
+use waiting::Waiting;
 
 /// The allowed number of queues of a topic on each broker.
 pub const QUEUES: RangeInclusive<i64> = 1..=16384;
@@ -195,7 +197,7 @@ impl Admin {
 
     /// The hazards that any creation or change of this topic has.
     async fn topic_hazards(&self, topic: &str) -> Result<Vec<Hazard>, Error> {
-        let info = self.cluster.info().await?;
+        let info = self.cluster.known_info().await?;
         let absent = Object::Topic(topic).absent_masters(&self.cluster, &info, None).await?;
         Ok(Hazard::of_topic(&info, topic).into_iter().chain(absent).collect())
     }
@@ -216,19 +218,26 @@ impl Admin {
     pub async fn plan_delete_topic(&self, topic: &str) -> Result<TopicDeletion, Error> {
         let route = self.cluster.route_if_any(topic).await?;
         let route = route.ok_or_else(|| Error::no_such("topic", topic))?;
-        let (info, object) = (self.cluster.info().await?, Object::Topic(topic));
+        let (info, object) = (self.cluster.known_info().await?, Object::Topic(topic));
         let absent = object.absent_masters(&self.cluster, &info, Some(&route)).await?;
         let stats = self.cluster.topic_stats(topic).await.unwrap_or_default();
         let groups = self.cluster.groups_of(topic).await.unwrap_or_default();
         let mut hazards = review::emptying(&self.cluster, &info, &[topic]).await?;
         hazards.extend(absent);
         hazards.extend(object.revival(&self.cluster, &info).await);
+        let masters = Vec::from_iter(route.broker_datas.iter().filter_map(Master::of));
+        let waiting = Box::pin(Waiting::count(&self.cluster, &masters, &[topic])).await;
+        hazards.extend(waiting.hazard());
+        let names = groups.iter().cloned().collect();
+        let popped = Box::pin(waiting::unacknowledged(&self.cluster, &masters, topic, names)).await;
+        hazards.extend(Hazard::of_unacknowledged(&popped));
         Ok(TopicDeletion {
+            waiting,
             hazards,
             topic: topic.to_owned(),
             messages: stats.offset_table.values().map(message_count).sum(),
             groups,
-            masters: route.broker_datas.iter().filter_map(Master::of).collect(),
+            masters,
             admin: self.clone(),
         })
     }
@@ -340,6 +349,7 @@ pub struct TopicDeletion {
     pub topic: String,
     /// The number of messages that will be lost.
     pub messages: i64,
+    pub waiting: Waiting,
     /// The groups that consume the topic.
     pub groups: BTreeSet<String>,
     pub masters: Vec<Master>,

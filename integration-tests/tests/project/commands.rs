@@ -20,9 +20,10 @@ use protocol::request::RequestCode;
 use tempfile::TempDir;
 
 /// Lines that contain one of these are not run. A test of `tools/src/main.rs` checks their flags.
-const NOT_RUN: [(&str, &str); 12] = [
+const NOT_RUN: [(&str, &str); 13] = [
     ("broker add", "needs a second broker group; the test `runbooks` adds one"),
     ("broker retire", "needs a second broker group; the test `runbooks` retires one"),
+    ("broker forget", "needs a lost broker group; the test `missing_groups` forgets one"),
     ("backup restore backups --config", "needs another machine; the test `runbooks` restores"),
     ("backup create s3:", "needs an object store"),
     ("bindAddress=0.0.0.0", "listens outside loopback"),

@@ -2,6 +2,7 @@
 
 mod faults;
 mod management;
+mod missing_groups;
 mod reading;
 mod restored;
 mod retirement;

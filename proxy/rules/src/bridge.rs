@@ -39,6 +39,8 @@ pub struct Settings {
     pub body_bytes_max: usize,
     /// An address of this proxy, which becomes part of message ids.
     pub local_address: IpAddr,
+    /// The client that finds missing broker groups. A proxy that serves only a broker in its own process has none.
+    pub cluster: Option<admin::cluster::Cluster>,
 }
 
 /// A part of the proxy that builds on the event bridge, and that the bridge must ask before or after some changes.
@@ -93,8 +95,15 @@ impl Bridge {
         vault: Vault,
         extensions: Vec<Box<dyn Extension>>,
     ) -> Arc<Self> {
-        let Settings { connectors, sources, policy, event_files, body_bytes_max, local_address } =
-            settings;
+        let Settings {
+            connectors,
+            sources,
+            policy,
+            event_files,
+            body_bytes_max,
+            local_address,
+            cluster,
+        } = settings;
         let queues = Arc::<DeliveryQueues>::default();
         let configuration =
             Arc::new(Configuration::new(backend.clone(), connectors, vault, queues.clone()));
@@ -103,6 +112,7 @@ impl Bridge {
             configuration.clone(),
             body_bytes_max,
             local_address,
+            cluster,
         ));
         let services = Box::new(SinkServices(buses.clone()));
         let context =

@@ -1,5 +1,6 @@
 //! Publishes events to buses, and counts the events of each bus.
 
+pub(crate) mod missing;
 pub(crate) mod past;
 pub(crate) mod search;
 pub(crate) mod shown;
@@ -9,6 +10,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use admin::cluster::Cluster;
 use api::Result;
 use backend::{Backend, Entry, Failed};
 use events::event::Event;
@@ -32,6 +34,8 @@ pub(crate) const EVENTS_MAX: usize = 1000;
 pub(crate) struct Buses {
     pub(crate) backend: Arc<Backend>,
     pub(crate) configuration: Arc<Configuration>,
+    /// It is `None` if the backend is a broker in this process.
+    cluster: Option<Cluster>,
     body_bytes_max: usize,
     ids: Mutex<UniqueIds>,
     /// The event counters by bus name. Only existing buses are counted, so this map stays small.
@@ -89,11 +93,13 @@ impl Buses {
         configuration: Arc<Configuration>,
         body_bytes_max: usize,
         local_address: IpAddr,
+        cluster: Option<Cluster>,
     ) -> Self {
         let ids = Mutex::new(UniqueIds::new(local_address, std::process::id(), rand::random()));
         Self {
             backend,
             configuration,
+            cluster,
             body_bytes_max,
             ids,
             counts: Mutex::default(),

@@ -5,6 +5,8 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use admin::cluster::{Cluster, Master};
+use admin::masters::MissingBroker;
+use protocol::body::ClusterInfo;
 use protocol::header::route::GetKvListByNamespace;
 use remoting::clock;
 use tokio::runtime::Handle;
@@ -62,7 +64,7 @@ pub fn create(
     backup.warn_of_order_settings();
     with_lock(repository, Holder::Create, |lock| {
         backup.list_objects(lock)?;
-        let mut known = BTreeMap::new();
+        let mut known = BTreeMap::<String, Known>::new();
         for broker in brokers {
             let earlier = previous.as_ref().and_then(|it| Some((it, it.group(&broker)?)));
             let loaded = earlier.map(|(manifest, group)| Known::load(objects, manifest, group));
@@ -70,6 +72,9 @@ pub fn create(
         }
         let groups = with_retries(observer, || {
             let groups = backup.copy(&mut known)?;
+            // The brokers may not have answered the first check.
+            let info = backup.runtime.block_on(cluster.info())?;
+            backup.refuse_missing(&info, |name| known.contains_key(name))?;
             backup.check_stored(lock, &groups).map(|()| groups)
         })?;
         repository.publish(Manifest {
@@ -116,12 +121,15 @@ fn with_retries<T>(
 }
 
 impl Backup<'_> {
-    /// The groups to copy. A nameserver forgets a group that is down, so the previous backup shows whether one is missing.
+    /// The groups to copy. Fails if the cluster or the previous backup has a further group, unless that group has left.
     fn brokers(&self, previous: Option<&Manifest>) -> Result<Vec<String>, Error> {
-        let registered = self.runtime.block_on(self.cluster.info())?.broker_addr_table;
+        let info = self.runtime.block_on(self.cluster.info())?;
         let is_wanted = |name: &str| !self.options.without.iter().any(|it| it == name);
+        self.refuse_missing(&info, |name| info.broker_addr_table.contains_key(name))?;
+        let left = self.runtime.block_on(self.cluster.former_groups(&info));
+        let registered = info.broker_addr_table;
         if let Some(previous) = previous {
-            let mut earlier = previous.brokers().into_iter();
+            let mut earlier = previous.brokers().into_iter().filter(|it| !left.contains(*it));
             if let Some(name) = earlier.find(|it| is_wanted(it) && !registered.contains_key(*it)) {
                 return Err(Error::NotFound(format!(
                     "the backup {} contains the broker group {name}, which is not running. Start it; if it was \
@@ -136,6 +144,21 @@ impl Backup<'_> {
             return Err(Error::NotFound(format!("{nameservers} knows no broker group to back up")));
         }
         Ok(brokers)
+    }
+
+    /// Fails if the cluster has a missing group that is neither copied nor left out on request.
+    fn refuse_missing(
+        &self,
+        info: &ClusterInfo,
+        is_copied: impl Fn(&str) -> bool,
+    ) -> Result<(), Error> {
+        let mut missing = self.runtime.block_on(self.cluster.missing_groups(info));
+        missing.retain(|it| !is_copied(&it.broker) && !self.options.without.contains(&it.broker));
+        let Some(MissingBroker { broker, error }) = missing.first() else { return Ok(()) };
+        Err(Error::NotFound(format!(
+            "the backup would lack the broker group {broker}, which is not running: {error}. Start it, or add \
+             --without {broker}"
+        )))
     }
 
     /// The nameservers keep these settings outside every log.

@@ -136,6 +136,10 @@ struct Reading {
 /// Prints the messages of a topic until a limit is reached or the user interrupts the command.
 pub async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
+    if args.no_follow {
+        let warnings = crate::manage::common::missing_groups(&cluster, &[]).await;
+        warnings.iter().for_each(|warning| notice(warning));
+    }
     let (broker_queues, waited) = broker_queues(&cluster, &args).await?;
     if args.output == Shape::Csv {
         writeln!(out, "{CSV_HEADER}")?;

@@ -114,13 +114,15 @@ struct Tables {
 impl Tables {
     /// Returns the brokers that did not answer, and the time that the slowest of the others took.
     async fn update(&mut self, cluster: &Cluster) -> Result<(Vec<MissingBroker>, Duration), Error> {
-        let info = match cluster.info().await {
+        let info = match cluster.known_info().await {
             Ok(info) => info,
             // The brokers can still answer while no nameserver does.
             Err(error) => self.info.take().ok_or(error)?,
         };
         let (masters, mut missing) = masters::split(&info);
-        self.brokers.retain(|name, _| info.broker_addr_table.contains_key(name));
+        self.brokers.retain(|name, _| {
+            info.broker_addr_table.get(name).is_some_and(|it| !it.broker_addrs.is_empty())
+        });
         self.info = Some(info);
         let mut updates = Vec::new();
         for master in masters {

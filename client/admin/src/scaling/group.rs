@@ -16,7 +16,7 @@ use protocol::request::RequestCode;
 use remoting::{clock, pool};
 
 use crate::cluster::{BrokerQueue, Cluster, body};
-use crate::error::Error;
+use crate::error::{Error, MissingBroker};
 use crate::pull::{Pull, Status};
 
 /// A broker waits for its disk, its replicas and its nameservers before it answers a change.
@@ -34,6 +34,11 @@ impl Group {
     /// Fails if the group has no registered master.
     pub(crate) fn of(cluster: &Cluster, info: &ClusterInfo, name: &str) -> Result<Self, Error> {
         let master = info.broker_addr_table.get(name).and_then(|it| it.broker_addrs.get(&0));
+        if let Some(group) =
+            info.broker_addr_table.get(name).filter(|it| it.broker_addrs.is_empty())
+        {
+            return Err(MissingBroker::without_master(group).into());
+        }
         let address = master.cloned().ok_or_else(|| Error::BrokerUnavailable {
             broker: name.to_owned(),
             reason: "it has no registered master".to_owned(),

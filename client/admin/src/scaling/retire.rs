@@ -201,6 +201,9 @@ impl RetirePlan {
         if report.phase != status.phase {
             mover.source.set_status(GroupStatus { phase: report.phase, ..status }).await?;
         }
+        if report.ready || status.phase == Phase::Retired {
+            Box::pin(self.cluster.set_left(&self.broker, report.ready)).await?.into_result()?;
+        }
         Ok(report)
     }
 
@@ -224,18 +227,13 @@ impl RetirePlan {
             return Err(Error::Invalid(reason));
         }
         Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
-        let mover = self.connect().await;
         source.set_status(GroupStatus::default()).await?;
-        // A retirement can be cancelled while its target is down. Readers ignore an unfinished copy, and it expires.
-        if let Ok((_, mover, _)) = mover {
-            let _ = Box::pin(archives::remove_unused(&mover, &info, true)).await;
-        }
-        Ok(())
+        Box::pin(self.cluster.set_left(&self.broker, false)).await?.into_result()
     }
 
     /// Finds the current masters.
     async fn connect(&self) -> Result<(ClusterInfo, Mover, GroupStatus), Error> {
-        let info = self.cluster.info().await?;
+        let info = self.cluster.known_info().await?;
         let source = Group::of(&self.cluster, &info, &self.broker)?;
         let target = Group::of(&self.cluster, &info, &self.target)?;
         let status = source.status().await?.unwrap_or_default();

@@ -162,7 +162,8 @@ pub(super) async fn ranges(
         requests.push(of_broker(&cluster, scope, queues));
     }
     let (mut ranges, mut missing) = (Vec::new(), Missing::new());
-    for (answer, queues) in join_all(requests).await.into_iter().zip(&brokers) {
+    let (answers, absent) = tokio::join!(join_all(requests), cluster.missing_groups_if_known());
+    for (answer, queues) in answers.into_iter().zip(&brokers) {
         match answer {
             Ok(found) => ranges.extend(found),
             Err(error) => missing.push((queues[0].queue.broker_name.clone(), error)),
@@ -170,7 +171,11 @@ pub(super) async fn ranges(
     }
     match missing.first().filter(|_| ranges.is_empty()) {
         Some((_, error)) => Err(error.clone()),
-        None => Ok((ranges, missing)),
+        None => {
+            let absent = absent.into_iter().filter(|_| scope.broker.is_none());
+            missing.extend(absent.map(|it| (it.broker.clone(), it.into())));
+            Ok((ranges, missing))
+        }
     }
 }
 

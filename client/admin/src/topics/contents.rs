@@ -10,7 +10,7 @@ use protocol::request::RequestCode;
 use serde::Serialize;
 
 use super::access::Access;
-use super::review;
+use super::{review, waiting};
 use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::figures::is_system_topic;
@@ -54,6 +54,8 @@ pub struct TopicPurge {
     pub messages: i64,
     /// For each group that has not consumed all of these messages, the number that it will lose.
     pub unread: BTreeMap<String, i64>,
+    /// The part of `unread` that each group has popped. These messages are not retried after the purge.
+    pub unacknowledged: BTreeMap<String, i64>,
     pub hazards: Vec<Hazard>,
     /// Each master with the end offsets of its queues, encoded for the request.
     #[serde(skip)]
@@ -65,13 +67,13 @@ pub struct TopicPurge {
 impl Admin {
     /// The settings, size and retention of a topic on each broker group that has it.
     pub async fn describe_topic(&self, topic: &str) -> Result<Answers<TopicDescription>, Error> {
-        let (cluster, info) = (self.cluster(), self.cluster.info().await?);
+        let (cluster, info) = (self.cluster(), self.cluster.known_info().await?);
         ask_each(&info, |master| describe(cluster, master, topic)).await.existing("topic", topic)
     }
 
     /// Plans to remove all messages of a topic. The topic, its settings and its groups remain, and its offsets continue.
     pub async fn plan_purge_topic(&self, topic: &str) -> Result<TopicPurge, Error> {
-        let (cluster, info) = (self.cluster(), self.cluster.info().await?);
+        let (cluster, info) = (self.cluster(), self.cluster.known_info().await?);
         if is_system_topic(&info, topic) && !topic.starts_with('%') {
             return Err(Error::Invalid(format!(
                 "cannot purge `{topic}`, because it is a system topic"
@@ -85,7 +87,7 @@ impl Admin {
         if let Some(missing) = missing.into_iter().next() {
             return Err(missing.into());
         }
-        let (mut messages, mut brokers) = (0, Vec::new());
+        let (mut messages, mut brokers) = (0, Vec::<(Master, Vec<u8>)>::new());
         for (master, ()) in found {
             let stats = cluster.topic_stats_at(&master.address, topic).await?.offset_table;
             let ends = stats.into_iter().map(|(queue, it)| (queue.queue_id, it.max_offset));
@@ -95,16 +97,21 @@ impl Admin {
             messages += reply.map_err(|it| it.with_upgrade_advice("purge a topic"))?.0.messages;
             brokers.push((master, ends));
         }
-        let mut unread = BTreeMap::new();
+        let mut unread = BTreeMap::<String, i64>::new();
         for group in cluster.groups_of(topic).await.unwrap_or_default() {
             let progress = cluster.progress(&group, Some(topic)).await.unwrap_or_default();
             let queues = progress.offset_table.iter().filter(|(queue, _)| queue.topic == topic);
             let lag: i64 = queues.map(|(_, offsets)| backlog(offsets)).sum();
             unread.extend((lag > 0).then_some((group, lag)));
         }
-        let hazards = review::emptying(cluster, &info, &[topic]).await?;
+        let masters = Vec::from_iter(brokers.iter().map(|(master, _)| master.clone()));
+        let groups = unread.keys().cloned().collect();
+        let unacknowledged =
+            Box::pin(waiting::unacknowledged(cluster, &masters, topic, groups)).await;
+        let mut hazards = review::emptying(cluster, &info, &[topic]).await?;
+        hazards.extend(Hazard::of_unacknowledged(&unacknowledged));
         let (topic, admin) = (topic.to_owned(), self.clone());
-        Ok(TopicPurge { topic, messages, unread, hazards, brokers, admin })
+        Ok(TopicPurge { topic, messages, unread, unacknowledged, hazards, brokers, admin })
     }
 }
 

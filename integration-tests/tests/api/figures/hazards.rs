@@ -5,12 +5,13 @@ use std::process::Output;
 
 use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
+use protocol::header::pop::PopMessage;
 use protocol::header::send::Send;
 use protocol::name::EVENT_RULES_TOPIC;
 use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
-use super::shop::{Shop, assert_has, send};
+use super::shop::{Shop, assert_has, send, send_with};
 
 /// A command, the request with its body that makes the same change, and the kinds of their hazards. `STATE` stands for
 /// the state topic of a flow.
@@ -19,7 +20,7 @@ type Case = (&'static str, &'static str, &'static str, &'static str);
 type Step = fn(&mut Shop, &Path);
 
 #[rustfmt::skip]
-const CASES: [(Step, &[Case]); 4] = [
+const CASES: [(Step, &[Case]); 5] = [
     (add_second_group, &[
         ("topic update steps --access read-write", "PUT topics/steps", r#"{"access": "read-write"}"#, ""),
         ("topic update idle --kind delay", "PUT topics/idle", r#"{"kind": "delay"}"#, ""),
@@ -44,6 +45,9 @@ const CASES: [(Step, &[Case]); 4] = [
         ("broker drain a", "POST brokers/a/drain", "null", "reroutesOrderKeys stopsSends"),
         ("broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
         ("broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
+    ]),
+    (add_waiting_messages, &[
+        ("topic delete later", "DELETE topics/later", "null", "orphansMessages discardsRetries"),
     ]),
     (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
     (add_group_without_master, &[
@@ -184,11 +188,35 @@ fn add_second_group(shop: &mut Shop, data: &Path) {
     wait_until("the route", || run(shop, "topic show both").status.success());
 }
 
+/// Gives the topic `later` a delayed message, and a popped one.
+fn add_waiting_messages(shop: &mut Shop, _: &Path) {
+    let mut wire = shop.wire(0);
+    wire.ask(&ask::topic("later", 1)).unwrap();
+    send_with(&mut wire, "later", 0, "TIMER_DELAY_SEC\x013600\x02");
+    send(&mut wire, "later", 0, "paid", "two");
+    wire.ask(&PopMessage { invisible_time: 600_000, ..PopMessage::plain("billing", "later") })
+        .unwrap();
+    wait_until("both counts", || {
+        let plan = run(shop, "topic delete later --dry-run").stdout;
+        let plan: Value = serde_json::from_slice(&plan).unwrap_or_default();
+        list(&plan[0]["hazards"]).len() == 2
+    });
+}
+
 /// Restarts the master of `b` as a replica.
 fn demote_second_group(shop: &mut Shop, data: &Path) {
     shop.brokers.remove(1).0.kill();
-    shop.wait_for("brokers", json!({"total": shop.brokers.len()}));
+    let has_state = |shop: &Shop, state: &str| {
+        let rows: Vec<Value> = serde_json::from_slice(&run(shop, "broker list").stdout).unwrap();
+        rows.iter().any(|it| it["name"] == "b" && it["state"] == state)
+    };
+    wait_until("the missing group", || has_state(shop, "missing"));
+    // Only the command line forgets a group.
+    let plan: Value =
+        serde_json::from_slice(&run(shop, "broker forget b --dry-run").stdout).unwrap();
+    assert_eq!(kinds_of(&list(&plan[0]["hazards"])), "forgetsBroker");
     add_broker(shop, data, "b", &[("brokerId", "1"), ("brokerRole", "SLAVE")]);
+    wait_until("the replica", || has_state(shop, "noMaster"));
 }
 
 fn add_group_without_master(shop: &mut Shop, data: &Path) {

@@ -11,3 +11,4 @@ mod retention;
 mod rules;
 mod server;
 mod transactions;
+mod waiting;

@@ -1,9 +1,6 @@
 //! Counts the events of an archive, and those that it has yet to copy.
 
-use std::ops::Range;
-use std::sync::Arc;
-
-use admin::scan::Direction;
+use admin::masters::MissingBroker;
 use api::Result;
 use backend::{Backend, Failed};
 use protocol::archives::{self, Part};
@@ -15,7 +12,7 @@ use worker::{Queue, offsets};
 
 use super::definition::{Archive, Storage};
 use super::{brokers, checkpoint};
-use crate::bus::{Buses, search};
+use crate::bus::{Buses, missing, search};
 
 /// The contents of an archive on the brokers that have a master.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -35,7 +32,9 @@ pub(crate) struct ArchiveStatus {
     /// The number of events that the bus deleted before they were examined.
     missed: i64,
     queues: Vec<ArchiveQueue>,
-    /// The reasons why events can be lost early.
+    /// The broker groups that may have further events, and cannot be read at present.
+    missing: Vec<MissingBroker>,
+    /// The reasons why events can be lost early, or are not counted.
     warnings: Vec<String>,
 }
 
@@ -64,6 +63,7 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
         waiting: 0,
         missed: 0,
         queues: Vec::new(),
+        missing: Vec::new(),
         warnings: Vec::new(),
     };
     let oldest_ms = archive.oldest_ms(clock::now_ms());
@@ -103,6 +103,10 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
         let broker = &queues[0].broker;
         let retention = brokers::retention(backend, broker).await?;
         status.warnings.extend(retention.check(broker, archive.retention_hours()).err());
+    }
+    status.missing = missing::groups(buses, bus.topic()).await?;
+    for MissingBroker { broker, error } in &status.missing {
+        status.warnings.push(format!("the events on {broker} are not counted, because {error}"));
     }
     Ok(status)
 }

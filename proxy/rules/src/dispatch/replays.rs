@@ -9,8 +9,7 @@ use remoting::clock;
 use worker::{Queue, offsets, topics};
 
 use crate::archives::{brokers, checkpoint};
-use crate::bus::{Buses, search};
-use crate::delivery::job::InFlight;
+use crate::bus::{Buses, missing, search};
 use crate::names::Reader;
 use crate::plan::Plan;
 
@@ -48,7 +47,13 @@ pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue
 /// Marks a replay as finished if all its queues have been replayed. Each reader calls this at the end of its queue.
 pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
     let finishing = async {
-        if is_complete(buses, &buses.configuration.replay(bus, name)?).await? {
+        let (replay, definition) =
+            (buses.configuration.replay(bus, name)?, buses.configuration.bus(bus)?);
+        // The queues of a missing group are in no route. It may return or leave while the others are examined.
+        if missing::groups(buses, definition.topic()).await?.is_empty()
+            && is_complete(buses, &replay).await?
+            && missing::groups(buses, definition.topic()).await?.is_empty()
+        {
             buses.configuration.end_replay(bus, name, Progress::Finished).await?;
         }
         Ok(())

@@ -15,7 +15,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::binary::Decoding;
-use crate::known::KnownBrokers;
 use crate::output::LineOutput;
 use crate::requests::Requests;
 use crate::source::ClusterSource;
@@ -38,17 +37,12 @@ type Line = Result<SqlLine, sql::Error>;
 pub(crate) struct State {
     context: Context,
     bridge: Option<Arc<Bridge>>,
-    known: Arc<KnownBrokers>,
     slots: Arc<Semaphore>,
 }
 
 impl State {
-    pub(crate) fn new(
-        context: Context,
-        bridge: Option<Arc<Bridge>>,
-        known: Arc<KnownBrokers>,
-    ) -> Self {
-        Self { context, bridge, known, slots: Arc::new(Semaphore::new(QUERIES_MAX)) }
+    pub(crate) fn new(context: Context, bridge: Option<Arc<Bridge>>) -> Self {
+        Self { context, bridge, slots: Arc::new(Semaphore::new(QUERIES_MAX)) }
     }
 
     async fn slot(&self) -> Result<OwnedSemaphorePermit> {
@@ -81,7 +75,6 @@ pub(crate) async fn execute(
         requests: Arc::new(Requests::new(cluster, meter.clone())),
         caller: call.caller,
         bridge: state.bridge.clone(),
-        known: state.known.clone(),
         without_brokers: request.without_brokers.clone().into(),
         seen: Mutex::default(),
         decoding: Decoding::new(formats),

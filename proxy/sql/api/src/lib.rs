@@ -5,7 +5,6 @@ mod binary;
 mod decode;
 mod execute;
 mod index;
-mod known;
 mod lane;
 mod merge;
 mod output;
@@ -22,12 +21,10 @@ use api::Permission::AnyUser;
 use api::{Context, Routes, Table};
 use rules::Bridge;
 
-pub use crate::known::KnownBrokers;
-
 /// The routes of this crate. Without the event bridge, queries can read only topics.
 #[rustfmt::skip]
-pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>, known: Arc<KnownBrokers>) -> Table {
-    let mut routes = Routes::new(Arc::new(execute::State::new(context.clone(), bridge, known)));
+pub fn routes(context: &Context, bridge: Option<Arc<Bridge>>) -> Table {
+    let mut routes = Routes::new(Arc::new(execute::State::new(context.clone(), bridge)));
     routes.post("/v1/sql", "Run an SQL query over the topics and buses that the user may read", AnyUser, execute::execute)
         .id("runSql")
         .reads();

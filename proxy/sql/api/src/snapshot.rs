@@ -6,11 +6,10 @@ use std::sync::Arc;
 use admin::cluster::{Cluster, TIMEOUT, queues};
 use admin::scan::QueueRange;
 use futures_util::future::join_all;
+use protocol::body::TopicRouteData;
 use protocol::perm;
-use remoting::clock;
 use sql::{Error, ErrorKind, Scan};
 
-use crate::known::KnownBrokers;
 use crate::requests::{Requests, unavailable};
 
 #[derive(Debug)]
@@ -30,7 +29,6 @@ impl Snapshot {
     pub(crate) async fn take(
         cluster: Cluster,
         topic: String,
-        known: Arc<KnownBrokers>,
         without: Arc<[String]>,
     ) -> Result<Self, Error> {
         let cluster = cluster.with_timeout(TIMEOUT);
@@ -38,11 +36,15 @@ impl Snapshot {
             |error| Error::new(ErrorKind::Unavailable, format!("cannot read the cluster: {error}"));
         // In this order, a broker that disappears between the requests is in the route or is missed in the list.
         let route = cluster.route_if_any(&topic).await.map_err(failed)?;
-        let groups = cluster.info().await.map_err(failed)?.broker_addr_table;
-        let absent = known.observe(&Vec::from_iter(groups.keys().cloned()), clock::now_ms());
-        let absent = absent.into_iter().map(|it| (it, "it has left the nameservers".to_owned()));
-        let mut missing: BTreeMap<String, String> = absent.collect();
-        if groups.is_empty() && missing.is_empty() {
+        let info = cluster.info().await.map_err(failed)?;
+        // A group that registers between them is in neither.
+        let route = match cluster.route_if_any(&topic).await.map_err(failed)? {
+            Some(later) if is_superset(&later, route.as_ref()) => Some(later),
+            _ => route,
+        };
+        let absent = cluster.missing_groups(&info).await.into_iter();
+        let mut missing = BTreeMap::from_iter(absent.map(|it| (it.broker, it.error)));
+        if info.broker_addr_table.is_empty() && missing.is_empty() {
             let message = "no broker has registered with the nameservers; try again later";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
@@ -96,6 +98,12 @@ impl Snapshot {
         };
         Ok(selected.map(narrowed).collect())
     }
+}
+
+/// Whether a route has all broker groups of an earlier one.
+fn is_superset(route: &TopicRouteData, earlier: Option<&TopicRouteData>) -> bool {
+    let has = |name: &String| route.queue_datas.iter().any(|it| it.broker_name == *name);
+    earlier.is_none_or(|earlier| earlier.queue_datas.iter().all(|it| has(&it.broker_name)))
 }
 
 /// Narrows the offsets of queues to the times of a scan, and drops the empty ones.

@@ -13,7 +13,6 @@ use sql::{Decoder, Error, ErrorKind, Order, Rows, Scan, Source, TableKind};
 
 use crate::binary::Decoding;
 use crate::decode::DecodedRows;
-use crate::known::KnownBrokers;
 use crate::merge::{Merge, Sequence};
 use crate::requests::Requests;
 use crate::snapshot::{Snapshot, within_times};
@@ -29,7 +28,6 @@ pub(crate) struct ClusterSource {
     pub(crate) requests: Arc<Requests>,
     pub(crate) caller: Caller,
     pub(crate) bridge: Option<Arc<Bridge>>,
-    pub(crate) known: Arc<KnownBrokers>,
     pub(crate) without_brokers: Arc<[String]>,
     pub(crate) seen: Mutex<Seen>,
     pub(crate) decoding: Arc<Decoding>,
@@ -164,8 +162,8 @@ impl ClusterSource {
                 format!("the query reads more than the limit of {TOPICS_MAX} topics; split it");
             return Err(Error::new(ErrorKind::Limit("topics"), message));
         }
-        let (known, without) = (self.known.clone(), self.without_brokers.clone());
-        let pending = self.requests.start(|cluster| Snapshot::take(cluster, topic, known, without));
+        let without = self.without_brokers.clone();
+        let pending = self.requests.start(|cluster| Snapshot::take(cluster, topic, without));
         let snapshot = Arc::new(self.requests.wait(&pending)?);
         self.seen.lock().snapshots.insert(snapshot.topic.clone(), snapshot.clone());
         Ok(snapshot)

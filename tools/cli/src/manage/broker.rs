@@ -42,6 +42,14 @@ pub enum Command {
     Add(scaling::AddArgs),
     /// Stop new writes to a broker group, move its data, and say when it can be switched off
     Retire(scaling::RetireArgs),
+    /// Stop expecting a broker group that is lost, or was removed without a retirement
+    Forget {
+        /// Name of the broker group, as `ferromq broker list` shows it
+        #[arg(value_name = "GROUP")]
+        broker: String,
+        #[command(flatten)]
+        common: Common,
+    },
     /// List the replicas of each broker group, and show which ones are in sync
     Replicas {
         #[command(flatten)]
@@ -72,9 +80,10 @@ pub async fn run(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
     let common = match &command {
         Command::Add(args) => return scaling::add(args, out).await,
         Command::Retire(args) => return scaling::retire(args, out).await,
-        Command::List { common } | Command::Replicas { common } | Command::Elect { common, .. } => {
-            common
-        }
+        Command::Forget { common, .. }
+        | Command::List { common }
+        | Command::Replicas { common }
+        | Command::Elect { common, .. } => common,
         Command::Show(args)
         | Command::Config { args, .. }
         | Command::Drain(args)
@@ -92,10 +101,21 @@ pub async fn run(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
         Command::Add(_) | Command::Retire(_) => {
             unreachable!("these commands print their own output")
         }
+        Command::Forget { broker, .. } => forget(admin, common, broker).await,
         Command::Replicas { .. } => replicas(admin).await,
         Command::Elect { broker, address, .. } => elect(admin, common, broker, address).await,
     };
     common.run(out, execute).await
+}
+
+async fn forget(admin: &Admin, common: &Common, broker: &str) -> Result<Output, Failure> {
+    let plan = Box::pin(admin.plan_forget_broker(broker)).await?;
+    let action = format!("forget the broker group {broker}");
+    if !common.guard((!plan.hazards.is_empty()).then_some(&action), &plan.hazards)? {
+        return Ok(Output::dry_run(&action, &plan.hazards));
+    }
+    report(Box::pin(plan.apply()).await?)?;
+    Ok(Output::Change(format!("forgot {broker}")))
 }
 
 /// New columns come last, because scripts select columns by position.

@@ -2,9 +2,10 @@
 
 use std::io::Write;
 
-use admin::Admin;
+use admin::cluster::Cluster;
 use admin::hazard::{Hazard, Severity, Summary};
-use admin::masters::MissingBroker;
+use admin::masters::{MissingBroker, QUERY_TIMEOUT};
+use admin::{Admin, ErrorKind};
 use serde::Serialize;
 
 use crate::failure::Failure;
@@ -99,7 +100,20 @@ impl Common {
     ) -> Result<(), Failure> {
         let admin = Admin::from(self.target.cluster()?);
         loop {
-            let output = command(&admin).await?;
+            let mut output = command(&admin).await;
+            match &mut output {
+                Ok(Output::Table(_, warnings)) => {
+                    let more = missing_groups(admin.cluster(), warnings).await;
+                    warnings.extend(more);
+                }
+                // The object may be on a missing group.
+                Err(Failure::Admin(error)) if error.kind() == ErrorKind::NotFound => {
+                    let warnings = missing_groups(admin.cluster(), &[]).await;
+                    warnings.iter().for_each(|warning| terminal::notice(warning));
+                }
+                _ => {}
+            }
+            let output = output?;
             // Clear the screen only when the new output is ready.
             self.watch.clear(out)?;
             self.print(&output, out)?;
@@ -160,6 +174,14 @@ impl Common {
         }
         Ok(!self.dry_run)
     }
+}
+
+/// A warning for each broker group that no route shows, unless one of the `earlier` warnings names it.
+pub(crate) async fn missing_groups(cluster: &Cluster, earlier: &[String]) -> Vec<String> {
+    let cluster = cluster.with_timeout(QUERY_TIMEOUT);
+    let mut missing = Box::pin(cluster.missing_groups_if_known()).await;
+    missing.retain(|it| earlier.iter().all(|warning| !warning.contains(&it.error)));
+    missing.iter().map(|it| format!("cannot read {}: {}", it.broker, it.error)).collect()
 }
 
 /// Joins an action and the effects of the hazards that are more than warnings; `None` if there are neither.

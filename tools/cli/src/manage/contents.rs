@@ -34,6 +34,9 @@ fn retention(topic: &TopicDescription) -> Option<String> {
     let local = text(topic.retention_ms?);
     Some(match topic.tiered_retention_ms {
         Some(ms) => format!("{local} on disk, {} in the object store", text(ms)),
+        None if topic.attributes.contains_key("reserve.time") => {
+            format!("{local} (reserve.time needs tiered storage)")
+        }
         None => local,
     })
 }
@@ -45,6 +48,11 @@ pub(super) async fn purge(admin: &Admin, common: &Common, topic: &str) -> Result
     let unread: Vec<_> = unread.collect();
     if !unread.is_empty() {
         action += &format!(" (not yet consumed: {})", listed(&unread, ", "));
+    }
+    let popped = plan.unacknowledged.iter().map(|(group, count)| format!("{count} of {group}"));
+    let popped: Vec<_> = popped.collect();
+    if !popped.is_empty() {
+        action += &format!(", with the retries of popped messages ({})", listed(&popped, ", "));
     }
     if !common.guard(Some(&action), &plan.hazards)? {
         return Ok(Output::dry_run(&action, &plan.hazards));

@@ -177,8 +177,9 @@ async fn delete(admin: &Admin, common: &Common, topic: &str) -> Result<Output, F
     let plan = admin.plan_delete_topic(topic).await?;
     plan.validate().await?;
     let (messages, groups) = (plan.messages, plan.groups.len());
+    let waiting = plan.waiting.describe().map(|it| format!(" (and {it})")).unwrap_or_default();
     let action = format!(
-        "delete the topic {topic}, which has {messages} messages and {groups} consumer groups"
+        "delete the topic {topic}, which has {messages} messages{waiting} and {groups} consumer groups"
     );
     if !common.guard(Some(&action), &plan.hazards)? {
         return Ok(Output::dry_run(&action, &plan.hazards));

@@ -61,6 +61,11 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
     let _lock = claim(dir, &identity).with_context(unusable)?;
     let exported = exported(dir).with_context(unusable)?;
     let number = |value: &Value| value.as_i64().unwrap_or(0);
+    if let Some(missing) = status["missing"].get(0) {
+        let (broker, reason) = (text(&missing["broker"]), text(&missing["error"]));
+        return Err(anyhow::Error::from(admin::Error::BrokerUnavailable { broker, reason })
+            .context("the export would be incomplete"));
+    }
     let event_bytes = (number(&status["bytes"]) / number(&status["events"]).max(1)).max(1);
     let span = (QUERY_BYTES / event_bytes).clamp(1, QUERY_OFFSETS_MAX);
     let is_exact = status["isExact"] == true;

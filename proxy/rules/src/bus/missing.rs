@@ -1,0 +1,31 @@
+//! Finds the broker groups whose events this proxy cannot read at present.
+
+use admin::cluster::queues;
+use admin::masters::MissingBroker;
+use api::{Error, Result};
+use protocol::perm;
+
+use super::Buses;
+use super::past::queues_of;
+
+/// The groups that may have messages of `topic`, but have no master or are not in this proxy's routes yet.
+pub(crate) async fn groups(buses: &Buses, topic: &str) -> Result<Vec<MissingBroker>> {
+    let Some(cluster) = &buses.cluster else { return Ok(Vec::new()) };
+    let failed = |error| Error::unavailable(format!("cannot read the cluster: {error}"));
+    let route = cluster.route_if_any(topic).await.map_err(failed)?.unwrap_or_default();
+    let info = cluster.info().await.map_err(failed)?;
+    let mut missing = cluster.missing_groups(&info).await;
+    let (masters, cached) =
+        (buses.backend.brokers().await?, queues_of(&buses.backend, topic).await?);
+    let readable = queues(topic, &route, perm::READ);
+    for group in &route.broker_datas {
+        let name = &group.broker_name;
+        let is_in_route = cached.iter().any(|it| it.broker == *name)
+            || readable.iter().all(|it| it.queue.broker_name != *name);
+        if !(group.broker_addrs.contains_key(&0) && masters.contains(name) && is_in_route) {
+            let error = "this proxy knows no master of it".to_owned();
+            missing.push(MissingBroker { broker: name.clone(), error });
+        }
+    }
+    Ok(missing)
+}
