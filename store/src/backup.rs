@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use crate::log::replication::{LogFile, QueueEnd};
 use crate::retention::hold::Hold;
-use crate::shared::Store;
+use crate::shared::{Core, Store};
 use crate::tier::archive::Archive;
 use crate::tier::ends;
 
@@ -23,7 +23,7 @@ pub struct BackupView {
     pub end: u64,
     /// The store time of the last record.
     pub last_ms: i64,
-    /// The store time of the last record when retention last deleted a file, or 0 if it has not since the store was opened.
+    /// When the store last discarded data, on its disk or in tiered storage; 0 if it has not since it was opened.
     pub trimmed_ms: i64,
     /// The queue offsets that cannot be derived from `files`, for [`decode_offsets`].
     pub offsets: Vec<u8>,
@@ -53,6 +53,8 @@ impl Store {
             let offset = if ends_with_gap { state.tail_base } else { state.min };
             (offset > 0).then(|| (&*core.queues.topic(queue).name, queue.queue_id, offset))
         });
+        // The time is read afterwards, so that it covers every object that the list lacks.
+        let archive = core.archive_before(start)?;
         Ok(BackupView {
             hold,
             files: files.map(|it| LogFile { base: it.base, bytes: it.bytes }).collect(),
@@ -60,8 +62,15 @@ impl Store {
             last_ms,
             trimmed_ms: core.holds.trimmed_ms.load(Ordering::Acquire),
             offsets: ends::encode(offsets),
-            archive: core.archive_before(start)?,
+            archive,
         })
+    }
+}
+
+impl Core {
+    /// Records that a later backup cannot restore any earlier time by itself.
+    pub(crate) fn note_discarded(&self) {
+        self.holds.trimmed_ms.fetch_max(self.config.clock.now_ms(), Ordering::AcqRel);
     }
 }
 

@@ -29,7 +29,7 @@ pub use log::receiver::Receiver;
 pub use log::repairs::{Damaged, Repairs, damaged_in};
 pub use log::replication::{CopyError, LogFile, LogRange, QueueEnd, WaitAppended};
 pub use queue::backlog::Backlog;
-pub use queue::deletion::{DeleteError, SYSTEM_TOPIC};
+pub use queue::deletion::{DeleteError, SYSTEM_TOPIC, deleted_topic};
 pub use queue::{QueueRef, UNIT, Unit};
 pub use read::types::{Access, All, Boundary, Entry, Filter, Limits, Read, ReadError, Status};
 pub use retention::hold::Hold;

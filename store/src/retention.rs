@@ -171,7 +171,8 @@ impl Core {
         let unlinked = self.unlink(&all[..count], &mut cleaned);
         if cleaned.files > 0 {
             let position = all[cleaned.files].base;
-            self.holds.trimmed_ms.store(self.log.lock().store_timestamp, Ordering::Release);
+            self.holds.trimmed_ms.fetch_max(self.log.lock().store_timestamp, Ordering::AcqRel);
+            self.note_discarded();
             // Trim the queues first, while the files are still open. A reader skips a message whose file is gone, and uses
             // the object store only for offsets below the queue's minimum.
             self.trim_queues(position);

@@ -31,7 +31,7 @@ pub(crate) mod upload;
 pub(crate) mod uploader;
 pub(crate) mod writer;
 
-pub use archive::{Archive, ArchivedObject};
+pub use archive::{Archive, ArchivedObject, ArchivedRun};
 pub use remote::{Directory, ObjectInfo, PIECE_BYTES, Remote, RemoteError, Upload, folder_name};
 pub use restore::{Progress, RestoreError, restore, unpack_file};
 pub use settings::{Level, Owner, Role, Search, Settings, SingleBroker};

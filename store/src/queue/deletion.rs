@@ -16,7 +16,7 @@ pub const SYSTEM_TOPIC: &str = "rmq_sys_ferromq_store";
 const DELETE: &str = "delete-topic ";
 
 /// If the record is a topic deletion, returns the name of the deleted topic.
-pub(crate) fn deleted_topic<'a>(record: &Record<'a>) -> Option<&'a str> {
+pub fn deleted_topic<'a>(record: &Record<'a>) -> Option<&'a str> {
     if record.topic != SYSTEM_TOPIC {
         return None;
     }

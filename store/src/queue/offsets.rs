@@ -92,6 +92,12 @@ impl Core {
 
     pub(crate) fn reset_topic(&self, topic: &str, position: u64) {
         if let Some(tier) = &self.tier {
+            // The manifest keeps one deletion for each topic, and the local log cannot supply the one that is replaced.
+            let earlier = tier.catalog.read().manifest.deleted.get(topic).copied();
+            let is_lost = earlier.is_some_and(|at| at < self.segments.min_position());
+            if is_lost && !protocol::light::is_light(topic) {
+                self.note_discarded();
+            }
             tier.delete_topic(topic, position);
         }
         for (_, queue_ref) in self.queues.of_topic(topic) {

@@ -27,7 +27,7 @@ pub(crate) struct Holds {
     all: Mutex<Vec<Weak<AtomicU64>>>,
     /// The end of the last file that retention wanted to delete but a hold protected.
     pub(crate) wanted: AtomicU64,
-    /// The store time of the last record when retention last deleted a file.
+    /// When the store last discarded data that a backup of an earlier time needs.
     pub(crate) trimmed_ms: AtomicI64,
 }
 

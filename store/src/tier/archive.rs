@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use machine::atomic_file::write_atomically;
 use crate::shared::{Core, Store};
 use crate::tier::load::LOG_ID;
 use crate::tier::manifest::{EPOCHS, MANIFESTS, Manifest, SEGMENTS, Version, epoch_name};
+use crate::tier::object::{Index, Run};
 use crate::tier::remote::Remote;
 use crate::tier::takeover::random;
 
@@ -25,6 +27,41 @@ pub struct ArchivedObject {
     pub bytes: u64,
     /// The CRC32 of the whole object.
     pub crc: u32,
+    /// The index is the rest of the object from this byte on.
+    pub index_at: u64,
+}
+
+/// Consecutive messages of one queue in an [`ArchivedObject`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ArchivedRun {
+    pub topic: Arc<str>,
+    pub queue_id: i32,
+    pub offsets: Range<i64>,
+    /// The log position of the first message.
+    pub position: u64,
+    /// The store time of the last message.
+    pub newest_ms: i64,
+    /// The ranges of the object that have the messages. Each consists of whole records.
+    pub blocks: Vec<Range<u64>>,
+}
+
+impl ArchivedRun {
+    /// Decodes the index of an object. Light queues, and records that belong to no queue, are left out.
+    pub fn decode_all(index: &[u8]) -> io::Result<Vec<Self>> {
+        let runs = Index::decode(index)?.runs.into_iter();
+        Ok(runs.filter(|run| run.end > run.first && !run.is_light()).map(Self::of).collect())
+    }
+
+    fn of(run: Run) -> Self {
+        let mut end = u64::from(run.start);
+        let blocks = run.blocks.iter().map(|block| {
+            end += u64::from(block.bytes);
+            end - u64::from(block.bytes)..end
+        });
+        let blocks = blocks.collect();
+        let Run { topic, queue_id, first, end, position, newest_ms, .. } = run;
+        Self { topic, queue_id, offsets: first..end, position, newest_ms, blocks }
+    }
 }
 
 impl Archive {
@@ -39,7 +76,22 @@ impl Archive {
     /// The objects, in log order.
     pub fn objects(&self) -> impl Iterator<Item = ArchivedObject> + '_ {
         let entries = self.0.entries.iter();
-        entries.map(|it| ArchivedObject { name: it.name(), bytes: it.bytes, crc: it.crc })
+        entries.map(|it| ArchivedObject {
+            name: it.name(),
+            bytes: it.bytes,
+            crc: it.crc,
+            index_at: it.index_at,
+        })
+    }
+
+    /// Whether the broker has ever had tiered storage.
+    pub fn is_in_use(&self) -> bool {
+        self.0.log != 0
+    }
+
+    /// Whether a message of a topic at this log position was deleted with the topic.
+    pub fn is_deleted(&self, topic: &str, position: u64) -> bool {
+        self.0.is_deleted(topic, position)
     }
 
     /// Whether a restore into `root` may write to `remote`: it is empty, or an interrupted restore into `root` claimed it.

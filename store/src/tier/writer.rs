@@ -324,6 +324,9 @@ impl Core {
                 let mut catalog = tier.catalog.write();
                 let gone = catalog.manifest.entries.iter().filter(|entry| !manifest.names(entry));
                 uploader.garbage.extend(gone.map(|entry| (entry.name(), now_ms)));
+                if uploader.garbage.len() > garbage {
+                    self.note_discarded();
+                }
                 if let Some((entry, index)) = &new {
                     let known = &mut catalog.manifest.entries;
                     match known.binary_search_by_key(&entry.position, |known| known.position) {
