@@ -1,7 +1,9 @@
 //! `ferromq backup`: parses flags and prints. The crate `backup` does the work.
 
+mod effects;
 mod location;
 mod restore;
+mod topic;
 
 use std::io::Write;
 
@@ -37,8 +39,8 @@ enum Command {
     Show(One),
     /// Read the objects of all backups or of one, and name those that are damaged or missing
     Verify(One),
-    /// Write the store of one broker group into an empty directory on this machine
-    Restore(restore::Args),
+    /// Write the store of one broker group into an empty directory on this machine, or copy one topic into a running cluster
+    Restore(Box<restore::Args>),
     /// Delete backups, and free the space that no other backup uses
     Delete(Delete),
 }

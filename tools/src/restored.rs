@@ -22,6 +22,11 @@ pub(crate) struct RestoredBroker {
 }
 
 impl RestoredBroker {
+    /// The value of `--namesrv`.
+    pub(crate) fn namesrv(&self) -> Option<String> {
+        self.settings.namesrv.clone()
+    }
+
     /// Whether the file or a flag sets a key.
     pub(crate) fn sets(&self, key: &str) -> Result<bool> {
         let file = Given::load_alone(self.settings.config.as_deref(), "broker")?;

@@ -37,7 +37,8 @@ const NOT_RUN: [(&str, &str); 13] = [
 ];
 
 /// What a page takes for granted, made before its first command.
-const GIVEN: [(&str, &str); 7] = [
+const GIVEN: [(&str, &str); 8] = [
+    ("backup.md", "ferromq pub orders paid"),
     ("binary-formats.md", r"printf '\010\007\022\004Lyon' | ferromq pub orders -t paid"),
     (
         "catalog.md",

@@ -21,6 +21,29 @@ pub(crate) struct Known {
     archived: HashMap<String, ArchivedFile>,
     /// The previous backup with its id, as long as the master's log is found to continue it.
     parent: Option<(String, Group)>,
+    /// The gaps in time that the previous backup knows.
+    gaps_ms: Vec<(i64, i64)>,
+    fork: Option<Fork>,
+}
+
+/// The master's log lacks the end of the previous backup, so it does not have the state of the times around that backup.
+#[derive(Clone, Copy, Debug)]
+struct Fork {
+    /// The time of the previous backup.
+    backup_ms: i64,
+    /// The store times of the last record that both logs have, and of the first one after that backup.
+    common_ms: i64,
+    resumed_ms: i64,
+}
+
+impl Fork {
+    fn see(&mut self, stored_ms: i64) {
+        if stored_ms <= self.backup_ms {
+            self.common_ms = self.common_ms.max(stored_ms);
+        } else {
+            self.resumed_ms = self.resumed_ms.min(stored_ms);
+        }
+    }
 }
 
 impl Known {
@@ -42,7 +65,16 @@ impl Known {
                 .map(|file| (file.name.clone(), file))
                 .collect(),
             parent: Some((backup.id.clone(), group.clone())),
+            gaps_ms: group.gaps_ms.clone(),
+            fork: None,
         })
+    }
+
+    /// The gaps that end after `complete_ms`. An earlier time needs an earlier backup, which has the other gaps.
+    fn gaps_after(&self, complete_ms: i64, time_ms: i64) -> Vec<(i64, i64)> {
+        let new = self.fork.map(|it| (it.common_ms, it.resumed_ms.min(time_ms)));
+        let inherited = self.gaps_ms.iter().copied().filter(|gap| gap.1 > complete_ms);
+        inherited.chain(new).collect()
     }
 }
 
@@ -82,6 +114,7 @@ impl Copier<'_> {
             ));
         }
         let first_ms = pieces().find_map(|piece| piece.oldest_ms).unwrap_or(log.time_ms);
+        let complete_ms = log.complete_ms.max(first_ms).min(log.time_ms);
         let offsets = self.session.read(&BackupPart::Offsets, 0, u64::MAX)?;
         let users_key = self.session.read(&BackupPart::UsersKey, 0, u64::MAX)?;
         // These objects are small and a restore needs them all, so stored copies are always checked.
@@ -94,11 +127,13 @@ impl Copier<'_> {
                 cluster: log.cluster.clone(),
                 broker: log.broker.clone(),
                 time_ms: log.time_ms,
-                complete_ms: log.complete_ms.max(first_ms).min(log.time_ms),
+                complete_ms,
                 start,
                 end: log.end,
                 bytes: piece_bytes + archived.iter().map(|it| it.bytes).sum::<u64>(),
                 parent: self.known.parent.as_ref().map(|(id, _)| id.clone()),
+                request_ms: Some(self.session.request_ms),
+                gaps_ms: self.known.gaps_after(complete_ms, log.time_ms),
                 log: upload_json(&files, upload)?,
                 archived: upload_json(&archived_files, upload)?,
                 archive: parts(&archive)?,
@@ -135,6 +170,11 @@ impl Copier<'_> {
                  it is copied again from there, and the earlier backup is unchanged",
                 piece.position
             ));
+        }
+        if let Some(piece) = first_lost.filter(|piece| piece.position < parent.end) {
+            let common_ms = piece.oldest_ms.unwrap_or(0);
+            self.known.fork =
+                Some(Fork { backup_ms: parent.time_ms, common_ms, resumed_ms: i64::MAX });
         }
         // The state of the parent is complete only with the records up to its `complete_ms`.
         let loses_state = first_lost.is_some_and(|it| it.oldest_ms <= Some(parent.complete_ms));
@@ -179,7 +219,7 @@ impl Copier<'_> {
 
     /// Copies the records from `position` on. The piece goes beyond `until` only if its first record does.
     fn read_piece(
-        &self,
+        &mut self,
         position: u64,
         until: u64,
         file_end: u64,
@@ -194,7 +234,11 @@ impl Copier<'_> {
                 let broker = &self.session.log.broker;
                 return Err(Error::Interrupted(format!("the log of {broker} has become shorter")));
             }
-            match (Chunk { bytes: &bytes, position, file_end, readable_end }).cut(|_, _| ()) {
+            let (chunk, fork) =
+                (Chunk { bytes: &bytes, position, file_end, readable_end }, &mut self.known.fork);
+            match chunk
+                .cut(|_, record| fork.iter_mut().for_each(|it| it.see(record.store_timestamp)))
+            {
                 Ok(cut) => break cut,
                 Err(Need(size)) => wanted = size as u64,
             }
@@ -209,7 +253,7 @@ impl Copier<'_> {
         object: &ArchivedObject,
         upload: Uploader<'_>,
     ) -> Result<ArchivedFile, Error> {
-        let ArchivedObject { name, bytes, crc } = object;
+        let ArchivedObject { name, bytes, crc, .. } = object;
         let is_stored = |file: &&ArchivedFile| {
             !self.is_full && file.crc32 == *crc && file.parts.iter().all(|it| self.objects.has(*it))
         };

@@ -26,6 +26,9 @@ pub enum Error {
     /// A condition that may end soon, such as a failover.
     #[error("{0}")]
     Interrupted(String),
+    /// `point` names the restored state, as the next run must select it.
+    #[error("the restore of `{topic}` is incomplete; repeat the command with {point} to finish it")]
+    Unfinished { topic: String, point: String, source: Box<Self> },
     #[error("cannot write {}", path.display())]
     File { path: PathBuf, source: io::Error },
     #[error(transparent)]

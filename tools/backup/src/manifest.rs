@@ -34,6 +34,14 @@ pub struct Group {
     pub bytes: u64,
     /// The earlier backup whose log this one continues without a gap.
     pub parent: Option<String>,
+    /// When the command sent the request that began the copy, and when it had the answer, by its own clock. Earlier
+    /// releases did not record this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) request_ms: Option<(i64, i64)>,
+    /// The periods whose records a failover or a restore has removed from this log, each from its first time to before
+    /// its second.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) gaps_ms: Vec<(i64, i64)>,
     /// One `LogFile` for each file of the log.
     pub(crate) log: Vec<Object>,
     /// One `ArchivedFile` for each object of `archive`.
@@ -96,6 +104,21 @@ impl Manifest {
 
     pub fn brokers(&self) -> Vec<&str> {
         self.groups.iter().map(|group| group.broker.as_str()).collect()
+    }
+
+    /// How much the times of the copies of the groups can differ; `None` if there is one group. A restore to a time
+    /// depends on the clocks of the brokers.
+    pub(crate) fn window_ms(&self, is_to_time: bool) -> Option<i64> {
+        let spread =
+            |times: Vec<i64>| Some(times.iter().max()?.saturating_sub(*times.iter().min()?));
+        let of_clocks = spread(self.groups.iter().map(|it| it.time_ms).collect())?;
+        let requests = self.groups.iter().filter_map(|it| it.request_ms);
+        let window_ms = match spread(requests.flat_map(<[i64; 2]>::from).collect()) {
+            Some(of_requests) if is_to_time => of_requests.saturating_add(of_clocks),
+            Some(of_requests) => of_requests,
+            None => of_clocks,
+        };
+        (self.groups.len() > 1).then_some(window_ms)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -26,9 +26,9 @@ pub(crate) struct Cut {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Need(pub(crate) usize);
 
-impl Chunk<'_> {
-    /// Finds the end of the last whole record. `see` gets the end position and the store time of each record.
-    pub(crate) fn cut(&self, mut see: impl FnMut(u64, i64)) -> Result<Cut, Need> {
+impl<'a> Chunk<'a> {
+    /// Finds the end of the last whole record. `see` gets each record with its end position.
+    pub(crate) fn cut(&self, mut see: impl FnMut(u64, Record<'a>)) -> Result<Cut, Need> {
         let mut cut = Cut::default();
         loop {
             let (rest, position) = (&self.bytes[cut.bytes..], self.position + cut.bytes as u64);
@@ -42,7 +42,7 @@ impl Chunk<'_> {
                     cut.oldest_ms = Some(cut.oldest_ms.map_or(time_ms, |it| it.min(time_ms)));
                     cut.damaged |= record.check_body().is_err();
                     cut.bytes += size;
-                    see(position + size as u64, time_ms);
+                    see(position + size as u64, record);
                 }
                 Err(RecordError::Blank { size }) if position + u64::from(size) == self.file_end => {
                     return Ok(Cut { bytes: cut.bytes + BLANK_BYTES, closes: true, ..cut });
@@ -111,7 +111,7 @@ mod tests {
     fn cut(bytes: &[u8], from: usize) -> (Result<Cut, Need>, Vec<i64>) {
         let (position, file_end, mut times) = (START + from as u64, START + 1000, Vec::new());
         let chunk = Chunk { bytes: &bytes[from..], position, file_end, readable_end: file_end };
-        (chunk.cut(|_, time_ms| times.push(time_ms)), times)
+        (chunk.cut(|_, record| times.push(record.store_timestamp)), times)
     }
 
     #[test]

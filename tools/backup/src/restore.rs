@@ -11,12 +11,13 @@ use store::tier::{Archive, Remote, RemoteError};
 use store::{Store, UNFINISHED_RESTORE};
 
 use crate::error::Error;
-use crate::manifest::{ArchivedFile, Group, LogFile, Manifest};
-use crate::objects::{Objects, PARALLEL, in_parallel};
+use crate::image::{Image, candidates};
+use crate::manifest::{Group, LogFile, Object};
+use crate::objects::PARALLEL;
 use crate::observer::{Meter, Observer};
-use crate::piece::Chunk;
 use crate::repository::{Repository, manifest_name};
-use crate::select::{Point, chain_for};
+use crate::review::{Effects, Retention, Review};
+use crate::select::{Point, chain_for, group_of, groups_at};
 
 const USERS_KEY: &str = "config/auth.key";
 
@@ -28,6 +29,7 @@ pub struct Destination {
     pub tier: Option<Arc<dyn Remote>>,
     /// Leave out the messages that were only in tiered storage.
     pub without_archive: bool,
+    pub retention: Retention,
 }
 
 /// A restore that has been checked.
@@ -37,19 +39,18 @@ pub struct RestorePlan<'a> {
     pub backup: String,
     /// The time of the restored state.
     pub time_ms: i64,
-    /// The store time of the first record.
-    pub oldest_ms: i64,
-    /// The copy that supplies the beginning of the log and the data outside it.
+    /// The newest copy of the group that is used.
     pub group: Group,
+    /// The other groups of the cluster at that time, and whether a backup covers each.
+    pub other_groups: Vec<(String, bool)>,
     /// The size of the log, and of the objects for tiered storage.
     pub log_bytes: u64,
     pub archive_bytes: u64,
-    objects: Objects<'a>,
+    image: Image<'a>,
     destination: Destination,
-    files: Vec<LogFile>,
-    /// The end of the restored log.
-    end: u64,
+    /// The objects that are restored.
     archive: Archive,
+    window_ms: Option<i64>,
 }
 
 /// Selects the data for a restore, and checks the destination. Nothing is written.
@@ -60,101 +61,26 @@ pub fn plan_restore<'a>(
     destination: Destination,
 ) -> Result<RestorePlan<'a>, Error> {
     check_empty(&destination.store)?;
-    let objects = Objects::new(repository);
-    let backups = match (point.time_ms, point.backup.as_deref()) {
-        (None, id) => vec![repository.find(id)?],
-        (Some(_), id) => {
-            id.map(|id| repository.manifest(id)).transpose()?;
-            repository.backups()?.backups
-        }
-    };
-    let chain = match point.time_ms {
-        Some(time_ms) => chain_for(&backups, point.backup.as_deref(), broker, time_ms)?,
-        None => vec![(&backups[0], group_of(&backups[0], broker)?)],
-    };
-    let (group, (last_backup, last)) = (chain[0].1.clone(), chain[chain.len() - 1]);
-    let mut files = Vec::<LogFile>::new();
-    for (_, group) in &chain {
-        files.retain(|file| file.position < group.start);
-        files.extend(objects.log_files(group)?);
-    }
-    check_layout(&files, group.start, last.end)
-        .map_err(|defect| Error::damaged(manifest_name(&last_backup.id), defect))?;
-    let end = match point.time_ms {
-        Some(time_ms) => cut_at(&objects, &mut files, time_ms)?,
-        None => last.end,
-    };
-    let mut archive = Archive::decode(&objects.read_parts(&group.archive)?)?;
-    if destination.without_archive {
-        archive = Archive::default();
-    }
+    let backups = candidates(repository, point)?;
+    let image = Image::open(repository, &backups, broker, point)?;
+    let archive =
+        if destination.without_archive { Archive::default() } else { image.archive.clone() };
     check_tier(&destination, &archive)?;
-    let pieces = || files.iter().flat_map(|file| &file.pieces);
+    let others = groups_at(&backups, point).into_iter().filter(|name| *name != broker);
+    let is_covered =
+        |name| point.time_ms.is_none_or(|it| chain_for(&backups, None, name, it).is_ok());
     Ok(RestorePlan {
-        backup: last_backup.id.clone(),
-        time_ms: point.time_ms.unwrap_or(last.time_ms),
-        oldest_ms: pieces().find_map(|piece| piece.oldest_ms).unwrap_or(last.time_ms),
-        log_bytes: pieces().map(|it| it.end().min(end) - it.position).sum(),
+        backup: image.backup.id.clone(),
+        time_ms: image.time_ms,
+        group: group_of(&image.backup, broker)?.clone(),
+        other_groups: others.map(|name| (name.to_owned(), is_covered(name))).collect(),
+        log_bytes: image.log_bytes(),
         archive_bytes: archive.objects().map(|object| object.bytes).sum(),
-        group,
-        objects,
+        window_ms: image.backup.window_ms(point.time_ms.is_some()),
+        image,
         destination,
-        files,
-        end,
         archive,
     })
-}
-
-fn group_of<'a>(backup: &'a Manifest, broker: &str) -> Result<&'a Group, Error> {
-    backup.group(broker).ok_or_else(|| {
-        Error::NotFound(format!(
-            "the backup {} has no broker group `{broker}`; set brokerName to one of its groups: {}",
-            backup.id,
-            backup.brokers().join(", ")
-        ))
-    })
-}
-
-/// Checks that the pieces cover the log from `start` to `end` without a gap. The error completes a sentence.
-pub(crate) fn check_layout(files: &[LogFile], start: u64, end: u64) -> Result<(), String> {
-    let mut next = start;
-    let gap = |position| Err(format!("describes a log that has a gap at position {position}"));
-    for file in files {
-        if file.position != next {
-            return gap(next);
-        }
-        let file_end = file.position.saturating_add(file.size);
-        for piece in &file.pieces {
-            if piece.position != next || piece.object.bytes > file_end - next {
-                return gap(next);
-            }
-            next = if piece.closes { file_end } else { piece.end() };
-        }
-    }
-    if next < end { gap(next) } else { Ok(()) }
-}
-
-/// Ends the log after the last record that was stored at or before `time_ms`, and returns that position. The records of
-/// an atomic group have one store time, so a group is never split.
-fn cut_at(objects: &Objects<'_>, files: &mut Vec<LogFile>, time_ms: i64) -> Result<u64, Error> {
-    while let Some(file) = files.last_mut() {
-        while let Some(piece) = file.pieces.last() {
-            if piece.oldest_ms.is_some_and(|oldest_ms| oldest_ms <= time_ms) {
-                let (bytes, position) = (&objects.read(piece.object)?, piece.position);
-                let (file_end, readable_end) = (file.position + file.size, piece.end());
-                let mut end = position;
-                // The piece has only whole records, so no more bytes can be needed.
-                let _ =
-                    Chunk { bytes, position, file_end, readable_end }.cut(|after, stored_ms| {
-                        end = if stored_ms <= time_ms { after } else { end };
-                    });
-                return Ok(end);
-            }
-            file.pieces.pop();
-        }
-        files.pop();
-    }
-    Err(Error::Invalid("the backup has no record that was stored before that time".to_owned()))
 }
 
 /// Refuses a destination with any data, except that of an interrupted restore.
@@ -216,26 +142,58 @@ impl RestorePlan<'_> {
         &self.destination.store.root
     }
 
+    /// Whether the restore includes the key that decrypts the secrets of users.
+    pub fn has_users_key(&self) -> bool {
+        !self.users_key().is_empty()
+    }
+
+    /// The cluster may have got its first user after the base.
+    fn users_key(&self) -> &[Object] {
+        let Self { image, group, .. } = self;
+        if group.has_users_key() { &group.users_key } else { &image.base.users_key }
+    }
+
+    /// Reads the log and finds the effects that [`Self::apply`] would have. Nothing is written.
+    pub fn review(&self, observer: &dyn Observer) -> Result<Effects, Error> {
+        let (meter, mut review) =
+            (Meter::start(observer, "reading the log, in MiB"), self.new_review());
+        meter.expect(self.log_bytes);
+        for file in &self.image.files {
+            self.image.each_piece(file, |_| true, &mut |loaded| {
+                loaded.records().iter().for_each(|record| review.see(record));
+                meter.add(loaded.bytes.len() as u64);
+                Ok(())
+            })?;
+        }
+        review.finish(&self.image, !self.destination.without_archive)
+    }
+
+    fn new_review(&self) -> Review {
+        Review::new(self.destination.retention, self.time_ms, self.window_ms)
+    }
+
     /// Writes the store. A broker refuses it until this has succeeded, and an interrupted restore can be repeated.
-    pub fn apply(&self, observer: &dyn Observer) -> Result<(), Error> {
+    pub fn apply(&self, observer: &dyn Observer) -> Result<Effects, Error> {
         let (root, marker) = (self.root(), self.root().join(UNFINISHED_RESTORE));
         let _locked = self.begin(&marker)?;
-        let meter = Meter::start(observer, "restoring the log, in MiB");
+        let (meter, mut review) =
+            (Meter::start(observer, "restoring the log, in MiB"), self.new_review());
         meter.expect(self.log_bytes + self.archive_bytes);
-        self.files.iter().try_for_each(|file| self.write_log_file(file, &meter))?;
+        self.image.files.iter().try_for_each(|it| self.write_log_file(it, &mut review, &meter))?;
         sync_folder(&self.destination.store.commit_log)?;
         if let Some(tier) = &self.destination.tier {
             self.write_archive(&**tier, &meter)?;
         }
-        if self.group.has_users_key() {
+        if self.has_users_key() {
             let (path, key) =
-                (root.join(USERS_KEY), self.objects.read_parts(&self.group.users_key)?);
+                (root.join(USERS_KEY), self.image.objects.read_parts(self.users_key())?);
             write_secret(&path, &key).map_err(Error::file(&path))?;
         }
         observer.step("building the queues and the key index");
-        self.build_queues(observer)?;
+        self.build_queues(&review, observer)?;
+        let effects = review.finish(&self.image, !self.destination.without_archive)?;
         std::fs::remove_file(&marker).map_err(Error::file(&marker))?;
-        sync_folder(root)
+        sync_folder(root).map(|()| effects)
     }
 
     /// Creates and locks the marker file, and removes the files of an interrupted restore.
@@ -265,27 +223,29 @@ impl RestorePlan<'_> {
         Ok(file)
     }
 
-    fn write_log_file(&self, file: &LogFile, meter: &Meter<'_>) -> Result<(), Error> {
+    fn write_log_file(
+        &self,
+        file: &LogFile,
+        review: &mut Review,
+        meter: &Meter<'_>,
+    ) -> Result<(), Error> {
         let path = &self.destination.store.commit_log.join(format!("{:020}", file.position));
         let out = File::create(path).map_err(Error::file(path))?;
         out.set_len(file.size).map_err(Error::file(path))?;
-        in_parallel(&file.pieces, |piece| {
-            let bytes = self.objects.read(piece.object)?;
-            let bytes = &bytes[..(piece.end().min(self.end) - piece.position) as usize];
-            meter.add(bytes.len() as u64);
-            out.write_all_at(bytes, piece.position - file.position).map_err(Error::file(path))
+        self.image.each_piece(file, |_| true, &mut |loaded| {
+            loaded.records().iter().for_each(|record| review.see(record));
+            meter.add(loaded.bytes.len() as u64);
+            let at = loaded.piece.position - file.position;
+            out.write_all_at(&loaded.bytes, at).map_err(Error::file(path))
         })?;
         out.sync_all().map_err(Error::file(path))
     }
 
     fn write_archive(&self, tier: &dyn Remote, meter: &Meter<'_>) -> Result<(), Error> {
-        let mut lists = self.group.archived.iter();
+        let mut lists = self.image.archived_files();
         self.archive.install(tier, self.root(), |object| {
             let name = &object.name;
-            let list = lists.next().map(|it| self.objects.read_json::<ArchivedFile>(*it));
-            let Some(file) = list.transpose()?.filter(|file| file.name == *name) else {
-                return Err(Error::damaged(manifest_name(&self.backup), format!("lacks {name}")));
-            };
+            let file = lists.next().expect("the image has a list for each object")?;
             let failed = |error: RemoteError| Error::Storage {
                 action: format!("write {name}"),
                 location: tier.location(),
@@ -293,7 +253,7 @@ impl RestorePlan<'_> {
             };
             let mut upload = tier.upload(name).map_err(failed)?;
             for parts in file.parts.chunks(PARALLEL) {
-                let bytes = self.objects.read_parts(parts)?;
+                let bytes = self.image.objects.read_parts(parts)?;
                 meter.add(bytes.len() as u64);
                 let mut pieces = bytes.chunks(tier.piece_bytes() as usize);
                 pieces.try_for_each(|piece| upload.write(piece)).map_err(failed)?;
@@ -303,22 +263,26 @@ impl RestorePlan<'_> {
     }
 
     /// Opens the store once, which checks every record, and continues the queues whose messages had all expired.
-    fn build_queues(&self, observer: &dyn Observer) -> Result<(), Error> {
-        let offsets = store::decode_offsets(&self.objects.read_parts(&self.group.offsets)?);
+    fn build_queues(&self, review: &Review, observer: &dyn Observer) -> Result<(), Error> {
+        let offsets =
+            store::decode_offsets(&self.image.objects.read_parts(&self.image.base.offsets)?);
         let malformed =
             || Error::damaged(manifest_name(&self.backup), "has malformed queue offsets");
         let config =
             store::Config { maintenance: false, tier: None, ..self.destination.store.clone() };
         let store = Store::open(config).map_err(io::Error::other)?;
-        for offset in offsets.ok_or_else(malformed)? {
+        let has_messages = |topic: &str, queue_id| {
+            store.find_queue(topic, queue_id).is_some_and(|queue| store.max_offset(queue) > 0)
+        };
+        for offset in review.queue_ends(&self.image, offsets.ok_or_else(malformed)?, has_messages) {
             store.continue_queue(&offset).map_err(io::Error::other)?;
         }
         let end = store.appended_position();
-        if end < self.end {
+        if end < self.image.end {
             observer.warn(&format!(
                 "the log was damaged on the original broker, so the restored log ends at position {end} instead of {}; \
                  the later records are in the folder commitlog.cut",
-                self.end
+                self.image.end
             ));
         }
         Ok(store.close().map_err(io::Error::other)?)
@@ -366,8 +330,12 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let config = store::Config::new(dir.path(), Clock::new(|| 0, || 0));
             let config = store::Config { maintenance: false, segment_bytes: 1 << 20, ..config };
-            let destination =
-                Destination { store: config.clone(), tier: None, without_archive: false };
+            let destination = Destination {
+                store: config.clone(),
+                tier: None,
+                without_archive: false,
+                retention: Retention::default(),
+            };
             let plan =
                 plan_restore(&repository, "broker-a", &Point { backup, time_ms }, destination);
             plan.unwrap().apply(&Silent).unwrap();

@@ -1,5 +1,7 @@
 //! Chooses the backups from which a point in time is restored.
 
+use std::collections::BTreeSet;
+
 use remoting::clock::rfc3339;
 
 use crate::error::Error;
@@ -14,8 +16,8 @@ pub struct Point {
     pub time_ms: Option<i64>,
 }
 
-/// The copies of a group that together form the log up to a time: first the one that has the complete state, and last
-/// the one that contains the time. `backups` is sorted by time.
+/// The copies of a group that together form the log up to a time: first the one that supplies the data outside the log,
+/// and last the one that contains the time. `backups` is sorted by time.
 pub(crate) fn chain_for<'a>(
     backups: &'a [Manifest],
     only: Option<&str>,
@@ -26,13 +28,17 @@ pub(crate) fn chain_for<'a>(
     for backup in backups.iter().filter(|backup| only.is_none_or(|id| backup.id == id)) {
         let Some(group) = backup.group(broker) else { continue };
         let mut chain: Vec<_> = ancestors(backups, backup, group).collect();
-        let complete = chain.iter().position(|(_, group)| group.complete_ms <= time_ms);
-        if let Some(base) = complete.filter(|_| time_ms <= group.time_ms) {
+        // A copy from before the time has everything that was deleted or has expired since then.
+        let earlier = chain.iter().position(|(_, it)| it.time_ms <= time_ms);
+        let base = earlier.or_else(|| chain.iter().rposition(|(_, it)| it.complete_ms <= time_ms));
+        let mut gaps = chain.iter().flat_map(|(_, it)| &it.gaps_ms);
+        let is_lost = gaps.any(|(from_ms, until_ms)| (*from_ms..*until_ms).contains(&time_ms));
+        if let Some(base) = base.filter(|_| time_ms <= group.time_ms && !is_lost) {
             chain.truncate(base + 1);
             chain.reverse();
             return Ok(chain);
         }
-        let from_ms = chain.iter().map(|(_, it)| it.complete_ms).min().unwrap_or(group.time_ms);
+        let from_ms = covered_from(backups, backup, group);
         ranges.pop_if(|(earlier_ms, _)| from_ms <= *earlier_ms);
         ranges.push((from_ms, group.time_ms));
     }
@@ -47,10 +53,48 @@ pub(crate) fn chain_for<'a>(
     )))
 }
 
-/// The earliest time to which all groups of a backup can be restored, with the help of the earlier `backups`.
+pub(crate) fn group_of<'a>(backup: &'a Manifest, broker: &str) -> Result<&'a Group, Error> {
+    backup.group(broker).ok_or_else(|| {
+        Error::NotFound(format!(
+            "the backup {} has no broker group `{broker}`; set brokerName to one of its groups: {}",
+            backup.id,
+            backup.brokers().join(", ")
+        ))
+    })
+}
+
+/// The broker groups that the cluster may have had at a point: those of the backups before and after it.
+pub(crate) fn groups_at<'a>(backups: &'a [Manifest], point: &Point) -> BTreeSet<&'a str> {
+    let Some(time_ms) = point.time_ms else {
+        return backups.iter().flat_map(Manifest::brokers).collect();
+    };
+    let before = backups.iter().rfind(|it| it.time_ms() <= time_ms);
+    let after = backups.iter().find(|it| it.time_ms() >= time_ms);
+    // A log that is complete and begins after the time belongs to a group that was added later.
+    let is_new = |group: &Group| group.start == 0 && group.complete_ms > time_ms;
+    let later = after.into_iter().flat_map(|it| &it.groups).filter(|it| !is_new(it));
+    let earlier = before.into_iter().flat_map(|it| &it.groups);
+    earlier.chain(later).map(|group| group.broker.as_str()).collect()
+}
+
+/// The time from which the whole cluster can be restored to every time up to a backup, with the help of the earlier
+/// `backups`.
 pub fn earliest_ms(backups: &[Manifest], backup: &Manifest) -> i64 {
-    let of_group = |group| ancestors(backups, backup, group).map(|(_, it)| it.complete_ms).min();
-    backup.groups.iter().filter_map(of_group).max().unwrap_or(0)
+    // No backup has the time between the last copy of a group and its retirement.
+    let has_left = |pair: &&[Manifest]| {
+        pair[1].id <= backup.id
+            && pair[0].groups.iter().any(|it| pair[1].group(&it.broker).is_none())
+    };
+    let retired_ms = backups.windows(2).rfind(has_left).map(|pair| pair[1].time_ms());
+    let of_groups = backup.groups.iter().map(|group| covered_from(backups, backup, group));
+    of_groups.chain(retired_ms).max().unwrap_or(0)
+}
+
+/// The time from which a group can be restored to every time up to its copy.
+fn covered_from(backups: &[Manifest], backup: &Manifest, group: &Group) -> i64 {
+    let chain = || ancestors(backups, backup, group).map(|(_, it)| it);
+    let complete_ms = chain().map(|it| it.complete_ms).min().unwrap_or(group.time_ms);
+    chain().flat_map(|it| &it.gaps_ms).fold(complete_ms, |from_ms, gap| from_ms.max(gap.1))
 }
 
 /// A copy of a group, followed by the earlier copies whose logs it continues.
@@ -97,7 +141,8 @@ mod tests {
             (179, None),
             (180, Some("1")),
             (201, Some("12")),
-            (280, Some("2")),
+            (280, Some("12")),
+            (300, Some("2")),
             (350, Some("23")),
             (450, None),
             (579, None),
@@ -115,5 +160,33 @@ mod tests {
         );
         let refusal = chain_for(&backups, None, "a", 450).unwrap_err().to_string();
         assert!(refusal.contains("00.18Z to 1970-01-01T00:00:00.4Z, 1970"), "{refusal}");
+    }
+
+    #[test]
+    fn the_times_that_a_failover_or_a_retirement_has_removed_are_not_covered() {
+        let mut backups = [backup("1", None, 0, 10, 200), backup("2", Some("1"), 0, 10, 300)];
+        backups[1].groups[0].gaps_ms = vec![(190, 250)];
+        let first = |backups: &[Manifest], time_ms| {
+            Some(chain_for(backups, None, "a", time_ms).ok()?[0].0.id.clone())
+        };
+        let found = [195, 220, 250].map(|time_ms| first(&backups, time_ms).unwrap_or_default());
+        assert_eq!(found, ["1", "", "2"]);
+        assert_eq!([189, 195].map(|it| first(&backups[1..], it).is_some()), [true, false]);
+        assert_eq!(earliest_ms(&backups, &backups[1]), 250);
+
+        let other = |name: &str, complete_ms| Group {
+            broker: name.to_owned(),
+            complete_ms,
+            time_ms: 300,
+            ..Group::default()
+        };
+        backups[0].groups.push(Group { time_ms: 200, ..other("retired", 10) });
+        backups[1].groups.push(other("added", 270));
+        assert_eq!(earliest_ms(&backups, &backups[1]), 300);
+        for (time_ms, expected) in [(260, "a retired"), (280, "a added retired"), (300, "a added")]
+        {
+            let groups = groups_at(&backups, &Point { backup: None, time_ms: Some(time_ms) });
+            assert_eq!(Vec::from_iter(groups).join(" "), expected);
+        }
     }
 }

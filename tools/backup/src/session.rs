@@ -8,6 +8,7 @@ use protocol::body::backup::{
 };
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use remoting::clock;
 use serde::Serialize;
 use tokio::runtime::Handle;
 
@@ -23,6 +24,8 @@ pub(crate) struct Session {
     pub(crate) log: BackupSession,
     /// The broker may delete the log before this position.
     pub(crate) keep_from: u64,
+    /// When the first request was sent, and when it was answered.
+    pub(crate) request_ms: (i64, i64),
     link: Link,
 }
 
@@ -41,6 +44,7 @@ impl Session {
         users_key: bool,
     ) -> Result<Self, Error> {
         let link = Link { cluster: cluster.clone(), master, runtime: runtime.clone() };
+        let sent_ms = clock::now_ms();
         let reply = link.call(RequestCode::BeginBackup, &BackupBegin { users_key }, TIMEOUT)?;
         let Master { name, address } = &link.master;
         let log: BackupSession = serde_json::from_slice(&reply).map_err(|error| {
@@ -49,7 +53,7 @@ impl Session {
         let refusal = (log.broker != *name).then(|| {
             format!("the address {address} of the group {name} belongs to the group {}", log.broker)
         });
-        let session = Self { log, keep_from: 0, link };
+        let session = Self { log, keep_from: 0, request_ms: (sent_ms, clock::now_ms()), link };
         refusal.map_or(Ok(session), |refusal| Err(Error::Interrupted(refusal)))
     }
 

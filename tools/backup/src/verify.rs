@@ -6,11 +6,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
+use crate::image::check_layout;
 use crate::manifest::{ArchivedFile, Group, LogFile, Object};
 use crate::objects::{Objects, in_parallel};
 use crate::observer::{Meter, Observer};
 use crate::repository::{Repository, manifest_name};
-use crate::restore::check_layout;
 
 /// The result of [`verify`].
 #[derive(Clone, Debug, Default)]

@@ -1,17 +1,19 @@
 //! `ferromq backup restore`.
 
 use std::io::Write;
+use std::sync::Arc;
 
 use anyhow::Result;
-use backup::{Destination, Point, Repository, RestorePlan};
-use broker::config::Config;
+use backup::{Destination, Point, Repository, RestorePlan, Retention};
+use broker::config::{Config, tiering};
 use cli::notice;
 use cli::output::Format;
 use cli::time::{self, Moment};
 use remoting::clock;
+use store::tier::SingleBroker;
 
 use super::location::LocationFlags;
-use super::{EVENT_KEY, observed, size, with_status};
+use super::{effects, observed, size, topic, with_status};
 use crate::restored::{RestoredBroker, name_advice};
 
 #[derive(Debug, clap::Args)]
@@ -28,21 +30,29 @@ pub(super) struct Args {
     /// Leave out the messages that were only in tiered storage
     #[arg(long)]
     without_archive: bool,
-    /// Check the request and show the plan without writing the store
+    #[command(flatten)]
+    topic: topic::Flags,
+    /// Check the request and show the plan without changing anything
     #[arg(long, help_heading = "Changes")]
     dry_run: bool,
 }
 
 pub(super) fn run(args: &Args, output: Format, out: &mut dyn Write) -> Result<()> {
     let repository = args.location.open()?;
-    let name = default_name(args, &repository)?;
-    let config = args.broker.config(name.as_deref())?;
     let point =
         Point { backup: args.id.clone(), time_ms: args.to.map(|to| to.at(clock::now_ms())) };
+    if let Some(options) = args.topic.options(args.dry_run) {
+        let is_fixed = args.to.map_or(args.id.is_some(), |to| matches!(to, Moment::At(_)));
+        let request = topic::Request { repository, point, is_fixed, options };
+        return topic::run(&args.topic.cluster(args.broker.namesrv())?, &request, output, out);
+    }
+    let name = default_name(args, &repository)?;
+    let config = args.broker.config(name.as_deref())?;
     let destination = Destination {
         store: config.store_settings(),
-        tier: broker::config::tiering::remote(&config)?,
+        tier: tiering::remote(&config)?,
         without_archive: args.without_archive,
+        retention: retention(&config)?,
     };
     let plan = backup::plan_restore(&repository, &config.name, &point, destination);
     let plan = plan.map_err(with_status)?;
@@ -57,20 +67,28 @@ pub(super) fn run(args: &Args, output: Format, out: &mut dyn Write) -> Result<()
     if plan.archive_bytes > 0 {
         action += &format!(", and {} for tiered storage", size(plan.archive_bytes));
     }
-    if args.dry_run {
-        output.print_change(
-            false,
-            &format!("dry run, nothing was changed: would restore {action}"),
-            out,
-        )?;
+    let effects = if args.dry_run {
+        let effects = observed(|observer| plan.review(observer))?;
+        let message = format!("dry run, nothing was changed: would restore {action}");
+        output.print_change(false, &message, out).map(|()| effects)?
     } else {
-        observed(|observer| plan.apply(observer))?;
-        output.print_change(true, &format!("restored {action}"), out)?;
-    }
+        let effects = observed(|observer| plan.apply(observer))?;
+        output.print_change(true, &format!("restored {action}"), out).map(|()| effects)?
+    };
     out.flush()?;
+    effects::warnings(&plan, &effects).iter().for_each(|text| notice(&format!("warning: {text}")));
     let advice = name.as_deref().map(name_advice).into_iter().chain(advice(&plan, &config));
-    advice.for_each(|text| notice(&format!("note: {text}")));
+    advice.chain(effects::notes(&plan, &effects)).for_each(|text| notice(&format!("note: {text}")));
     Ok(())
+}
+
+fn retention(config: &Config) -> Result<Retention> {
+    let tier = tiering::settings(config, Arc::new(SingleBroker), Arc::default())?;
+    Ok(Retention {
+        now_ms: clock::now_ms(),
+        local_ms: config.reserved_hours.cast_signed().saturating_mul(3_600_000),
+        tiered_ms: tier.map(|it| if it.delete { it.reserved_ms } else { i64::MAX }),
+    })
 }
 
 /// The name of the only broker group of the backup, if the configuration names none.
@@ -94,20 +112,8 @@ fn advice(plan: &RestorePlan<'_>, config: &Config) -> Vec<String> {
     if config.replicas.by_controller {
         advice.push("start this broker first, and the other members of its group with empty stores when it is the master. Controllers that know the old members elect it only with enableElectUncleanMaster=true".to_owned());
     }
-    if config.authenticates && !plan.group.has_users_key() {
+    if config.authenticates && !plan.has_users_key() {
         advice.push("the backup has no key for the secrets of users. If the cluster had users, copy config/auth.key from the original store, or keep its innerClientAuthenticationCredentials".to_owned());
     }
-    let (hours, age_ms) = (config.reserved_hours, clock::now_ms() - plan.oldest_ms);
-    if age_ms / 3_600_000 >= hours as i64 {
-        advice.push(format!(
-            "the oldest message is {} hours old, and the broker deletes log files after fileReservedTime={hours} hours; raise that key to keep them",
-            age_ms / 3_600_000
-        ));
-    }
-    // The record of a mirror may be on another broker group, and a backup has no list of its topics.
-    advice.push("if the cluster had mirrors, start its proxies with enableMirrors=false, and review `ferromq mirror list`; a restored mirror continues to write to its target".to_owned());
-    advice.push(format!(
-        "{EVENT_KEY}; put your copy in place before you start a proxy or `ferromq standalone`"
-    ));
     advice
 }

@@ -1,5 +1,7 @@
 //! `ferromq backup`: the runbook "back up and restore elsewhere", and the faults that a backup must survive.
 
+mod restores;
+
 use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::SocketAddr;

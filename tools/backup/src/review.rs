@@ -1,0 +1,251 @@
+//! Finds the messages and objects that the restore of a broker group loses, repeats or needs help with.
+
+use std::collections::{BTreeMap, HashMap};
+
+use broker::state::topics::is_compacted;
+use protocol::internal::{self, RULES_MARKER_TOPIC};
+use protocol::name::{self, EVENT_RULES_TOPIC};
+use protocol::properties::{self, name as property};
+use protocol::record::Record;
+use serde_json::Value;
+use store::QueueEnd;
+
+use crate::error::Error;
+use crate::image::Image;
+use crate::objects::intact;
+use crate::state::{State, Topic, preserved};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Numbers of messages by the name of a topic or group.
+pub type Counts = BTreeMap<String, u64>;
+
+/// The effects of a restore that the operator must know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// The messages in tiered storage that the restore leaves out, by topic.
+    pub left_out: Counts,
+    /// Whether `left_out` is incomplete, because objects of the backup are damaged or missing.
+    pub has_uncounted: bool,
+    /// The messages that are older than the retention time of the restored broker, by topic. Purged ones count too.
+    pub expired: Counts,
+    /// The pieces of the log and the objects of tiered storage that were damaged on the original broker.
+    pub damaged: u64,
+    /// The copies of the other groups may end this much earlier than this one.
+    pub window_ms: i64,
+    /// The messages that were stored in that time, by topic. It is empty in a cluster without rules, flows and mirrors.
+    pub stored_in_window: Counts,
+    /// The events that rules finished in that time, by their consumer group.
+    pub consumed_in_window: Counts,
+    /// The definitions of the proxies by key, such as `mirror/NAME`.
+    pub definitions: BTreeMap<String, Definition>,
+    /// Whether another broker group stores the definitions.
+    pub has_definitions_elsewhere: bool,
+}
+
+/// A stored definition of the proxies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Definition {
+    /// The phase of a mirror.
+    pub phase: Option<String>,
+    /// Whether it has secrets that only `events.key` decrypts.
+    pub is_encrypted: bool,
+}
+
+/// When the restored broker deletes messages.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Retention {
+    pub now_ms: i64,
+    pub local_ms: i64,
+    /// The time in tiered storage, for topics without their own; `i64::MAX` if it deletes nothing.
+    pub tiered_ms: Option<i64>,
+}
+
+/// Reads the records of an image in their order.
+#[derive(Debug, Default)]
+pub(crate) struct Review {
+    state: State,
+    retention: Retention,
+    window_ms: i64,
+    window_start_ms: i64,
+    /// The offsets of rules at the start of the window, once it has begun.
+    before_window: Option<HashMap<(String, String, i32), i64>>,
+    topics: HashMap<String, Contents>,
+    /// The newest offset of each key of the definitions, with its value unless that was deleted.
+    definitions: BTreeMap<String, (i64, Option<Definition>)>,
+}
+
+/// The messages of a topic since its last deletion.
+#[derive(Debug, Default)]
+struct Contents {
+    /// The numbers of messages by their age in hours, from the local retention time on.
+    ages: BTreeMap<i64, u64>,
+    in_window: u64,
+    /// The offset after the last message that compaction has preserved, by queue.
+    preserved_ends: BTreeMap<i32, i64>,
+}
+
+impl Review {
+    pub(crate) fn new(retention: Retention, time_ms: i64, window_ms: Option<i64>) -> Self {
+        let window_start_ms = window_ms.map_or(i64::MAX, |it| time_ms.saturating_sub(it));
+        Self { retention, window_ms: window_ms.unwrap_or(0), window_start_ms, ..Self::default() }
+    }
+
+    pub(crate) fn see(&mut self, record: &Record<'_>) {
+        let is_in_window = record.store_timestamp >= self.window_start_ms;
+        if is_in_window && self.before_window.is_none() {
+            self.before_window = Some(self.rule_offsets().collect());
+        }
+        self.state.apply(record);
+        if let Some(topic) = store::deleted_topic(record) {
+            self.topics.remove(topic);
+            self.definitions.retain(|_, _| topic != EVENT_RULES_TOPIC);
+        } else if let Some(inner) = preserved(record) {
+            let contents = self.topics.entry(inner.topic.to_owned()).or_default();
+            let end = contents.preserved_ends.entry(inner.queue_id).or_default();
+            *end = inner.queue_offset.saturating_add(1).max(*end);
+            self.see_definition(&inner);
+        } else if !name::is_system_topic(record.topic) {
+            self.count_age(record.topic, record.store_timestamp, 1);
+            if is_in_window {
+                self.topics.entry(record.topic.to_owned()).or_default().in_window += 1;
+            }
+            self.see_definition(record);
+        }
+    }
+
+    fn count_age(&mut self, topic: &str, stored_ms: i64, messages: u64) {
+        let age_ms = self.retention.now_ms.saturating_sub(stored_ms);
+        if age_ms >= self.retention.local_ms {
+            let ages = &mut self.topics.entry(topic.to_owned()).or_default().ages;
+            *ages.entry(age_ms / HOUR_MS).or_default() += messages;
+        }
+    }
+
+    fn see_definition(&mut self, record: &Record<'_>) {
+        if record.topic != EVENT_RULES_TOPIC {
+            return;
+        }
+        let key = properties::get_str(record.properties, property::KEYS).unwrap_or_default();
+        let newest = self.definitions.entry(key.to_owned()).or_insert((-1, None));
+        if record.queue_offset > newest.0 {
+            let value = &serde_json::from_slice::<Value>(record.body).unwrap_or_default()["value"];
+            let definition = (!value.is_null()).then(|| Definition {
+                phase: value["phase"].as_str().map(str::to_owned),
+                is_encrypted: value["sealed"].is_string(),
+            });
+            *newest = (record.queue_offset, definition);
+        }
+    }
+
+    fn rule_offsets(&self) -> impl Iterator<Item = ((String, String, i32), i64)> {
+        self.state.tables.topics.iter().flat_map(|(name, topic)| {
+            let groups = topic.offsets.iter().filter(|it| internal::is_of_proxies(it.0));
+            groups.flat_map(move |(group, queues)| {
+                queues.iter().map(move |(id, at)| ((group.clone(), name.clone(), *id), *at))
+            })
+        })
+    }
+
+    /// The offsets at which queues continue. `listed` are those of the base, which may be older or newer than the image.
+    pub(crate) fn queue_ends(
+        &self,
+        image: &Image<'_>,
+        mut listed: Vec<QueueEnd>,
+        has_messages: impl Fn(&str, i32) -> bool,
+    ) -> Vec<QueueEnd> {
+        let base = &image.base;
+        // A topic that was deleted after the base starts again at offset 0.
+        listed.retain(|it| {
+            let deletion = self.state.deletions.get(&*it.topic);
+            deletion.is_none_or(|(at, time_ms)| *at < base.end && *time_ms <= base.time_ms)
+        });
+        if base.time_ms <= image.time_ms {
+            return listed;
+        }
+        // The list lacks a topic that was deleted before the base. Its empty queues continue after all known offsets.
+        let topics = self.state.tables.topics.iter();
+        for (name, topic) in topics.filter(|it| it.1.config.is_some() && it.1.mapping.is_none()) {
+            let preserved = self.topics.get(name).into_iter().flat_map(|it| &it.preserved_ends);
+            let known = topic.offsets.values().flatten().chain(&topic.purged).chain(preserved);
+            for (&queue_id, &end) in known.filter(|it| *it.1 > 0 && !has_messages(name, *it.0)) {
+                listed.push(QueueEnd { topic: name.as_str().into(), queue_id, end });
+            }
+        }
+        listed
+    }
+
+    /// Reads the indexes of the archived objects, and sums up. `keeps_archive` says whether these objects are restored.
+    pub(crate) fn finish(
+        mut self,
+        image: &Image<'_>,
+        keeps_archive: bool,
+    ) -> Result<Effects, Error> {
+        let mut effects = Effects { window_ms: self.window_ms, ..Effects::default() };
+        let damaged = image.each_run(&mut |_, run| {
+            let topic = self.state.tables.topics.get(&*run.topic);
+            let topic = topic.filter(|topic| expires(&run.topic, topic));
+            let Some(topic) = topic.filter(|_| !self.state.is_deleted(&run.topic, run.position))
+            else {
+                return Ok(());
+            };
+            let first = topic.first_offset(run.queue_id).max(run.offsets.start);
+            let messages = run.offsets.end.saturating_sub(first).max(0).cast_unsigned();
+            if keeps_archive {
+                self.count_age(&run.topic, run.newest_ms, messages);
+            } else {
+                add(&mut effects.left_out, &run.topic, messages);
+            }
+            Ok(())
+        });
+        // Missing objects must not prevent a restore that leaves them out.
+        let damaged = if keeps_archive { Some(damaged?) } else { intact(damaged)? };
+        effects.has_uncounted = damaged.is_none();
+        effects.damaged = image.pieces().filter(|piece| piece.damaged).count() as u64;
+        effects.damaged += damaged.filter(|_| keeps_archive).unwrap_or(0);
+        let topics = &self.state.tables.topics;
+        effects.has_definitions_elsewhere =
+            topics.contains_key(RULES_MARKER_TOPIC) && self.definitions.is_empty();
+        let definitions = self.definitions.iter();
+        effects.definitions =
+            definitions.filter_map(|(key, it)| Some((key.clone(), it.1.clone()?))).collect();
+        let has_proxies = effects.has_definitions_elsewhere || !effects.definitions.is_empty();
+        for (name, contents) in &self.topics {
+            if let Some(topic) = topics.get(name).filter(|topic| expires(name, topic)) {
+                let hours = self.retention_ms(topic) / HOUR_MS;
+                add(&mut effects.expired, name, contents.ages.range(hours..).map(|it| it.1).sum());
+            }
+            if has_proxies {
+                add(&mut effects.stored_in_window, name, contents.in_window);
+            }
+        }
+        if let Some(before) = &self.before_window {
+            for (queue, offset) in self.rule_offsets() {
+                let advance = offset.saturating_sub(before.get(&queue).copied().unwrap_or(0));
+                add(&mut effects.consumed_in_window, &queue.0, advance.max(0).cast_unsigned());
+            }
+        }
+        Ok(effects)
+    }
+
+    fn retention_ms(&self, topic: &Topic) -> i64 {
+        let own =
+            topic.config.as_ref().and_then(|it| protocol::attributes::reserved_ms(&it.attributes));
+        match self.retention.tiered_ms {
+            None => self.retention.local_ms,
+            Some(i64::MAX) => i64::MAX,
+            Some(default_ms) => own.unwrap_or(default_ms).max(self.retention.local_ms),
+        }
+    }
+}
+
+/// Whether the messages of a topic are gone with their log files.
+fn expires(name: &str, topic: &Topic) -> bool {
+    !name::is_system_topic(name) && topic.config.as_ref().is_some_and(|it| !is_compacted(it))
+}
+
+fn add(counts: &mut Counts, name: &str, messages: u64) {
+    if messages > 0 {
+        *counts.entry(name.to_owned()).or_default() += messages;
+    }
+}

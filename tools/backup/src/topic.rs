@@ -1,0 +1,239 @@
+//! Restores one topic into a running cluster.
+
+mod import;
+mod source;
+mod target;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use admin::cluster::Cluster;
+use protocol::record::Record;
+use protocol::{internal, name};
+use remoting::clock::rfc3339;
+
+use crate::error::Error;
+use crate::image::{Image, candidates};
+use crate::observer::{Meter, Observer};
+use crate::repository::Repository;
+use crate::review::Counts;
+use crate::select::{Point, groups_at};
+use import::{Connection, Importer};
+use source::Source;
+use target::Target;
+
+/// The options of [`restore_topic`].
+#[derive(Clone, Debug, Default)]
+pub struct TopicOptions {
+    /// The name of the topic in the backup, and its name in the cluster.
+    pub topic: String,
+    pub target: String,
+    /// The broker groups of the backup to leave out.
+    pub without: Vec<String>,
+    /// Allow a topic that has other messages.
+    pub append: bool,
+    /// Also schedule the delayed messages that were pending.
+    pub with_delayed: bool,
+    /// Check and count, but change nothing.
+    pub dry_run: bool,
+}
+
+/// The result of [`restore_topic`], or what it would be after a dry run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicReport {
+    /// The id of the newest backup that is used, and the time of the state.
+    pub backup: String,
+    pub time_ms: i64,
+    /// The broker groups of the backup that had the topic.
+    pub groups: Vec<TopicGroup>,
+    /// The groups of the cluster on which the topic is created.
+    pub created: Vec<String>,
+    /// The number of messages in the topic that are not from this restore.
+    pub other_messages: u64,
+    /// The consumer groups that had offsets, each with the number of restored messages after them.
+    pub consumers: Counts,
+    /// The differences between the topic in the backup and in the cluster.
+    pub differences: BTreeSet<String>,
+}
+
+/// The messages from one broker group of the backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TopicGroup {
+    pub source: String,
+    /// The group of the cluster that stores them.
+    pub target: String,
+    pub messages: u64,
+    pub bytes: u64,
+    pub delayed: u64,
+    /// The number of messages, delayed or not, that an earlier run has stored.
+    pub stored_before: u64,
+    pub open_transactions: u64,
+    /// The pieces of the log and the objects of tiered storage that were damaged on the original broker.
+    pub damaged: u64,
+}
+
+/// Copies the messages of a topic from all broker groups of a backup. A repeated call for the same point continues the
+/// earlier one, and stores nothing twice.
+///
+/// The calling thread must not belong to an asynchronous runtime.
+pub fn restore_topic(
+    cluster: &Cluster,
+    repository: &Repository,
+    point: &Point,
+    options: &TopicOptions,
+    observer: &dyn Observer,
+) -> Result<TopicReport, Error> {
+    check_names(options)?;
+    let connection = Connection::new(cluster)?;
+    let masters = target::masters(&connection, &options.target)?;
+    let sources = sources(repository, point, options, observer)?;
+    let target = Target::plan(&connection, masters, &sources, options)?;
+    let newest = sources.iter().map(|source| &source.image).max_by_key(|it| &it.backup.id);
+    let newest = &newest.expect("a topic that was found has a source").backup;
+    let mut report = TopicReport {
+        backup: newest.id.clone(),
+        time_ms: point.time_ms.unwrap_or_else(|| newest.time_ms()),
+        created: target.created.iter().map(|(master, _)| master.name.clone()).collect(),
+        other_messages: target.other_messages,
+        differences: target.differences.clone(),
+        ..TopicReport::default()
+    };
+    if options.dry_run {
+        return copy(&sources, target.importers, options, &mut report, observer).map(|()| report);
+    }
+    target.create(&connection)?;
+    let copied = copy(&sources, target.importers, options, &mut report, observer);
+    copied.map_err(|error| Error::Unfinished {
+        topic: options.target.clone(),
+        point: match point.time_ms {
+            Some(time_ms) => format!("--to {}", rfc3339(time_ms)),
+            None => format!("the backup {}", report.backup),
+        },
+        source: Box::new(error),
+    })?;
+    Ok(report)
+}
+
+fn check_names(TopicOptions { topic, target, .. }: &TopicOptions) -> Result<(), Error> {
+    for (flag, name) in [("--topic", topic), ("--as", target)] {
+        name::check_topic(name).map_err(|error| Error::Invalid(format!("{flag}: {error}")))?;
+    }
+    let refusal = if name::is_system_topic(topic) {
+        format!("`{topic}` is a system topic; only the restore of a whole broker group includes it")
+    } else if let Some(contents) = internal::contents(target) {
+        format!("the topic `{target}` holds {contents}; choose another name with --as")
+    } else {
+        return Ok(());
+    };
+    Err(Error::Invalid(refusal))
+}
+
+/// The broker groups that had the topic.
+fn sources<'a>(
+    repository: &'a Repository,
+    point: &Point,
+    options: &TopicOptions,
+    observer: &dyn Observer,
+) -> Result<Vec<Source<'a>>, Error> {
+    let (backups, mut images) = (candidates(repository, point)?, Vec::new());
+    let mut groups = groups_at(&backups, point);
+    if groups.is_empty() {
+        return Err(Error::Invalid(format!(
+            "{} has no backup that covers this time",
+            repository.location()
+        )));
+    }
+    if let Some(unknown) = options.without.iter().find(|it| !groups.contains(it.as_str())) {
+        let known = Vec::from_iter(groups).join(", ");
+        return Err(Error::Invalid(format!(
+            "--without {unknown}: the backup has the groups {known}"
+        )));
+    }
+    let has_several = groups.len() > 1;
+    groups.retain(|group| !options.without.iter().any(|it| it == group));
+    for group in groups {
+        images.push(Image::open(repository, &backups, group, point).map_err(|error| match error {
+            Error::Invalid(text) | Error::NotFound(text) if has_several => Error::Invalid(format!(
+                "{text}. To restore the topic without the messages of that group, add --without {group}"
+            )),
+            error => error,
+        })?);
+    }
+    let meter = Meter::start(observer, "searching the log, in MiB");
+    meter.expect(images.iter().map(Image::log_bytes).sum());
+    let (mut sources, mut deleted_ms) = (Vec::<Source<'_>>::new(), Vec::new());
+    for image in images {
+        sources.extend(Source::find(image, &options.topic, &meter, &mut deleted_ms)?);
+    }
+    // A retirement copies a compacted topic, and only one of the two is readable at any time.
+    if sources.iter().any(|it| it.is_compacted() && protocol::perm::may_read(it.config.perm)) {
+        sources.retain(|it| !it.is_compacted() || protocol::perm::may_read(it.config.perm));
+    }
+    if sources.is_empty() {
+        let advice = deleted_ms.iter().min().map(|time_ms| {
+            format!(
+                "; it was deleted at {}, so choose an earlier time with --to",
+                rfc3339(*time_ms)
+            )
+        });
+        let (topic, advice) = (&options.topic, advice.unwrap_or_default());
+        return Err(Error::NotFound(format!("the backup has no topic `{topic}`{advice}")));
+    }
+    Ok(sources)
+}
+
+fn copy(
+    sources: &[Source<'_>],
+    mut importers: Vec<Importer<'_>>,
+    options: &TopicOptions,
+    report: &mut TopicReport,
+    observer: &dyn Observer,
+) -> Result<(), Error> {
+    let label = if options.dry_run { "counting" } else { "restoring" };
+    let (meter, segments) =
+        (Meter::start(observer, &format!("{label} messages, in MiB")), segments(sources));
+    let segment_of = |record: &Record<'_>| {
+        let starts = segments.get(&record.queue_id);
+        starts.map_or(0, |starts| starts.range(..=record.queue_offset).count())
+    };
+    for round in 0..=segments.values().map(BTreeSet::len).max().unwrap_or(0) {
+        for (source, importer) in sources.iter().zip(&mut importers) {
+            source.each_message(&mut |record| {
+                if segment_of(record) != round {
+                    return Ok(());
+                }
+                for (group, offsets) in &source.state.offsets {
+                    if offsets.get(&record.queue_id).is_none_or(|it| record.queue_offset >= *it) {
+                        *report.consumers.entry(group.clone()).or_default() += 1;
+                    }
+                }
+                meter.add(record.body.len() as u64);
+                importer.add_message(record)
+            })?;
+            importer.flush()?;
+        }
+    }
+    for (source, mut importer) in sources.iter().zip(importers) {
+        source.each_delayed(&mut |record| importer.add_delayed(record))?;
+        importer.flush()?;
+        for group in source.state.offsets.keys() {
+            report.consumers.entry(group.clone()).or_default();
+        }
+        let (open_transactions, damaged) = (source.open_transactions, source.damaged);
+        report.groups.push(TopicGroup { open_transactions, damaged, ..importer.counts });
+    }
+    report.consumers.retain(|group, _| !name::is_system_group(group));
+    Ok(())
+}
+
+/// The offsets at which each queue of a static topic has moved. A queue that has moved is in order only if its
+/// segments are copied one after another, from whichever group has each.
+fn segments(sources: &[Source<'_>]) -> BTreeMap<i32, BTreeSet<i64>> {
+    let mut all = BTreeMap::<i32, BTreeSet<i64>>::new();
+    for mapping in sources.iter().filter_map(|source| source.state.mapping.as_ref()) {
+        for (queue_id, segments) in &mapping.hosted_queues {
+            let starts = segments.iter().map(|it| it.logic_offset).filter(|start| *start > 0);
+            all.entry(*queue_id).or_default().extend(starts);
+        }
+    }
+    all
+}

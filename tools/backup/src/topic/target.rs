@@ -1,0 +1,239 @@
+//! Checks the topic in the cluster, and chooses the broker group for the messages of each source.
+
+use std::collections::BTreeSet;
+
+use admin::Admin;
+use admin::cluster::{Master, body};
+use admin::query::message_count;
+use admin::topics::TopicSpec;
+use broker::state::topics::{is_compacted, keeps_batches_whole};
+use protocol::body::TopicConfig;
+use protocol::body::scaling::{GroupStatus, Phase};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+
+use super::TopicOptions;
+use super::import::{Connection, Importer};
+use super::source::Source;
+use crate::error::Error;
+
+/// A master of the cluster.
+#[derive(Debug)]
+pub(super) struct Candidate {
+    master: Master,
+    /// `None` for RocketMQ and for releases that cannot import messages.
+    phase: Option<Phase>,
+    config: Option<TopicConfig>,
+}
+
+#[derive(Debug)]
+pub(super) struct Target<'a> {
+    /// One for each source.
+    pub(super) importers: Vec<Importer<'a>>,
+    /// The masters on which the topic must be created.
+    pub(super) created: Vec<(Master, TopicConfig)>,
+    pub(super) other_messages: u64,
+    pub(super) differences: BTreeSet<String>,
+}
+
+/// Fails unless every group has a master, because any of them may have messages of an earlier run.
+pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candidate>, Error> {
+    let Connection { cluster, runtime } = connection;
+    let (admin, spec) = (
+        Admin::from(cluster.clone()),
+        TopicSpec { name: topic.to_owned(), ..TopicSpec::default() },
+    );
+    let route = runtime.block_on(cluster.route_if_any(topic))?;
+    let plan = match &route {
+        Some(_) => runtime.block_on(Box::pin(admin.plan_update_topic(&spec)))?,
+        None => runtime.block_on(Box::pin(admin.plan_create_topic(&spec)))?,
+    };
+    if let Some(hazard) = plan.hazards.first() {
+        let effect = hazard.summary().effect;
+        return Err(Error::Interrupted(format!(
+            "nothing was changed, because the restore would {effect}"
+        )));
+    }
+    if route.is_some_and(|it| it.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty())) {
+        return Err(Error::Invalid(format!(
+            "`{topic}` is a static topic; choose another name with --as"
+        )));
+    }
+    let mut candidates = Vec::new();
+    for master in runtime.block_on(cluster.masters())? {
+        let status = cluster.plain(&master.address, RequestCode::GetGroupStatus, Vec::new());
+        let phase = match runtime.block_on(status) {
+            Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => None,
+            reply => Some(body::<GroupStatus>(&reply?)?.phase),
+        };
+        let config = runtime.block_on(cluster.topic_config(&master.address, topic))?;
+        candidates.push(Candidate { master, phase, config });
+    }
+    Ok(candidates)
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn plan(
+        connection: &'a Connection,
+        candidates: Vec<Candidate>,
+        sources: &[Source<'_>],
+        options: &'a TopicOptions,
+    ) -> Result<Self, Error> {
+        let mut begun = Vec::new();
+        for source in sources {
+            begun.push(earlier_run(connection, &candidates, source, options)?);
+        }
+        let other_messages = other_messages(connection, &candidates, &begun, options)?;
+        let is_single = sources.iter().any(|it| it.is_compacted() || it.state.mapping.is_some());
+        // More groups would change the queues of the keys that producers use.
+        let has_topic = candidates.iter().any(|it| it.config.is_some());
+        let stays = other_messages > 0 || is_single && has_topic;
+        let mut usable: Vec<_> =
+            candidates.iter().filter(|it| !stays || it.config.is_some()).collect();
+        let best = usable.iter().filter_map(|it| it.phase).min().filter(|it| *it < Phase::Closed);
+        usable.retain(|it| best.is_some() && it.phase == best);
+        if usable.is_empty() {
+            return Err(Error::Invalid(format!(
+                "no broker group can store the messages of `{}`; it must be in service, and run FerroMQ",
+                options.target
+            )));
+        }
+        let (created, differences) = (Vec::new(), BTreeSet::new());
+        let mut target = Self { importers: Vec::new(), created, other_messages, differences };
+        let mut single = begun.iter().flatten().map(|it| it.master.clone()).next();
+        for (index, (source, begun)) in sources.iter().zip(begun).enumerate() {
+            let namesake = usable.iter().find(|it| it.master.name == source.broker());
+            let mut master = namesake.unwrap_or(&usable[index % usable.len()]).master.clone();
+            if is_single {
+                master = single.get_or_insert(master).clone();
+            }
+            let importer =
+                begun.unwrap_or_else(|| Importer::new(connection, options, source, master));
+            let existing = candidates.iter().find(|it| it.master == importer.master);
+            target.place(
+                source,
+                &importer.master,
+                existing.and_then(|it| it.config.as_ref()),
+                options,
+            )?;
+            target.importers.push(importer);
+        }
+        Ok(target)
+    }
+
+    /// Compares the topic of a source with the `existing` one on its master, or plans its creation.
+    fn place(
+        &mut self,
+        source: &Source<'_>,
+        master: &Master,
+        existing: Option<&TopicConfig>,
+        options: &TopicOptions,
+    ) -> Result<(), Error> {
+        let (name, mut config) = (&options.target, source.config.clone());
+        if let Some(mapping) = &source.state.mapping {
+            (config.read_queue_nums, config.write_queue_nums) =
+                (mapping.total_queues, mapping.total_queues);
+            self.differences.insert(
+                "the static topic becomes an ordinary topic on one broker group".to_owned(),
+            );
+        }
+        let queues = existing.unwrap_or(&config).read_queue_nums.max(1);
+        if let Some(last) = source.queues().last().filter(|last| *last >= queues) {
+            self.differences.insert(format!(
+                "the queues {queues} to {last} of {} are merged into the {queues} queues of `{name}` on {}",
+                source.broker(),
+                master.name
+            ));
+        }
+        if let Some(existing) = existing {
+            let layout = |it: &TopicConfig| {
+                (
+                    is_compacted(it).then_some((it.read_queue_nums, it.write_queue_nums)),
+                    keeps_batches_whole(it),
+                )
+            };
+            if layout(existing) != layout(&config) {
+                return Err(Error::Invalid(format!(
+                    "the topic `{name}` differs from that of the backup in cleanup.policy, in queue.type, or in the \
+                     number of its compacted queues; delete it, or choose another name with --as"
+                )));
+            }
+            if existing.attributes != config.attributes {
+                let pairs = config.attributes.iter().map(|(key, value)| format!("{key}={value}"));
+                let pairs = Vec::from_iter(pairs).join(", ");
+                self.differences
+                    .insert(format!("`{name}` keeps its attributes; the backup has [{pairs}]"));
+            }
+        } else if let Some((_, planned)) = self.created.iter_mut().find(|it| it.0 == *master) {
+            planned.read_queue_nums = planned.read_queue_nums.max(config.read_queue_nums);
+            planned.write_queue_nums = planned.write_queue_nums.max(config.write_queue_nums);
+        } else {
+            let edits =
+                config.attributes.iter().map(|(key, value)| (format!("+{key}"), value.clone()));
+            let attributes = edits.collect();
+            self.created.push((
+                master.clone(),
+                TopicConfig { topic_name: name.clone(), attributes, ..config },
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn create(&self, Connection { cluster, runtime }: &Connection) -> Result<(), Error> {
+        for (master, config) in &self.created {
+            runtime.block_on(admin::update::put_topic(cluster, &master.address, config))?;
+        }
+        Ok(())
+    }
+}
+
+/// The importer for the master on which an earlier run has stored messages of a source.
+fn earlier_run<'a>(
+    connection: &'a Connection,
+    candidates: &[Candidate],
+    source: &Source<'_>,
+    options: &'a TopicOptions,
+) -> Result<Option<Importer<'a>>, Error> {
+    for candidate in candidates.iter().filter(|it| it.phase.is_some()) {
+        let mut importer = Importer::new(connection, options, source, candidate.master.clone());
+        importer.resume(source, candidate.config.is_some())?;
+        if importer.stored() != (0, 0) {
+            return Ok(Some(importer));
+        }
+    }
+    Ok(None)
+}
+
+/// The number of messages in the topic that no earlier run of this restore has stored.
+fn other_messages(
+    Connection { cluster, runtime }: &Connection,
+    candidates: &[Candidate],
+    begun: &[Option<Importer<'_>>],
+    TopicOptions { target: topic, append, .. }: &TopicOptions,
+) -> Result<u64, Error> {
+    let (mut present, mut keeps_all) = (0_i64, true);
+    for Candidate { master, config, .. } in candidates {
+        let Some(config) = config else { continue };
+        let stats = runtime.block_on(cluster.topic_stats_at(&master.address, topic))?;
+        present += stats.offset_table.values().map(message_count).sum::<i64>();
+        keeps_all &= !is_compacted(config);
+    }
+    let counts = begun.iter().flatten().map(Importer::stored);
+    let (stored, delayed) = counts.fold((0_i64, 0_i64), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+    let others = (present - stored - delayed).max(0);
+    let refusal = if present < stored && keeps_all {
+        format!(
+            "an earlier run of this restore stored {stored} messages in `{topic}`, but only {present} are left; delete \
+             the topic, or choose another name with --as"
+        )
+    } else if others > 0 && !append {
+        format!(
+            "the topic `{topic}` has {others} messages that are not from this restore; nothing was changed. Choose \
+             another name with --as, or add --append to store the messages after them. To finish an interrupted \
+             restore, name the backup or the time that it used"
+        )
+    } else {
+        return Ok(others.cast_unsigned());
+    };
+    Err(Error::Invalid(refusal))
+}
