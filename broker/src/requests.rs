@@ -333,10 +333,11 @@ pub const TABLE: &[Request] = &[
     cluster(UPDATE, Code::ApplyScalingChange, Announced(scaling::change)).writes(),
     cluster(UPDATE, Code::ReleaseTimers, BlockingCommitted(scaling::release_timers)).writes(),
     cluster(UPDATE, Code::ImportRecords, BlockingCommitted(scaling::import::records)).writes(),
-    // The list of broker groups. Every user may read it, because it shows whether a result is complete.
-    cluster(GET, Code::GetKnownGroups, AtOnce(known_groups::get)).names(Later),
-    cluster(UPDATE, Code::ShareKnownGroups, Committed(known_groups::merge)).writes().routine(),
-    cluster(UPDATE, Code::UpdateKnownGroups, Committed(known_groups::merge)).writes(),
+    both(SUB_OR_UPDATE, Code::RegisterMirror, BlockingCommitted(scaling::mirrors::register))
+        .writes()
+        .routine()
+        .names(Body(resources::registration)),
+    topic(GET, Code::ListMirrors, Blocking(scaling::mirrors::list)).master_only(),
     // Messages that wait for their time
     topic(GET, Code::ListTimers, Blocking(timers::list)),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),

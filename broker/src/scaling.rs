@@ -2,6 +2,7 @@
 
 pub mod dependents;
 pub mod import;
+pub mod mirrors;
 
 use protocol::body::scaling::{GroupStatus, Phase, ScalingChange, StoredRange};
 use protocol::name;

@@ -14,6 +14,7 @@ pub mod groups;
 pub mod grpc_consumers;
 pub mod journal;
 pub mod locks;
+pub mod mirrors;
 pub mod names;
 pub mod offsets;
 pub mod pops;
@@ -79,6 +80,7 @@ pub struct State {
     pub locks: Locks,
     pub dead_letters: dead_letters::Settled,
     pub scaling: scaling::Scaling,
+    pub mirrors: mirrors::Mirrors,
     pub journal: Journal,
     pub compaction: Compaction,
     /// Changes whenever the topic table does, for those who tell others.
@@ -111,6 +113,7 @@ impl State {
             locks: Locks::default(),
             dead_letters: dead_letters::Settled::default(),
             scaling: scaling::Scaling::default(),
+            mirrors: mirrors::Mirrors::default(),
             delay_offsets: Mutex::default(),
             timers: Mutex::default(),
             compaction: Compaction::open(store)?,
@@ -458,6 +461,7 @@ impl State {
             Event::GroupStatus(status) => self.set_group_status(status, now_ms),
             Event::KnownGroups(known) => self.scaling.merge_known_groups(known),
             Event::Imported(cursor) => self.scaling.set_cursor(cursor),
+            Event::Mirror(change) => self.mirrors.apply(change),
             Event::Timers(change) => self.timers.lock().apply(*change),
             Event::Locked(held) => self.locks.put(held, now_ms),
             Event::Unlocked(held) => {
@@ -477,6 +481,7 @@ impl State {
         self.stats.forget_topic(topic);
         self.dead_letters.forget_topic(topic);
         self.scaling.forget_topic(topic);
+        self.mirrors.forget_topic(topic);
         purges::forget_topic(&self.store, topic);
         self.compaction.forget(&self.store, topic);
         if was_made {
@@ -558,6 +563,7 @@ impl State {
             .chain(delayed)
             .chain(self.dead_letters.events())
             .chain(self.scaling.events())
+            .chain(self.mirrors.events())
             .chain(self.subscriptions.events())
             .chain(self.floors.events())
             .chain(purges::events(&self.store))

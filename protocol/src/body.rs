@@ -22,6 +22,7 @@ pub mod known_groups;
 mod lite;
 mod lock;
 mod mapping;
+pub mod mirrors;
 mod offset;
 mod pop;
 mod pop_state;

@@ -282,6 +282,8 @@ requests! {
     300112  ApplyScalingChange:                Empty                            => Empty,                     Broker;
     300113  ReleaseTimers:                     Empty                            => Empty,                     Broker;
     300114  ImportRecords:                     ImportRecords                    => Empty,                     Broker;
+    300117  RegisterMirror:                    RegisterMirror                   => Empty,                     Broker;
+    300118  ListMirrors:                       ListMirrors                      => Empty,                     Broker;
     300130  BeginBackup:                       Empty                            => Empty,                     Broker;
     300131  ReadBackup:                        Empty                            => Empty,                     Broker;
     300132  EndBackup:                         Empty                            => Empty,                     Broker;

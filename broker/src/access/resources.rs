@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use auth::{Action, Kind, Named, Need};
 use protocol::append;
+use protocol::body::mirrors::Registration;
 use protocol::body::{
     BatchAckMessageRequestBody, CreateTopicListRequestBody, DeleteSubscriptionGroupListRequestBody,
     DeleteTopicListRequestBody, HeartbeatData, LiteSubscriptionCtlRequestBody,
@@ -128,6 +129,13 @@ pub fn copies(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> C
         }
     }
     Ok(())
+}
+
+/// A mirror may register positions in the topics that it may read.
+pub fn registration(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {
+    let change: Registration = read(request)?;
+    change.positions.keys().try_for_each(|topic| on_topic(check, topic, any))?;
+    on_group(check, request.fields.get("consumerGroup").unwrap_or_default(), any)
 }
 
 pub fn batch_ack(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {

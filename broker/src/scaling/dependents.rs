@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use protocol::body::scaling::{
     DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, StoredTopic, Unread,
 };
-use protocol::body::{GroupFigures, dead_letter_offsets};
+use protocol::body::{GroupFigures, STUCK_MS, dead_letter_offsets};
 use protocol::internal::{EVENT_DEAD_PREFIX, EVENT_HEARTBEAT_TOPIC, EVENT_HISTORY_TOPIC};
 use protocol::reply::Refusal;
 use protocol::{attributes, flows, light, name};
@@ -37,6 +37,7 @@ pub fn list(context: &Context<'_>) -> Outcome {
     let config = broker.config.load();
     for topic in broker.state.topics.all() {
         let name = &*topic.name;
+        all.topics_in_use.extend(is_in_use(broker, name, now_ms).then(|| name.to_owned()));
         if let Some(group) = name.strip_prefix(name::DEAD_LETTER_PREFIX) {
             all.dead_letters.extend(pending_dead_letters(broker, name, group)?);
         } else if name.starts_with(flows::DEAD_PREFIX) || name.starts_with(EVENT_DEAD_PREFIX) {
@@ -152,6 +153,20 @@ fn unsubscribed(broker: &Broker, parent: &str) -> Option<Unread> {
     let messages = queues.iter().map(|it| store.max_offset(it.1) - store.min_offset(it.1)).sum();
     let (group, topic) = ("lite topics without a subscriber".to_owned(), parent.to_owned());
     (messages > 0).then_some(Unread { group, topic, messages, active: false })
+}
+
+/// A moved offset is no sign of a consumer, because mirrors move offsets too.
+fn is_in_use(broker: &Broker, topic: &str, now_ms: i64) -> bool {
+    let pops = &broker.state.pops;
+    let subscriptions = match name::retry_group(topic) {
+        Some(group) => pops.of_group(group),
+        None => pops.groups_of(topic).iter().filter_map(|it| pops.find(it, topic)).collect(),
+    };
+    !broker.clients.groups_consuming(topic).is_empty()
+        || !broker.grpc_consumers.groups_consuming(topic).is_empty()
+        || subscriptions.iter().any(|it| {
+            it.wait_queues.waiting() > 0 || now_ms - it.last_request.lock().at_ms < STUCK_MS
+        })
 }
 
 fn is_bookmark(group: &str) -> bool {

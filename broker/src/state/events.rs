@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use auth::Acl;
-use protocol::body::known_groups::KnownGroups;
+use protocol::body::mirrors::Registration;
 use protocol::body::scaling::{GroupStatus, ImportCursor};
 use protocol::body::{
     LockBatchRequestBody, SetMessageRequestModeRequestBody, SubscriptionGroupConfig, TopicConfig,
@@ -94,6 +94,8 @@ pub enum Event {
     KnownGroups(KnownGroups),
     /// The messages before this event came from a retiring broker group.
     Imported(ImportCursor),
+    /// A mirror that reads this broker group has registered, has advanced, or is gone.
+    Mirror(Box<Registration>),
 }
 
 impl Event {
@@ -111,6 +113,7 @@ impl Event {
             Self::GroupStatus(status) => return json_line(out, "group-status", status),
             Self::KnownGroups(known) => return json_line(out, "known-groups", known),
             Self::Imported(cursor) => return json_line(out, "imported", cursor),
+            Self::Mirror(change) => return json_line(out, "mirror", change),
             Self::UsersKey(sealed) => format!("users-key {sealed}\n"),
             // A name from `plain_acl.yml` or the configuration may hold any character.
             Self::UserDeleted(name) if name.is_empty() || name.contains(char::is_whitespace) => {
@@ -166,6 +169,7 @@ impl Event {
             "group-status" => Self::GroupStatus(json::read(rest.as_bytes()).ok()?),
             "known-groups" => Self::KnownGroups(json::read(rest.as_bytes()).ok()?),
             "imported" => Self::Imported(json::read(rest.as_bytes()).ok()?),
+            "mirror" => Self::Mirror(json::read(rest.as_bytes()).ok()?),
             "users-key" => Self::UsersKey(word()?),
             "user-deleted" => Self::UserDeleted(rest.to_owned()),
             "user-deleted-quoted" => Self::UserDeleted(json::read(rest.as_bytes()).ok()?),
@@ -316,6 +320,7 @@ mod tests {
             r#"group-status {"phase":"closed","drainedMs":7,"retirement":{"id":5,"target":"b","moving":{"t":6}},"hasReleasedTimers":true}"#,
             r#"known-groups {"groups":{"a":{"version":1,"cluster":"c"}}}"#,
             r#"imported {"source":"a","retirement":5,"topic":"t","queueId":1,"position":901,"offset":4,"count":3,"storedMs":7}"#,
+            r#"mirror {"id":"00000000000000ab","positions":{"t":{"1":{"next":4,"storedMs":7}}},"releasedMs":9}"#,
         ] {
             let mut text = Vec::new();
             Event::read(line).unwrap().write(&mut text);

@@ -47,6 +47,29 @@ pub struct Retirement {
     pub target: String,
     /// The compacted topics that are being moved, each with the permission that it had before.
     pub moving: BTreeMap<String, i32>,
+    /// The topics whose queues receive the copies of mirrors, and are being replaced by queues of the target.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirrored: BTreeMap<String, QueueMove>,
+    /// When the retirement found that only the mirrors that read the group may still need it, or 0.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub settled_ms: i64,
+}
+
+/// The replacement of a topic's queues on a retiring group: its queue `n` becomes the target's queue `first + n`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct QueueMove {
+    pub first: i32,
+    /// The number of queues that the target gets. It is 0 if the topic has moved as a whole, or does not exist.
+    pub count: i32,
+    /// The stored messages move too. Otherwise their consumers read them where they are.
+    pub with_messages: bool,
+    /// The end of each old queue, once the target has its messages and the offsets of its groups.
+    pub ends: Option<Vec<i64>>,
+}
+
+fn is_zero(number: &i64) -> bool {
+    *number == 0
 }
 
 /// The changes of one request, which a broker records together.
@@ -97,23 +120,8 @@ pub struct Dependents {
     /// The messages in [`RELEASED_TIMERS_TOPIC`].
     pub released_timers: StoredRange,
     pub transactions: i64,
-    /// For each topic, the number of offsets in `dead_letters` and `unconsumed` that lie in gaps.
-    pub gap_offsets: BTreeMap<String, i64>,
-    /// The topics and the light queues that have messages, the largest first. Compacted topics are left out.
-    pub stored: Vec<StoredTopic>,
-    pub light_queues: Vec<StoredTopic>,
-    /// All messages of the topics that connected broadcasting consumers read.
-    pub broadcasting: Vec<Unread>,
-}
-
-/// The messages that a broker has in a topic.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct StoredTopic {
-    pub topic: String,
-    pub messages: i64,
-    /// The attribute `reserve.time`.
-    pub reserved_hours: Option<i64>,
+    /// The topics that have connected consumers or recent pops.
+    pub topics_in_use: Vec<String>,
 }
 
 /// The messages of a topic that a consumer group has not acknowledged.

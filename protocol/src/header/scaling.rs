@@ -12,3 +12,19 @@ header! {
         pub queue_id: i32,
     }
 }
+
+header! {
+    /// Changes the `Registration` in the body, and answers with `Registered`.
+    pub struct RegisterMirror {
+        /// The group in whose name the mirror reads. The request needs the same permissions as its pulls.
+        pub consumer_group: String,
+        pub with_offsets: Option<bool>,
+    }
+}
+
+header! {
+    /// Lists the registrations of mirrors, with their positions in one topic or in all.
+    pub struct ListMirrors {
+        pub topic: Option<String>,
+    }
+}

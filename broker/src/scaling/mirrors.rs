@@ -1,0 +1,69 @@
+//! Registers the mirrors that read this broker group, so that the plans of operators can see them.
+
+use protocol::body::mirrors::{POSITION_TOPICS_MAX, REGISTRATIONS_MAX, Registered, Registration};
+use protocol::header::scaling::{ListMirrors, RegisterMirror};
+use protocol::mirrors::is_id;
+use protocol::reply::Refusal;
+
+use crate::admin::body;
+use crate::answer::{Context, Outcome};
+use crate::error::invalid;
+use crate::state::events::Event;
+use crate::state::topics::QUEUES_MAX;
+
+/// The limit for the name, the site and the patterns of a mirror together.
+const READER_BYTES_MAX: usize = 1 << 20;
+
+/// Code 300117. A change without an effect writes nothing.
+pub fn register(context: &Context<'_>) -> Outcome {
+    let (broker, header) = (context.broker, context.header::<RegisterMirror>()?);
+    let (state, mut change) = (&broker.state, context.body::<Registration>()?);
+    check(&change)?;
+    change.positions.retain(|topic, queues| {
+        queues.retain(|id, _| (0..QUEUES_MAX).contains(id));
+        state.topics.made(topic).is_some()
+    });
+    // The offsets are final only if they are read after the status.
+    let retirement = state.scaling.status().retirement.unwrap_or_default();
+    let (retirement, settled_ms) = (retirement.id, retirement.settled_ms);
+    let mut answer = Registered { retirement, settled_ms, ..Registered::default() };
+    for topic in change.positions.keys().filter(|_| header.with_offsets == Some(true)) {
+        for group in state.offsets.groups_of(topic) {
+            let offsets = state.offsets.of_topic(&group, topic);
+            answer.offsets.entry(group).or_default().insert(topic.clone(), offsets);
+        }
+    }
+    let (id, _deciding) = (change.id.clone(), broker.deciding.lock());
+    if let Some(news) = state.mirrors.news(change) {
+        if state.mirrors.get(&id).is_none() && state.mirrors.count() >= REGISTRATIONS_MAX {
+            return Err(invalid(format_args!(
+                "the broker has reached its limit of {REGISTRATIONS_MAX} mirrors; remove those that no longer exist \
+                 with `ferromq broker forget-mirror`"
+            )));
+        }
+        broker.record(&[Event::Mirror(Box::new(news))])?;
+    }
+    body(&Registered { registration: state.mirrors.get(&id), ..answer })
+}
+
+/// Code 300118.
+pub fn list(context: &Context<'_>) -> Outcome {
+    let ListMirrors { topic } = context.header()?;
+    body(&context.broker.state.mirrors.list(topic.as_deref()))
+}
+
+fn check(change: &Registration) -> Result<(), Refusal> {
+    let texts = change.reader.iter().flat_map(|it| {
+        let lists = [&it.topics, &it.exclude_topics, &it.groups, &it.exclude_groups];
+        lists.into_iter().flatten().chain([&it.name, &it.site])
+    });
+    if !is_id(&change.id) {
+        Err(invalid("the id of a mirror must have 16 lowercase hexadecimal digits"))
+    } else if texts.map(|it| it.len() + 1).sum::<usize>() > READER_BYTES_MAX {
+        Err(invalid(format_args!("the patterns of the mirror exceed {READER_BYTES_MAX} bytes")))
+    } else if change.positions.len() > POSITION_TOPICS_MAX {
+        Err(invalid(format_args!("a request can have positions in {POSITION_TOPICS_MAX} topics")))
+    } else {
+        Ok(())
+    }
+}
