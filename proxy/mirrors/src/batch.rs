@@ -4,11 +4,13 @@ use std::fmt;
 use std::ops::Range;
 
 use protocol::copies::CopyEntry;
+use protocol::mirrors::Moved;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 
 use crate::checkpoint::{Checkpoint, LastRead};
-use crate::mark::{self, Mark, Place, Subject};
+use crate::mark::{Mark, Place, Subject};
+use crate::moves;
 use crate::rewrite::{self, Hop, Position};
 
 /// Returns the target's name of a source topic, or `None` if the mirror does not copy that topic.
@@ -37,6 +39,7 @@ pub struct Batch<'a> {
     properties: Vec<u8>,
     bytes: usize,
     shares_born_time: bool,
+    mirror_id: Option<&'a str>,
 }
 
 #[derive(Debug)]
@@ -52,7 +55,12 @@ impl<'a> Batch<'a> {
     pub fn new(route: Route<'a>, start: &Checkpoint) -> Self {
         let end = Checkpoint { blocked: None, ..start.clone() };
         let (copies, properties) = Default::default();
-        Self { route, end, copies, properties, bytes: 0, shares_born_time: false }
+        Self { route, end, copies, properties, bytes: 0, shares_born_time: false, mirror_id: None }
+    }
+
+    /// Leaves out the messages that this mirror had passed before a retirement moved them.
+    pub fn skip_moved(&mut self, mirror_id: &'a str) {
+        self.mirror_id = Some(mirror_id);
     }
 
     /// Gives all further copies the born time of the first, because a batch send has only one. Each copy keeps its own
@@ -83,8 +91,15 @@ impl<'a> Batch<'a> {
         self.end.next = record.queue_offset + 1;
         let before = self.end.last.replace(LastRead::of(&record));
         let (route, mark) = (self.route, Mark::of(&record));
+        let is_copied = Moved::of(&record, route.source_broker).is_some_and(|moved| {
+            moved.mirrors.split(',').any(|id| Some(id) == self.mirror_id)
+                && moves::note(&mut self.end.moved, &moved, record.queue_offset)
+        });
         if !route.hop.admits(mark.as_ref()) {
             self.end.filtered_before = self.end.next;
+            return;
+        }
+        if is_copied {
             return;
         }
         let original = match route.originals.zip(rewrite::original_topic(&record)) {

@@ -3,6 +3,8 @@
 use protocol::record::Record;
 use serde::{Deserialize, Serialize};
 
+use crate::moves::Run;
+
 /// The prefix of the keys in the state topic.
 pub const KEY_PREFIX: &str = "copy/";
 
@@ -45,6 +47,9 @@ pub struct Checkpoint {
     /// cannot stop the queue, and one that has missed a switch cannot continue it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub restarts: u32,
+    /// The messages of this generation that were not copied, because they had been copied from a retired group.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moved: Vec<Run>,
 }
 
 pub(crate) fn is_zero(count: &u32) -> bool {
@@ -109,6 +114,7 @@ impl Checkpoint {
             generation,
             last: None,
             blocked: None,
+            moved: Vec::new(),
             ..self.clone()
         }
     }

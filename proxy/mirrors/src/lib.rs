@@ -5,7 +5,7 @@ pub mod checkpoint;
 pub mod held;
 pub mod map;
 pub mod mark;
-pub mod ranges;
+pub mod moves;
 pub mod rewrite;
 pub mod search;
 pub mod translate;

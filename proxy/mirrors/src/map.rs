@@ -23,7 +23,8 @@ pub type Place = (String, i32);
 /// The number of queues of a topic on each broker group.
 pub type Layout = BTreeMap<String, i32>;
 
-/// The pairs are only ever added to, because checkpoints and offsets depend on them.
+/// Checkpoints and offsets depend on the pairs, so only a retirement changes one: its source if a compacted topic has
+/// moved, and its target together with the checkpoint and the offsets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueMap {
@@ -36,9 +37,31 @@ pub struct QueueMap {
     /// The source queues that are not read, because their broker has left the cluster or their topic has shrunk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<Place>,
+    /// The source broker groups that the mirror has released for their retirement. Their queues are in `removed` too.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retired: BTreeMap<String, Retired>,
+    /// The topic is static at the source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_static: bool,
+}
+
+/// The queues of a topic on a retired source group. They are copied to their ends.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Retired {
+    /// The id of the retirement, and the time at which it was settled.
+    pub retirement: i64,
+    pub settled_ms: i64,
+    pub queues: Vec<i32>,
+    /// The last offsets, by the name of the group without a namespace, and by queue.
+    pub offsets: BTreeMap<String, BTreeMap<i32, i64>>,
 }
 
 impl QueueMap {
+    pub fn is_retired(&self, (broker, id): &Place) -> bool {
+        self.retired.get(broker).is_some_and(|it| it.queues.contains(id))
+    }
+
     /// The source queues that have no target yet. A queue of a static topic keeps its id when it moves to another
     /// broker, so only the id identifies it.
     pub fn unmapped(&self, source: &[Place], is_static: bool) -> Vec<Place> {

@@ -20,7 +20,7 @@ use worker::{Error, Queue, topics};
 
 use crate::record::{HomeCluster, Identity};
 use crate::site::{Site, TIMEOUT, unless_denied};
-use crate::{discovery, gauge, read_only, users};
+use crate::{discovery, gauge, registration};
 
 /// The time limit of each test.
 const TEST_TIME: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ pub(crate) async fn identity(
     }
     let (id, (home_cluster, mut homes)) = (rand::random::<u64>(), home?);
     let home = homes.swap_remove(id as usize % homes.len());
-    Ok(Identity { id: format!("{id:016x}"), created_ms, home, home_cluster })
+    Ok(Identity { id: format!("{id:016x}"), created_ms, home, home_cluster, moving: None })
 }
 
 pub(crate) async fn check(
@@ -91,6 +91,8 @@ pub(crate) async fn check(
     let summary = reading.as_ref().map(|_| summary(definition, &names));
     checks.push(result("topics", summary.map_err(Clone::clone)));
     if let Ok(broker) = reading {
+        let registering = limited(source, registration::test(source, &broker)).await;
+        checks.push(result("registration", registering));
         if !definition.groups.is_empty() {
             checks.push(result(
                 "groups",

@@ -109,6 +109,18 @@ pub(crate) async fn fence(context: &Context, link: &Link) -> worker::Result<Chec
     Err(contended(link).into())
 }
 
+/// Makes every commit fail that the task of a queue has prepared.
+pub(crate) async fn interrupt(context: &Context, link: &Link) -> worker::Result<()> {
+    for _ in 0..ATTEMPTS_MAX {
+        let slot = Slot::read(context, link).await?;
+        let Some(value) = slot.checkpoint.as_ref().map(Checkpoint::encode) else { return Ok(()) };
+        if slot.table.write(&slot.key, slot.offset, &value).await?.is_some() {
+            return Ok(());
+        }
+    }
+    Err(contended(link).into())
+}
+
 /// Continues a queue behind the gap or the refused message that blocks it. Returns the number of skipped offsets, which is
 /// 0 if the queue is not blocked.
 pub(crate) async fn skip_gap(context: &Context, link: &Link) -> worker::Result<u64> {

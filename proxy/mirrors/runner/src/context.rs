@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use mirror::definition::{Definition, Side};
+use mirror::map::Retired;
 use mirror::names;
 use parking_lot::Mutex;
 use remoting::process::Shutdown;
@@ -47,6 +48,11 @@ pub(crate) struct Topic {
     pub(crate) links: Vec<Link>,
     /// The queues whose source broker has left its cluster, or whose topic has shrunk. They are not in `links`.
     pub(crate) removed: Vec<Link>,
+    /// The queues of retired source groups, which are copied to their ends. They are in neither of the other lists.
+    pub(crate) retired: Vec<Link>,
+    /// These groups by their names.
+    pub(crate) retirements: BTreeMap<String, Retired>,
+    pub(crate) is_static: bool,
     /// The stored map, by which `discovery` recognizes a change.
     pub(crate) stored: bytes::Bytes,
 }
@@ -59,9 +65,9 @@ pub(crate) struct Link {
 }
 
 impl Topic {
-    /// The queues that are read, and the removed ones.
+    /// The queues that are read, the removed ones and the retired ones.
     pub(crate) fn all_links(&self) -> impl Iterator<Item = &Link> {
-        self.links.iter().chain(&self.removed)
+        self.links.iter().chain(&self.removed).chain(&self.retired)
     }
 }
 

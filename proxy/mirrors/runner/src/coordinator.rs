@@ -12,11 +12,11 @@ use crate::context::Context;
 use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
-use crate::{check, discovery, groups, held, observer, read_only, switch, users};
+use crate::{check, discovery, groups, held, observer, registrar, switch};
 
 /// The names of the coordinator's parts in the keys of problems.
-pub(crate) const PARTS: [&str; 6] =
-    ["discovery", "groups", "held", observer::TASK, read_only::TASK, users::TASK];
+pub(crate) const PARTS: [&str; 5] =
+    ["discovery", "groups", "held", observer::TASK, registrar::TASK];
 
 const COMPARISON_PAUSE: Duration = Duration::from_secs(2);
 
@@ -30,7 +30,7 @@ pub(crate) async fn run(
 ) {
     let observing = || async {
         let observer = Box::pin(observer::run(&context, &gauge, &seat));
-        tokio::join!(observer, Box::pin(read_only::run(&context)));
+        tokio::join!(observer, Box::pin(registrar::run(&context)));
     };
     let following = async {
         tokio::join!(observing(), Box::pin(follow_source(&context, &*flows)));

@@ -2,6 +2,7 @@
 
 mod catalog;
 mod counts;
+mod moves;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use mirror::definition::Definition;
-use mirror::map::{self, KEY_PREFIX, Place, QueueMap, is_of_group};
+use mirror::map::{self, KEY_PREFIX, Place, QueueMap, Retired, is_of_group};
 use mirror::namespace::{self, POP_SEPARATORS};
 use mirror::pattern;
 use mirror::report::ProblemKind;
@@ -97,6 +98,21 @@ pub(crate) async fn remove(context: &Context, name: &str, links: &[Link]) -> wor
     store(context, name, Some(row.offset), &map).await
 }
 
+/// Stops reading the queues of a topic on a source group that is being retired.
+pub(crate) async fn retire(
+    context: &Context,
+    name: &str,
+    broker: &str,
+    mut retired: Retired,
+) -> worker::Result<()> {
+    let Some(row) = context.home.read(&format!("{KEY_PREFIX}{name}")).await? else { return Ok(()) };
+    let mut map = decode(name, &row.value)?;
+    map.removed.extend(retired.queues.iter().map(|id| (broker.to_owned(), *id)));
+    retired.queues.extend(map.retired.remove(broker).into_iter().flat_map(|it| it.queues));
+    map.retired.insert(broker.to_owned(), retired);
+    store(context, name, Some(row.offset), &map).await
+}
+
 /// Maps the topics with these names now, if the source has them. The names have no namespace.
 pub(crate) async fn named(context: &Context, names: &[String]) -> worker::Result<()> {
     let names = names.iter().filter(|name| map::is_copied(context.definition(), name));
@@ -112,8 +128,21 @@ pub(crate) async fn load(context: &Context) -> worker::Result<()> {
         let name = &key[KEY_PREFIX.len()..];
         let is_known = known.get(name).is_some_and(|topic| topic.stored == row.value);
         if !is_known && map::is_copied(context.definition(), name) {
-            let (links, removed) = links(&decode(name, &row.value)?);
-            let topic = Topic { name: name.to_owned(), links, removed, stored: row.value };
+            let map = decode(name, &row.value)?;
+            let ((links, mut removed), stored) = (links(&map), row.value);
+            let is_retired =
+                |it: &mut Link| map.is_retired(&(it.source.broker.clone(), it.source.id));
+            let retired = removed.extract_if(.., is_retired).collect();
+            let (retirements, is_static) = (map.retired, map.is_static);
+            let topic = Topic {
+                name: name.to_owned(),
+                links,
+                removed,
+                retired,
+                retirements,
+                is_static,
+                stored,
+            };
             changed.insert(name.to_owned(), Arc::new(topic));
         }
     }
@@ -240,7 +269,9 @@ impl Discovery {
                 (None, QueueMap { source: full.to_owned(), target, ..QueueMap::default() })
             }
         };
-        let (readable, removed) = (found.readable(), map.removed.clone());
+        let (before, removed) = (map.clone(), map.removed.clone());
+        let readable = Box::pin(moves::follow(context, &found, &mut map)).await;
+        let readable = readable.map_err(|message| failure(ProblemKind::Source, message))?;
         let is_same =
             |one: &Place, other: &Place| one == other || found.is_static() && one.1 == other.1;
         // A group that has only slaves is still in the route, but has not returned.
@@ -256,8 +287,12 @@ impl Discovery {
         let unmapped = map.unmapped(&readable, found.is_static());
         let unused = target::prepare(context, &self.target, &found, &map, unmapped.len()).await;
         let unused = unused.map_err(|message| failure(ProblemKind::Target, message))?;
-        if !unmapped.is_empty() || map.removed != removed {
-            map.pairs.extend(unmapped.into_iter().zip(unused));
+        if !unmapped.is_empty() || map != before {
+            let pairs = match offset.is_none() && self.target.lists(&map.target) {
+                true => Box::pin(moves::pair(context, full, unmapped, unused)).await,
+                false => unmapped.into_iter().zip(unused).collect(),
+            };
+            map.pairs.extend(pairs);
             let stored = store(context, name, offset, &map).await;
             stored.map_err(|message| failure(ProblemKind::Target, message))?;
         }
@@ -340,9 +375,11 @@ async fn store(
     }
     // Another task has written first, normally the same map.
     let other = context.home.read(&key).await?.map(|row| decode(name, &row.value)).transpose()?;
-    if other
-        .is_some_and(|other| other.pairs.len() >= map.pairs.len() && other.removed == map.removed)
-    {
+    if other.is_some_and(|other| {
+        other.pairs.len() >= map.pairs.len()
+            && other.removed == map.removed
+            && other.retired == map.retired
+    }) {
         return Ok(());
     }
     Err(format!("the queue map of `{name}` has changed meanwhile").into())

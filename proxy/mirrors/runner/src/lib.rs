@@ -25,6 +25,8 @@ mod meter;
 mod observer;
 mod read_only;
 mod record;
+mod registrar;
+mod registration;
 mod removal;
 mod roster;
 mod runner;

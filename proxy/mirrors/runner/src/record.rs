@@ -33,6 +33,9 @@ pub struct Identity {
     pub home: String,
     #[serde(default)]
     pub home_cluster: HomeCluster,
+    /// The broker group whose retirement is moving the state. No task of the mirror runs meanwhile.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub moving: Option<String>,
 }
 
 /// The cluster of the home broker. It is another cluster only if this one has no FerroMQ brokers.

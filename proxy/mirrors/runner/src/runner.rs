@@ -18,7 +18,8 @@ use crate::record::{Host, Identity, Mirror, Settings};
 use crate::site::Site;
 use crate::supervisor::{self, Shared};
 use crate::{
-    check, checkpoints, cleanup, discovery, earlier, gaps, removal, roster, status, switch,
+    check, checkpoints, cleanup, discovery, earlier, gaps, registrar, registration, removal,
+    roster, status, switch,
 };
 
 /// Runs mirrors. Without mirrors it sends no request.
@@ -74,8 +75,12 @@ impl Runner {
         let mut revisions = Supervisor::new("the runner of mirrors".to_owned(), Stop::Abort);
         while !self.shutdown.is_cancelled() {
             let current = self.instances.lock().clone();
-            revisions.set(current.into_iter().filter(|it| !it.1.context.mirror.phase.has_ended()));
+            let may_run = |it: &Instance| it.context.mirror.identity.moving.is_none();
+            revisions.set(current.into_iter().filter(|it| may_run(&it.1)));
             revisions.start(|Instance { context, gauge }, _| {
+                if context.mirror.phase.has_ended() {
+                    return Box::pin(registrar::end(context.clone()));
+                }
                 Box::pin(supervisor::run(self.shared.clone(), context.clone(), gauge.clone()))
             });
             revisions.wait(self.shutdown.run_until_cancelled(changed.changed())).await;
@@ -165,7 +170,10 @@ impl Runner {
     /// Deletes the state and the held messages of a deleted mirror. The copied topics and groups stay. Returns warnings
     /// that name the topics that could not be deleted.
     pub async fn delete(&self, old: &Mirror) -> Vec<String> {
-        Box::pin(cleanup::delete(&self.instance(old).context, &*self.shared.flows)).await
+        let context = self.instance(old).context;
+        let mut warnings = Box::pin(cleanup::delete(&context)).await;
+        warnings.extend(Box::pin(registration::remove(&context)).await);
+        warnings
     }
 
     fn instance(&self, mirror: &Mirror) -> Instance {

@@ -133,6 +133,13 @@ fn keep_one_of_source(problems: &mut Vec<Problem>) {
 /// Returns the problems of the tasks in all proxies.
 async fn problems(context: &Context, local: &Backend) -> Vec<Problem> {
     let mirror = &context.mirror;
+    if let Some(broker) = &mirror.identity.moving {
+        let message = format!(
+            "the retirement of `{broker}` is moving the mirror's state; if that command has ended, run `ferromq broker \
+             retire {broker}` again, or add --cancel"
+        );
+        return vec![problem(ProblemKind::Stopped, message)];
+    }
     if mirror.phase.has_ended() {
         return Vec::new();
     }

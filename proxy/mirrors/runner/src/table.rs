@@ -24,7 +24,7 @@ use worker::{CheckpointTable, Commit, CommitError, Outcome, topics};
 
 use crate::site::Site;
 
-const QUEUES: usize = 4;
+const QUEUES: usize = protocol::mirrors::STATE_QUEUES;
 const PULL_MESSAGES: i32 = 1024;
 const INDEX_KEY: &str = "index";
 /// An index is stored after this many messages, plus [`INDEX_MESSAGES_PER_KEY`] for each key.

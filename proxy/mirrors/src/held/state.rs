@@ -3,15 +3,11 @@
 
 use std::collections::BTreeMap;
 
+pub use protocol::mirrors::arrivals_topic;
 use serde::{Deserialize, Serialize};
 
 /// The key of the [`State`] in the topic with the held messages.
 pub const STATE_KEY: &str = "state";
-
-/// Returns the topic for notes of arrivals. It has one queue on each broker group that has checkpoints.
-pub fn arrivals_topic(mirror_id: &str) -> String {
-    format!("MIRROR_HELD_{mirror_id}")
-}
 
 /// How far the delay queues of the source and the notes of arrivals are applied to the held messages.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -315,6 +315,7 @@ impl<'t> Session<'_, 't> {
             originals: if is_of_group { Some(&rename) } else { None },
         };
         let mut batch = Batch::new(route, &self.position);
+        batch.skip_moved(task.context.id());
         let backlog = task.status.end() - self.position.next;
         if !self.slot.is_atomic && !is_of_group && self.writer.sender.needs_batches(backlog) {
             batch.share_born_time();

@@ -105,6 +105,12 @@ impl Catalog {
         self.has_tables() || self.listed.is_some()
     }
 
+    /// Whether the site had a topic at the last refresh.
+    pub(super) fn lists(&self, topic: &str) -> bool {
+        self.tables.values().any(|it| it.topic_config_table.contains_key(topic))
+            || self.listed.as_ref().is_some_and(|it| it.contains(topic))
+    }
+
     /// The full names of the topics, or `None` if the site does not list them.
     pub(super) fn names(&self) -> Option<BTreeSet<String>> {
         let of_brokers = self.tables.values().flat_map(|table| table.topic_config_table.keys());

@@ -113,7 +113,11 @@ async fn model(
 }
 
 /// The configuration of a topic on one of its brokers, or `None` if the site does not show it.
-async fn config(site: &Site, topic: &str, found: &Found) -> Result<Option<TopicConfig>, Failed> {
+pub(super) async fn config(
+    site: &Site,
+    topic: &str,
+    found: &Found,
+) -> Result<Option<TopicConfig>, Failed> {
     let mut outcome = Ok(None);
     for (broker, known) in &found.holders {
         if found.is_complete {

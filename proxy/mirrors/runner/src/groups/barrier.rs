@@ -108,8 +108,8 @@ impl Barrier {
             };
             topics.extend(POP_SEPARATORS.map(|separator| (name(separator), 1)));
         }
-        let brokers: BTreeSet<&String> =
-            self.position.offsets.keys().map(|queue| &queue.broker).collect();
+        let read = self.offsets.keys().filter(|queue| !super::moved::is_retired(round, queue));
+        let brokers: BTreeSet<String> = read.map(|queue| source.current_broker(queue)).collect();
         let mut queues = BTreeSet::new();
         for (topic, count) in topics {
             let mapped = source.short_name(&topic).and_then(|name| round.topics.get(&name));
@@ -118,7 +118,7 @@ impl Barrier {
             for broker in &brokers {
                 queues.extend((0..count).map(|id| Queue {
                     topic: topic.clone(),
-                    broker: (*broker).clone(),
+                    broker: broker.clone(),
                     id,
                 }));
             }

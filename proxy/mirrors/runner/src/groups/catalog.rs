@@ -52,7 +52,8 @@ impl Catalog {
         }
         self.read_ms = clock::now_ms() + PERIOD_MS;
         let links = topics.values().flat_map(|topic| &topic.links);
-        let brokers: BTreeSet<&str> = links.map(|link| link.source.broker.as_str()).collect();
+        let brokers: BTreeSet<String> =
+            links.map(|it| context.source.current_broker(&it.source)).collect();
         let lists: Vec<_> = brokers.iter().map(|it| list(context, &context.source, it)).collect();
         let (mut all, mut is_denied) = (Configs::new(), false);
         let mut failure = None;

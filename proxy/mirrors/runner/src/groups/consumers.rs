@@ -27,8 +27,11 @@ pub(super) async fn at_source(
     if pops(&context.source, links.iter().map(|link| &link.source).collect(), &group.group).await {
         return Ok(true);
     }
-    let brokers = links.iter().map(|link| link.source.broker.as_str()).collect();
-    let members = members(&context.source, brokers, &group.group).await?;
+    let brokers: BTreeSet<_> =
+        links.iter().map(|it| context.source.current_broker(&it.source)).collect();
+    let members =
+        members(&context.source, brokers.iter().map(String::as_str).collect(), &group.group)
+            .await?;
     let is_mirrored = |full: &String| {
         context.source.short_name(full).is_some_and(|it| group.topics.contains(&it))
     };

@@ -9,8 +9,7 @@ use protocol::name::{RETRY_PREFIX, retry_topic};
 use worker::Queue;
 
 use super::barrier::Barrier;
-use super::consumers;
-use super::notes::{Count, Differences};
+use super::follower::Follower;
 use super::offsets::Offsets;
 use super::placed::{ByQueue, Placed};
 use super::pop_retries::PopRetries;
@@ -19,7 +18,7 @@ use super::position::Position;
 use super::round::{Mode, Round, concurrently};
 use super::setback::Setback;
 use super::statuses::UNREAD_NOTE;
-use super::track::{Goal, Track};
+use super::{consumers, moved};
 use crate::context::{Context, Link, Topics};
 
 /// How often the target is asked for consumers while the group has some there, or has pop retries to hand over.
@@ -88,10 +87,9 @@ impl Group {
             );
             self.set_former(context, topics);
         }
-        if offsets != self.offsets && mode != Mode::Failover {
-            self.pops.set_offsets(&self.offsets, &offsets);
-            self.offsets = offsets;
-            self.set_current(context);
+        self.is_changed |= has_new_queues && mode != Mode::Failover;
+        if offsets != self.current && mode != Mode::Failover {
+            (self.current, self.is_changed) = (offsets, true);
         }
     }
 
@@ -132,6 +130,7 @@ impl Group {
     }
 
     fn set_topics(&mut self, topics: &Topics, mut names: BTreeSet<String>) {
+        names.extend(moved::topics_of(topics, &self.name));
         self.topics = names.iter().filter(|it| !it.starts_with(RETRY_PREFIX)).cloned().collect();
         let links = |name: &String| topics.get(name).map_or(&[][..], |topic| &topic.links);
         names.insert(retry_topic(&self.name));
@@ -147,6 +146,8 @@ impl Group {
             }
         }
         self.links = names.iter().flat_map(links).cloned().collect();
+        let retired = names.iter().filter_map(|it| topics.get(it)).flat_map(|it| &it.retired);
+        self.links.extend(retired.cloned());
         self.follow_ms = 0;
     }
 
@@ -202,13 +203,10 @@ impl Group {
             );
             self.setback.has_unreadable_retries = checked.and(ends)?.unreadable;
         }
-        let offsets = self.setback.apply(round, &self.name, &self.current.offsets);
-        // A ledger would take its queue past an offset that is set back.
-        let mut ledgers = self.current.ledgers.clone();
-        ledgers.retain(|queue, _| offsets.get(queue) == self.current.offsets.get(queue));
-        let position = Position { offsets, ledgers };
-        if position != self.safe {
-            self.barrier = Some(Barrier::new(position, round.delay_ends().await?));
+        let offsets = self.setback.apply(round, &self.name, &self.current);
+        let offsets = Box::pin(moved::complete(round, &self.name, offsets)).await?;
+        if offsets != self.safe {
+            self.barrier = Some(Barrier::new(offsets, round.delay_ends().await?));
             self.barrier_since_ms = round.now_ms;
         }
         self.is_changed = false;

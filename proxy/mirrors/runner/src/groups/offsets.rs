@@ -128,7 +128,7 @@ impl Broker {
     ) -> bool {
         let mut outcome = self.read(context, site, name, groups).await;
         // The retries behind a slave's offsets may never arrive, and would hold back the offsets on all brokers.
-        if site.name() == context.source.name() {
+        if site.name() == context.source.name() && !self.has_moved(site, name) {
             outcome = site.require_master(name).await.and(outcome);
         }
         self.failure = outcome.as_ref().err().cloned();
@@ -159,7 +159,7 @@ impl Broker {
         groups: &[String],
     ) -> Result<Option<ByGroup>, Failed> {
         let (now_ms, mut table) = (clock::now_ms(), None);
-        if now_ms >= self.refused_until_ms {
+        if now_ms >= self.refused_until_ms && !self.has_moved(site, name) {
             let command = Command::request(RequestCode::GetAllConsumerOffset.to_wire(), &Empty {});
             table = unless_denied(site.call(name, command, TIMEOUT).await.and_then(successful))?;
             match &table {
@@ -187,6 +187,14 @@ impl Broker {
         all.retain(|_, offsets| !offsets.is_empty());
         self.table = table.map(|it| it.body.to_vec()).unwrap_or_default();
         Ok(Some(all))
+    }
+
+    /// Whether all queues belong to static topics and have left the broker, which may then be switched off.
+    fn has_moved(&self, site: &Site, name: &str) -> bool {
+        self.queues.iter().all(|(topic, ids)| {
+            let queue = |id: &i32| Queue { topic: topic.clone(), broker: name.to_owned(), id: *id };
+            ids.iter().all(|id| site.current_broker(&queue(id)) != name)
+        })
     }
 
     /// Selects the offsets of mirrored groups in mirrored queues from a table.

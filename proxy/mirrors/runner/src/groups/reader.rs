@@ -29,6 +29,9 @@ impl Reader for LinkReader<'_> {
 
     async fn read(&mut self, side: Side, offset: i64, count: i64) -> Result<Page, String> {
         let (round, link) = (self.round, self.link);
+        if side == Side::Source && super::moved::is_retired(round, &link.source) {
+            return Ok(Page::End(offset));
+        }
         let (site, queue) = match side {
             Side::Source => (&*round.context.source, &link.source),
             Side::Target => (&*round.context.target, &link.target),

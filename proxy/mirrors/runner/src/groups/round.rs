@@ -61,16 +61,21 @@ impl<'a> Round<'a> {
             .map_err(|it| self.context.source.describe(&it))
     }
 
-    /// Combines a group's offset with the checkpoint of its queue.
-    pub(super) async fn progress(&self, link: &Link, committed: i64) -> worker::Result<Progress> {
+    /// The checkpoint of a queue, which is read once in a round.
+    pub(super) async fn checkpoint(&self, link: &Link) -> worker::Result<Checkpoint> {
         let known = self.checkpoints.lock().get(&link.source).cloned();
         let checkpoint = match known {
             Some(checkpoint) => checkpoint,
             None => Slot::read(self.context, link).await?.checkpoint.unwrap_or_default(),
         };
+        self.checkpoints.lock().insert(link.source.clone(), checkpoint.clone());
+        Ok(checkpoint)
+    }
+
+    /// Combines a group's offset with the checkpoint of its queue.
+    pub(super) async fn progress(&self, link: &Link, committed: i64) -> worker::Result<Progress> {
         let Checkpoint { next, first, generation, filtered_before: skipped_before, .. } =
-            checkpoint;
-        self.checkpoints.lock().insert(link.source.clone(), checkpoint);
+            self.checkpoint(link).await?;
         Ok(Progress {
             committed,
             copied: next,

@@ -100,14 +100,15 @@ impl Setback {
         let is_known =
             |topic: &String| self.popped.contains(topic) && !self.assumed.contains(topic);
         let places: BTreeSet<_> = moved
-            .map(|(queue, _)| (&queue.topic, &queue.broker))
+            .map(|(queue, _)| (&queue.topic, round.context.source.current_broker(queue)))
             .filter(|it| !is_known(it.0))
             .collect();
-        let checks: Vec<_> = places.iter().map(|it| pops(round, group, it.0, it.1)).collect();
+        let checks: Vec<_> = places.iter().map(|it| pops(round, group, it.0, &it.1)).collect();
         // Push consumers of the remoting protocol commit an offset for this topic, and pull unless they are configured to pop.
         let retries = round.context.source.full_name(&retry_topic(group));
         let is_remoting = offsets.keys().any(|queue| queue.topic == retries);
-        for ((topic, _), pops) in places.into_iter().zip(concurrently(checks).await) {
+        let answers = concurrently(checks).await;
+        for ((topic, _), pops) in places.into_iter().zip(answers) {
             match pops.map_err(|it| round.context.source.describe(&it))? {
                 Some(true) => {
                     self.assumed.remove(topic);

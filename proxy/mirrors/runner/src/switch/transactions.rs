@@ -29,13 +29,13 @@ pub(super) async fn open(
     warnings: &mut Vec<String>,
 ) -> worker::Result<Vec<String>> {
     let (source, topics) = (&context.source, context.topics());
-    let mut brokers = BTreeMap::<&str, BTreeSet<&str>>::new();
+    let mut brokers = BTreeMap::<String, BTreeSet<&str>>::new();
     for link in topics.values().filter(|it| !it.name.starts_with('%')).flat_map(|it| &it.links) {
-        brokers.entry(&link.source.broker).or_default().insert(&link.source.topic);
+        brokers.entry(source.current_broker(&link.source)).or_default().insert(&link.source.topic);
     }
     let mut blockers = Vec::new();
     for (broker, topics) in brokers {
-        match of_broker(source, broker, &topics).await {
+        match of_broker(source, &broker, &topics).await {
             Ok(blocker) => blockers.extend(blocker),
             Err(Failed::Refused { .. }) => warnings.push(format!(
                 "The broker `{broker}` does not show its open transactions. A transaction that is committed there now \

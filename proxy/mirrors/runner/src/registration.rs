@@ -1,0 +1,140 @@
+//! Registers a mirror and its positions at the FerroMQ brokers of its source, whose plans then count its uncopied messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use backend::Failed;
+use futures_util::future::join_all;
+use mirror::report::ProblemKind;
+use protocol::body::mirrors::{ByQueue, POSITION_TOPICS_MAX, Reader, Registered, Registration};
+use protocol::frame::Command;
+use protocol::header::scaling::RegisterMirror;
+use protocol::json::{self, Dialect};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
+use remoting::pool::successful;
+
+use crate::context::Context;
+use crate::site::{self, Site, TIMEOUT};
+
+/// A broker that does not answer delays the others by this time.
+const EXCHANGE_TIME: Duration = Duration::from_secs(5);
+
+/// The change that describes the mirror as it is now.
+pub(crate) fn description(context: &Context) -> Registration {
+    let (definition, source) = (context.definition(), &context.source);
+    let full = |patterns: &[String]| patterns.iter().map(|it| source.full_name(it)).collect();
+    let reader = Reader {
+        name: definition.name.clone(),
+        site: definition.to.site.clone(),
+        topics: full(&definition.topics),
+        exclude_topics: full(&definition.exclude_topics),
+        groups: full(&definition.groups),
+        exclude_groups: full(&definition.exclude_groups),
+        has_ended: context.mirror.phase.has_ended(),
+    };
+    Registration { reader: Some(reader), ..unchanged(context) }
+}
+
+/// The change that only asks.
+pub(crate) fn unchanged(context: &Context) -> Registration {
+    Registration { id: context.id().to_owned(), ..Registration::default() }
+}
+
+/// Sends a change to one broker. Returns `None` for RocketMQ and for older releases.
+pub(crate) async fn send(
+    site: &Site,
+    broker: &str,
+    mut change: Registration,
+    with_offsets: bool,
+) -> Result<Option<Registered>, Failed> {
+    if !site.kind(broker).await?.stores_copies {
+        return Ok(None);
+    }
+    let (consumer_group, with_offsets) = (site.reader_group(), with_offsets.then_some(true));
+    let header = RegisterMirror { consumer_group, with_offsets };
+    let mut rest = std::mem::take(&mut change.positions).into_iter();
+    let mut offsets = BTreeMap::<String, ByQueue<i64>>::new();
+    loop {
+        change.positions = rest.by_ref().take(POSITION_TOPICS_MAX).collect();
+        let command = Command::request(RequestCode::RegisterMirror.to_wire(), &header);
+        let command = command.with_body(json::write(&change, Dialect::Standard));
+        let answer: Registered =
+            match site.call(broker, command, TIMEOUT).await.and_then(successful) {
+                Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => {
+                    return Ok(None);
+                }
+                reply => site::read(&reply?)?,
+            };
+        for (group, topics) in answer.offsets {
+            offsets.entry(group).or_default().extend(topics);
+        }
+        if rest.len() == 0 {
+            return Ok(Some(Registered { offsets, ..answer }));
+        }
+    }
+}
+
+/// Like [`send`], with a short time limit.
+pub(crate) async fn exchange(
+    site: &Site,
+    broker: &str,
+    change: Registration,
+) -> Result<Option<Registered>, Failed> {
+    let outcome = tokio::time::timeout(EXCHANGE_TIME, Box::pin(send(site, broker, change, false)));
+    outcome.await.unwrap_or_else(|_| Err(Failed::Unreadable("no answer came in time".to_owned())))
+}
+
+/// Shows a refusal as a warning. The tasks that copy report all other failures.
+pub(crate) fn report(context: &Context, key: &str, failure: Option<&Failed>) {
+    let is_refusal = |it: &&Failed| {
+        it.has_code(ReplyCode::NoPermission) || it.has_code(ReplyCode::InvalidParameter)
+    };
+    match failure.filter(is_refusal) {
+        Some(it) => {
+            context.problems.set(key, ProblemKind::Warning, None, refusal(&context.source, it))
+        }
+        None => context.problems.clear(key),
+    }
+}
+
+/// Removes the registration of a deleted mirror. Returns a warning if it may remain.
+pub(crate) async fn remove(context: &Context) -> Option<String> {
+    let (source, topics) = (&context.source, context.topics());
+    let listed = tokio::time::timeout(EXCHANGE_TIME, Box::pin(source.brokers())).await;
+    let listed = listed.ok().and_then(Result::ok);
+    let links = topics.values().flat_map(|it| &it.links).filter(|_| listed.is_some());
+    let mut brokers: BTreeSet<String> = links.map(|it| source.current_broker(&it.source)).collect();
+    brokers.extend(listed.iter().flatten().cloned());
+    let change = Registration { removed: true, ..unchanged(context) };
+    let removals: Vec<_> = brokers.iter().map(|it| exchange(source, it, change.clone())).collect();
+    let outcomes = join_all(removals).await;
+    (listed.is_none() || outcomes.iter().any(Result::is_err)).then(|| {
+        format!(
+            "the mirror may remain registered at the site `{}`; if that runs FerroMQ, run `ferromq broker \
+             forget-mirror {}` there",
+            source.name(),
+            context.definition().name
+        )
+    })
+}
+
+/// Finds out whether a mirror may register at a broker, without registering one.
+pub(crate) async fn test(source: &Site, broker: &str) -> worker::Result<String> {
+    let change = Registration { id: "0".repeat(16), ..Registration::default() };
+    Ok(match send(source, broker, change, false).await {
+        Ok(Some(_)) => "the mirror may register at the source".to_owned(),
+        Ok(None) => "the source is not FerroMQ of this release, so its plans do not see the mirror"
+            .to_owned(),
+        Err(failed) => return Err(refusal(source, &failed).into()),
+    })
+}
+
+fn refusal(source: &Site, failed: &Failed) -> String {
+    format!(
+        "the site `{}` does not register the mirror ({failed}), so a retirement or a purge there does not wait for it; \
+         the mirror's user needs Sub for the topics and for the group `{}`",
+        source.name(),
+        source.reader_group()
+    )
+}
