@@ -26,6 +26,10 @@ pub enum Hazard {
         topics: Vec<String>,
         places: Vec<String>,
     },
+    /// Each place describes the messages of one topic on one broker that a registered mirror has not copied.
+    UncopiedMessages {
+        places: Vec<String>,
+    },
     /// The topic has received messages.
     ChangedType {
         topic: String,
@@ -175,6 +179,8 @@ impl Hazard {
         let (kind, severity, effect) = match self {
             Self::HiddenMessages { places, .. } => ("hidesMessages", Confirmation,
                 format!("hide messages from consumers ({})", listed(places, "; "))),
+            Self::UncopiedMessages { places } => ("losesUncopiedMessages", Confirmation,
+                format!("keep messages from mirrors that have not copied them ({})", listed(places, "; "))),
             Self::ChangedType { topic, from, to } => ("changesType", Confirmation,
                 format!("change the type of {topic} from {from} to {to}, so that its gRPC and HTTP producers can send only {to} messages")),
             Self::MovedOrderKeys { topics } => ("movesOrderKeys", Confirmation, keys(topics)),

@@ -23,6 +23,7 @@ mod listing;
 pub mod locate;
 pub mod masters;
 pub mod message;
+pub mod mirrors;
 pub mod offsets;
 mod order_keys;
 pub mod pending;

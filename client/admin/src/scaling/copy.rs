@@ -12,6 +12,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
 use super::group::{Group, records};
+use super::mirror_readers::Readers;
 use crate::cluster::body;
 use crate::error::Error;
 
@@ -36,10 +37,15 @@ impl Mover {
         body(&self.target.cluster.ask_with(&self.target.address, &request, records).await?.1)
     }
 
-    /// Moves the messages of a range, and purges the source's queue up to its end.
+    /// Moves the messages of a range, and purges the source's queue up to its end. A range that a mirror has yet to
+    /// copy stays.
     pub(super) async fn range(&self, range: &StoredRange) -> Result<(), Error> {
         let (queue, mut offset) = ((range.topic.as_str(), range.queue_id), range.start);
         let mut redriven = BTreeMap::new();
+        let readers = Readers::of(&self.source, Some(&range.topic)).await?;
+        if readers.wait_for(range) {
+            return Ok(());
+        }
         while offset < range.end
             && let Some(bytes) = self.source.read(queue, "*", &mut offset).await?
         {
@@ -48,7 +54,8 @@ impl Mover {
                 if record.queue_offset < range.end
                     && !self.is_redriven(&record, &mut redriven).await?
                 {
-                    selected.extend_from_slice(bytes);
+                    let groups = (&self.source, &self.target, self.retirement);
+                    readers.mark((&record, bytes), groups, &mut selected);
                 }
             }
             self.import(queue, selected).await?;

@@ -1,56 +1,311 @@
-//! Finds the mirrors that depend on a broker group. Their checkpoints and queue maps name the group, and cannot move.
+//! Finds the mirrors that store their state or their copies on a retiring group, and changes their stored records.
 
-use protocol::body::ClusterInfo;
-use protocol::mirrors::mirror_id;
-use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::body::scaling::{Dependents, StoredRange};
+use protocol::body::{ClusterInfo, TopicConfig};
+use protocol::internal::is_of_proxies;
+use protocol::mirrors::{STATE_QUEUES, mirror_id, state_topic};
+use protocol::name::EVENT_RULES_TOPIC;
+use protocol::perm;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::flows::Configuration;
-use super::group::Group;
+use super::group::{Group, Values};
+use super::mirror_readers::{self, Readers};
+use super::report::{DependentKind, Handling, Rows};
 use crate::error::Error;
+use crate::mirrors::has_state;
+use crate::query::{is_compacted, message_count};
+use crate::topics::QUEUES;
 
-/// Refuses to begin the retirement of a group that a mirror uses, because the drain alone would stop the mirror.
-pub(super) async fn refuse_users(group: &Group, info: &ClusterInfo) -> Result<(), Error> {
-    let users = users_of(group, &Configuration::read(&group.cluster, info).await?).await?;
-    let Some((name, advice)) = users.first() else { return Ok(()) };
+/// The mirrors of this cluster, as far as the retirement of one group concerns them.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The mirrors whose state must move.
+    pub(super) mirrors: Vec<Mirror>,
+    /// The topics whose queues on the retiring group receive copies.
+    pub(super) topics: BTreeMap<String, Mirrored>,
+    /// The topics whose queues on the retirement's target receive copies.
+    pub(super) taken: BTreeSet<String>,
+    /// The reasons why nothing of mirrors can move now: a name, and the advice for the operator.
+    pub(super) obstacles: Vec<(String, Handling, String)>,
+}
+
+/// A topic that receives copies.
+#[derive(Debug, Default)]
+pub(super) struct Mirrored {
+    /// The number of its queues on the retiring group. It is 0 if the topic moves as a whole, or does not exist.
+    pub(super) queues: i32,
+    /// Nothing reads the topic here, so its messages can move with the offsets of its groups.
+    pub(super) is_idle: bool,
+    pub(super) ranges: Vec<StoredRange>,
+}
+
+#[derive(Debug)]
+pub(super) struct Mirror {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) home: String,
+    /// A retirement has stopped the mirror.
+    pub(super) is_stopped: bool,
+    /// Its copies are stored in this cluster.
+    pub(super) writes_here: bool,
+}
+
+/// The fields of a queue map that name queues of the target.
+#[derive(Debug, Deserialize)]
+pub(super) struct Map {
+    pub(super) target: String,
+    pub(super) pairs: Vec<(Value, (String, i32))>,
+}
+
+const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, which cannot move; delete that \
+                       mirror, or the topic if the mirror no longer exists";
+
+impl Survey {
+    pub(super) async fn read(
+        info: &ClusterInfo,
+        (source, target): (&Group, &Group),
+        all: &Dependents,
+    ) -> Result<Self, Error> {
+        let (stored, mut survey) =
+            (Configuration::read(&source.cluster, info).await?, Self::default());
+        let here = source.topics().await?;
+        let mut ids = BTreeSet::<String>::new();
+        for (name, record) in &stored.mirrors {
+            ids.extend(Box::pin(survey.add_mirror(info, (source, target), name, record)).await?);
+        }
+        // A state topic that has moved stays without the permission to write.
+        let tables = here.topic_config_table.iter();
+        for (topic, _) in tables.filter(|it| has_state(it.0) && perm::may_write(it.1.perm)) {
+            if mirror_id(topic).is_none_or(|id| !ids.contains(id)) {
+                survey.obstacles.push((topic.clone(), Handling::Manual, FOREIGN.to_owned()));
+            }
+        }
+        let offsets =
+            if survey.topics.is_empty() { BTreeMap::new() } else { source.offsets().await? };
+        for (topic, it) in &mut survey.topics {
+            let config = here.topic_config_table.get(topic);
+            let is_static = here.topic_queue_mapping_detail_map.contains_key(topic);
+            it.queues = config.filter(|_| !is_static).map_or(0, |it| it.read_queue_nums);
+            // Rules and flows do not connect as consumers do.
+            let is_read =
+                offsets.get(topic).is_some_and(|it| it.keys().any(|it| is_of_proxies(it)));
+            it.is_idle &= it.queues > 0 && !all.topics_in_use.contains(topic) && !is_read;
+            if it.is_idle {
+                it.ranges = ranges(source, topic, it.queues, all).await?;
+            }
+        }
+        Ok(survey)
+    }
+
+    /// Returns the id of the mirror if this cluster has its home.
+    async fn add_mirror(
+        &mut self,
+        info: &ClusterInfo,
+        (source, target): (&Group, &Group),
+        name: &str,
+        record: &Value,
+    ) -> Result<Option<String>, Error> {
+        let identity = &record["identity"];
+        let text = |field: &str| identity[field].as_str().unwrap_or_default().to_owned();
+        if identity["homeCluster"] != "local" {
+            return Ok(None);
+        }
+        let (is_stopped, writes_here) = (text("moving") == source.name, is_local(record, "to"));
+        let (name, id, home) = (name.to_owned(), text("id"), text("home"));
+        let mirror = Mirror { name: name.clone(), id: id.clone(), home, is_stopped, writes_here };
+        let phase = record["phase"].as_str().unwrap_or_default();
+        let has_ended = matches!(phase, "promoted" | "failedOver");
+        let mut must_move = is_stopped || mirror.home == source.name;
+        for (_, _, Map { target: topic, pairs }) in mirror.maps(source, info).await? {
+            let uses = |group: &Group| pairs.iter().any(|it| it.1.0 == group.name);
+            self.taken.extend(uses(target).then(|| topic.clone()));
+            if uses(source) {
+                let new = || Mirrored { is_idle: true, ..Mirrored::default() };
+                // After a switch, consumers use the topic even if none is connected now.
+                self.topics.entry(topic).or_insert_with(new).is_idle &= !has_ended;
+                must_move = true;
+            }
+        }
+        let mut wait = |reason: &str| {
+            self.obstacles.push((name.clone(), Handling::Wait, reason.to_owned()));
+        };
+        if must_move && !is_stopped && matches!(phase, "promoting" | "failingOver") {
+            wait("its state moves when its switch has ended");
+        } else if must_move && !is_stopped && !identity["moving"].is_null() {
+            wait("the retirement of another group is moving its state; finish that first");
+        }
+        if is_local(record, "from") && !has_ended && !is_stopped {
+            let readers = Readers::without_positions(source).await?;
+            if readers.0.iter().all(|it| it.id != id) {
+                wait("it has not registered at this group; start a proxy of this release");
+            }
+        }
+        self.mirrors.extend(must_move.then_some(mirror));
+        Ok(Some(id))
+    }
+
+    /// Adds the obstacles that the topics have.
+    pub(super) async fn check_topics(
+        &mut self,
+        (source, target): (&Group, &Group),
+    ) -> Result<(), Error> {
+        if self.topics.is_empty() {
+            return Ok(());
+        }
+        let (here, there) = (source.topics().await?, target.topics().await?.topic_config_table);
+        let readers = Readers::of(source, None).await?;
+        for (topic, it) in &self.topics {
+            let is_whole = |it: &TopicConfig| is_compacted(&it.attributes);
+            let total = it.queues + there.get(topic).map_or(0, |it| it.read_queue_nums);
+            let (action, reason) = if here.topic_config_table.get(topic).is_some_and(is_whole) {
+                (Handling::Move, "its mirror follows when the compacted topic has moved".to_owned())
+            } else if i64::from(total) > *QUEUES.end() {
+                (Handling::Manual, format!("it would have {total} queues; choose another target"))
+            } else if it.ranges.iter().any(|range| readers.wait_for(range)) {
+                (Handling::Wait, "its copies move when other mirrors have read them".to_owned())
+            } else {
+                continue;
+            };
+            self.obstacles.push((topic.clone(), action, reason));
+        }
+        Ok(())
+    }
+
+    /// Removes the messages that move with their mirror from the lists of the retirement's other steps.
+    pub(super) fn claim(&self, all: &mut Dependents) {
+        let moves = |topic: &String| self.topics.get(topic).is_some_and(|it| it.is_idle);
+        all.unread.retain(|it| !moves(&it.topic));
+        all.unconsumed.retain(|it| !moves(&it.topic));
+        all.dead_letters.retain(|it| !moves(&it.topic));
+    }
+
+    pub(super) fn add_rows(&self, rows: &mut Rows) {
+        for (name, action, reason) in &self.obstacles {
+            rows.add(DependentKind::Mirror, name, None, (*action, reason));
+        }
+        for Mirror { name, .. } in &self.mirrors {
+            let how = (Handling::Move, "the mirror stops while its state moves");
+            rows.add(DependentKind::Mirror, name, None, how);
+        }
+        for (topic, it) in self.topics.iter().filter(|it| !it.1.ranges.is_empty()) {
+            let count = it.ranges.iter().map(|it| it.end - it.start).sum();
+            let how = (Handling::Move, "copies move to new queues, with the offsets of groups");
+            rows.add(DependentKind::Mirror, &format!("copies in {topic}"), Some(count), how);
+        }
+    }
+}
+
+impl Mirror {
+    /// The key, the offset and the contents of each queue map that names queues of this cluster.
+    pub(super) async fn maps(
+        &self,
+        any: &Group,
+        info: &ClusterInfo,
+    ) -> Result<Vec<(String, (i64, Value), Map)>, Error> {
+        if !self.writes_here {
+            return Ok(Vec::new());
+        }
+        let (home, mut maps) = (Group::of(&any.cluster, info, &self.home)?, Vec::new());
+        for (key, (offset, bytes)) in table(&home, &self.id).await? {
+            if key.starts_with("map/") {
+                let malformed = |it| Error::unreadable(&home.address, format!("{key}: {it}"));
+                let value: Value = serde_json::from_slice(&bytes).map_err(malformed)?;
+                let map = Map::deserialize(&value).map_err(malformed)?;
+                maps.push((key, (offset, value), map));
+            }
+        }
+        Ok(maps)
+    }
+
+    /// Stores the home, and the group whose retirement stops the mirror. The new revision restarts the mirror's tasks.
+    pub(super) async fn save(
+        &self,
+        any: &Group,
+        info: &ClusterInfo,
+        moving: Option<&str>,
+    ) -> Result<(), Error> {
+        let route = any.cluster.route(EVENT_RULES_TOPIC).await?;
+        let readable = route.queue_datas.iter().find(|it| perm::may_read(it.perm));
+        let holder = readable.ok_or_else(|| Error::no_such("topic", EVENT_RULES_TOPIC))?;
+        let holder = Group::of(&any.cluster, info, &holder.broker_name)?;
+        let key = format!("mirror/{}", self.name);
+        let Some((offset, bytes)) = holder.get(EVENT_RULES_TOPIC, &key).await? else {
+            return Ok(());
+        };
+        let change = serde_json::from_slice::<Value>(&bytes);
+        let mut record =
+            change.map_err(|it| Error::unreadable(&holder.address, it))?["value"].take();
+        // The mirror may have been deleted meanwhile.
+        if record["identity"]["id"] != *self.id {
+            return Ok(());
+        }
+        record["identity"]["home"] = json!(self.home);
+        record["identity"]["moving"] = json!(moving);
+        record["revision"] = json!(record["revision"].as_i64().unwrap_or(0) + 1);
+        let change = json!({"after": offset, "value": record}).to_string();
+        holder.put(EVENT_RULES_TOPIC, Some(offset), &[(&key, change.as_bytes())]).await.map(drop)
+    }
+}
+
+/// Refuses to begin a retirement whose drain would stop a mirror for good.
+pub(super) async fn refuse_users(
+    info: &ClusterInfo,
+    groups @ (source, target): (&Group, &Group),
+) -> Result<(), Error> {
+    let survey = Box::pin(Survey::read(info, groups, &Dependents::default())).await?;
+    let mut reason = survey.obstacles.iter().find(|it| it.1 == Handling::Manual).cloned();
+    let names = survey.mirrors.iter().map(|it| &it.name);
+    if let Some(name) = names.chain(survey.obstacles.iter().map(|it| &it.0)).next() {
+        for group in [source, target] {
+            if !mirror_readers::is_supported(group).await? {
+                let advice = format!("upgrade {}, or delete the mirror", group.name);
+                reason = reason.or(Some((name.clone(), Handling::Manual, advice)));
+            }
+        }
+    }
+    let Some((name, _, advice)) = reason else { return Ok(()) };
     Err(Error::Invalid(format!(
-        "{} cannot be retired while a mirror uses it, because the checkpoints of a mirror cannot move; `{name}`: {advice}",
-        group.name
+        "{} cannot be retired while a mirror uses it; `{name}`: {advice}",
+        source.name
     )))
 }
 
-/// The name of each mirror that uses `group`, with the advice for the operator. A mirror that another cluster stores is
-/// named by its topic.
-pub(super) async fn users_of(
-    group: &Group,
-    stored: &Configuration,
-) -> Result<Vec<(String, &'static str)>, Error> {
-    let mut topics: Vec<String> = group.topics().await?.topic_config_table.into_keys().collect();
-    topics.retain(|topic| has_state(topic));
-    topics.sort();
-    let mut users = Vec::new();
-    for (name, record) in &stored.mirrors {
-        let (identity, count) = (&record["identity"], topics.len());
-        let id = identity["id"].as_str().unwrap_or_default();
-        topics.retain(|topic| mirror_id(topic) != Some(id));
-        let is_home = identity["home"] == *group.name && identity["homeCluster"] == "local";
-        if is_home || topics.len() < count || reads_this_cluster(record) {
-            users.push((name.clone(), "promote the mirror if you need its copy, and delete it"));
-        }
+/// All keys of a mirror's state topic on one group.
+pub(super) async fn table(group: &Group, id: &str) -> Result<Values, Error> {
+    let (topic, mut values) = (state_topic(id, &group.name), Values::new());
+    for queue_id in 0..STATE_QUEUES as i32 {
+        values.extend(group.values((&topic, queue_id)).await?);
     }
-    let advice = "a mirror of another cluster keeps its state in this topic; delete that mirror, or the topic if the \
-                  mirror no longer exists";
-    users.extend(topics.into_iter().map(|topic| (topic, advice)));
-    Ok(users)
+    Ok(values)
 }
 
-/// Whether a topic holds the state of one mirror on one broker group, as `MIRROR_KIND_ID_BROKER`.
-pub(super) fn has_state(topic: &str) -> bool {
-    mirror_id(topic).is_some() && topic.split('_').count() > 3
+/// The stored messages of a topic. Dead letters that were redriven or discarded are left out.
+pub(super) async fn ranges(
+    group: &Group,
+    topic: &str,
+    queues: i32,
+    all: &Dependents,
+) -> Result<Vec<StoredRange>, Error> {
+    if topic.starts_with(protocol::name::DEAD_LETTER_PREFIX) {
+        return Ok(all.dead_letters.iter().filter(|it| it.topic == topic).cloned().collect());
+    }
+    let stats = group.cluster.topic_stats_at(&group.address, topic).await?.offset_table;
+    let stored = stats.into_iter().filter(|it| it.0.queue_id < queues && message_count(&it.1) > 0);
+    let ranges = stored.map(|(queue, it)| StoredRange {
+        topic: topic.to_owned(),
+        queue_id: queue.queue_id,
+        start: it.min_offset,
+        end: it.max_offset,
+    });
+    Ok(ranges.collect())
 }
 
-/// A retirement moves messages to other queues, from which such a mirror would copy them again.
-fn reads_this_cluster(record: &Value) -> bool {
-    let from = &record["definition"]["from"];
-    let has_ended = matches!(record["phase"].as_str(), Some("promoted" | "failedOver"));
-    !has_ended && from["nameserver"].is_null() && from["proxy"].is_null()
+/// Whether the side `from` or `to` of a mirror is this cluster.
+fn is_local(record: &Value, side: &str) -> bool {
+    let side = &record["definition"][side];
+    side["nameserver"].is_null() && side["proxy"].is_null()
 }

@@ -11,10 +11,11 @@ use super::copy::Mover;
 use super::flow_tasks::{self, FlowMover};
 use super::flows::Configuration;
 use super::group::{Group, TIMEOUT, Values};
-use super::mirrors;
+use super::mirror_readers::{self, Readers};
+use super::mirrors::{self, Survey};
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
-use super::{Progress, absent, archives, compacted, left_behind, static_topics};
+use super::{Progress, absent, compacted, mirror_state, static_topics};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
@@ -24,6 +25,8 @@ use crate::hazard::Hazard;
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(60);
 /// A message can be between two lists of a report, so a second report after this pause must be empty too.
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(1500);
+/// A round looks this often, at this interval, whether the mirrors have released the group.
+const RELEASE_LOOKS: (usize, Duration) = (20, Duration::from_millis(200));
 
 #[derive(Debug, Clone)]
 pub struct RetireOptions {
@@ -86,9 +89,6 @@ impl Admin {
             }
         }
         let earlier = status.retirement.map(|it| it.target);
-        if earlier.is_none() {
-            Box::pin(mirrors::refuse_users(&Group::of(&cluster, &info, broker)?, &info)).await?;
-        }
         let target = match (&earlier, &options.target) {
             (Some(earlier), Some(wanted)) if earlier != wanted => Err(format!(
                 "{broker} is being retired to {earlier}; cancel the retirement to choose another target"
@@ -103,6 +103,10 @@ impl Admin {
             }),
         };
         let (broker, target) = (broker.to_owned(), target.map_err(Error::Invalid)?.clone());
+        if earlier.is_none() {
+            let [from, to] = [&broker, &target].map(|it| Group::of(&cluster, &info, it));
+            Box::pin(mirrors::refuse_users(&info, (&from?, &to?))).await?;
+        }
         let mut hazards = Vec::new();
         // The start of a retirement and its cancellation change the queues that producers use.
         if options.cancel == earlier.is_some() {
@@ -127,6 +131,9 @@ impl RetirePlan {
         let Mover { source, target, .. } = &mover;
         let (mut all, mut rows) = (self.dependents(source).await?, Rows::default());
         Box::pin(absent::add_unread(&info, source, &mut all)).await?;
+        let mut mirrors = Box::pin(Survey::read(&info, (source, target), &all)).await?;
+        mirrors.check_topics((source, target)).await?;
+        mirrors.claim(&mut all);
         let phase = all.status.phase;
         if phase < Phase::Closed {
             let seconds = (self.grace_left_ms(&all) + 999) / 1000;
@@ -140,9 +147,9 @@ impl RetirePlan {
         rows.add_messages(&all);
         Box::pin(archives::add_rows(&mover, &stored, all.now_ms, &mut rows)).await?;
         rows.add_configuration(&spread, &stored, &self.broker);
-        for (mirror, advice) in mirrors::users_of(source, &stored).await? {
-            rows.add(DependentKind::Mirror, &mirror, None, (Handling::Manual, advice));
-        }
+        mirrors.add_rows(&mut rows);
+        let settled_ms = all.status.retirement.as_ref().map_or(0, |it| it.settled_ms);
+        Box::pin(mirror_readers::add_rows(&info, source, settled_ms, &mut rows)).await?;
         static_topics::add_rows(&self.admin, &mover, &mut rows).await?;
         if !self.options.skip_unconsumed {
             static_topics::add_unconsumed(source, &spread.static_topics, &mut rows).await?;
@@ -178,17 +185,24 @@ impl RetirePlan {
             status =
                 mover.source.set_status(GroupStatus { phase: Phase::Drained, ..status }).await?;
         }
+        let mirrors = mirror_state::move_all(&mover, &info, &mut status, (false, progress));
+        let have_mirrors_moved = Box::pin(mirrors).await?;
         let mut all = self.dependents(&mover.source).await?;
         if status.phase == Phase::Drained && self.grace_left_ms(&all) == 0 {
             status =
                 mover.source.set_status(GroupStatus { phase: Phase::Closed, ..status }).await?;
             all = self.dependents(&mover.source).await?;
         }
-        all.unconsumed.retain(|_| !self.options.skip_unconsumed);
-        Box::pin(archives::remove_unused(&mover, &info, false)).await?;
+        if !have_mirrors_moved {
+            // These messages may be copies, which must keep their order.
+            (all.unconsumed, all.dead_letters) = Default::default();
+        }
         Box::pin(move_messages(&mover, &info, &all, progress)).await?;
         progress("checking the rest");
         let mut report = self.report().await?;
+        if settle(&mover.source, &mut status, &report).await? {
+            report = self.report().await?;
+        }
         if report.dependents.is_empty() && !report.ready {
             tokio::time::sleep(CONFIRMATION_PAUSE).await;
             report = self.report().await?;
@@ -226,6 +240,13 @@ impl RetirePlan {
             );
             return Err(Error::Invalid(reason));
         }
+        // A target that is lost must not prevent the cancellation of a retirement without mirrors.
+        if !Configuration::read(&self.cluster, &info).await?.mirrors.is_empty() {
+            let (_, mover, _) = self.connect().await?;
+            Box::pin(mirror_state::move_all(&mover, &info, &mut status, (true, &|_: &str| ())))
+                .await?;
+        }
+        mirror_state::reopen(&source).await?;
         Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
         source.set_status(GroupStatus::default()).await?;
         Box::pin(self.cluster.set_left(&self.broker, false)).await?.into_result()
@@ -257,6 +278,28 @@ impl RetirePlan {
             .saturating_sub(passed_ms)
             .max(0)
     }
+}
+
+/// Tells the mirrors that read the group whether only they still need it. Returns true if they have just released it.
+async fn settle(
+    source: &Group,
+    status: &mut GroupStatus,
+    report: &RetireReport,
+) -> Result<bool, Error> {
+    let is_settled = report.dependents.iter().all(mirror_readers::is_reader);
+    let Some(retirement) = &mut status.retirement else { return Ok(false) };
+    if is_settled != (retirement.settled_ms != 0) {
+        retirement.settled_ms = if is_settled { clock::now_ms() } else { 0 };
+        *status = source.set_status(status.clone()).await?;
+    }
+    let settled_ms = status.retirement.as_ref().map_or(0, |it| it.settled_ms);
+    for _ in (0..RELEASE_LOOKS.0).filter(|_| is_settled && !report.dependents.is_empty()) {
+        tokio::time::sleep(RELEASE_LOOKS.1).await;
+        if Readers::without_positions(source).await?.holding(settled_ms).is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Moves timers, flows, dead letters and unconsumed messages.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::body::mirrors::Registration;
 use protocol::body::scaling::{FirstOffsets, ScalingChange};
 use protocol::body::{
     ClusterInfo, MessageRequestModeFile, SetMessageRequestModeRequestBody, SubscriptionGroupConfig,
@@ -18,6 +19,7 @@ use crate::access::{Acl, User};
 use crate::batch::Writer;
 use crate::cluster::body;
 use crate::error::Error;
+use crate::mirrors::{self, NO_TOPIC};
 use crate::query::{is_compacted, is_internal};
 use crate::setup::{self, Kind, Setup};
 
@@ -54,7 +56,7 @@ impl Spread {
             it.static_topics.extend(all.topic_queue_mapping_detail_map.into_keys());
             for (topic, config) in all.topic_config_table {
                 // Mirrors and archives create their own topics on the brokers that need them.
-                if super::mirrors::has_state(&topic) || protocol::archives::is_of_archives(&topic) {
+                if mirrors::has_state(&topic) || protocol::archives::is_of_archives(&topic) {
                     continue;
                 }
                 // Proxies read the rules from one broker, even if that broker could not compact their topic.
@@ -129,6 +131,7 @@ impl Spread {
     ) -> Result<(), Error> {
         let (cluster, address) = (&to.cluster, &to.address);
         progress("copying users and consumer groups");
+        copy_registrations(from, to).await?;
         for user in self.users.values() {
             cluster.put_user(address, user, true).await?;
         }
@@ -199,6 +202,24 @@ impl Spread {
 
 fn is_of_group(topic: &str) -> bool {
     topic.starts_with(name::RETRY_PREFIX) || topic.starts_with(name::DEAD_LETTER_PREFIX)
+}
+
+/// Registers the mirrors that read other groups, because a mirror whose site is down cannot do that itself.
+async fn copy_registrations(from: &[Group], to: &Group) -> Result<(), Error> {
+    let Some(known) = mirrors::registered(&to.cluster, &to.address, Some(NO_TOPIC)).await? else {
+        return Ok(());
+    };
+    let mut known: BTreeSet<String> = known.into_iter().map(|it| it.id).collect();
+    for source in from {
+        let found = mirrors::registered(&to.cluster, &source.address, Some(NO_TOPIC)).await?;
+        for Registration { id, reader, .. } in found.unwrap_or_default() {
+            if known.insert(id.clone()) {
+                let change = Registration { id, reader, ..Registration::default() };
+                mirrors::register(&to.cluster, &to.address, &change).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Copies the settings that make a group pop a topic instead of pulling it.

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::hidden;
+use crate::mirrors::describe_uncopied;
 use crate::order_keys::QueueChange;
 use crate::query::is_compacted;
 use crate::scaling::flows::{Configuration, Flow};
@@ -21,6 +22,8 @@ use crate::scaling::flows::{Configuration, Flow};
 pub(crate) struct Review {
     /// The descriptions of the hidden messages of each topic.
     hidden: BTreeMap<String, Vec<String>>,
+    /// The descriptions of the hidden messages that mirrors have not copied.
+    uncopied: Vec<String>,
     /// The old and the new type of each topic whose type changes.
     types: BTreeMap<String, (String, String)>,
     reductions: Vec<Reduction>,
@@ -47,6 +50,10 @@ impl Review {
         {
             self.hidden.entry(topic.clone()).or_default().push(place);
         }
+        let closed = remaining..old.read_queue_nums;
+        if !closed.is_empty() && (remaining == 0 || !is_compacted(&old.attributes)) {
+            self.uncopied.extend(describe_uncopied(cluster, master, (topic, &closed)).await?);
+        }
         let from = old.attributes.get(MESSAGE_TYPE).map_or("NORMAL", String::as_str);
         let removed = new.attributes.contains_key("-message.type").then_some("NORMAL");
         let to = new.attributes.get("+message.type").map(String::as_str).or(removed);
@@ -62,7 +69,7 @@ impl Review {
             places,
         });
         let mut hazards = Vec::from_iter(hidden);
-        hazards.extend(losses::reducing(&admin.cluster, &self.reductions).await);
+        hazards.extend(Hazard::if_any(self.uncopied, |places| Hazard::UncopiedMessages { places }));
         for (topic, (from, to)) in self.types {
             if admin.may_have_messages(&topic).await {
                 hazards.push(Hazard::ChangedType { topic, from, to });
@@ -73,7 +80,7 @@ impl Review {
     }
 }
 
-/// The hazards of removing all messages of these topics. The mirrors that other clusters store are unknown here.
+/// The hazards of removing all messages of these topics.
 pub(crate) async fn emptying(
     cluster: &Cluster,
     info: &ClusterInfo,
@@ -86,6 +93,7 @@ pub(crate) async fn emptying(
         let topic = topic.to_owned();
         hazards.extend(contents.map(|contents| Hazard::DiscardedGroupMessages { topic, contents }));
     }
+    hazards.extend(Box::pin(crate::mirrors::emptying(cluster, topics)).await?);
     let may_be_state = |topic: &&str| flows::is_of_flows(topic) || mirrors::is_of_mirrors(topic);
     let stored = match Box::pin(Configuration::read(cluster, info)).await {
         // A user who may delete a topic need not have the permission to read the definitions.

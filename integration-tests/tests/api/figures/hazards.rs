@@ -5,7 +5,8 @@ use std::process::Output;
 
 use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
-use protocol::header::pop::PopMessage;
+use protocol::frame::Command;
+use protocol::header::scaling::RegisterMirror;
 use protocol::header::send::Send;
 use protocol::name::EVENT_RULES_TOPIC;
 use protocol::request::RequestCode;
@@ -46,9 +47,7 @@ const CASES: [(Step, &[Case]); 5] = [
         ("broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
         ("broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
     ]),
-    (add_waiting_messages, &[
-        ("topic delete later", "DELETE topics/later", "null", "orphansMessages discardsRetries"),
-    ]),
+    (register_mirror, &[("topic delete steps", "DELETE topics/steps", "null", "losesUncopiedMessages")]),
     (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
     (add_group_without_master, &[
         ("user delete ann", "DELETE users/ann", "null", "skipsBrokers"),
@@ -228,6 +227,14 @@ fn add_broker(shop: &mut Shop, data: &Path, name: &str, more: &[(&str, &str)]) {
     let (nameserver, settings) = (shop.nameserver.to_string(), [&usual, more].concat());
     shop.brokers.push(cluster::broker(&data.join(name), &nameserver, &settings).unwrap());
     shop.wait_for("brokers", json!({"total": shop.brokers.len()}));
+}
+
+fn register_mirror(shop: &mut Shop, _: &Path) {
+    let reader = json!({"name": "standby", "site": "spare", "topics": ["steps"]});
+    let change = json!({"id": "0123456789abcdef", "reader": reader}).to_string();
+    let header = RegisterMirror { consumer_group: "MIRROR_WORKERS".to_owned(), with_offsets: None };
+    let request = Command::request(RequestCode::RegisterMirror.to_wire(), &header);
+    assert_eq!(shop.wire(0).call(request.with_body(change.into_bytes())).unwrap().code, 0);
 }
 
 fn damage_definitions(shop: &mut Shop, _: &Path) {

@@ -221,16 +221,17 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
 }
 
 #[test]
-fn a_broker_group_with_checkpoints_cannot_be_retired() {
-    let (a, b) = (Site::ours("a"), Site::separate("b", 2, 1, &[]));
+fn a_broker_group_with_the_checkpoints_of_another_cluster_cannot_be_retired() {
+    let (a, b) = (Site::ours("a"), Site::separate("b", 2, 0, &[]));
     a.create_topic("orders", 2);
     (0..2).for_each(|queue| a.send("orders", queue, "hello"));
-    b.apply(manifest(&definition(&a, &b)));
+    a.mirror("m", a.local(), b.remote(), json!({"topics": ["orders"]}));
     b.wait_for("orders", 2);
     for broker in ["broker-a", "broker-b"] {
-        b.fails(&format!("broker retire {broker} --yes"), "", &["while a mirror uses it", "`m`"]);
+        let reasons = ["while a mirror uses it", "MIRROR_STATE_", "another cluster"];
+        b.fails(&format!("broker retire {broker} --yes"), "", &reasons);
     }
-    b.ok("mirror delete m --yes", "");
+    a.ok("mirror delete m --yes", "");
     b.ok("broker retire broker-b --dry-run", "");
 }
 

@@ -14,7 +14,7 @@ mod leftovers;
 mod management;
 mod pops;
 mod queues;
-mod resets;
+mod retirements;
 mod runbooks;
 mod sites;
 mod slaves;

@@ -1,4 +1,4 @@
-//! The commands `ferromq broker add` and `ferromq broker retire`.
+//! The commands `ferromq broker add`, `ferromq broker retire` and `ferromq broker forget-mirror`.
 
 use std::io::Write;
 use std::time::Duration;
@@ -131,6 +131,22 @@ pub(super) async fn retire(args: &RetireArgs, out: &mut dyn Write) -> Result<(),
     Ok(())
 }
 
+pub(super) async fn forget_mirror(
+    admin: &Admin,
+    common: &Common,
+    name: &str,
+    site: Option<&str>,
+) -> Result<Output, Failure> {
+    let plan = admin.plan_forget_mirror(name, site).await?;
+    let title = plan.title.clone();
+    let action = format!("forget the {title}, so that no plan protects the messages that it lacks");
+    if !common.guard(Some(&action), &[])? {
+        return Ok(Output::dry_run(&action, &[]));
+    }
+    plan.apply().await?;
+    Ok(Output::Change(format!("forgot the {title}; it registers again if it still runs")))
+}
+
 /// Runs one round, or with `--wait` as many as it takes.
 async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, Failure> {
     let (progress, started) = (Progress::start("retiring the broker group"), clock::instant());
@@ -143,7 +159,9 @@ async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, F
             Ok(report) if report.ready || is_last => return Ok(report),
             Ok(report) => {
                 let name = |it: &admin::scaling::Dependent| {
-                    format!("{} {}", text(&json!(it.kind)), it.name).trim().to_owned()
+                    // The name of a registered mirror begins with its kind.
+                    let kind = format!("{} ", text(&json!(it.kind)));
+                    format!("{kind}{}", it.name.trim_start_matches(&kind)).trim().to_owned()
                 };
                 listed(&Vec::from_iter(report.dependents.iter().map(name)), ", ")
             }

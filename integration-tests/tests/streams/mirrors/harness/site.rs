@@ -176,6 +176,13 @@ impl Site {
         address
     }
 
+    /// Starts the next broker group of a separate site, without topics.
+    pub(crate) fn add_broker(&mut self) {
+        let index = self.brokers.len();
+        self.brokers.push(self.start_broker(index, None));
+        self.wait_for_broker(index);
+    }
+
     /// Kills a proxy and starts another one at a new address.
     pub(crate) fn replace_proxy(&mut self, index: usize) {
         let (process, _) = self.proxies.remove(index);

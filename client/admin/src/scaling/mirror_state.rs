@@ -1,0 +1,162 @@
+//! Moves the state of mirrors off a retiring group. `docs/internals/storage-format.md` describes the keys.
+//!
+//! The mirror's record stops it, and its topics on the retiring group become read-only, which also stops a proxy that
+//! has not read that record. The state then no longer changes, so each step can be repeated. The record is saved last.
+
+use protocol::body::scaling::{GroupStatus, ScalingChange};
+use protocol::body::{ClusterInfo, TopicConfig};
+use protocol::header::topic::{CreateTopic, DeleteTopic};
+use protocol::mirrors::{STATE_QUEUES, arrivals_topic, held_topic, state_topic};
+use protocol::perm;
+use serde_json::{Value, json};
+
+use super::copy::Mover;
+use super::group::Group;
+use super::mirrors::{self, Mirror, Survey};
+use super::{Progress, mirror_queues};
+use crate::error::Error;
+
+/// One append has at most this many keys, and this many bytes unless a single value is larger.
+const APPEND_KEYS_MAX: usize = 256;
+const APPEND_BYTES: usize = 1 << 20;
+/// The key in the topic of held messages that describes the others.
+const HELD_STATE: &str = "state";
+
+/// Returns false if the move must wait. With `only_begun`, it ends a move that has begun, and begins none.
+pub(super) async fn move_all(
+    mover: &Mover,
+    info: &ClusterInfo,
+    status: &mut GroupStatus,
+    (only_begun, progress): (bool, Progress<'_>),
+) -> Result<bool, Error> {
+    let (Mover { source, target, .. }, groups) = (mover, (&mover.source, &mover.target));
+    let mut survey = Box::pin(Survey::read(info, groups, &source.dependents().await?)).await?;
+    let has_plan = status.retirement.as_ref().is_some_and(|it| !it.mirrored.is_empty());
+    if !has_plan && !survey.mirrors.iter().any(|it| it.is_stopped) {
+        // The mirror of a topic that has moved as a whole cannot continue until it follows.
+        if only_begun && survey.topics.values().all(|it| it.queues > 0) {
+            return Ok(true);
+        }
+        survey.check_topics(groups).await?;
+        if survey.mirrors.is_empty() || !(survey.obstacles.is_empty() || only_begun) {
+            return Ok(survey.obstacles.is_empty());
+        }
+    }
+    progress("moving mirrors");
+    for mirror in &survey.mirrors {
+        if !mirror.is_stopped {
+            mirror.save(source, info, Some(&source.name)).await?;
+        }
+        put_tables(source, &mirror.id, perm::READ, true).await?;
+    }
+    let all = source.dependents().await?;
+    let Survey { mirrors, topics, taken, .. } = Box::pin(Survey::read(info, groups, &all)).await?;
+    let moves = Box::pin(mirror_queues::move_all(mover, status, (&topics, &taken), &all)).await?;
+    // A mirror that was not stopped has just begun to use the group, and moves in the next round.
+    let mut mirrors: Vec<Mirror> = mirrors.into_iter().filter(|it| it.is_stopped).collect();
+    for mirror in &mut mirrors {
+        Box::pin(copy_state(mover, info, mirror)).await?;
+        if mirror.home == source.name {
+            mirror.home.clone_from(&target.name);
+        }
+        let home = Group::of(&source.cluster, info, &mirror.home)?;
+        for (key, (offset, mut value), map) in mirror.maps(source, info).await? {
+            let old = map.pairs.iter().enumerate().filter(|it| it.1.1.0 == source.name);
+            let (Some(plan), true) = (moves.get(&map.target), old.clone().count() > 0) else {
+                continue;
+            };
+            for (at, (_, (_, id))) in old {
+                value["pairs"][at][1] = json!([target.name, plan.first + id]);
+            }
+            let (topic, text) = (state_topic(&mirror.id, &home.name), value.to_string());
+            home.put(&topic, Some(offset), &[(&key, text.as_bytes())]).await?;
+        }
+    }
+    mirror_queues::open(target, &moves).await?;
+    for mirror in &mirrors {
+        mirror.save(source, info, None).await?;
+    }
+    mirror_queues::forget(source, status).await.map(|()| true)
+}
+
+/// Deletes the state topics that have moved, so that mirrors can use the group again.
+pub(super) async fn reopen(source: &Group) -> Result<(), Error> {
+    for (topic, config) in source.topics().await?.topic_config_table {
+        if crate::mirrors::has_state(&topic) && !perm::may_write(config.perm) {
+            source.cluster.ask(&source.address, &DeleteTopic { topic }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Creates the state topic of a mirror, and optionally that of its held messages, or changes their permission.
+async fn put_tables(group: &Group, id: &str, perm: i32, with_held: bool) -> Result<(), Error> {
+    let config = |topic_name, queues| TopicConfig {
+        topic_name,
+        read_queue_nums: queues,
+        write_queue_nums: queues,
+        perm,
+        attributes: [("cleanup.policy".to_owned(), "COMPACTION".to_owned())].into(),
+        ..TopicConfig::default()
+    };
+    let mut topics = vec![config(state_topic(id, &group.name), STATE_QUEUES as i32)];
+    topics.extend(with_held.then(|| config(held_topic(id, &group.name), 1)));
+    group.change(ScalingChange { topics, ..ScalingChange::default() }).await.map(drop)
+}
+
+/// Copies the keys, the held messages, and the notes of arrivals that the mirror has not applied.
+async fn copy_state(mover: &Mover, info: &ClusterInfo, mirror: &Mirror) -> Result<(), Error> {
+    let (Mover { source, target, .. }, id) = (mover, mirror.id.as_str());
+    let is_home = mirror.home == source.name;
+    put_tables(target, id, perm::READ_WRITE, is_home).await?;
+    copy_keys(mover, id).await?;
+    let home = Group::of(&source.cluster, info, &mirror.home)?;
+    let stored = home.get(&held_topic(id, &home.name), HELD_STATE).await?;
+    let state = stored.filter(|it| !it.1.is_empty()).map(|it| serde_json::from_slice(&it.1));
+    let state: Option<Value> =
+        state.transpose().map_err(|it| Error::unreadable(&home.address, it))?;
+    let notes = arrivals_topic(id);
+    let position = format!("{notes}/{}/0", source.name);
+    let applied = state.as_ref().and_then(|it| it["positions"][&position]["next"].as_i64());
+    if source.cluster.topic_config(&source.address, &notes).await?.is_some() {
+        target.cluster.ask(&target.address, &CreateTopic::plain(&notes, 1)).await?;
+        copy_queue(mover, (&notes, applied.unwrap_or(0)), &notes).await?;
+    }
+    if let Some(mut state) = state.filter(|_| is_home) {
+        let (from, to) = (held_topic(id, &source.name), held_topic(id, &target.name));
+        copy_queue(mover, (&from, 0), &to).await?;
+        state["floor"] = json!(0);
+        let offset = target.get(&to, HELD_STATE).await?.map(|it| it.0);
+        target.put(&to, offset, &[(HELD_STATE, state.to_string().as_bytes())]).await?;
+    }
+    Ok(())
+}
+
+/// Copies the keys that the target lacks. A key that it has was copied earlier, and may have advanced since.
+async fn copy_keys(Mover { source, target, .. }: &Mover, id: &str) -> Result<(), Error> {
+    let (all, known) = (mirrors::table(source, id).await?, mirrors::table(target, id).await?);
+    // An index describes the offsets of its own topic.
+    let new = all.iter().filter(|(key, _)| *key != "index" && !known.contains_key(*key));
+    let mut rest = Vec::from_iter(new.map(|(key, (_, value))| (key.as_str(), value.as_slice())))
+        .into_iter()
+        .peekable();
+    while let Some(first) = rest.next() {
+        let (mut values, mut bytes) = (vec![first], first.1.len());
+        while values.len() < APPEND_KEYS_MAX
+            && let Some(next) = rest.next_if(|it| bytes + it.1.len() <= APPEND_BYTES)
+        {
+            bytes += next.1.len();
+            values.push(next);
+        }
+        target.put(&state_topic(id, &target.name), None, &values).await?;
+    }
+    Ok(())
+}
+
+/// Copies the only queue of a topic from an offset on, in its order.
+async fn copy_queue(mover: &Mover, (from, mut offset): (&str, i64), to: &str) -> Result<(), Error> {
+    while let Some(records) = mover.source.read((from, 0), "*", &mut offset).await? {
+        mover.import((to, 0), records).await?;
+    }
+    Ok(())
+}
