@@ -46,6 +46,12 @@ pub struct Definition {
     pub exclude_topics: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exclude_groups: Vec<String>,
+    /// The names of the rules whose definitions are copied. Only the rules of mirrored buses count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rules: Vec<String>,
+    /// The names of the flows whose definitions are copied.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flows: Vec<String>,
     /// The maximum number of mirrors over which a message travels. With 1, only messages born at the source are copied.
     #[serde(default = "one")]
     pub hops: u32,
@@ -149,6 +155,7 @@ impl Definition {
         check_patterns("groups", &self.groups)?;
         check_patterns("excludeTopics", &self.exclude_topics)?;
         check_patterns("excludeGroups", &self.exclude_groups)?;
+        self.check_definitions()?;
         if let Some(index) = self.topics.iter().position(|topic| is_internal_topic(topic)) {
             let reason = "system topics are not copied, and retry and dead-letter topics are copied with their group";
             return invalid(format!("topics[{index}]"), reason);
@@ -161,6 +168,26 @@ impl Definition {
             return invalid("popSafety", "must not be longer than 7d");
         }
         Ok(())
+    }
+
+    fn check_definitions(&self) -> Result<(), Invalid> {
+        for (field, patterns) in [("rules", &self.rules), ("flows", &self.flows)] {
+            // Unlike those of topics, these names may contain dots.
+            check_patterns(field, &Vec::from_iter(patterns.iter().map(|it| it.replace('.', "_"))))?;
+            let has_namespace = self.from.namespace.is_some() || self.to.namespace.is_some();
+            if !patterns.is_empty() && (has_namespace || !self.to.is_local()) {
+                return invalid(
+                    field,
+                    "needs a mirror that is stored at its target and has no namespace",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the mirror copies the definitions of any rules or flows.
+    pub fn copies_definitions(&self) -> bool {
+        !(self.rules.is_empty() && self.flows.is_empty())
     }
 
     /// Checks that this definition may replace `old`. The stored positions depend on the fields that cannot change.

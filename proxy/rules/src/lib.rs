@@ -3,6 +3,7 @@
 //! pending retries as delayed messages.
 
 mod access;
+mod adoption;
 mod api;
 mod archives;
 mod bridge;
@@ -23,6 +24,7 @@ mod webhook_counts;
 pub use crate::api::apply::resources;
 pub use crate::api::routes;
 pub use crate::api::webhook_requests::with_webhooks;
+pub use adoption::Adopter;
 pub use archives::ArchiveContents;
 pub use bridge::{Bridge, Extension, Settings};
 pub use bus::shown::{CloudEvent, sample_event};

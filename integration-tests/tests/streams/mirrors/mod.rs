@@ -14,7 +14,7 @@ mod leftovers;
 mod management;
 mod pops;
 mod queues;
-mod retirements;
+mod rules;
 mod runbooks;
 mod sites;
 mod slaves;

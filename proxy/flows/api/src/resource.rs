@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use api::{List, Manifest, Plan, Resource, Result};
-use rules::{Bridge, Extension};
+use futures_util::future::BoxFuture;
+use json::Exact;
+use rules::{Adopter, Bridge, Extension};
 use serde_json::Value;
 
 use crate::control::save::Options;
@@ -24,6 +26,24 @@ async fn apply(flows: Arc<Flows>, manifest: Arc<Manifest>, dry_run: bool) -> Res
     flows.catalog.refresh().await;
     let options = Options { dry_run, ..Options::default() };
     flows.control.save(&request::definitions(&manifest.text)?, options).await.map(drop)
+}
+
+impl Adopter for Flows {
+    fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.catch_up().await;
+            let name = key.split_once('/').map_or(key, |it| it.1);
+            let Some(record) = record else { return self.control.delete(name, false).await };
+            let manifest =
+                format!(r#"{{"flows": [{}]}}"#, record["definition"].as_str().unwrap_or_default());
+            self.control
+                .save(&request::definitions(manifest.as_bytes())?, Options::default())
+                .await?;
+            // A pause with a reason is not the choice of a user, and concerns only the other cluster.
+            let is_paused = record["paused"] == true && record["pauseReason"].is_null();
+            self.control.set_paused(name, is_paused).await
+        })
+    }
 }
 
 /// Tells the event bridge which connections flows use. Even a paused flow needs its connection, because deleting the

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use api::{Error, Result};
 use futures_util::future::BoxFuture;
+use json::Exact;
 use mirror::definition::Definition;
 use mirror::report::Phase;
 use mirror_runner::{Host, Identity, Mirror, Switch};
 use remoting::http::StatusCode;
-use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
+use rules::{ATTEMPTS_MAX, Adopter, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -66,6 +67,7 @@ impl Record {
 pub(crate) struct Store {
     pub(crate) records: Records,
     pub(crate) bridge: Arc<Bridge>,
+    pub(crate) flows: Arc<dyn Adopter>,
 }
 
 impl Store {
@@ -110,6 +112,16 @@ impl Store {
 }
 
 impl Host for Store {
+    fn adopt<'a>(
+        &'a self,
+        key: &'a str,
+        record: Option<Exact>,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        let adopter: &dyn Adopter =
+            if key.starts_with("flow/") { &*self.flows } else { &*self.bridge };
+        Box::pin(async move { adopter.adopt(key, record).await.map_err(|it| it.message) })
+    }
+
     fn set_phase<'a>(
         &'a self,
         mirror: &'a Mirror,

@@ -33,7 +33,7 @@ pub(crate) async fn run(
         tokio::join!(observer, Box::pin(registrar::run(&context)));
     };
     let following = async {
-        tokio::join!(observing(), Box::pin(follow_source(&context, &*flows)));
+        tokio::join!(observing(), Box::pin(follow_source(&context, &*host)));
     };
     match context.mirror.phase {
         Phase::Running => following.await,
@@ -46,14 +46,14 @@ pub(crate) async fn run(
     pending().await
 }
 
-async fn follow_source(context: &Arc<Context>, flows: &dyn Flows) {
+async fn follow_source(context: &Arc<Context>, host: &dyn Host) {
     Box::pin(compare_sites(context)).await;
     let stop = Shutdown::new();
     tokio::join!(
         Box::pin(discovery::run(context.clone(), stop.clone())),
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
-        Box::pin(users::run(context)),
+        Box::pin(followers::run(context, host)),
     );
 }
 

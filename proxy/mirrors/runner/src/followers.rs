@@ -5,6 +5,7 @@
 //! the rest of their work to the target (`takeover`).
 
 pub(crate) mod configuration;
+mod definitions;
 mod handover;
 mod positions;
 mod takeover;
@@ -16,6 +17,7 @@ use mirror::report::{FollowerStatus, ProblemKind, SwitchReport};
 use remoting::clock;
 
 use crate::context::Context;
+use crate::record::Host;
 pub(crate) use configuration::{Configurations, announce};
 pub(crate) use handover::Stopper;
 
@@ -28,10 +30,10 @@ const POSITIONS_PERIOD: Duration = Duration::from_millis(500);
 const LISTED_MAX: usize = 2000;
 
 /// Keeps the target's list and the stored positions up to date, until the future is dropped.
-pub(crate) async fn run(context: &Context) {
+pub(crate) async fn run(context: &Context, host: &dyn Host) {
     let listing = async {
         loop {
-            let outcome = Box::pin(list_and_wait(context)).await;
+            let outcome = Box::pin(list_and_wait(context, host)).await;
             if report(context, "list", outcome) {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -49,11 +51,12 @@ pub(crate) async fn run(context: &Context) {
     tokio::join!(listing, tracking);
 }
 
-/// Updates the target's list, and waits for the next change at the source.
-async fn list_and_wait(context: &Context) -> worker::Result<()> {
+/// Updates the target's list and definitions, and waits for the next change at the source.
+async fn list_and_wait(context: &Context, host: &dyn Host) -> worker::Result<()> {
     configuration::list(context).await?;
     handover::release(context).await?;
-    match context.configurations.source() {
+    let is_complete = Box::pin(definitions::copy(context, host)).await?;
+    match context.configurations.source().filter(|_| is_complete) {
         Some(source) => drop(source.read(POLLING).await?),
         None => tokio::time::sleep(PAUSE).await,
     }
@@ -65,7 +68,10 @@ fn report(context: &Context, part: &str, outcome: worker::Result<()>) -> bool {
     let key = format!("{TASK}/{part}");
     match &outcome {
         // Without rules and flows at the target, nothing depends on this task yet.
-        Err(reason) if context.configurations.has_followers() => {
+        Err(reason)
+            if context.configurations.has_followers()
+                || context.definition().copies_definitions() =>
+        {
             let message = format!("the rules and flows of the source cannot be followed: {reason}");
             context.problems.set(&key, ProblemKind::Warning, None, message);
         }

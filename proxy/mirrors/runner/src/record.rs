@@ -3,6 +3,7 @@
 use std::fmt;
 
 use futures_util::future::BoxFuture;
+use json::Exact;
 use mirror::definition::Definition;
 use mirror::report::Phase;
 use serde::{Deserialize, Serialize};
@@ -75,6 +76,13 @@ pub trait Host: Send + Sync {
         &'a self,
         mirror: &'a Mirror,
         phase: Phase,
+    ) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Saves a record of the source's configuration in this cluster. `None` deletes it.
+    fn adopt<'a>(
+        &'a self,
+        key: &'a str,
+        record: Option<Exact>,
     ) -> BoxFuture<'a, Result<(), String>>;
 }
 

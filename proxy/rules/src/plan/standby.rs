@@ -89,7 +89,7 @@ impl Standby {
         let mut sources = self.sources.values().filter(|it| it.is_following && !it.leads);
         let source = sources.find(|it| it.rules.contains_key(&path)).map(|it| &*it.site);
         let target = || self.handovers_of(rule).find(|it| it.is_away).map(|it| &*it.site);
-        source.or_else(target).filter(|_| rule.copies != Copies::Process)
+        source.or_else(target).filter(|_| rule.copies == Copies::Auto)
     }
 
     /// Whether a promotion has stopped a reader in order to take its position.

@@ -30,6 +30,12 @@ pub(super) struct CreateArgs {
     /// The consumer groups to leave out.
     #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
     exclude_groups: Vec<String>,
+    /// The rules whose definitions are copied, with the buses, schemas and connections that they use [default: none]
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    rules: Option<Vec<String>>,
+    /// The flows whose definitions are copied [default: none]
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',')]
+    flows: Option<Vec<String>>,
     /// The maximum number of mirrors over which a message travels [default: 1]
     #[arg(long)]
     hops: Option<u32>,
@@ -133,6 +139,7 @@ fn definition(it: &CreateArgs) -> Result<Value> {
             "connection": it.to_connection, "namespace": it.to_namespace, "tls": it.to_tls,
             "trust": to_trust, "certificate": it.to_certificate, "group": it.to_group},
         "topics": it.topics, "groups": it.groups,
+        "rules": it.rules, "flows": it.flows,
         "excludeTopics": it.exclude_topics, "excludeGroups": it.exclude_groups,
         "readOnly": it.read_only.then_some(true), "users": it.users,
         "hops": it.hops, "start": it.start, "bandwidth": it.bandwidth, "onGap": it.on_gap,

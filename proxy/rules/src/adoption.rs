@@ -1,0 +1,70 @@
+//! Saves the records of another cluster's configuration in this one, with the checks of the API.
+
+use std::fmt;
+
+use api::{Error, Result};
+use events::schema::{Saving, Schema};
+use futures_util::future::BoxFuture;
+use json::Exact;
+use serde::de::DeserializeOwned;
+
+use crate::bridge::Bridge;
+use crate::control::IfExists;
+use crate::plan::keys::decode_part;
+
+/// A kind of resource that a mirror can copy.
+pub trait Adopter: fmt::Debug + Send + Sync {
+    /// Creates or replaces the resource that another cluster stores as `record` under `key`. `None` deletes it.
+    fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>>;
+}
+
+impl Adopter for Bridge {
+    fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.catch_up().await;
+            let (control, replace) = (&self.control, IfExists::Replace);
+            match (&key.split('/').collect::<Vec<_>>()[..], record) {
+                (["bus", _], Some(it)) => control.save_bus(read(&it)?, replace).await.map(drop),
+                (["connection", name], Some(it)) => {
+                    let vault = self.configuration.plan().vault();
+                    let decrypted = vault.decrypt(name, it.rounded);
+                    let decrypted = decrypted.map_err(|it| Error::conflict(format!("{it:#}")))?;
+                    control.save_connection(decrypted, replace).await.map(drop)
+                }
+                (["destination", _], Some(it)) => {
+                    control.save_destination(read(&it)?, replace).await.map(drop)
+                }
+                (["schema", ..], Some(it)) => {
+                    control.save_schema(&newest(read(&it)?)).await.map(drop)
+                }
+                (["schema", bus, kind], None) => {
+                    control.delete_schema(bus, &decode_part(kind)).await
+                }
+                (["rule", ..], Some(it)) => control.save_rule(read(&it)?).await.map(drop),
+                (["rule", bus, name], None) => control.delete_rule(bus, name).await,
+                _ => Err(Error::invalid("records of this kind are not copied")),
+            }
+        })
+    }
+}
+
+fn newest(schema: Schema) -> Saving {
+    Saving {
+        schema: schema.newest().map(|it| it.schema.clone()),
+        bus: schema.bus,
+        kind: schema.kind,
+        description: Some(schema.description),
+        enforce: Some(schema.enforce),
+        compatibility: Some(schema.compatibility),
+        version: None,
+        id: None,
+        versions: None,
+        created_ms: None,
+        modified_ms: None,
+    }
+}
+
+fn read<T: DeserializeOwned>(record: &Exact) -> Result<T> {
+    let refuse = |it| Error::conflict(format!("a later release may have saved it: {it}"));
+    record.read().map_err(refuse)
+}
