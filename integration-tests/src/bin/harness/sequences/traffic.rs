@@ -40,7 +40,7 @@ const ROLLBACK: i32 = 12;
 
 /// Sends the next message of a topic.
 pub(crate) fn send(client: &mut Client, topic: &mut Topic) -> Result<()> {
-    let (Kind { name, sending, .. }, number) = (*topic.kind, topic.count() + 1);
+    let (&Kind { name, sending, .. }, number) = (topic.kind, topic.count() + 1);
     let queues = client.queues(name, WRITABLE)?;
     let last = queues.len().checked_sub(1).context("the topic has no writable queue")?;
     let queue =
