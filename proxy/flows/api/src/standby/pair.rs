@@ -98,8 +98,8 @@ impl<'f> Sites<'f> {
             return Ok(pairs);
         }
         let source = self.standby.source_records().await?.ok_or("the source has no flows")?;
-        let (related, back) = (self.related(&pairs), sources(&source));
-        let others = sources(&self.target);
+        let (related, into_source) = (self.related(&pairs), sources(&source));
+        let into_target = sources(&self.target);
         for pair in &mut pairs {
             pair.source = record(&source, &pair.name).map(|it| it.0);
             let Some(theirs) = &pair.source else { continue };
@@ -108,10 +108,22 @@ impl<'f> Sites<'f> {
                     && it.1.flows.contains(&pair.name)
                     && copies(theirs) == Copies::Auto
             };
-            let back = back.iter().filter(is_listed).find(|it| it.1.site == self.target_site());
+            let back =
+                into_source.iter().filter(is_listed).find(|it| it.1.site == self.target_site());
             pair.is_independent = !related.contains(&pair.name)
                 || back.is_some_and(|back| self.leads(&pair.target, theirs, back, &source));
-            pair.obstacle = self.obstacle(pair, theirs, &others);
+            let is_third = |(id, it): &&(String, Source)| {
+                it.site != self.target_site()
+                    && copies(theirs) == Copies::Auto
+                    && role::follows(&pair.name, theirs.roles.get(id).copied(), it)
+            };
+            pair.obstacle = match into_source.iter().find(is_third) {
+                Some((_, third)) => Some(format!(
+                    "that flow follows the site `{}`; set `copies` at one of the sites",
+                    third.site
+                )),
+                None => self.obstacle(pair, theirs, &into_target),
+            };
         }
         Ok(pairs)
     }

@@ -22,6 +22,8 @@ use crate::role::Role;
 const BYTES_PER_SECOND: f64 = 1_048_576.0;
 /// A reading can fail because the flow is busy, so a failure is shown only if it lasts this long.
 const FAILURE_PATIENCE: Duration = Duration::from_secs(3);
+/// How often the target's queues are checked for waiting messages while the source's flow is idle.
+const TRANSLATION_PERIOD: Duration = Duration::from_secs(3);
 const COPY_CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -44,6 +46,7 @@ pub(super) struct Session {
     translations: HashMap<Queue, (Translation, i64, Translation)>,
     /// Whether the target has messages that the source's flow has not read and that are no copies.
     has_own_messages: bool,
+    translated_at: Instant,
     /// A snapshot that waits for the mirror.
     waiting: Option<(Snapshot, Vec<Goal>)>,
     is_outdated: bool,
@@ -109,6 +112,10 @@ impl Tracker {
         }));
         if is_due && session.is_outdated {
             Box::pin(session.take(sites)).await?;
+        } else if session.translated_at.elapsed() > TRANSLATION_PERIOD {
+            let known = session.translations.iter();
+            let positions: Vec<_> = known.map(|(queue, it)| (queue.clone(), it.1)).collect();
+            Box::pin(session.translate(sites, &positions)).await?;
         }
         Box::pin(session.store(sites)).await.map(drop)
     }
@@ -125,6 +132,7 @@ impl Session {
             flow: sites.flow(pair)?,
             translations: HashMap::new(),
             has_own_messages: false,
+            translated_at: clock::instant(),
             waiting: None,
             is_outdated: true,
             is_published: None,
@@ -200,7 +208,7 @@ impl Session {
     }
 
     async fn translate(&mut self, sites: &Sites<'_>, positions: &[(Queue, i64)]) -> Result<()> {
-        self.has_own_messages = false;
+        (self.has_own_messages, self.translated_at) = (false, clock::instant());
         for (source, target) in sites.standby.queues(&sites.inputs(&self.flow.plan)).await? {
             let Some(&(_, position)) = positions.iter().find(|it| it.0 == source) else { continue };
             let (floor, from) = match self.translations.get(&source) {

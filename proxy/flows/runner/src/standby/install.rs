@@ -47,11 +47,11 @@ pub(crate) async fn floor(instance: &Arc<Instance>, queue: &Queue) -> worker::Re
         && work.position_resets == instance.flow.identity.position_resets;
     Box::pin(complete_positions(&task, &mut work)).await?;
     let own = work.positions[0].offset;
-    let (offset, own_offset) = match (has_run, instance.flow.plan.stages()) {
-        (false, _) => (OLDEST, own),
-        (true, 1) => (own, own),
+    let (offset, own_offset) = match has_run {
+        false => (OLDEST, own),
+        true if instance.flow.plan.stages() == 1 || work.handover.is_some() => (own, own),
         // The snapshot replaces the state, so the events that only this flow has read must be read again.
-        (true, _) => (OLDEST, 0),
+        true => (OLDEST, 0),
     };
     let Queue { topic, broker, id } = queue.clone();
     Ok(Translation { topic, broker, queue: id, offset, own_offset })
