@@ -83,7 +83,7 @@ impl PopCopy {
         round: &Round<'_>,
         job: &Job<'_>,
     ) -> worker::Result<Option<MergePopStateReply>> {
-        let (target, Job { link, ledger, .. }) = (&round.context.target, *job);
+        let (target, link, ledger) = (&round.context.target, job.link, job.ledger);
         let repeat_ms = Some(round.now_ms + PAUSE_MS);
         let refused = Self { is_refused: true, repeat_ms, ..Self::default() };
         let kind = target.kind(&link.target.broker).await;
