@@ -36,7 +36,8 @@ impl Admin {
         name: &str,
         site: Option<&str>,
     ) -> Result<MirrorRemoval, Error> {
-        let (cluster, mut found) = (self.cluster.clone(), BTreeMap::<String, Vec<_>>::new());
+        let (cluster, mut found) =
+            (Cluster::clone(&self.cluster), BTreeMap::<String, Vec<_>>::new());
         let mut known = BTreeSet::new();
         for Master { address, .. } in cluster.masters().await? {
             for mirror in registered(&cluster, &address, None).await?.unwrap_or_default() {

@@ -60,7 +60,7 @@ pub(super) async fn move_all(
             mirror.home.clone_from(&target.name);
         }
         let home = Group::of(&source.cluster, info, &mirror.home)?;
-        for (key, (offset, mut value), map) in mirror.maps(source, info).await? {
+        for (key, (offset, mut value), map) in mirrors::maps(mirror.keys(source, info).await?)? {
             let old = map.pairs.iter().enumerate().filter(|it| it.1.1.0 == source.name);
             let (Some(plan), true) = (moves.get(&map.target), old.clone().count() > 0) else {
                 continue;

@@ -41,6 +41,8 @@ pub(super) struct Mirrored {
     /// Nothing reads the topic here, so its messages can move with the offsets of its groups.
     pub(super) is_idle: bool,
     pub(super) ranges: Vec<StoredRange>,
+    /// Rules or flows of the mirror's source may continue here after a switch.
+    has_followers: bool,
 }
 
 #[derive(Debug)]
@@ -63,6 +65,8 @@ pub(super) struct Map {
 
 const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, which cannot move; delete that \
                        mirror, or the topic if the mirror no longer exists";
+const FOLLOWED: &str = "rules or flows that follow the source read this topic, and a switch may need its copies, which \
+                        cannot move; retire the group after a switch, or delete the mirror";
 
 impl Survey {
     pub(super) async fn read(
@@ -96,6 +100,8 @@ impl Survey {
             it.is_idle &= it.queues > 0 && !all.topics_in_use.contains(topic) && !is_read;
             if it.is_idle {
                 it.ranges = ranges(source, topic, it.queues, all).await?;
+            } else if is_read && it.has_followers && it.queues > 0 {
+                survey.obstacles.push((topic.clone(), Handling::Manual, FOLLOWED.to_owned()));
             }
         }
         Ok(survey)
@@ -120,13 +126,17 @@ impl Survey {
         let phase = record["phase"].as_str().unwrap_or_default();
         let has_ended = matches!(phase, "promoted" | "failedOver");
         let mut must_move = is_stopped || mirror.home == source.name;
-        for (_, _, Map { target: topic, pairs }) in mirror.maps(source, info).await? {
+        let keys = mirror.keys(source, info).await?;
+        let has_followers = keys.keys().any(|it| it == "rules" || it.starts_with("flow/"));
+        for (_, _, Map { target: topic, pairs }) in maps(keys)? {
             let uses = |group: &Group| pairs.iter().any(|it| it.1.0 == group.name);
             self.taken.extend(uses(target).then(|| topic.clone()));
             if uses(source) {
                 let new = || Mirrored { is_idle: true, ..Mirrored::default() };
                 // After a switch, consumers use the topic even if none is connected now.
-                self.topics.entry(topic).or_insert_with(new).is_idle &= !has_ended;
+                let it = self.topics.entry(topic).or_insert_with(new);
+                it.is_idle &= !has_ended;
+                it.has_followers |= has_followers && !has_ended;
                 must_move = true;
             }
         }
@@ -200,25 +210,12 @@ impl Survey {
 }
 
 impl Mirror {
-    /// The key, the offset and the contents of each queue map that names queues of this cluster.
-    pub(super) async fn maps(
-        &self,
-        any: &Group,
-        info: &ClusterInfo,
-    ) -> Result<Vec<(String, (i64, Value), Map)>, Error> {
+    /// The keys on the home broker, if they can name queues of this cluster.
+    pub(super) async fn keys(&self, any: &Group, info: &ClusterInfo) -> Result<Values, Error> {
         if !self.writes_here {
-            return Ok(Vec::new());
+            return Ok(Values::new());
         }
-        let (home, mut maps) = (Group::of(&any.cluster, info, &self.home)?, Vec::new());
-        for (key, (offset, bytes)) in table(&home, &self.id).await? {
-            if key.starts_with("map/") {
-                let malformed = |it| Error::unreadable(&home.address, format!("{key}: {it}"));
-                let value: Value = serde_json::from_slice(&bytes).map_err(malformed)?;
-                let map = Map::deserialize(&value).map_err(malformed)?;
-                maps.push((key, (offset, value), map));
-            }
-        }
-        Ok(maps)
+        table(&Group::of(&any.cluster, info, &self.home)?, &self.id).await
     }
 
     /// Stores the home, and the group whose retirement stops the mirror. The new revision restarts the mirror's tasks.
@@ -272,6 +269,18 @@ pub(super) async fn refuse_users(
         "{} cannot be retired while a mirror uses it; `{name}`: {advice}",
         source.name
     )))
+}
+
+/// The key, the offset and the contents of each queue map.
+pub(super) fn maps(keys: Values) -> Result<Vec<(String, (i64, Value), Map)>, Error> {
+    let mut maps = Vec::new();
+    for (key, (offset, bytes)) in keys.into_iter().filter(|it| it.0.starts_with("map/")) {
+        let malformed = |it| Error::unreadable("a mirror's home", format!("{key}: {it}"));
+        let value: Value = serde_json::from_slice(&bytes).map_err(malformed)?;
+        let map = Map::deserialize(&value).map_err(malformed)?;
+        maps.push((key, (offset, value), map));
+    }
+    Ok(maps)
 }
 
 /// All keys of a mirror's state topic on one group.

@@ -99,25 +99,40 @@ impl DeadLetters {
         if new.is_empty() {
             return Ok([early, 0]);
         }
-        let listed =
-            pending(target, group, &link.target).await.map_err(|it| target.describe(&it))?;
-        let Some(listed) = listed else { return Ok([early, ranges::count(&new)]) };
-        if !purges {
-            return Ok([early, 0]);
-        }
-        let copies = find_copies(round, link, &new, &listed).await?;
-        if !copies.is_empty() {
-            let is_purged = has_redriven_copies(round, group, &link.source.broker).await?
-                && purge(target, group, &link.target, &copies)
-                    .await
-                    .map_err(|it| target.describe(&it))?;
-            if !is_purged {
-                return Ok([early, ranges::count(&copies)]);
+        for holder in holders(round, link).await? {
+            let listed = pending(target, group, &holder.target).await;
+            let Some(listed) = listed.map_err(|it| target.describe(&it))? else {
+                return Ok([early, ranges::count(&new)]);
+            };
+            if !purges {
+                return Ok([early, 0]);
+            }
+            let copies = find_copies(round, (link, &holder), &new, &listed).await?;
+            if !copies.is_empty() {
+                let is_purged = has_redriven_copies(round, group, &link.source.broker).await?
+                    && purge(target, group, &holder.target, &copies)
+                        .await
+                        .map_err(|it| target.describe(&it))?;
+                if !is_purged {
+                    return Ok([early, ranges::count(&copies)]);
+                }
             }
         }
         self.followed.insert(link.source.clone(), (progress.generation, settled));
         Ok([early, 0])
     }
+}
+
+/// The links whose targets have the copies of a source queue: its own, and those from which a retirement has moved messages.
+async fn holders(round: &Round<'_>, link: &Link) -> worker::Result<Vec<Link>> {
+    let runs = round.checkpoint(link).await?.moved;
+    let name = round.context.source.short_name(&link.source.topic).unwrap_or_default();
+    let all = round.topics.get(&name).into_iter().flat_map(|topic| topic.all_links());
+    let is_holder = |it: &&Link| {
+        *it == link
+            || runs.iter().any(|run| run.broker == it.source.broker && run.queue == it.source.id)
+    };
+    Ok(all.filter(is_holder).cloned().collect())
 }
 
 fn one(range: Range<i64>) -> [Range<i64>; 1] {
@@ -141,16 +156,16 @@ async fn pending(site: &Site, group: &str, queue: &Queue) -> Result<Option<Range
 /// Returns the `listed` offsets at the target whose messages are at the `settled` offsets of the source.
 async fn find_copies(
     round: &Round<'_>,
-    link: &Link,
+    (link, holder): (&Link, &Link),
     settled: &[Range<i64>],
     listed: &[Range<i64>],
 ) -> Result<Ranges, String> {
-    let (mut reader, mut ids, mut copies) =
-        (LinkReader { round, link }, HashSet::new(), Vec::new());
+    let (mut ids, mut copies) = (HashSet::new(), Vec::new());
     if listed.is_empty() {
         return Ok(copies);
     }
-    for (side, all) in [(Side::Source, settled), (Side::Target, listed)] {
+    for (side, link, all) in [(Side::Source, link, settled), (Side::Target, holder, listed)] {
+        let mut reader = LinkReader { round, link };
         for &Range { mut start, end } in all {
             while start < end {
                 let page = reader.read(side, start, READ_MESSAGES.min(end - start)).await?;

@@ -8,6 +8,7 @@ use mirror::rewrite;
 use mirror::translate::{Hop, Message, Origin, Page, Reader, Side};
 use protocol::flows::hash;
 use protocol::header::pull::PullMessage;
+use protocol::mirrors::Moved;
 use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::properties::{self, name};
 use protocol::record::Record;
@@ -58,9 +59,18 @@ impl LinkReader<'_> {
                 && (from.site, from.broker, from.queue)
                     == (context.source.name(), &source.broker, source.id)
         });
+        // The copy of a dead letter names the place that it had before a retirement moved it.
+        let moved = Moved::of(record, &queue.broker).filter(|it| {
+            side == Side::Source
+                && queue.topic.starts_with(DEAD_LETTER_PREFIX)
+                && it.mirrors.split(',').any(|id| id == context.id())
+        });
         let (origin_site, broker, id, offset) = match mark {
             Some(Mark { origin, .. }) => (origin.site, origin.broker, origin.queue, origin.offset),
-            None => (site.name(), queue.broker.as_str(), queue.id, record.queue_offset),
+            None => match moved {
+                Some(it) => (site.name(), it.broker, it.queue, it.offset),
+                None => (site.name(), queue.broker.as_str(), queue.id, record.queue_offset),
+            },
         };
         // The retries and dead letters of other topics are in the same queues, and stay at their site.
         let is_shared =
