@@ -4,7 +4,6 @@
 //! and the checkpoint under the condition that the checkpoint is unchanged. No task owns a queue: after any failure or
 //! conflict, a task reads the checkpoint and continues from there.
 
-pub(crate) mod backfill;
 mod budget;
 mod commit;
 mod fetch;
@@ -28,6 +27,7 @@ use outages::Outages;
 pub(crate) use sends::send_run;
 use source::Source;
 use status::Status;
+pub(crate) use task::rename;
 
 /// The limit of tasks that read their checkpoints at the same time, for each pair of a source and a target broker.
 const STARTING_MAX: usize = 128;

@@ -5,6 +5,7 @@
 //! offsets at the target (`track`). The ledgers of groups that pop from FerroMQ (`pop_state`) pass the same barrier. The
 //! task keeps no position: another proxy continues from the target's offsets.
 
+mod backfill;
 mod barrier;
 mod catalog;
 mod consumers;
@@ -41,9 +42,8 @@ use catalog::Catalog;
 pub(crate) use catalog::{unlisted, unmatched};
 use group::Group;
 use offsets::Poller;
-pub(crate) use offsets::committed;
 use placed::Placements;
-pub(crate) use reader::pull;
+pub(crate) use position::translate;
 use round::{Mode, Round, concurrently};
 use statuses::Statuses;
 pub(crate) use statuses::{status, unread_warning};

@@ -223,7 +223,7 @@ impl<'t> Task<'t> {
 }
 
 /// Returns the target's name of the topic that a retry or dead letter in `queue` came from, if the mirror copies that topic.
-pub(super) fn rename(context: &Context, queue: &worker::Queue, topic: &str) -> Option<String> {
+pub(crate) fn rename(context: &Context, queue: &worker::Queue, topic: &str) -> Option<String> {
     // An orderly consumer names the topic of a dead letter without its namespace.
     let name = context.source.short_name(topic).unwrap_or_else(|| topic.to_owned());
     // A mirror without a namespace finds it in the name of the group.

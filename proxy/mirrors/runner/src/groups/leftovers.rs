@@ -9,6 +9,7 @@ use mirror::report::SwitchReport;
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 
+use super::backfill::Backfill;
 use super::catalog::Catalog;
 use super::dead_letters::DeadLetters;
 use super::notes::Count;
@@ -16,7 +17,6 @@ use super::round::{Mode, Round};
 use super::untranslated;
 use crate::checkpoints;
 use crate::context::Context;
-use crate::copy::backfill::Backfill;
 
 const KEY: &str = "leftovers";
 /// The pause between two passes over the retries and dead letters.

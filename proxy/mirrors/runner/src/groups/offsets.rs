@@ -297,7 +297,7 @@ impl Broker {
 }
 
 /// Returns the offset of a group, whose name has no namespace.
-pub(crate) async fn committed(
+pub(super) async fn committed(
     site: &Site,
     group: &str,
     queue: &Queue,

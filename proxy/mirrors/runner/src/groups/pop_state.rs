@@ -201,7 +201,11 @@ async fn delivered(site: &Site, group: &str, topic: &str, broker: &str) -> Resul
     }
     let (consumer_group, topic) = (site.full_name(group), Some(topic.to_owned()));
     let request = GetConsumeStats { consumer_group, topic, topic_list: None };
-    let Some((_, reply)) = unless_denied(site.ask(broker, &request).await)? else { return Ok(0) };
+    let reply = match site.ask(broker, &request).await {
+        // A missing count must not prevent a switch.
+        Err(Failed::Refused { .. }) => return Ok(0),
+        outcome => outcome?.1,
+    };
     let queues = site::read::<ConsumeStats>(&reply)?.offset_table.into_values();
     Ok(queues.map(|it| (it.pull_offset - it.consumer_offset).max(0)).sum())
 }

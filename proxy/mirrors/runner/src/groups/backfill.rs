@@ -19,11 +19,11 @@ use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
 use worker::{Commit, Output, Queue, topics};
 
-use super::sends::send_run;
-use super::task::rename;
+use super::offsets::committed;
+use super::reader::pull;
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
-use crate::groups::{committed, pull};
+use crate::copy::{rename, send_run};
 
 const KEY_PREFIX: &str = "backfill/";
 const READ_MESSAGES: i64 = 32;
@@ -31,7 +31,7 @@ const READ_MESSAGES: i64 = 32;
 const SEQUENCE: u64 = 1 << 62;
 
 /// The numbers of messages that the target has refused, by their group and their original topic.
-pub(crate) type Refused = BTreeMap<(String, String), u64>;
+pub(super) type Refused = BTreeMap<(String, String), u64>;
 
 /// How far a queue was compared.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ struct Cursor {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Backfill {
+pub(super) struct Backfill {
     /// The position up to which each queue is complete, and its refused messages.
     done: HashMap<Queue, (i64, BTreeMap<String, u64>)>,
 }
@@ -66,7 +66,7 @@ struct Pass<'a> {
 
 impl Backfill {
     /// Completes all retry and dead-letter queues. Without `writes`, it only reads the earlier refusals.
-    pub(crate) async fn pass(
+    pub(super) async fn pass(
         &mut self,
         context: &Context,
         checkpoints: &HashMap<Queue, Checkpoint>,
