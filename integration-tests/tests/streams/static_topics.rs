@@ -1,7 +1,6 @@
 //! Flows, rules, queries and exports with static topics whose queues move.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::{Appender, Error, Message};
 use integration_tests::cluster::Process;
@@ -70,26 +69,23 @@ fn start(brokers: usize, proxies: usize) -> Site {
     site
 }
 
-/// Publishes rounds from `first` on while `change` runs, and one afterwards. Returns the next round.
-fn under_load(site: &Site, first: u64, change: impl FnOnce()) -> u64 {
-    let is_done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let publisher = scope.spawn(|| {
-            let mut round = first;
-            loop {
-                let is_last = is_done.load(Ordering::Relaxed);
-                publish(site, round);
-                round += 1;
-                if is_last {
-                    return round;
-                }
-            }
-        });
-        let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(change));
-        is_done.store(true, Ordering::Relaxed);
-        outcome.unwrap();
-        publisher.join().unwrap()
-    })
+/// Publishes rounds from `first` on while some commands run, and one afterwards. Returns the next round.
+fn under_load(site: &Site, first: u64, lines: &[String]) -> u64 {
+    let commands: Vec<_> = lines.iter().map(|line| site.command(line)).collect();
+    let changing = std::thread::spawn(move || {
+        for mut command in commands {
+            let output = command.output().unwrap();
+            assert!(output.status.success(), "{command:?}: {}", printed(&output));
+        }
+    });
+    let mut round = first;
+    while !changing.is_finished() {
+        publish(site, round);
+        round += 1;
+    }
+    changing.join().unwrap();
+    publish(site, round);
+    round + 1
 }
 
 #[test]
@@ -98,13 +94,12 @@ fn flows_and_rules_keep_order_and_count_while_queues_move_on_and_back() {
     let mut site = start(3, 2);
     publish(&site, 0);
     assert_arrived(&site, &TARGETS, 0, 1);
-    let mut round = under_load(&site, 1, || {
-        for (from, to) in [("a", "b"), ("b", "c"), ("c", "a"), ("a", "c")] {
-            for topic in ["in"].iter().chain(&TARGETS) {
-                site.ok(&format!("topic move {topic} --from broker-{from} --to broker-{to}"), "");
-            }
-        }
-    });
+    let mut moves = Vec::new();
+    for (from, to) in [("a", "b"), ("b", "c"), ("c", "a"), ("a", "c")] {
+        let line = |topic| format!("topic move {topic} --from broker-{from} --to broker-{to}");
+        moves.extend(["in"].into_iter().chain(TARGETS).map(line));
+    }
+    let mut round = under_load(&site, 1, &moves);
     assert_arrived(&site, &TARGETS, 0, round);
     // New proxies find the same tasks.
     site.replace_proxy(0);
@@ -120,9 +115,8 @@ fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
     let mut site = start(2, 1);
     publish(&site, 0);
     assert_arrived(&site, &TARGETS, 0, 1);
-    let round = under_load(&site, 1, || {
-        site.ok("broker retire broker-a --grace 1s --skip-unconsumed --yes", "");
-    });
+    let retire = "broker retire broker-a --grace 1s --skip-unconsumed --yes";
+    let round = under_load(&site, 1, &[retire.to_owned()]);
     site.kill_broker(0);
     publish(&site, round);
     assert_arrived(&site, &TARGETS, round, round + 1);
