@@ -93,6 +93,10 @@ impl Tables {
             Event::Offset { group, topic, queue_id, offset } => {
                 self.topic(topic).offsets.entry(group).or_default().insert(queue_id, offset);
             }
+            // Only snapshots have the offsets of a group that pops.
+            Event::Subscribed { group, topic, .. } => {
+                self.topic(topic).offsets.entry(group).or_default();
+            }
             Event::OffsetsRemoved { group, topic: Some(topic) } => {
                 self.topic(topic).offsets.remove(&group);
             }

@@ -49,7 +49,7 @@ pub struct TopicReport {
     pub created: Vec<String>,
     /// The number of messages in the topic that are not from this restore.
     pub other_messages: u64,
-    /// The consumer groups that had offsets, each with the number of restored messages after them.
+    /// The consumer groups that had offsets, each with the number of restored messages after the last known ones.
     pub consumers: Counts,
     /// The differences between the topic in the backup and in the cluster.
     pub differences: BTreeSet<String>,
@@ -148,15 +148,20 @@ fn sources<'a>(
             "--without {unknown}: the backup has the groups {known}"
         )));
     }
-    let has_several = groups.len() > 1;
     groups.retain(|group| !options.without.iter().any(|it| it == group));
+    let mut refusal = None;
     for group in groups {
-        images.push(Image::open(repository, &backups, group, point).map_err(|error| match error {
-            Error::Invalid(text) | Error::NotFound(text) if has_several => Error::Invalid(format!(
-                "{text}. To restore the topic without the messages of that group, add --without {group}"
-            )),
-            error => error,
-        })?);
+        match Image::open(repository, &backups, group, point) {
+            Ok(image) => images.push(image),
+            Err(Error::Invalid(text)) => refusal = refusal.or(Some((group, text))),
+            Err(error) => return Err(error),
+        }
+    }
+    if let Some((group, mut text)) = refusal {
+        if !images.is_empty() {
+            text += &format!(". To restore the topic without that group, add --without {group}");
+        }
+        return Err(Error::Invalid(text));
     }
     let meter = Meter::start(observer, "searching the log, in MiB");
     meter.expect(images.iter().map(Image::log_bytes).sum());

@@ -137,7 +137,7 @@ fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
     all.extend(report.differences.iter().map(|text| format!("warning: {text}")));
     if let Some(groups) = counted(&report.consumers) {
         all.push(format!(
-            "warning: the offsets and retries of these groups are not restored; each had not consumed this many of the messages: {groups}. Set their positions with `ferromq group reset GROUP --topic {topic}`"
+            "warning: the offsets and retries of these groups are not restored; each had not consumed up to this many of the messages: {groups}. Set their positions with `ferromq group reset GROUP --topic {topic}`"
         ));
     }
     all

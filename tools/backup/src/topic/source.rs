@@ -180,6 +180,16 @@ impl<'a> Source<'a> {
         Ok(())
     }
 
+    /// The number of pending delayed messages that are due by a time.
+    pub(super) fn due_by(&self, time_ms: i64) -> Result<i64, Error> {
+        let mut count = 0;
+        self.each_delayed(&mut |record| {
+            count += i64::from(due_ms(&self.config.topic_name, record) <= Some(time_ms));
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
     /// Reads the delayed messages that were neither delivered nor recalled.
     pub(super) fn each_delayed(&self, see: Visitor<'_>) -> Result<(), Error> {
         let is_wanted = |piece: &Piece| self.found.timer_pieces.contains(&piece.position);

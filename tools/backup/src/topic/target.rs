@@ -51,7 +51,7 @@ pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candid
     if let Some(hazard) = plan.hazards.first() {
         let effect = hazard.summary().effect;
         return Err(Error::Interrupted(format!(
-            "nothing was changed, because the restore would {effect}"
+            "nothing was changed, because the restore would {effect}. Remove a group that will not return with `ferromq broker forget`"
         )));
     }
     if route.is_some_and(|it| it.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty())) {
@@ -83,7 +83,7 @@ impl<'a> Target<'a> {
         for source in sources {
             begun.push(earlier_run(connection, &candidates, source, options)?);
         }
-        let other_messages = other_messages(connection, &candidates, &begun, options)?;
+        let other_messages = other_messages(connection, &candidates, sources, &begun, options)?;
         let is_single = sources.iter().any(|it| it.is_compacted() || it.state.mapping.is_some());
         // More groups would change the queues of the keys that producers use.
         let has_topic = candidates.iter().any(|it| it.config.is_some());
@@ -208,6 +208,7 @@ fn earlier_run<'a>(
 fn other_messages(
     Connection { cluster, runtime }: &Connection,
     candidates: &[Candidate],
+    sources: &[Source<'_>],
     begun: &[Option<Importer<'_>>],
     TopicOptions { target: topic, append, .. }: &TopicOptions,
 ) -> Result<u64, Error> {
@@ -218,9 +219,15 @@ fn other_messages(
         present += stats.offset_table.values().map(message_count).sum::<i64>();
         keeps_all &= !is_compacted(config);
     }
-    let counts = begun.iter().flatten().map(Importer::stored);
-    let (stored, delayed) = counts.fold((0_i64, 0_i64), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-    let others = (present - stored - delayed).max(0);
+    let (mut stored, mut delivered) = (0_i64, 0_i64);
+    for (source, importer) in sources.iter().zip(begun) {
+        let (messages, delayed) = importer.as_ref().map_or((0, 0), Importer::stored);
+        stored += messages;
+        if delayed > 0 {
+            delivered += delayed.min(source.due_by(remoting::clock::now_ms())?);
+        }
+    }
+    let others = (present - stored - delivered).max(0);
     let refusal = if present < stored && keeps_all {
         format!(
             "an earlier run of this restore stored {stored} messages in `{topic}`, but only {present} are left; delete \

@@ -139,6 +139,25 @@ fn the_plan_names_what_expires_and_what_continues() {
 }
 
 #[test]
+fn the_plan_counts_the_messages_for_which_the_copies_of_groups_may_differ() {
+    let mut machine = Machine::new();
+    let _old = machine.cluster("old", &["broker-a", "broker-b"]);
+    let nameserver = machine.variables.last().unwrap().1.parse().unwrap();
+    let (_proxy, proxy) = cluster::proxy(nameserver, &[]).unwrap();
+    let rule = format!(
+        r#"rule create big --pattern {{"type":["big"]}} --topic big-orders --proxy {proxy}"#
+    );
+    wait_until("the rule", || machine.output(&rule, "").status.success());
+    machine.run("pub orders 1");
+    let message = machine.json("sub orders --since start --no-follow");
+    machine.run("backup create backups");
+    let [broker, time] = ["broker", "storedAt"].map(|it| message[it].as_str().unwrap());
+    let restore = format!("backup restore backups -d new --dry-run --set brokerName={broker}");
+    let plan = machine.says(&format!("{restore} --to {time}"));
+    assert!(plan.contains("ms earlier") && plan.contains("orders (1)"), "{plan}");
+}
+
+#[test]
 fn a_topic_comes_back_from_all_groups_once_and_in_order() {
     let mut machine = Machine::new();
     let old = machine.cluster("old", &["broker-a", "broker-b"]);
@@ -149,13 +168,16 @@ fn a_topic_comes_back_from_all_groups_once_and_in_order() {
     machine.run("group reset billing --topic orders --to end --yes");
     machine.publish("orders", 0..200);
     machine.run("pub orders -t paid -k order-7 -p shop=north 200");
+    machine.run("sub orders --group audit --limit 1");
     machine.run("pub orders --key order-8 --delay 1h 201");
     let id = machine.json("backup create backups")[0]["id"].as_str().unwrap().to_owned();
     let restore = "backup restore backups --topic orders";
     machine.fails(2, restore, "--append");
     machine.fails(3, "backup restore backups --topic other", "no topic");
     let plan = machine.says(&format!("{restore} --as copy --dry-run"));
-    for text in ["would restore 201 messages", "1 pending delayed message", "billing (201)"] {
+    for text in
+        ["would restore 201 messages", "1 pending delayed message", "billing (201)", "audit ("]
+    {
         assert!(plan.contains(text), "{plan}");
     }
     assert!(!machine.run("topic list").contains("copy"));
