@@ -21,6 +21,8 @@ pub(crate) const LOG_FILE_BYTES: u64 = 1 << 20;
 pub(crate) const PORTS: u16 = 48;
 /// A broker also uses the ports two below and one above its own.
 const PORTS_OF_BROKER: u16 = 4;
+/// 32 bytes in Base64.
+const EVENT_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n";
 const NAMESERVER: &str = "nameserver";
 const PROXY: &str = "proxy";
 /// The second member of the group [`GROUP`].
@@ -53,6 +55,7 @@ impl Site {
     ) -> Result<Self> {
         let folder = parent.join(name);
         fs::create_dir(&folder)?;
+        fs::write(folder.join("events.key"), EVENT_KEY)?;
         let client = Client::new(address(first_port));
         let (groups, ports, generation, processes) = Default::default();
         let mut site = Self {
