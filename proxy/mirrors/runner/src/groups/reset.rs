@@ -6,6 +6,7 @@
 use backend::Failed;
 use mirror::checkpoint::{Checkpoint, LastRead};
 use mirror::translate::{Scans, Translator};
+use protocol::body::PopLedger;
 use protocol::header::offset::GetMinOffset;
 use worker::topics;
 
@@ -22,10 +23,17 @@ const READS_MAX: usize = 256;
 /// How often a target that is ahead, or a comparison without a result, is checked again.
 const PERIOD_MS: i64 = 2000;
 
+/// A group in a source queue, as it was last read.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Current {
+    pub(super) offset: Option<i64>,
+    /// The group has a pop ledger, whose copy shows whether the target is ahead behind the offset.
+    pub(super) pops: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Comparison {
-    /// The last offset at the source, which is `None` within if the group had none.
-    seen: Option<Option<i64>>,
+    seen: Option<Current>,
     due_ms: i64,
     scans: Scans,
     /// The messages that the group would skip after a switch.
@@ -51,8 +59,9 @@ enum Finding {
 
 impl Comparison {
     /// The time from which [`Self::check`] has work. An offset that only grows needs no further comparison.
-    pub(super) fn due_ms(&self, current: Option<i64>) -> i64 {
-        if self.seen.is_none_or(|seen| current < seen) { 0 } else { self.due_ms }
+    pub(super) fn due_ms(&self, current: Current) -> i64 {
+        let is_back = |seen: Current| current.offset < seen.offset || (seen.pops && !current.pops);
+        if self.seen.is_none_or(is_back) { 0 } else { self.due_ms }
     }
 
     /// Compares the sites, and returns true if it has moved the offset at the target back to the new value of `placed`.
@@ -60,7 +69,7 @@ impl Comparison {
         &mut self,
         round: &Round<'_>,
         (group, link): (&str, &Link),
-        current: Option<i64>,
+        current: Current,
         placed: &mut Placed,
     ) -> worker::Result<bool> {
         let is_due = self.due_ms(current) <= round.now_ms;
@@ -81,8 +90,9 @@ impl Comparison {
             }
         };
         // A group without an offset may start anywhere at the source, or may have been deleted there for good.
-        let reset = current.filter(|_| lead.source.is_some_and(|it| it < placed.source));
+        let reset = current.offset.filter(|_| lead.source.is_some_and(|it| it < placed.source));
         if let Some(source) = reset
+            && lead.to < lead.from
             && is_untouched(round, group, link, lead.from, placed).await?
         {
             follower::commit(round, group, &link.target, lead.to).await?;
@@ -100,29 +110,36 @@ impl Comparison {
         round: &Round<'_>,
         group: &str,
         link: &Link,
-        current: Option<i64>,
+        current: Current,
     ) -> worker::Result<Finding> {
-        let Some(from) = follower::current(round, group, &link.target).await? else {
+        let is_retired = super::moved::is_retired(round, &link.source);
+        if is_retired && current.is_none() {
             return Ok(Finding::Level);
-        };
-        let progress = round.progress(link, current.unwrap_or(0)).await?;
+        }
+        let progress = round.progress(link, current.offset.unwrap_or(0)).await?;
         if progress.committed >= progress.copied {
             // No copy waits for the group at the source.
             return Ok(Finding::Level);
         }
+        let from = follower::current(round, group, &link.target).await?.unwrap_or(0);
+        let ledger = if current.pops { None } else { ledger(round, group, link).await? };
+        let end = ledger.filter(|it| it.acknowledged_ahead() > 0).map_or(from, |it| it.next);
+        if end == 0 {
+            return Ok(Finding::Level);
+        }
         let mut translator = Translator::new(LinkReader { round, link });
-        let to = translator.retreat(from, progress, &mut self.scans, READS_MAX).await?;
+        let to = translator.retreat(end, progress, &mut self.scans, READS_MAX).await?;
         self.is_unfinished = to.is_none();
         let Some(to) = to else { return Ok(Finding::Unknown) };
-        if to == from {
+        if to == end {
             return Ok(Finding::Level);
         }
         // `current` may be outdated, or absent only because its broker is. The poller reports a failure of the source.
         let checkpoint = Slot::read(round.context, link).await?.checkpoint.unwrap_or_default();
         Ok(match waiting(&round.context.source, group, link, &checkpoint).await {
-            Ok((source, _)) if source.is_some() != current.is_some() => Finding::Unknown,
+            Ok((source, _)) if source.is_some() != current.offset.is_some() => Finding::Unknown,
             Ok((source, messages @ 1..)) => {
-                Finding::Ahead(Lead { source, from, to, messages: messages.min(from - to) })
+                Finding::Ahead(Lead { source, from, to, messages: messages.min(end - to) })
             }
             Ok(_) => Finding::Level,
             Err(_) => Finding::Unknown,
@@ -163,14 +180,19 @@ async fn is_untouched(
     offset: i64,
     placed: &Placed,
 ) -> worker::Result<bool> {
-    let (site, queue) = (&round.context.target, &link.target);
     if offset != placed.target {
         return Ok(false);
     }
+    let own_version = placed.ledgers.get(&link.source.topic).copied();
+    let ledger = ledger(round, group, link).await?;
+    Ok(ledger.is_none_or(|it| it.next == offset || Some(it.version) == own_version)
+        && follower::current(round, group, &link.target).await? == Some(offset))
+}
+
+/// The group's pop ledger in the target queue.
+async fn ledger(round: &Round<'_>, group: &str, link: &Link) -> worker::Result<Option<PopLedger>> {
+    let (site, queue) = (&round.context.target, &link.target);
     let state = pop_state::read(site, group, &queue.topic, &queue.broker, None).await;
     let ledgers = state.map_err(|it| site.describe(&it))?.unwrap_or_default().ledgers;
-    let ledger = ledgers.iter().find(|it| !it.is_retry && it.queue_id == queue.id);
-    let own_version = placed.ledgers.get(&link.source.topic);
-    Ok(ledger.is_none_or(|it| it.next == offset || Some(&it.version) == own_version)
-        && follower::current(round, group, queue).await? == Some(offset))
+    Ok(ledgers.into_iter().find(|it| !it.is_retry && it.queue_id == queue.id))
 }

@@ -10,7 +10,7 @@ use super::placed::Placed;
 use super::pop_copy::{Job, PopCopy};
 use super::pop_state::Ledger;
 use super::reader::LinkReader;
-use super::reset::Comparison;
+use super::reset::{Comparison, Current};
 use super::round::{Mode, Round};
 use crate::context::Link;
 
@@ -20,8 +20,7 @@ const READS_MAX: usize = 64;
 /// The position of a group in a source queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Goal<'a> {
-    /// The offset as it was last read.
-    pub(super) current: Option<i64>,
+    pub(super) current: Current,
     /// The offset and the ledgers that have passed the barrier.
     pub(super) committed: i64,
     pub(super) ledgers: Option<&'a BTreeMap<String, Arc<Ledger>>>,
