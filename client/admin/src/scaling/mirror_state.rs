@@ -134,7 +134,14 @@ async fn copy_state(mover: &Mover, info: &ClusterInfo, mirror: &Mirror) -> Resul
 
 /// Copies the keys that the target lacks. A key that it has was copied earlier, and may have advanced since.
 async fn copy_keys(Mover { source, target, .. }: &Mover, id: &str) -> Result<(), Error> {
-    let (all, known) = (mirrors::table(source, id).await?, mirrors::table(target, id).await?);
+    let (mut all, known) = (mirrors::table(source, id).await?, mirrors::table(target, id).await?);
+    // These cursors have an offset in the old queue, from which they search for copies.
+    for (_, (_, value)) in all.iter_mut().filter(|it| it.0.starts_with("backfill/")) {
+        if let Ok(Value::Object(mut cursor)) = serde_json::from_slice(value) {
+            cursor.remove("target");
+            *value = Value::Object(cursor).to_string().into_bytes();
+        }
+    }
     // An index describes the offsets of its own topic.
     let new = all.iter().filter(|(key, _)| *key != "index" && !known.contains_key(*key));
     let mut rest = Vec::from_iter(new.map(|(key, (_, value))| (key.as_str(), value.as_slice())))

@@ -140,6 +140,27 @@ fn a_retirement_at_the_source_waits_for_the_mirror_and_copies_nothing_twice() {
 
 #[test]
 #[ignore = "needs half a minute"]
+fn a_mirror_follows_static_queues_and_dead_letters_to_their_new_group() {
+    let (mut a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    a.ok("topic create steps --static --queues 2", "");
+    a.create_topic("%DLQ%shop", 1);
+    a.create_group("shop");
+    a.send_message("%DLQ%shop", 0, &Outgoing::new("dead").with("RETRY_TOPIC", "steps"));
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["*"]}));
+    b.wait_for("%DLQ%shop", 1);
+    retire(&a);
+    switch_off(&mut a);
+    for body in ["0", "1", "2", "3"] {
+        a.ok(&format!("pub steps -k {body} {body}"), "");
+    }
+    a.ok("group purge-dead shop --yes", "");
+    b.ok("mirror promote m --yes", "");
+    assert_eq!(sorted(&b, "steps"), ["0", "1", "2", "3"]);
+    assert!(!b.ok("group dead shop", "").contains("dead"));
+}
+
+#[test]
+#[ignore = "needs half a minute"]
 fn a_retirement_at_the_target_moves_the_copies_the_offsets_and_the_held_messages() {
     let (a, mut b) = (Site::ours("a"), Site::separate("b", 1, 1, &[]));
     a.create_topic("orders", 2);

@@ -214,8 +214,10 @@ impl Pass<'_> {
             originals: Some(&rename),
         };
         let generation = self.slot.checkpoint.as_ref().map_or(0, |it| it.generation);
-        let start = Checkpoint { generation, sequence: SEQUENCE, ..Checkpoint::default() };
+        let moved = self.slot.checkpoint.as_ref().map(|it| it.moved.clone()).unwrap_or_default();
+        let start = Checkpoint { generation, moved, sequence: SEQUENCE, ..Checkpoint::default() };
         let mut batch = Batch::new(route, &start);
+        batch.skip_moved(context.id());
         records.iter().for_each(|record| batch.add(record.clone()));
         let entries: Vec<_> = batch.entries().collect();
         if entries.is_empty() {

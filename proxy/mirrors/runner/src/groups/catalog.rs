@@ -187,7 +187,7 @@ pub(crate) async fn unlisted(context: &Context) -> worker::Result<Option<String>
     }
     let topics = context.topics();
     let links = topics.values().flat_map(|topic| &topic.links);
-    let brokers: BTreeSet<&str> = links.map(|link| link.source.broker.as_str()).collect();
+    let brokers: BTreeSet<_> = links.map(|it| context.source.current_broker(&it.source)).collect();
     let lists: Vec<_> = brokers.iter().map(|it| list(context, &context.source, it)).collect();
     for configs in join_all(lists).await {
         if configs.map_err(|failed| context.source.describe(&failed))?.is_none() {
