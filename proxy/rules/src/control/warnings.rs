@@ -39,6 +39,13 @@ impl<'a> Warnings<'a> {
         if rule.targets.is_empty() {
             warnings.push(format!("the rule `{name}` has no target, so it delivers nothing"));
         }
+        let site =
+            self.references.configuration.plan().standby.firing_site(rule).map(str::to_owned);
+        if let Some(site) = site.filter(|_| rule.schedule.is_some()) {
+            warnings.push(format!(
+                "the site `{site}` fires the schedule of the rule `{name}`; to fire it here too, set `copies` to `process`"
+            ));
+        }
         for target in &rule.targets {
             let found = self.of_target(target).await.into_iter().chain(self.missing_bus(target));
             let found = found.chain(flow_syntax(target));

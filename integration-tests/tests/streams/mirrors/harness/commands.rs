@@ -9,8 +9,18 @@ use serde_json::{Value, json};
 
 use super::Site;
 
-const WITH_PROXY: [&str; 8] =
-    ["mirror", "flow", "apply", "bus", "connection", "export", "import", "doctor"];
+const WITH_PROXY: &[&str] = &[
+    "mirror",
+    "flow",
+    "apply",
+    "bus",
+    "connection",
+    "export",
+    "import",
+    "doctor",
+    "rule",
+    "schema",
+];
 
 /// The standard output and the standard error of a command.
 pub(crate) fn printed(output: &Output) -> String {
