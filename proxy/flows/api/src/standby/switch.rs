@@ -33,8 +33,9 @@ pub(super) async fn blockers(flows: &Flows, standby: Standby, force: bool) -> Re
 
 async fn blocker(sites: &Sites<'_>, pair: &Pair, force: bool) -> Result<Option<String>> {
     let name = &pair.name;
+    let undecided = format!("the flow `{name}` is about to stop following the source");
     let Some(source) = pair.source.as_ref().filter(|_| !pair.is_independent) else {
-        return Ok(Some(format!("the flow `{name}` is about to stop following the source")));
+        return Ok(Some(undecided));
     };
     if let Some(obstacle) = &pair.obstacle {
         return Ok(Some(cannot_continue(name, obstacle)));
@@ -50,6 +51,7 @@ async fn blocker(sites: &Sites<'_>, pair: &Pair, force: bool) -> Result<Option<S
     Box::pin(session.namesake.read()).await?;
     let Snapshot { uncopied, in_delivery, .. } = session.snapshot(sites).await?;
     Ok(match () {
+        () if session.is_handed_over(sites) => Some(undecided),
         () if force => None,
         () if uncopied > 0 => Some(format!(
             "the flow `{name}` has not read {uncopied} messages at the source that the mirror does not copy; let it \
@@ -182,6 +184,12 @@ fn describe(sites: &Sites<'_>, flow: &Flow, snapshot: &Snapshot, is_failover: bo
                  the source produced after that may repeat: in topics as new messages, and at outside targets with the \
                  same delivery ids.",
                 remoting::clock::rfc3339(snapshot.taken_ms)
+            )
+        }),
+        (is_failover && (flow.plan.stages() > 1 || !flow.reads_own_cluster())).then(|| {
+            format!(
+                "When the source returns, its flow `{name}` continues too and repeats results. To prevent that, start \
+                 its proxies with `enableFlows=false` until the mirror of the way back exists."
             )
         }),
         (is_failover && flow.plan.source().outside.is_some()).then(|| {

@@ -82,10 +82,7 @@ impl Tracker {
             }
             return sites.assign(pair, Some(Role::Runs), None).await;
         }
-        if let Some(obstacle) = &pair.obstacle {
-            self.warnings.push(cannot_continue(name, obstacle));
-            return sites.assign(pair, Some(Role::Follows), None).await;
-        }
+        self.warnings.extend(pair.obstacle.as_ref().map(|it| cannot_continue(name, it)));
         let session = match self.session.take() {
             Some(session) if session.fits(sites, pair, source)? => session,
             _ => Session::new(sites, pair, source)?,
@@ -96,12 +93,17 @@ impl Tracker {
             session.is_outdated |= Box::pin(session.namesake.read()).await?;
         }
         // After a promotion and a restart of the mirror, the work is still at the target.
-        if session.namesake.successor() == Some(sites.target_site()) {
+        if session.is_handed_over(sites) {
+            self.warnings.clear();
             session.translations.clear();
             if session.is_published.replace(false) != Some(false) {
                 standby.publish(name, None).await?;
             }
             return sites.assign(pair, Some(Role::Runs), None).await;
+        }
+        if pair.obstacle.is_some() {
+            session.waiting = None;
+            return sites.assign(pair, Some(Role::Follows), None).await;
         }
         sites.assign(pair, Some(Role::Follows), None).await?;
         self.warnings.extend(session.has_own_messages.then(|| {
@@ -138,6 +140,11 @@ impl Session {
             is_published: None,
             next_at: clock::instant(),
         })
+    }
+
+    /// Whether an earlier promotion has stopped the source's flow for this target, as of the last reading.
+    pub(super) fn is_handed_over(&self, sites: &Sites<'_>) -> bool {
+        self.namesake.successor() == Some(sites.target_site())
     }
 
     /// Stores a snapshot of a flow that is stopped.
