@@ -44,6 +44,10 @@ pub fn info(context: &Context<'_>) -> Outcome {
     if let Some(refusal) = broker.store.refusal() {
         put(&mut table, "storeTrouble", refusal);
     }
+    let config = broker.config.load();
+    if config.tls.client_enabled && (config.tls.test_mode || !config.tls.client.verify) {
+        put(&mut table, "tlsAcceptsAnyServer", true);
+    }
     let earliest = broker.store.store_time_of(figures.min_position).map_err(unreadable)?;
     put(&mut table, "earliestMessageTimeStamp", earliest.unwrap_or(-1));
     disk(broker, &mut table, &figures);

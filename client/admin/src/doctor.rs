@@ -180,7 +180,7 @@ async fn brokers(
     }
     findings.extend(settings_that_differ(&reports));
     findings.extend(safety(info, &reports));
-    findings.extend(trust::of_brokers(reports.iter().map(|it| (it.name.as_str(), &it.settings))));
+    findings.extend(trust::of_brokers(reports.iter().map(|it| (it.name.as_str(), &it.runtime))));
     let addresses: Vec<_> = controller_addresses(&reports).into_iter().map(str::to_owned).collect();
     let (found, used, of_clocks) = tokio::join!(
         controllers(cluster, &reports),

@@ -51,13 +51,14 @@ const TARGETS: [&str; 3] = ["copied", "unique", "ruled"];
 fn start(brokers: usize, proxies: usize) -> Site {
     let site = Site::separate("a", brokers, proxies, &[]);
     for topic in ["in"].iter().chain(&TARGETS) {
-        site.ok(&format!("topic create {topic} --static --queues 4 --kind mixed"), "");
+        site.ok(&format!("topic create {topic} --static --queues 4"), "");
     }
     let target = |topic: &str| json!({"name": "t", "type": "rocketmq", "config": {"topic": topic, "group": "$.data.key"}});
     let source = json!({"type": "rocketmq", "config": {"topic": "in", "start": "earliest"}});
     let count = json!({"dedupe": {"key": "$.data.n", "ttl": "1d"}});
     let mut ordered = target("ruled");
     ordered["order"] = json!("queue");
+    ordered["config"]["group"] = json!({"form": "JSONPATH", "value": "$.data.key"});
     site.apply(json!({
         "buses": [{"name": "b", "topic": "in"}],
         "rules": [{"bus": "b", "name": "r", "targets": [ordered]}],
@@ -115,7 +116,7 @@ fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
     let mut site = start(2, 1);
     publish(&site, 0);
     assert_arrived(&site, &TARGETS, 0, 1);
-    let retire = "broker retire broker-a --grace 1s --skip-unconsumed --yes";
+    let retire = "broker retire broker-a --grace 1s --skip-unconsumed --wait --yes";
     let round = under_load(&site, 1, &[retire.to_owned()]);
     site.kill_broker(0);
     publish(&site, round);
@@ -189,8 +190,8 @@ fn an_export_creates_a_static_topic_again_on_other_broker_groups() {
     }
     let file = old.ok("export", "");
     assert_eq!(old.ok("import - -o json", &file).trim(), "[]");
-    old.ok("import - --yes", &file.replace("FIFO", "MIXED"));
-    assert_eq!(old.ok("export", ""), file.replace("FIFO", "MIXED"));
+    old.ok("import - --yes", &file.replace("FIFO", "NORMAL"));
+    assert_eq!(old.ok("export", ""), file.replace("FIFO", "NORMAL"));
     new.create_topic("in", 1);
     new.fails("import -", &file, &["cannot become static"]);
 }

@@ -6,16 +6,12 @@ use serde_json::Value;
 
 use super::finding::Finding;
 
-/// A warning about the brokers, given by name and settings, that do not verify the servers to which they connect.
+/// A warning about the brokers, given by name and statistics, that do not verify the servers to which they connect.
 pub(super) fn of_brokers<'a>(
     brokers: impl Iterator<Item = (&'a str, &'a BTreeMap<String, String>)>,
 ) -> Option<Finding> {
-    let is_unverified = |settings: &BTreeMap<String, String>| {
-        let is_set =
-            |key: &str| settings.get(key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
-        is_set("tls.enable") && (!is_set("tls.client.authServer") || is_set("tls.test.mode.enable"))
-    };
-    let mut names: Vec<&str> = brokers.filter(|it| is_unverified(it.1)).map(|it| it.0).collect();
+    let unverified = brokers.filter(|(_, runtime)| runtime.contains_key("tlsAcceptsAnyServer"));
+    let mut names: Vec<&str> = unverified.map(|it| it.0).collect();
     names.dedup();
     let message =
         format!("the brokers {} connect with TLS, but trust any server", names.join(", "));
@@ -47,15 +43,6 @@ mod tests {
 
     #[test]
     fn only_tls_without_verification_is_a_warning() {
-        for (keys, warns) in [
-            ("", false),
-            ("tls.enable", true),
-            ("tls.enable tls.client.authServer", false),
-            ("tls.enable tls.client.authServer tls.test.mode.enable", true),
-        ] {
-            let settings = keys.split(' ').map(|it| (it.to_owned(), "true".to_owned())).collect();
-            assert_eq!(of_brokers([("a", &settings)].into_iter()).is_some(), warns, "{keys}");
-        }
         let definition = json!({"from": {"site": "a", "tls": true}, "to": {"site": "b", "tls": true, "trust": "x"}});
         let found = unverified_sides(&json!({"name": "m", "definition": definition}));
         assert!(matches!(&found[..], [only] if only.advice.contains("from.trust")), "{found:?}");

@@ -26,7 +26,7 @@ fn topics_are_read_only_until_a_switch_and_again_after_a_restart() {
     b.fails("pub orders x", "", &["read-only", "mirror `m`"]);
     wait_until_read_only(&b, "old");
     assert!(!b.ok("export", "").contains("mirror.read.only"));
-    b.ok("topic update old --access read-only --yes", "");
+    b.ok("topic update old --access read --yes", "");
     for switch in ["promote", "failover"] {
         b.ok(&format!("mirror {switch} m --yes"), "");
         (0..2).for_each(|queue| b.send("orders", queue, "local"));
@@ -36,7 +36,7 @@ fn topics_are_read_only_until_a_switch_and_again_after_a_restart() {
         wait_until_read_only(&b, "orders");
         b.ok("topic update old --access read-write", "");
         wait_until_read_only(&b, "old");
-        b.ok("topic update old --access read-only --yes", "");
+        b.ok("topic update old --access read --yes", "");
     }
 }
 
