@@ -79,8 +79,10 @@ fn open_windows_keys_and_undelivered_events_move_to_the_standby_and_back() {
     let flows = [bill, chained];
     deploy(&a, 1, &flows);
     mirror("standby", &a, &b);
-    send(&a, 1..7);
+    // Two queues have no common order, so each window is closed before the next one begins.
+    send(&a, 1..5);
     assert_numbers(&b, "sums", [10]);
+    send(&a, 5..7);
     b.apply(json!({"flows": flows}));
     assert_eq!(wait_for_state(&b, "sums", "following")["follows"], "a");
     assert!(b.ok("flow show bill", "").contains("messages that are produced here wait"));
@@ -90,8 +92,9 @@ fn open_windows_keys_and_undelivered_events_move_to_the_standby_and_back() {
     assert!(wait_for_state(&a, "sums", "waiting")["waiting"].to_string().contains("taken over"));
     target.set(TAKES);
     // The flow `sums` drops the second 6.
-    send(&b, 6..10);
+    send(&b, 6..9);
     assert_numbers(&b, "sums", [10, 26]);
+    send(&b, 9..10);
 
     mirror("back", &b, &a);
     a.ok("mirror promote back --yes", "");
