@@ -23,12 +23,16 @@ fn a_reset_moves_back_only_the_offsets_that_the_mirror_has_set() {
         a.create_group(group);
         a.commit(group, TOPIC, 0, 20);
     }
-    a.create_group("popping");
-    Consumer::new(&a, "popping").drain(|text| text == "0");
+    for group in ["popping", "repopping"] {
+        a.create_group(group);
+        Consumer::new(&a, group).drain(|text| text == "0");
+    }
     b.mirror("m", a.remote(), b.local(), json!({"topics": [TOPIC]}));
     groups.into_iter().for_each(|group| b.wait_for_offset(group, TOPIC, 0, 20));
     let popping = Consumer::new(&b, "popping");
-    b.wait("the ledger", || popping.ledger(false).filter(|it| it.0 == 30));
+    for consumer in [popping, Consumer::new(&b, "repopping")] {
+        b.wait("the ledger", || consumer.ledger(false).filter(|it| it.0 == 30));
+    }
     // The record of the offsets is stored before the state of a later round.
     a.create_group("later");
     a.commit("later", TOPIC, 0, 1);
@@ -40,10 +44,13 @@ fn a_reset_moves_back_only_the_offsets_that_the_mirror_has_set() {
     a.commit("moved", TOPIC, 0, 5);
     a.commit("reset", TOPIC, 0, 5);
     a.ok("group reset popping -t orders --to start --yes", "");
-    a.ok("group delete recreated --yes", "");
-    a.create_group("recreated");
+    for group in ["recreated", "repopping"] {
+        a.ok(&format!("group delete {group} --yes"), "");
+        a.create_group(group);
+    }
     b.ok("mirror resume m", "");
-    let is_told = |it: &Value| is_ahead_by(it, "moved", 20) && is_ahead_by(it, "recreated", 20);
+    let leads = [("moved", 20), ("recreated", 20), ("repopping", 30)];
+    let is_told = |all: &Value| leads.iter().all(|(group, lead)| is_ahead_by(all, group, *lead));
     b.wait_for_status("m", |status| is_told(&status["groups"]));
     assert!(b.ok("mirror promote m --dry-run", "").contains("group `moved`: The target is ahead"));
     let report = b.json("mirror promote m --yes")["status"]["switch"].take();

@@ -14,7 +14,7 @@ use super::offsets::Offsets;
 use super::placed::{ByQueue, Placed};
 use super::pop_retries::PopRetries;
 use super::pop_state::PopReader;
-use super::position::Position;
+use super::reset::Current;
 use super::round::{Mode, Round, concurrently};
 use super::setback::Setback;
 use super::statuses::UNREAD_NOTE;
@@ -359,7 +359,9 @@ impl Group {
     }
 }
 
-fn goal<'a>(current: &Position, safe: &'a Position, queue: &Queue, is_former: bool) -> Goal<'a> {
-    let (current, ledgers) = (current.offsets.get(queue).copied(), safe.ledgers.get(queue));
+fn goal<'a>(current: &Snapshot, safe: &'a Snapshot, queue: &Queue, is_former: bool) -> Goal<'a> {
+    let offset = current.offsets.get(queue).or(safe.retired.get(queue)).copied();
+    let current = Current { offset, pops: current.ledgers.contains_key(queue) };
+    let ledgers = safe.ledgers.get(queue);
     Goal { current, committed: safe.committed(queue), ledgers, is_former }
 }

@@ -113,7 +113,7 @@ impl Comparison {
         current: Current,
     ) -> worker::Result<Finding> {
         let is_retired = super::moved::is_retired(round, &link.source);
-        if is_retired && current.is_none() {
+        if is_retired && current.offset.is_none() {
             return Ok(Finding::Level);
         }
         let progress = round.progress(link, current.offset.unwrap_or(0)).await?;
@@ -122,7 +122,8 @@ impl Comparison {
             return Ok(Finding::Level);
         }
         let from = follower::current(round, group, &link.target).await?.unwrap_or(0);
-        let ledger = if current.pops { None } else { ledger(round, group, link).await? };
+        let ledger =
+            if current.pops || is_retired { None } else { ledger(round, group, link).await? };
         let end = ledger.filter(|it| it.acknowledged_ahead() > 0).map_or(from, |it| it.next);
         if end == 0 {
             return Ok(Finding::Level);
@@ -133,6 +134,10 @@ impl Comparison {
         let Some(to) = to else { return Ok(Finding::Unknown) };
         if to == end {
             return Ok(Finding::Level);
+        }
+        if is_retired {
+            let source = current.offset;
+            return Ok(Finding::Ahead(Lead { source, from, to, messages: from - to }));
         }
         // `current` may be outdated, or absent only because its broker is. The poller reports a failure of the source.
         let checkpoint = Slot::read(round.context, link).await?.checkpoint.unwrap_or_default();
