@@ -210,6 +210,7 @@ impl RetirePlan {
         report.ready = report.dependents.is_empty();
         if report.ready {
             self.admin.forget_segments(&self.broker).await?;
+            Box::pin(archives::remove_unused(&mover, &info, false)).await?;
         }
         report.phase = if report.ready { Phase::Retired } else { status.phase.min(Phase::Closed) };
         if report.phase != status.phase {

@@ -187,7 +187,11 @@ fn a_change_of_a_topic_names_the_archived_events_that_it_costs() {
     let mut file = site.shell.json("export");
     file["topics"]["shop"]["attributes"].as_object_mut().unwrap().remove("reserve.time");
     site.shell.fails("import -", &file.to_string(), &[all, "expire after 72 hours"]);
-    site.shell.fails("apply -f -", "topics: [{name: shop, queues: 1}]", &[hidden]);
+    site.shell.fails(
+        "apply -f -",
+        "topics: [{name: shop, readQueues: 1, writeQueues: 1}]",
+        &[hidden],
+    );
     let refusal = site.call("PUT", "/v1/topics/shop", &json!({"queues": 1}));
     assert!(refusal.to_string().contains(hidden), "{refusal}");
 

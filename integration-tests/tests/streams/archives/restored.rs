@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
+use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
 use integration_tests::shell::printed;
+use integration_tests::wire::Wire;
 use serde_json::{Value, json};
 
 use super::support::{PAID, boundary, expire_log_files, paid, send_orders, start};
@@ -32,6 +34,10 @@ fn a_gap_in_the_offsets_is_neither_counted_nor_the_end_of_a_search() {
     site.shell.ok("group create late", "");
     send_orders(server.broker, 0..40);
     site.shell.ok("group reset late -t shop --to start --yes", "");
+    Wire::connect(server.broker).unwrap().ask(&ask::topic("%DLQ%late", 1)).unwrap();
+    let dead_letter =
+        |broker| ask::send_one(&mut Wire::connect(broker).unwrap(), "%DLQ%late", 0).unwrap();
+    dead_letter(server.broker);
     let middle_ms = boundary();
     send_orders(server.broker, 40..80);
     site.shell.ok(&format!("archive create audit --bus shop --days 400 --pattern {PAID}"), "");
@@ -48,6 +54,7 @@ fn a_gap_in_the_offsets_is_neither_counted_nor_the_end_of_a_search() {
     for (new, all) in [(0, 80), (40, 120)] {
         if new > 0 {
             send_orders(server.broker, 80..all);
+            dead_letter(server.broker);
         }
         assert_eq!([site.settled("audit"), site.settled("whole")], [all / 10 * 9, all]);
         assert_eq!(site.get("/v1/archives/audit/status")["missed"], 0);
@@ -62,6 +69,10 @@ fn a_gap_in_the_offsets_is_neither_counted_nor_the_end_of_a_search() {
             site.call("POST", "/v1/groups/late/reset?dryRun=true", &body)["skipped"].take()
         };
         assert_eq!(reset("end"), all);
+        assert_eq!(site.get("/v1/topics/shop/volume")["total"], all);
+        wait_until("the dead letters", || {
+            site.get("/v1/groups/late")["deadLetters"] == 1 + new / 40
+        });
         let read = site.shell.ok(&format!("sub shop --since {since} --no-follow"), "");
         assert_eq!(read.lines().count() as u64, all - 40);
         let producers = site.get("/v1/topics/shop/producers");
