@@ -21,7 +21,7 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
     world.consume()?;
     settle(world, |world| world.topics.iter().try_for_each(|topic| arrivals(topic, time_ms)))?;
     for index in 0..world.topics.len() {
-        settle(world, |world| contents(&mut world.sites[world.active], &world.topics[index]))?;
+        settle(world, |world| contents(&mut world.sites, world.active, &world.topics[index]))?;
         settle(world, |world| {
             query(&mut world.sites[world.active], world.topics[index].kind.name)
         })?;
@@ -58,9 +58,9 @@ fn arrivals(topic: &Topic, time_ms: i64) -> Result<()> {
 }
 
 /// Checks the dead letters, the results of flows, the archives, and the topics without a group.
-fn contents(site: &mut Site, topic: &Topic) -> Result<()> {
+fn contents(sites: &mut [Site], active: usize, topic: &Topic) -> Result<()> {
     for path in &topic.paths {
-        let name = path.name;
+        let (name, site) = (path.name, &mut sites[active]);
         match path.reader {
             Reader::Pull { .. } | Reader::Pop if !path.dead.is_empty() => {
                 let found = site.client.numbers(&format!("%DLQ%{name}"))?;
@@ -74,7 +74,12 @@ fn contents(site: &mut Site, topic: &Topic) -> Result<()> {
             }
             Reader::Flow { open_max, .. } => {
                 let results = site.client.read(name)?;
-                compare(topic, path, &client::numbers(&results), open_max)?;
+                // A late event of a window is a dead letter at the site that was active then.
+                let mut late = 0;
+                for site in sites.iter_mut().filter(|_| open_max > 0) {
+                    late += site.client.read(&format!("FLOW_DLQ_{name}"))?.len();
+                }
+                compare(topic, path, &client::numbers(&results), open_max + late)?;
                 let mut seen = BTreeSet::new();
                 // After a failover, each site continues from its own state.
                 let previous = results.iter().filter_map(|it| it.previous);
