@@ -104,11 +104,11 @@ fn a_lost_group_is_missed_after_all_restarts_until_it_is_forgotten() {
     for line in ["doctor", &backup, "topic purge orders --yes"] {
         shell.fails(line, "", &[advice]);
     }
-    for line in ["status", "export --no-events", "topic list", "topic show orders", "topic show x"]
-    {
+    for line in ["export --no-events", "topic list", "topic show orders", "topic show x"] {
         let said = printed(&shell.run(line, ""));
         assert!(said.contains(advice), "{line}: {said}");
     }
+    assert!(printed(&shell.run("status", "")).contains("group b: the broker group is missing"));
     shell.fails("topic delete orders", "", &["so that it comes back"]);
     assert_eq!(stage.site.get("/v1/topics/orders/messages")["missing"][0]["broker"], "b");
     shell.ok(&format!("{backup} --without b"), "");
@@ -152,7 +152,7 @@ fn a_replay_and_an_export_of_an_archive_need_every_group() {
     wait_until("the bus", || shell.run("bus create shop", "").status.success());
     stage.add("b");
     shell.ok("broker add b --yes", "");
-    shell.ok("archive create whole --bus shop", "");
+    shell.ok("archive create whole --bus shop --days 1", "");
     send_orders(stage.brokers["a"].1, 0..10);
     send_orders(stage.brokers["b"].1, 10..20);
     stage.kill("b");
