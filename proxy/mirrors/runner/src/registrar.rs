@@ -75,7 +75,8 @@ async fn all_positions(
     context: &Arc<Context>,
 ) -> worker::Result<BTreeMap<String, ByQueue<Position>>> {
     let (source, known) = (&context.source, Positions::read(context).await?);
-    let brokers = source.brokers().await.map_err(|it| source.describe(&it))?;
+    let brokers =
+        Box::pin(registration::brokers(context)).await.map_err(|it| source.describe(&it))?;
     let mut all: BTreeMap<String, ByQueue<Position>> =
         brokers.into_iter().map(|it| (it, ByQueue::new())).collect();
     for link in known.links() {

@@ -20,6 +20,20 @@ use crate::site::{self, Site, TIMEOUT};
 /// A broker that does not answer delays the others by this time.
 const EXCHANGE_TIME: Duration = Duration::from_secs(5);
 
+/// The broker groups of the source. If it does not list them, these are the groups with mirrored queues.
+pub(crate) async fn brokers(context: &Context) -> Result<BTreeSet<String>, Failed> {
+    let (source, topics) = (&context.source, context.topics());
+    let mut mapped = BTreeMap::new();
+    for link in topics.values().flat_map(|it| &it.links) {
+        mapped.insert(source.current_broker(&link.source), &link.source.topic);
+    }
+    for (broker, topic) in &mapped {
+        source.find_broker(broker, topic).await;
+    }
+    let listed = source.brokers().await?;
+    Ok(listed.into_iter().chain(mapped.into_keys()).collect())
+}
+
 /// The change that describes the mirror as it is now.
 pub(crate) fn description(context: &Context) -> Registration {
     let (definition, source) = (context.definition(), &context.source);
@@ -100,14 +114,12 @@ pub(crate) fn report(context: &Context, key: &str, failure: Option<&Failed>) {
 
 /// Removes the registration of a deleted mirror. Returns a warning if it may remain.
 pub(crate) async fn remove(context: &Context) -> Option<String> {
-    let (source, topics) = (&context.source, context.topics());
-    let listed = tokio::time::timeout(EXCHANGE_TIME, Box::pin(source.brokers())).await;
+    let source = &context.source;
+    let listed = tokio::time::timeout(EXCHANGE_TIME, Box::pin(brokers(context))).await;
     let listed = listed.ok().and_then(Result::ok);
-    let links = topics.values().flat_map(|it| &it.links).filter(|_| listed.is_some());
-    let mut brokers: BTreeSet<String> = links.map(|it| source.current_broker(&it.source)).collect();
-    brokers.extend(listed.iter().flatten().cloned());
     let change = Registration { removed: true, ..unchanged(context) };
-    let removals: Vec<_> = brokers.iter().map(|it| exchange(source, it, change.clone())).collect();
+    let removals: Vec<_> =
+        listed.iter().flatten().map(|it| exchange(source, it, change.clone())).collect();
     let outcomes = join_all(removals).await;
     (listed.is_none() || outcomes.iter().any(Result::is_err)).then(|| {
         format!(
