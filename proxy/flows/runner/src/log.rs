@@ -66,6 +66,13 @@ impl BrokerLog {
         self.table.put(self.backend(), &values).await.map_err(|error| error.to_string().into())
     }
 
+    /// Deletes the receipts of a task on other brokers, as far as these still exist.
+    pub(crate) async fn delete_receipts(&self, key: &str, checkpoint: &Checkpoint) {
+        for broker in checkpoint.receipts.keys() {
+            let _ = self.at(broker).delete(vec![journal::receipt_key(key)]).await;
+        }
+    }
+
     fn backend(&self) -> &Backend {
         &self.instance.shared.brokers.backend
     }

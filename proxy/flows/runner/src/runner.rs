@@ -21,7 +21,6 @@ use worker::{Error, Members, Queue, Stop, Supervisor};
 
 use crate::brokers::Brokers;
 use crate::host::{Flow, Host, Identity, Settings};
-use crate::journal::Log as _;
 use crate::log::BrokerLog;
 use crate::lookup::Tables;
 use crate::meter::FlowMeter;
@@ -229,10 +228,13 @@ impl Runner {
                 let keys = journal::keys(&spec.key(old), &checkpoint);
                 let log = BrokerLog::new(&instance, spec, None);
                 log.delete(keys).await?;
-                for broker in checkpoint.receipts.keys() {
-                    // The broker may have been retired.
-                    let _ = log.at(broker).delete(vec![journal::receipt_key(&spec.key(old))]).await;
-                }
+                log.delete_receipts(&spec.key(old), &checkpoint).await;
+            }
+        }
+        for spec in specs.iter().filter(|spec| matches!(spec.kind, Kind::Keyed { .. })) {
+            if let Ok(Some(checkpoint)) = BrokerLog::checkpoint(&instance, spec).await {
+                let log = BrokerLog::new(&instance, spec, None);
+                log.delete_receipts(&spec.key(old), &checkpoint).await;
             }
         }
         self.delete_state(old).await?;

@@ -298,7 +298,8 @@ fn check(broker: &Broker) -> Result<(), String> {
         return Err(format!("the totals of {shuffled:x?} are {:x?}", broker.topic("totals")));
     }
     let of_task = |task| keys(task, &serde_json::from_slice(&broker.keys[task].1).unwrap());
-    let known: Vec<String> = TASKS.into_iter().flat_map(of_task).collect();
+    let known: Vec<String> =
+        TASKS.into_iter().flat_map(of_task).chain(TASKS.map(receipt_key)).collect();
     match broker.keys.keys().find(|key| !known.contains(key)) {
         Some(key) => Err(format!("no checkpoint refers to the key {key}")),
         None => Ok(()),
