@@ -34,17 +34,18 @@ pub(crate) fn all(world: &mut World, time_ms: i64) -> Result<()> {
 
 /// Runs the consumers until a check succeeds. A [`Violation`] is final.
 fn settle(world: &mut World, mut check: impl FnMut(&mut World) -> Result<()>) -> Result<()> {
-    let started = clock::instant();
+    let (started, mut reason) = (clock::instant(), String::new());
     while let Err(error) = check(world) {
         if error.is::<Violation>() {
             return Err(error);
         }
-        ensure!(started.elapsed() < world.patience, "after {:?}: {error:#}", world.patience);
+        reason = format!("{error:#}");
+        ensure!(started.elapsed() < world.patience, "after {:?}: {reason}", world.patience);
         sleep(STEP + started.elapsed() / 10);
         world.consume()?;
     }
     if started.elapsed() > 10 * STEP {
-        world.log(&format!("a check has waited for {:?}", started.elapsed()));
+        world.log(&format!("a check has waited for {:.1?}: {reason}", started.elapsed()));
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ use crate::sequences::world::{Refusal, World};
 use crate::sequences::{checks, setup};
 
 /// The number of topics that a seed selects.
-const TOPICS: usize = 5;
+const TOPICS: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Settings {

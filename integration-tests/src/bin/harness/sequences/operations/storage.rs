@@ -14,7 +14,7 @@ use remoting::clock;
 
 use super::groups;
 use crate::sequences::checks;
-use crate::sequences::kinds::Feature;
+use crate::sequences::kinds::{Feature, Reader};
 use crate::sequences::model::{Path, Topic};
 use crate::sequences::setup::FILLER;
 use crate::sequences::site::LOG_FILE_BYTES;
@@ -166,8 +166,11 @@ pub(super) fn restore_store(world: &mut World) -> Result<()> {
     fs::remove_dir_all(world.site().data(&group))?;
     let configuration = world.site().configuration(&group)?;
     world.must(world.active, &format!("store restore --config {configuration}"))?;
-    for path in world.topics.iter_mut().flat_map(|topic| &mut topic.paths) {
-        path.repeatable.extend(path.waiting.keys());
+    for topic in &mut world.topics {
+        // The last pops and acknowledgements may have been outside the log.
+        if topic.paths.iter().any(|path| path.reader == Reader::Pop) {
+            topic.allow_repeats();
+        }
     }
     world.site().start()
 }

@@ -8,7 +8,7 @@ use crate::sequences::client::WRITABLE;
 use crate::sequences::setup;
 use crate::sequences::world::{Clients, MIRRORS, World};
 
-/// A planned switch loses and repeats nothing, unless its report says that a group misses a reset.
+/// A planned switch loses and repeats nothing, unless its report names a group.
 pub(super) fn promote(world: &mut World) -> Result<()> {
     let to = 1 - world.active;
     world.end_transactions(i64::MAX);
@@ -16,6 +16,10 @@ pub(super) fn promote(world: &mut World) -> Result<()> {
         format!("mirror promote {} --timeout {}s --yes", MIRRORS[to], world.patience.as_secs());
     let report = Plan(world.run_at(to, Clients::Stopped, &line)?);
     for topic in &mut world.topics {
+        // An earlier switch can leave messages at the target that a group has never passed at the source.
+        if topic.before_mirror > 0 && topic.paths.iter().any(|it| report.says(it.name, "repeat")) {
+            topic.allow_repeats();
+        }
         for path in &mut topic.paths {
             if ["reset", "ahead"].iter().any(|text| report.says(path.name, text)) {
                 let rewound = &path.rewound;
