@@ -104,7 +104,7 @@ fn a_lost_group_is_missed_after_all_restarts_until_it_is_forgotten() {
     for line in ["doctor", &backup, "topic purge orders --yes"] {
         shell.fails(line, "", &[advice]);
     }
-    for line in ["export --no-events", "topic list", "topic show orders", "topic show x"] {
+    for line in ["export", "topic list", "topic show orders", "topic show x"] {
         let said = printed(&shell.run(line, ""));
         assert!(said.contains(advice), "{line}: {said}");
     }
@@ -157,7 +157,12 @@ fn a_replay_and_an_export_of_an_archive_need_every_group() {
     send_orders(stage.brokers["b"].1, 10..20);
     stage.kill("b");
     let export = format!("archive export whole {}", stage.path("export"));
-    shell.fails(&export, "", &["incomplete", "broker forget b"]);
+    // Until the proxy has read the nameserver again, the export fails because it cannot connect.
+    wait_until("the name of the missing group", || {
+        let output = shell.run(&export, "");
+        assert!(!output.status.success(), "{}", printed(&output));
+        printed(&output).contains("broker forget b")
+    });
     assert!(printed(&shell.run("archive show whole", "")).contains("on b are not counted"));
     site.start_replay("again", "whole", 0..remoting::clock::now_ms() + 1000);
     shell.wait_for("again", 10);
