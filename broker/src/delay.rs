@@ -26,7 +26,6 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use crate::config::Config;
-pub use recall::SEND_NUMBER;
 use recall::{Recalled, SendNumbers};
 
 /// The index is saved after this many new records in the timer queue. This limits the number of

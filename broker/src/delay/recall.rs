@@ -13,7 +13,7 @@ use protocol::recall::RecallHandle;
 use protocol::record::Record;
 
 /// The property with the number of a send, in a pending message and in the record that recalls it.
-pub const SEND_NUMBER: &str = "TIMER_SEND_NUMBER";
+pub(crate) const SEND_NUMBER: &str = "TIMER_SEND_NUMBER";
 /// The send number of a message without one: a message with a delay level, or one stored by a stock
 /// broker or an earlier release.
 pub(super) const UNNUMBERED: u64 = 0;

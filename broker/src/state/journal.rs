@@ -29,10 +29,9 @@ const PART_BYTES: usize = 256 * 1024;
 const GROUP_BYTES: usize = 4 * 1024 * 1024;
 
 const EVENT: &str = "event";
-/// The tags of the records of a snapshot.
-pub const BEGIN: &str = "snapshot-begin";
-pub const PART: &str = "snapshot-part";
-pub const END: &str = "snapshot-end";
+const BEGIN: &str = "snapshot-begin";
+const PART: &str = "snapshot-part";
+const END: &str = "snapshot-end";
 
 /// Writes events to the log, one writer at a time.
 #[derive(Debug)]

@@ -1,12 +1,17 @@
 //! The topics of a broker, which are rebuilt from the records of its log in their order (pure).
+//!
+//! This crate must not depend on the broker, so it reads the few lines of the stored format that it needs itself.
 
 use std::collections::{BTreeMap, HashMap};
 
-use broker::state::events::Event;
-use broker::state::journal;
 use protocol::body::{TopicConfig, TopicQueueMappingDetail};
+use protocol::json;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
+use timer::Change;
+
+const STATE_TOPIC: &str = "rmq_sys_ferromq_state";
+const COMPACTED_TOPIC: &str = "rmq_sys_ferromq_compacted";
 
 /// The state after the records that were applied.
 #[derive(Debug, Default)]
@@ -15,7 +20,7 @@ pub(crate) struct State {
     /// The log position and the store time of the last deletion of each topic.
     pub(crate) deletions: HashMap<String, (u64, i64)>,
     /// A snapshot whose end has not been read, and the changes since its beginning, which are newer than all its parts.
-    snapshot: Option<(Tables, Vec<Event>)>,
+    snapshot: Option<(Tables, Vec<String>)>,
 }
 
 #[derive(Debug, Default)]
@@ -40,31 +45,28 @@ impl State {
         if let Some(topic) = store::deleted_topic(record) {
             self.deletions.insert(topic.to_owned(), (position(record), record.store_timestamp));
         }
-        if record.topic != journal::TOPIC {
+        if record.topic != STATE_TOPIC {
             return;
         }
-        let events =
-            str::from_utf8(record.body).unwrap_or_default().lines().filter_map(Event::read);
+        let lines = str::from_utf8(record.body).unwrap_or_default().lines();
         match properties::get_str(record.properties, property::TAGS).unwrap_or_default() {
-            journal::BEGIN => self.snapshot = Some(Default::default()),
-            journal::PART => {
+            "snapshot-begin" => self.snapshot = Some(Default::default()),
+            "snapshot-part" => {
                 if let Some((tables, _)) = &mut self.snapshot {
-                    events.for_each(|event| tables.apply(event));
+                    tables.apply_all(lines);
                 }
             }
-            journal::END => {
+            "snapshot-end" => {
                 if let Some((tables, since)) = self.snapshot.take() {
                     self.tables = tables;
-                    since.into_iter().for_each(|event| self.tables.apply(event));
+                    self.tables.apply_all(since.iter().map(String::as_str));
                 }
             }
             _ => {
-                for event in events {
-                    if let Some((_, since)) = &mut self.snapshot {
-                        since.push(event.clone());
-                    }
-                    self.tables.apply(event);
+                if let Some((_, since)) = &mut self.snapshot {
+                    since.extend(lines.clone().map(str::to_owned));
                 }
+                self.tables.apply_all(lines);
             }
         }
     }
@@ -76,40 +78,61 @@ impl State {
 }
 
 impl Tables {
-    fn apply(&mut self, event: Event) {
-        match event {
-            Event::Topic(config) => {
-                let topic = self.topic(config.topic_name.clone());
-                topic.config = Some(config);
-            }
-            Event::StaticTopic(mapping) => {
-                let topic = self.topic(mapping.topic.clone());
-                topic.mapping = Some(mapping);
-            }
-            Event::TopicDeleted(topic) => drop(self.topics.remove(&topic)),
-            Event::Purged { topic, queue_id, offset } => {
-                self.topic(topic).purged.insert(queue_id, offset);
-            }
-            Event::Offset { group, topic, queue_id, offset } => {
-                self.topic(topic).offsets.entry(group).or_default().insert(queue_id, offset);
-            }
-            // Only snapshots have the offsets of a group that pops.
-            Event::Subscribed { group, topic, .. } => {
-                self.topic(topic).offsets.entry(group).or_default();
-            }
-            Event::OffsetsRemoved { group, topic: Some(topic) } => {
-                self.topic(topic).offsets.remove(&group);
-            }
-            Event::OffsetsRemoved { group, topic: None } => {
-                self.topics.values_mut().for_each(|topic| drop(topic.offsets.remove(&group)));
-            }
-            Event::Timers(change) => self.timers.apply(change),
-            _ => {}
+    fn apply_all<'l>(&mut self, lines: impl Iterator<Item = &'l str>) {
+        for line in lines {
+            // A broker also skips the lines that it cannot read.
+            let _ = self.apply(line);
         }
     }
 
-    fn topic(&mut self, name: String) -> &mut Topic {
-        self.topics.entry(name).or_default()
+    fn apply(&mut self, line: &str) -> Option<()> {
+        let (kind, rest) = line.split_once(' ')?;
+        let words: Vec<&str> = rest.splitn(5, ' ').collect();
+        match (kind, words.as_slice()) {
+            ("topic", _) => {
+                let config: TopicConfig = json::read(rest.as_bytes()).ok()?;
+                let topic = self.topic(&config.topic_name);
+                topic.config = Some(config);
+            }
+            ("static-topic" | "moved-topic", _) => {
+                let mapping: TopicQueueMappingDetail = json::read(rest.as_bytes()).ok()?;
+                let topic = self.topic(&mapping.topic);
+                topic.mapping = Some(mapping);
+            }
+            ("topic-deleted", &[topic]) => drop(self.topics.remove(topic)),
+            ("purged", &[topic, queue_id, offset]) => {
+                self.topic(topic).purged.insert(queue_id.parse().ok()?, offset.parse().ok()?);
+            }
+            ("offset", &[group, topic, queue_id, offset]) => {
+                let offsets = self.topic(topic).offsets.entry(group.to_owned()).or_default();
+                offsets.insert(queue_id.parse().ok()?, offset.parse().ok()?);
+            }
+            // Only snapshots have the offsets of a group that pops.
+            ("subscribed", &[group, topic, ..]) => {
+                self.topic(topic).offsets.entry(group.to_owned()).or_default();
+            }
+            ("offsets-removed", &[group, topic]) => drop(self.topic(topic).offsets.remove(group)),
+            ("offsets-removed", &[group]) => {
+                self.topics.values_mut().for_each(|topic| drop(topic.offsets.remove(group)));
+            }
+            ("timers-delivered", &[due_ms, position, end]) => {
+                self.timers.apply(Change::Delivered {
+                    due_ms: due_ms.parse().ok()?,
+                    position: position.parse().ok()?,
+                    end: end.parse().ok()?,
+                })
+            }
+            ("timers-rolled", &[from, to]) => {
+                self.timers
+                    .apply(Change::Rolled { from: from.parse().ok()?, to: to.parse().ok()? });
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
+    fn topic(&mut self, name: &str) -> &mut Topic {
+        self.topics.entry(name.to_owned()).or_default()
     }
 }
 
@@ -126,6 +149,6 @@ pub(crate) fn position(record: &Record<'_>) -> u64 {
 
 /// The message that compaction has preserved in this record, if it is such a copy.
 pub(crate) fn preserved<'r>(record: &Record<'r>) -> Option<Record<'r>> {
-    let body = (record.topic == broker::state::compaction::TOPIC).then_some(record.body)?;
+    let body = (record.topic == COMPACTED_TOPIC).then_some(record.body)?;
     Some(Record::decode(body).ok()?.0)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use broker::state::topics::is_compacted;
+use admin::query::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -97,7 +97,7 @@ impl<'a> Source<'a> {
     }
 
     pub(super) fn is_compacted(&self) -> bool {
-        is_compacted(&self.config)
+        is_compacted(&self.config.attributes)
     }
 
     /// The queues that may have messages.
@@ -255,5 +255,5 @@ fn due_ms(topic: &str, record: &Record<'_>) -> Option<i64> {
 }
 
 fn send_number(record: &Record<'_>) -> Option<u64> {
-    properties::get_number(record.properties, broker::delay::SEND_NUMBER)
+    properties::get_number(record.properties, "TIMER_SEND_NUMBER")
 }

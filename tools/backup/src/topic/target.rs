@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use admin::Admin;
 use admin::cluster::{Master, body};
-use admin::query::message_count;
+use admin::query::{is_compacted, message_count};
 use admin::topics::TopicSpec;
-use broker::state::topics::{is_compacted, keeps_batches_whole};
+use protocol::attributes::QUEUE_TYPE;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::reply::ReplyCode;
@@ -148,8 +148,9 @@ impl<'a> Target<'a> {
         if let Some(existing) = existing {
             let layout = |it: &TopicConfig| {
                 (
-                    is_compacted(it).then_some((it.read_queue_nums, it.write_queue_nums)),
-                    keeps_batches_whole(it),
+                    is_compacted(&it.attributes)
+                        .then_some((it.read_queue_nums, it.write_queue_nums)),
+                    it.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ"),
                 )
             };
             if layout(existing) != layout(&config) {
@@ -217,7 +218,7 @@ fn other_messages(
         let Some(config) = config else { continue };
         let stats = runtime.block_on(cluster.topic_stats_at(&master.address, topic))?;
         present += stats.offset_table.values().map(message_count).sum::<i64>();
-        keeps_all &= !is_compacted(config);
+        keeps_all &= !is_compacted(&config.attributes);
     }
     let (mut stored, mut delivered) = (0_i64, 0_i64);
     for (source, importer) in sources.iter().zip(begun) {

@@ -162,6 +162,8 @@ fn a_topic_comes_back_from_all_groups_once_and_in_order() {
     let mut machine = Machine::new();
     let old = machine.cluster("old", &["broker-a", "broker-b"]);
     machine.run("topic create orders --queues 2 --attribute reserve.time=24");
+    machine.run("pub orders --delay 1s 899");
+    wait_until("the delivery", || machine.read("orders").contains(&899));
     machine.publish("orders", 900..910);
     machine.run("topic purge orders --yes");
     machine.run("group create billing");
@@ -180,6 +182,7 @@ fn a_topic_comes_back_from_all_groups_once_and_in_order() {
     {
         assert!(plan.contains(text), "{plan}");
     }
+    assert_eq!(plan.matches("pending delayed").count(), 1, "{plan}");
     assert!(!machine.run("topic list").contains("copy"));
     machine.run(&format!("{restore} --as copy"));
     for group in ["broker-a", "broker-b"] {
