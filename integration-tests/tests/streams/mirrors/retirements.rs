@@ -229,10 +229,9 @@ fn the_way_back_finds_the_queues_of_a_source_that_has_lost_a_group() {
     b.ok("mirror promote m --yes --ignore-clients", "");
     b.commit("shop", "orders", 1, 1);
     b.send("orders", 1, "unread");
-    // The proxy remembers the stopped broker for a moment.
-    let back = json!({"name": "back", "from": b.remote(), "to": a.local(), "topics": ["orders"]});
-    let file = json!({"mirrors": [back]}).to_string();
-    a.wait("the mirror", || a.run("apply -f -", &file).status.success().then_some(()));
+    // The old proxy would remember the stopped broker for a minute.
+    a.replace_proxy(0);
+    a.mirror("back", b.remote(), a.local(), json!({"topics": ["orders"]}));
     a.wait_for("orders", 2);
     a.ok("mirror promote back --yes --ignore-clients", "");
     assert_eq!(unread(&a, "shop", "orders"), ["unread"]);
