@@ -6,12 +6,13 @@ mod values;
 
 use std::fmt;
 
-use protocol::{flows, name};
+use protocol::internal::is_of_proxies;
+use protocol::name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 pub use values::{Bandwidth, Period, Start};
 
-use crate::{names, pattern};
+use crate::pattern;
 
 pub const NAME_BYTES_MAX: usize = 64;
 pub const SITE_BYTES_MAX: usize = 32;
@@ -436,14 +437,6 @@ fn is_internal_topic(topic: &str) -> bool {
     name::is_system_topic(topic)
         || is_of_proxies(topic)
         || prefixes.iter().any(|prefix| topic.starts_with(prefix))
-}
-
-/// Whether a topic or group holds the working state of the proxies of one cluster.
-fn is_of_proxies(name: &str) -> bool {
-    let of_event_bridge = name.strip_prefix(name::EVENT_BRIDGE_GROUP);
-    flows::is_of_flows(name)
-        || names::is_of_mirrors(name)
-        || of_event_bridge.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
 }
 
 fn selects(included: &[String], excluded: &[String], name: &str) -> bool {

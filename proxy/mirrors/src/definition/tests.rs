@@ -99,7 +99,7 @@ fn patterns_never_select_the_names_of_the_system() {
     for topic in ["MIRROR_STATE_0123456789abcdef_b", "MIRROR_HELD_0123456789abcdef"] {
         assert!(!all.has_topic(topic), "{topic}");
     }
-    for group in ["local", "TOOLS_CONSUMER", "MIRROR_WORKERS", "EVENTBRIDGE"] {
+    for group in ["local", "TOOLS_CONSUMER", "MIRROR_WORKERS", "EVENTBRIDGE", "EVENTBRIDGE%shop"] {
         assert!(!all.has_group(group), "{group}");
     }
 }
