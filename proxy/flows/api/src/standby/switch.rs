@@ -47,7 +47,8 @@ async fn blocker(sites: &Sites<'_>, pair: &Pair, force: bool) -> Result<Option<S
         return Ok(Some(cannot_continue(name, &obstacle)));
     }
     let mut session = Session::new(sites, pair, source)?;
-    Box::pin(session.namesake.check_stop()).await?;
+    // Without the permission, the promotion continues and its report says so. Other failures must end first.
+    Box::pin(session.namesake.may_stop()).await?;
     Box::pin(session.namesake.read()).await?;
     let Snapshot { uncopied, in_delivery, .. } = session.snapshot(sites).await?;
     Ok(match () {
@@ -71,20 +72,24 @@ pub(super) async fn stop(flows: &Flows, standby: Standby) -> Result<()> {
     let mut sessions = Vec::new();
     for pair in sites.pairs().await?.iter().filter(|pair| sites.follows(pair)) {
         if let Some(source) = pair.source.as_ref().filter(|_| pair.obstacle.is_none()) {
-            sessions.push(Session::new(&sites, pair, source)?);
+            let mut session = Session::new(&sites, pair, source)?;
+            let may_stop = Box::pin(session.namesake.may_stop()).await?;
+            sessions.push((session, may_stop));
         }
     }
     if sessions.is_empty() {
         return Ok(());
     }
     let mut stops = Vec::new();
-    for session in &mut sessions {
-        stops.push(Box::pin(session.namesake.stop(sites.target_site())));
+    for (session, may_stop) in &mut sessions {
+        if *may_stop {
+            stops.push(Box::pin(session.namesake.stop(sites.target_site())));
+        }
     }
     stream::iter(stops).buffered(FLOWS_AT_ONCE).try_collect::<()>().await?;
     sites.standby.discover().await?;
-    for session in &mut sessions {
-        Box::pin(session.finish(&sites)).await?;
+    for (session, is_stopped) in &mut sessions {
+        Box::pin(session.finish(&sites, *is_stopped)).await?;
     }
     Ok(())
 }
@@ -178,7 +183,13 @@ fn describe(sites: &Sites<'_>, flow: &Flow, snapshot: &Snapshot, is_failover: bo
     topics.extend(sites.outputs(&flow.plan).unwrap_or_default());
     topics.retain(|topic| !sites.standby.definition().has_topic(topic));
     let sentences = [
-        is_failover.then(|| {
+        snapshot.is_unstopped.then(|| {
+            format!(
+                "The flow `{name}` still runs at the source, because the mirror's user has no `Pub` for `Topic:FLOW_*` \
+                 there. Pause it at the source, or both sites produce the results of its open windows and timers."
+            )
+        }),
+        (is_failover || snapshot.is_unstopped).then(|| {
             format!(
                 "The flow `{name}` continues from the positions and the state that its namesake had at {}. Results that \
                  the source produced after that may repeat: in topics as new messages, and at outside targets with the \

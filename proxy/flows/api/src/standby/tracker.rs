@@ -147,10 +147,13 @@ impl Session {
         self.namesake.successor() == Some(sites.target_site())
     }
 
-    /// Stores a snapshot of a flow that is stopped.
-    pub(super) async fn finish(&mut self, sites: &Sites<'_>) -> Result<()> {
+    /// Stores the last snapshot of a promotion.
+    pub(super) async fn finish(&mut self, sites: &Sites<'_>, is_stopped: bool) -> Result<()> {
         Box::pin(self.namesake.read()).await?;
         Box::pin(self.take(sites)).await?;
+        if let Some((snapshot, _)) = &mut self.waiting {
+            snapshot.is_unstopped = !is_stopped;
+        }
         while !Box::pin(self.store(sites)).await? {
             tokio::time::sleep(COPY_CHECK_PERIOD).await;
         }

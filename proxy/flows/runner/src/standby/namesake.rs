@@ -132,15 +132,18 @@ impl Namesake {
         Ok(offsets::max(&*self.instance.source.cluster.backend()?, queue).await?)
     }
 
-    /// Fails unless [`Self::stop`] has the permission to write. Nothing is stored, because the condition never holds.
-    pub async fn check_stop(&mut self) -> worker::Result<()> {
+    /// Whether [`Self::stop`] has the permission to write. Nothing is stored, because the condition never holds.
+    pub async fn may_stop(&mut self) -> worker::Result<bool> {
         let mut tasks = self.tasks().await?;
         tasks.retain(|task| task.spec.has_checkpoint);
         tasks.dedup_by_key(|task| stage(&task.spec));
         for task in tasks {
-            write(&task, Some(i64::MAX), &Checkpoint::default()).await?;
+            match write(&task, Some(i64::MAX), &Checkpoint::default()).await {
+                Err(worker::Error::Invalid(_)) => return Ok(false),
+                outcome => outcome?,
+            };
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Stops all tasks until the flow is reset or takes the work back. `site` is the name of this cluster.
@@ -271,7 +274,7 @@ async fn stop(task: &Task, site: &str) -> worker::Result<()> {
     Err(format!("the task `{}` keeps changing its checkpoint", task.spec.name).into())
 }
 
-/// Returns false after a conflict. A table that does not exist has no task to stop.
+/// Returns false after a conflict, and `Invalid` without the permission. A table that does not exist has no task to stop.
 async fn write(task: &Task, offset: Option<i64>, checkpoint: &Checkpoint) -> worker::Result<bool> {
     let (instance, spec) = (&task.instance, &task.spec);
     let (log, key) = (BrokerLog::new(instance, spec, None), spec.key(&instance.flow));
@@ -280,7 +283,9 @@ async fn write(task: &Task, offset: Option<i64>, checkpoint: &Checkpoint) -> wor
     match Box::pin(log.table.commit(&instance.shared.brokers.backend, commit)).await {
         Err(error) if error.outcome == Outcome::Conflict => Ok(false),
         Err(error) if error.refusal(ReplyCode::TopicNotExist).is_none() => {
-            Err(format!("cannot write to the topic `{}`: {error}", log.table.topic).into())
+            let reason = format!("cannot write to the topic `{}`: {error}", log.table.topic);
+            let is_denied = error.refusal(ReplyCode::NoPermission).is_some();
+            Err(if is_denied { worker::Error::Invalid(reason) } else { reason.into() })
         }
         _ => Ok(true),
     }

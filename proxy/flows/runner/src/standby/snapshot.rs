@@ -38,6 +38,9 @@ pub struct Snapshot {
     pub in_delivery: u64,
     /// The number of unread messages that the mirror does not copy. The caller counts them.
     pub uncopied: u64,
+    /// Whether a promotion had no permission to stop the flow. The caller sets it.
+    #[serde(default)]
+    pub is_unstopped: bool,
     pub(super) site: String,
     pub(super) identity: Identity,
     /// The result of [`shape`] for the plan that the snapshot fits.
@@ -84,6 +87,7 @@ impl Snapshot {
             undelivered: 0,
             in_delivery: 0,
             uncopied: 0,
+            is_unstopped: false,
             site: site.to_owned(),
             identity: flow.identity.clone(),
             shape: shape(&flow.plan),
