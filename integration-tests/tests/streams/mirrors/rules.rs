@@ -7,7 +7,7 @@ use remoting::clock;
 use serde_json::{Value, json};
 
 use crate::events::target::{self, FAILS, TAKES, Target};
-use crate::mirrors::harness::Site;
+use crate::mirrors::harness::{Site, printed};
 
 fn put(site: &Site, ids: std::ops::Range<usize>) {
     target::put(site.proxy(), ids, 3);
@@ -164,6 +164,111 @@ fn a_mirror_copies_definitions_and_leaves_those_of_the_target_alone() {
     let description =
         |name: &str| b.json(&format!("rule show {name} --bus shop"))["description"].take();
     assert_eq!([description("ship"), description("own")], ["second", "ours"]);
+}
+
+#[test]
+fn a_deletion_is_not_undone_by_a_mirror_in_the_other_direction() {
+    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    for (from, to, name) in [(&a, &b, "m"), (&b, &a, "back")] {
+        to.mirror(name, from.remote(), to.local(), json!({"topics": ["*"], "rules": ["*"]}));
+    }
+    let has = |site: &Site, rule: &str| site.run(&format!("rule show {rule}"), "").status.success();
+    save(&a, "gone", &target.with(json!({})), &json!({}));
+    wait_for_follower(&a, "back", 0);
+    a.ok("rule delete gone --yes", "");
+    b.wait("the deletion", || (!has(&b, "gone")).then_some(()));
+    save(&b, "later", &target.with(json!({})), &json!({}));
+    a.wait("a later rule", || has(&a, "later").then_some(()));
+    assert!(!has(&a, "gone") && !has(&b, "gone"));
+}
+
+#[test]
+fn a_mirror_at_the_source_prepares_a_target_that_has_no_definitions() {
+    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(TAKES));
+    save(&a, "ship", &target.with(json!({})), &json!({}));
+    put(&a, 0..3);
+    a.mirror("m", a.local(), b.remote(), json!({"topics": ["default"]}));
+    b.wait_for("default", 3);
+    save(&b, "ship", &target.with(json!({})), &json!({"start": "earliest"}));
+    put(&b, 3..6);
+    a.ok("mirror promote m --yes", "");
+    assert_once(&target, 6);
+}
+
+#[test]
+fn a_switch_takes_over_the_copies_of_a_lost_source_broker() {
+    let (mut a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
+    let target = Target::start(TAKES);
+    save(&a, "ship", &target.with(json!({})), &json!({"state": "paused"}));
+    save(&b, "ship", &target.with(json!({})), &json!({}));
+    target::put(a.proxy(), 0..20, 20);
+    a.ok("rule resume ship", "");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["default"]}));
+    b.wait_for("default", 20);
+    wait_for_follower(&b, "m", 0);
+    a.ok("rule pause ship", "");
+    target::put(a.proxy(), 20..40, 20);
+    b.wait_for("default", 40);
+    wait_for_follower(&b, "m", 20);
+
+    a.kill_broker(1);
+    b.wait("the broker to be skipped", || {
+        let output = b.run("mirror skip-gap m --yes", "");
+        printed(&output).contains("no longer has the broker").then_some(())
+    });
+    b.ok("mirror failover m --yes", "");
+    assert_once(&target, 40);
+}
+
+#[test]
+fn a_failover_repeats_the_deliveries_whose_results_were_not_copied() {
+    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    for site in [&a, &b] {
+        site.create_topic("results", 1);
+        let target = json!({"name": "t", "type": "rocketmq", "config": {"topic": "results"}});
+        save(site, "store", &target, &json!({}));
+    }
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["default", "results"]}));
+    put(&a, 0..3);
+    b.wait_for("results", 3);
+    b.wait_for("default", 3);
+    wait_for_follower(&b, "m", 0);
+    b.ok("topic update results --access read --yes", "");
+    put(&a, 3..6);
+    a.wait_for("results", 6);
+    b.wait_for("default", 6);
+    b.wait_for_status("m", |it| it["problems"].to_string().contains("results"));
+
+    b.ok("mirror failover m --yes", "");
+    b.ok("topic update results --access read-write --yes", "");
+    b.wait_for("results", 6);
+}
+
+#[test]
+fn a_user_who_may_only_read_topics_can_promote() {
+    let (a, b, target) = (Site::ours_with_acl("a", &[]), Site::ours("b"), Target::start(TAKES));
+    let flow = json!({"name": "bill", "targets": [target.with(json!({}))],
+        "source": {"type": "rocketmq", "config": {"topic": "orders"}}});
+    for site in [&a, &b] {
+        site.create_topic("orders", 1);
+        site.apply(json!({"flows": [flow]}));
+        save(site, "ship", &target.with(json!({})), &json!({}));
+    }
+    a.send("orders", 0, "1");
+    target.wait_for(1);
+    a.ok("admin createUser -c DefaultCluster -u reader -p only-reads", "");
+    a.ok("user allow reader Cluster:DefaultCluster -a List,Get", "");
+    a.ok("user allow reader Topic:* Group:shop Group:MIRROR_WORKERS -a Sub,Get", "");
+    let auth = json!({"type": "rocketmq", "accessKey": "reader", "secretKey": "only-reads"});
+    b.apply(json!({"connections": [{"name": "a", "auth": auth}]}));
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["*"], "groups": ["shop"]}));
+    b.wait_for_status("m", |it| it["problems"].to_string().contains("offsets of the rules"));
+
+    let report = b.ok("mirror promote m --yes", "");
+    assert!(report.contains("`bill` still runs at the source"), "{report}");
+    b.send("orders", 0, "2");
+    target.wait_for(2);
+    assert_eq!(target.count(), 2);
 }
 
 #[test]

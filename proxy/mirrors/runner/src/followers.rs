@@ -23,8 +23,10 @@ pub(crate) use handover::Stopper;
 
 pub(crate) const TASK: &str = "followers";
 const POLLING: Duration = Duration::from_secs(15);
-/// The pause after a failure, and between two looks at a source without rules and flows.
+/// The pause after a failure.
 const PAUSE: Duration = Duration::from_secs(2);
+/// The pause between two looks at a source without records. Namesakes that both sites get meanwhile both run.
+const LOOK_PERIOD: Duration = Duration::from_millis(500);
 const POSITIONS_PERIOD: Duration = Duration::from_millis(500);
 /// The number of followers that a status or a report lists.
 const LISTED_MAX: usize = 2000;
@@ -53,12 +55,15 @@ pub(crate) async fn run(context: &Context, host: &dyn Host) {
 
 /// Updates the target's list and definitions, and waits for the next change at the source.
 async fn list_and_wait(context: &Context, host: &dyn Host) -> worker::Result<()> {
-    configuration::list(context).await?;
+    let listed = configuration::list(context).await;
     handover::release(context).await?;
+    listed?;
     let is_complete = Box::pin(definitions::copy(context, host)).await?;
-    match context.configurations.source().filter(|_| is_complete) {
-        Some(source) => drop(source.read(POLLING).await?),
-        None => tokio::time::sleep(PAUSE).await,
+    match context.configurations.source() {
+        // Another task has read a change meanwhile, for which a poll would not return.
+        Some(source) if source.has_changes() => {}
+        Some(source) => drop(source.read(if is_complete { POLLING } else { PAUSE }).await?),
+        None => tokio::time::sleep(LOOK_PERIOD).await,
     }
     Ok(())
 }

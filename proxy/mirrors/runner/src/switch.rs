@@ -153,10 +153,14 @@ async fn schedule(
     // The last pass of the groups may have mapped a retry topic.
     fence(context).await?;
     let (scheduled, warnings) = held::schedule(context).await?;
+    // The rules and flows that take over write to these topics.
+    let released = Box::pin(crate::read_only::release(context)).await?;
     let of_flows = flows.take_over(Standby(context.clone()), report.is_failover).await?;
     Box::pin(followers::switch(context, report, warnings.is_empty())).await?;
     describe_queues(context, gauge, report).await?;
     Box::pin(groups::leftovers::finish(context, report)).await;
+    report.warnings.extend(Box::pin(crate::users::finish(context, report.is_failover)).await);
+    report.warnings.extend(released);
     report.scheduled_messages = scheduled;
     report.warnings.extend(of_flows);
     report.warnings.extend(warnings);

@@ -1,18 +1,21 @@
 //! The configuration records of both sites, and the target's list of the source's rules and flows.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use backend::Backend;
-use events::rule::{Bus, Rule, State};
+use backend::{Backend, Failed};
+use events::rule::{Bus, Parameter, Rule, State, Target};
 use events::standby::{self, Source, SourceRule};
 use json::Exact;
 use mirror::names;
 use parking_lot::Mutex;
-use protocol::internal::{EVENT_PROBE_PREFIX, RULES_MARKER_TOPIC};
+use protocol::header::offset::QueryConsumerOffset;
+use protocol::internal::{EVENT_PROBE_PREFIX, EVENT_RETRY_TOPIC, RULES_MARKER_TOPIC};
 use protocol::name::EVENT_RULES_TOPIC;
+use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,6 +31,11 @@ const NAMES: ConfigNames = ConfigNames {
     group: names::GROUP,
 };
 const WRITE_ATTEMPTS_MAX: usize = 32;
+/// Stands for the output of a target whose topic depends on the event.
+const ANY_TOPIC: &str = "*";
+
+/// The rules and flows of the source, and the topics that these rules write there.
+type Described = (Arc<Source>, BTreeSet<String>);
 
 /// One proxy's copies of the configurations of a mirror's two sites.
 #[derive(Debug, Default)]
@@ -38,7 +46,11 @@ pub(crate) struct Configurations {
     listing: tokio::sync::Mutex<Option<(Instant, worker::Result<()>)>>,
     /// The result of the last listing that has succeeded.
     listed: Mutex<Option<Arc<Source>>>,
+    described: Mutex<Option<Arc<Described>>>,
     has_followers: AtomicBool,
+    has_read_positions: AtomicBool,
+    /// Whether the target has refused to store the list.
+    is_target_closed: AtomicBool,
 }
 
 /// A store, with the connections that it reads through.
@@ -56,6 +68,12 @@ impl Configurations {
         self.listed.lock().clone()
     }
 
+    /// Whether a listed rule may write to this topic of the source.
+    pub(super) fn is_output(&self, topic: &str) -> bool {
+        let described = self.described.lock();
+        described.as_ref().is_some_and(|it| it.1.contains(topic) || it.1.contains(ANY_TOPIC))
+    }
+
     /// Whether the target had any rule or flow at the last listing.
     pub(super) fn has_followers(&self) -> bool {
         self.has_followers.load(Ordering::Relaxed)
@@ -64,7 +82,7 @@ impl Configurations {
 
 impl Cached {
     /// Reads a site's records to their end. Returns `None` if the site has none.
-    async fn read(&self, site: &Site) -> Result<Option<Arc<ConfigStore>>, backend::Failed> {
+    async fn read(&self, site: &Site) -> Result<Option<Arc<ConfigStore>>, Failed> {
         let backend = site.backend().map_err(crate::site::unusable)?;
         let known = self.0.lock().clone().filter(|it| Arc::ptr_eq(&it.0, &backend));
         let store =
@@ -136,65 +154,167 @@ pub(super) async fn list(context: &Context) -> worker::Result<()> {
 
 async fn list_now(context: &Context) -> worker::Result<()> {
     let own = &context.configurations;
-    let Some(target) = of_target(context).await? else { return Ok(()) };
+    let target = match of_target(context).await? {
+        Some(target) => Some(target),
+        None => Box::pin(empty_target(context)).await?,
+    };
+    let Some(target) = target else {
+        *own.source.0.lock() = None;
+        return Ok(());
+    };
     let has_followers = target.count("rule/") + target.count("flow/") > 0;
     own.has_followers.store(has_followers, Ordering::Relaxed);
     let records = match unless_denied(own.source.read(&context.source).await) {
         Ok(Some(Some(records))) => records,
         Ok(Some(None)) => return Ok(()),
-        Ok(None) => {
-            return Err(worker::Error::Invalid(format!(
-                "the mirror's user may not read the topic `{EVENT_RULES_TOPIC}` there, so those of the target also \
-                 process the copies; allow `Sub` and `Get` for `Topic:EVENTBRIDGE*` and `Group:EVENTBRIDGE*`"
-            )));
-        }
+        Ok(None) => return Err(denial(&format!("the topic `{EVENT_RULES_TOPIC}`"), "those")),
         Err(failed) => return Err(context.source.describe(&failed).as_str().into()),
     };
     // Each firing of a schedule changes a record, and compiling the list again would read all rules.
     let is_changed = records.changes().iter().any(|(key, _)| !key.starts_with("claim/"));
-    let known = own.listed().filter(|_| !is_changed);
-    let listed = known.unwrap_or_else(|| Arc::new(describe(context, &records)));
+    let known = own.described.lock().clone().filter(|_| !is_changed);
+    let described = known.unwrap_or_else(|| Arc::new(describe(context, &records)));
+    *own.described.lock() = Some(described.clone());
+    let mut listed = described.0.clone();
+    let is_denied = !listed.rules.is_empty() && !Box::pin(may_read_positions(context)).await;
+    if is_denied {
+        listed = Arc::new(Source { rules: BTreeMap::new(), ..Source::clone(&listed) });
+    }
     *own.listed.lock() = Some(listed.clone());
+    Box::pin(store(context, &target, &listed)).await?;
+    if is_denied { Err(denial("the offsets of the rules", "the rules")) } else { Ok(()) }
+}
+
+fn denial(subject: &str, followers: &str) -> worker::Error {
+    worker::Error::Invalid(format!(
+        "the mirror's user may not read {subject} there, so {followers} of the target also process the copies; allow \
+         `Sub` and `Get` for `Topic:EVENTBRIDGE*` and `Group:EVENTBRIDGE*`"
+    ))
+}
+
+/// The store of a FerroMQ target that has no records yet. The first write creates its topic.
+async fn empty_target(context: &Context) -> worker::Result<Option<Arc<ConfigStore>>> {
+    let (source, target) = (&context.source, &context.target);
+    if source.namespace().or(target.namespace()).is_some()
+        || context.configurations.is_target_closed.load(Ordering::Relaxed)
+        || target.capable_brokers().await.unwrap_or_default().is_empty()
+    {
+        return Ok(None);
+    }
+    let store = Arc::new(ConfigStore::new(target.backend()?, NAMES));
+    Ok(matches!(store.exists().await, Ok(false)).then_some(store))
+}
+
+/// Rules whose positions are hidden cannot be followed. Only a refusal makes the answer false.
+async fn may_read_positions(context: &Context) -> bool {
+    let known = &context.configurations.has_read_positions;
+    if known.load(Ordering::Relaxed) {
+        return true;
+    }
+    let route = context.source.route_data(EVENT_RULES_TOPIC).await.ok().flatten();
+    let Some(holder) = route.as_ref().and_then(|it| it.queue_datas.first()) else { return true };
+    let request = QueryConsumerOffset {
+        consumer_group: super::positions::retry_group(),
+        topic: EVENT_RETRY_TOPIC.to_owned(),
+        queue_id: 0,
+        set_zero_if_not_found: Some(false),
+    };
+    match unless_denied(context.source.ask(&holder.broker_name, &request).await) {
+        Ok(None) => return false,
+        Ok(Some(_)) | Err(Failed::Refused { .. }) => known.store(true, Ordering::Relaxed),
+        Err(_) => {}
+    }
+    true
+}
+
+/// Writes the list. A copied definition stays in it until the mirror has deleted it at the target, so that it neither
+/// acts on copies nor is copied back meanwhile.
+async fn store(context: &Context, target: &ConfigStore, listed: &Source) -> worker::Result<()> {
+    let key = key(standby::SOURCE, context);
+    let Source { mut rules, mut flows, .. } = get(target, &key).unwrap_or_default();
+    rules.retain(|path, _| !listed.rules.contains_key(path));
+    flows.retain(|name| !listed.flows.contains(name));
+    if !rules.is_empty() || !flows.is_empty() {
+        let doomed = super::definitions::doomed(context, target).await?;
+        rules.retain(|path, _| doomed.contains(&format!("rule/{path}")));
+        rules.values_mut().for_each(|it| it.readers.clear());
+        flows.retain(|name| doomed.contains(&format!("flow/{name}")));
+    }
     let switches = context.mirror.restarts + 1;
     let update = |stored: &mut Source| {
         let is_empty = listed.rules.is_empty() && listed.flows.is_empty();
         // A task that has not heard of the switch yet must not undo it.
         if stored.switches < switches && !(is_empty && stored.site.is_empty()) {
-            *stored = Source { switches: stored.switches, ..Source::clone(&listed) };
+            *stored = Source { switches: stored.switches, ..listed.clone() };
+            stored.rules.extend(rules.clone());
+            stored.flows.extend(flows.iter().cloned());
         }
     };
-    change_source(context, &target, &update).await
+    let outcome = change(target, &key, &update).await;
+    let is_closed = outcome.as_ref().is_err_and(|it| it.has_code(ReplyCode::NoPermission));
+    context.configurations.is_target_closed.fetch_or(is_closed, Ordering::Relaxed);
+    outcome.map_err(|it| context.target.describe(&it))
 }
 
-fn describe(context: &Context, records: &ConfigStore) -> Source {
+fn describe(context: &Context, records: &ConfigStore) -> Described {
     let definition = context.definition();
-    let mut rules = BTreeMap::new();
+    let (mut rules, mut outputs) = (BTreeMap::new(), BTreeSet::new());
     for (path, value) in records.entries_under("rule/") {
-        let bus = path.split_once('/').map_or("", |it| it.0);
-        let bus = get(records, &format!("bus/{bus}")).unwrap_or_else(|| Bus::named(bus));
-        if !definition.has_topic(bus.topic()) {
+        let topic = bus_topic(records, path.split_once('/').map_or("", |it| it.0));
+        if !definition.has_topic(&topic) {
             continue;
         }
         let readers = match value.read::<Rule>() {
-            Ok(rule) if rule.state == State::Disabled || !rule.sees_events() => BTreeMap::new(),
-            Ok(rule) => rule.targets.iter().map(|it| (it.name.clone(), rule.group(it))).collect(),
+            Ok(rule) if rule.state == State::Disabled => BTreeMap::new(),
+            Ok(rule) => {
+                outputs.extend(rule.targets.iter().filter_map(|it| output(records, it)));
+                let targets = rule.targets.iter().filter(|_| rule.sees_events());
+                targets.map(|it| (it.name.clone(), rule.group(it))).collect()
+            }
             // A later release has saved the rule. Most rules use the reader of their bus.
-            Err(_) => [(String::new(), events::rule::reader_group(&[&bus.name]))].into(),
+            Err(_) => {
+                let bus = path.split('/').next().unwrap_or_default();
+                [(String::new(), events::rule::reader_group(&[bus]))].into()
+            }
         };
-        rules.insert(path, SourceRule { topic: bus.topic().to_owned(), readers });
+        rules.insert(path, SourceRule { topic, readers });
     }
     let (from, to) = (&definition.from.site, &definition.to.site);
-    let theirs = records.under(&format!("{}/", standby::SOURCE));
-    let mut theirs = theirs.iter().filter_map(|it| it.read::<Source>().ok());
-    Source {
+    let source = Source {
         mirror: definition.name.clone(),
         site: from.clone(),
         rules,
         flows: records.entries_under("flow/").into_iter().map(|it| it.0).collect(),
         is_following: true,
-        leads: to < from && theirs.any(|it| it.site == *to && it.is_following),
+        leads: to < from && !lists_of_target(context, records).is_empty(),
         switches: 0,
-    }
+    };
+    (Arc::new(source), outputs)
+}
+
+/// The lists that running mirrors in the other direction keep in the source's `records`.
+pub(super) fn lists_of_target(context: &Context, records: &ConfigStore) -> Vec<Source> {
+    let all = records.under(&format!("{}/", standby::SOURCE));
+    let all = all.iter().filter_map(|it| it.read::<Source>().ok());
+    all.filter(|it| it.site == context.definition().to.site && it.is_following).collect()
+}
+
+pub(super) fn bus_topic(records: &ConfigStore, bus: &str) -> String {
+    let stored = get::<Bus>(records, &format!("bus/{bus}"));
+    stored.map_or_else(|| bus.to_owned(), |it| it.topic().to_owned())
+}
+
+/// The topic of its own cluster that a target writes, if any.
+fn output(records: &ConfigStore, target: &Target) -> Option<String> {
+    let constant = |key: &str| target.config.get(key).and_then(Parameter::constant);
+    let topic = match target.kind.as_str() {
+        "bus" => constant("bus").map(|bus| bus_topic(records, &bus)),
+        "rocketmq" if !target.config.contains_key("nameserver") => {
+            constant("topic").map(Cow::into_owned)
+        }
+        _ => return None,
+    };
+    Some(topic.unwrap_or_else(|| ANY_TOPIC.to_owned()))
 }
 
 /// The key of the record of this kind that belongs to the mirror.
@@ -220,8 +340,8 @@ pub(super) async fn change<T: Serialize + DeserializeOwned + Default + Clone + P
     records: &ConfigStore,
     key: &str,
     edit: &(dyn Fn(&mut T) + Sync),
-) -> Result<(), backend::Failed> {
-    let unreadable = |error: serde_json::Error| backend::Failed::Unreadable(error.to_string());
+) -> Result<(), Failed> {
+    let unreadable = |error: serde_json::Error| Failed::Unreadable(error.to_string());
     for _ in 0..WRITE_ATTEMPTS_MAX {
         let stored = records.get(key);
         let value = {

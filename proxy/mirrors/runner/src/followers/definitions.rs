@@ -34,11 +34,15 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
         return Ok(true);
     };
     let Some(target) = configuration::of_target(context).await? else { return Ok(true) };
-    let stored = context.home.read(KEY).await?.map(|row| serde_json::from_slice(&row.value));
-    let mut stored: Copied = stored.transpose().map_err(|it| it.to_string())?.unwrap_or_default();
+    let mut stored = read(context).await?;
+    let returning = configuration::lists_of_target(context, &source);
     let (mut copied, mut changes) = (stored.clone(), Vec::new());
     for (key, value) in wanted(context, &source, &listed) {
         let (digest, exists) = (digest(&key, &value), target.get(&key).is_some());
+        // The target has just deleted it, and a mirror in the other direction is about to delete it at the source.
+        if !exists && !copied.contains_key(&key) && returning.iter().any(|it| lists(it, &key)) {
+            continue;
+        }
         if !exists || copied.get(&key).is_some_and(|it| *it != digest) {
             // The key is stored first, so that the record still counts as the mirror's after a crash.
             copied.entry(key.clone()).or_default();
@@ -49,7 +53,7 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
         copied.keys().filter(|it| !USED_KINDS.contains(&kind(it)) && source.get(it).is_none());
     changes.extend(gone.map(|key| (key.clone(), None, 0)));
     store(context, &mut stored, &copied).await?;
-    let mut failures = Vec::new();
+    let (mut failures, has_deletions) = (Vec::new(), changes.iter().any(|it| it.1.is_none()));
     for (key, value, digest) in changes {
         let is_deleted = value.is_none();
         let is_done = is_deleted && target.get(&key).is_none();
@@ -67,6 +71,9 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
         }
     }
     store(context, &mut stored, &copied).await?;
+    if has_deletions {
+        configuration::list(context).await?;
+    }
     for number in 0..PROBLEMS_MAX {
         let key = format!("{PROBLEMS}/{number}");
         match failures.get(number) {
@@ -75,6 +82,32 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
         }
     }
     Ok(failures.is_empty())
+}
+
+/// The keys of the target's records that [`copy`] will delete.
+pub(super) async fn doomed(
+    context: &Context,
+    target: &ConfigStore,
+) -> worker::Result<BTreeSet<String>> {
+    let source = context.configurations.source();
+    let Some(source) = source.filter(|_| context.definition().copies_definitions()) else {
+        return Ok(BTreeSet::new());
+    };
+    let keys = read(context).await?.into_keys();
+    Ok(keys.filter(|it| source.get(it).is_none() && target.get(it).is_some()).collect())
+}
+
+fn lists(list: &Source, key: &str) -> bool {
+    match key.split_once('/') {
+        Some(("rule", path)) => list.rules.contains_key(path),
+        Some(("flow", name)) => list.flows.contains(name),
+        _ => false,
+    }
+}
+
+async fn read(context: &Context) -> worker::Result<Copied> {
+    let stored = context.home.read(KEY).await?.map(|row| serde_json::from_slice(&row.value));
+    Ok(stored.transpose().map_err(|it| it.to_string())?.unwrap_or_default())
 }
 
 async fn store(context: &Context, stored: &mut Copied, copied: &Copied) -> worker::Result<()> {

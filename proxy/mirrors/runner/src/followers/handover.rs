@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use backend::Failed;
-use events::standby::{self, Handover, Span};
+use events::standby::{self, Handover, Span, Takeover};
 use mirror::report::Phase;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::internal::EVENT_RETRY_TOPIC;
@@ -17,6 +17,7 @@ use super::positions::Positions;
 use super::takeover::Work;
 use crate::context::Context;
 use crate::site::unless_denied;
+use crate::switch::list;
 
 /// Readers that are told to stop finish their deliveries and commit within this time.
 const SETTLING: Duration = Duration::from_millis(2500);
@@ -70,6 +71,11 @@ pub(super) async fn complete(
     let spans = work.takeovers.iter().map(|it| &it.span);
     let spans: Vec<Span> = spans.filter(|it| it.topic != EVENT_RETRY_TOPIC).cloned().collect();
     let highest = handovers(&records).map(|it| it.1.number).max().unwrap_or(0);
+    let key = key(standby::HANDOVER, context);
+    // The source starts its rules again if a promotion stalls. Their newer retries may then exist only there.
+    let has_lapsed = get::<Handover>(&records, &key)
+        .is_some_and(|it| it.stopped_buses.is_empty() && (!it.is_away || it.number == 0));
+    let has_retries = has_retries && !has_lapsed;
     let hand_over = |it: &mut Handover| {
         // A repeated step must not drop the retries that were stored since its first run.
         let is_repeated = it.is_away && it.stopped_buses.is_empty();
@@ -84,7 +90,7 @@ pub(super) async fn complete(
             };
         }
     };
-    let outcome = change(&records, &key(standby::HANDOVER, context), &hand_over).await;
+    let outcome = change(&records, &key, &hand_over).await;
     let mut warnings = Vec::new();
     if unless_denied(outcome).map_err(|it| context.source.describe(&it))?.is_none() {
         warnings.push(format!(
@@ -96,9 +102,19 @@ pub(super) async fn complete(
     } else if !has_retries {
         warnings.push(
             "The source keeps the waiting retries of its rules, because not all of them may have reached the target. \
-             The others repeat with the same delivery id."
+             The others, and deliveries that it has made during the switch, repeat with the same delivery id."
                 .to_owned(),
         );
+    }
+    let inherited = records.under(&format!("{}/", standby::TAKEOVER)).into_iter();
+    let inherited = inherited.filter_map(|it| it.read::<Takeover>().ok()).flat_map(|it| it.targets);
+    let inherited = Vec::from_iter(inherited.collect::<BTreeSet<String>>());
+    if !inherited.is_empty() {
+        warnings.push(format!(
+            "The targets {} have not finished the events that an earlier switch gave to the source. The source still \
+             delivers them, so keep it running, and resume these rules there if they are paused.",
+            list(&inherited)
+        ));
     }
     for bus in buses_of(&work.rules) {
         let count = unless_denied(dead_letters(context, &bus).await);

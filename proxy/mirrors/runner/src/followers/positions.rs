@@ -1,27 +1,27 @@
 //! Stores how far the source's rules have come, so that a failover needs no answer from the source.
 //!
 //! A reader passes an event once it has stored the retries of that event. As for a consumer group, positions are
-//! therefore stored only when the retries behind them are held or copied.
+//! therefore stored only when the retries behind them are held or copied. So must be the results in mirrored topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use events::schedule::Claim;
 use events::standby::Source;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::header::offset::{GetMaxOffset, QueryConsumerOffset};
+use mirror::map::is_of_group;
+use protocol::header::offset::QueryConsumerOffset;
 use protocol::internal::EVENT_RETRY_TOPIC;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
 use worker::Queue;
 
 use super::configuration::get;
-use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
-use crate::{discovery, held};
+use crate::{checkpoints, discovery, gauge, held};
 
 const KEY: &str = "rules";
 const READS_AT_ONCE: usize = 64;
-/// A barrier may wait for an end that the source has lost, so it is replaced after this many rounds.
+/// A barrier may wait for an end that the source has lost, so it is replaced after this many rounds without progress.
 const BARRIER_ROUNDS_MAX: u32 = 60;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +45,10 @@ struct Barrier {
     positions: Positions,
     /// The ends of the delay queues, which were read after the positions.
     delayed: held::Ends,
-    /// The ends of the retry topic, which were read after `delayed` was reached.
+    /// The ends of the retry topic and of the rules' output, which were read after `delayed` was reached.
     due: Option<Vec<(Link, i64)>>,
+    /// The number of messages before these ends that were not copied in the last round.
+    missing: i64,
     rounds: u32,
 }
 
@@ -64,15 +66,25 @@ impl Positions {
         for rule in source.rules.values() {
             readers.extend(rule.readers.values().map(|group| (group.as_str(), &*rule.topic)));
         }
-        let mut reads = Vec::new();
+        let (mut reads, mut removed) = (Vec::new(), Vec::new());
         for (group, topic) in readers {
-            for link in topics.get(topic).iter().flat_map(|it| &it.links) {
+            let Some(topic) = topics.get(topic) else { continue };
+            for link in &topic.links {
                 reads.push(committed(context, group, &link.source));
             }
+            removed.extend(topic.removed.iter().map(|link| (group, &link.source)));
         }
-        let found: Vec<_> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+        let mut found: Vec<_> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+        if !removed.is_empty() {
+            // The source no longer has these queues, so their last positions are final.
+            let stored = Self::stored(context).await?;
+            for (group, queue) in removed {
+                let offset = stored.offset(group, queue);
+                found.extend(offset.map(|it| (group.to_owned(), queue.text(), it)));
+            }
+        }
         let mut all = Self::default();
-        for (group, queue, offset) in found.into_iter().filter(|it| it.2 > 0) {
+        for (group, queue, offset) in found {
             all.offsets.entry(group).or_default().insert(queue, offset);
         }
         let records = context.configurations.source();
@@ -83,9 +95,9 @@ impl Positions {
         Ok(all)
     }
 
-    /// A reader without an offset begins at the start of a queue.
-    pub(super) fn offset(&self, group: &str, queue: &Queue) -> i64 {
-        self.offsets.get(group).and_then(|it| it.get(&queue.text())).copied().unwrap_or(0)
+    /// Returns `None` if the mirror has never asked for this offset.
+    pub(super) fn offset(&self, group: &str, queue: &Queue) -> Option<i64> {
+        self.offsets.get(group)?.get(&queue.text()).copied()
     }
 }
 
@@ -105,7 +117,7 @@ impl Tracker {
                 }
                 let delayed = Box::pin(held::ends(context)).await;
                 let delayed = delayed.map_err(|it| context.source.describe(&it))?;
-                Barrier { positions, delayed, due: None, rounds: 0 }
+                Barrier { positions, delayed, due: None, missing: 0, rounds: 0 }
             }
         };
         if Box::pin(barrier.has_passed(context)).await? {
@@ -122,29 +134,45 @@ impl Tracker {
 impl Barrier {
     async fn has_passed(&mut self, context: &Context) -> worker::Result<bool> {
         // The first rule creates the topic, and no retry is held before the topic is mapped.
-        let Some(topic) = context.topics().get(EVENT_RETRY_TOPIC).cloned() else {
+        let topics = context.topics();
+        if !topics.contains_key(EVENT_RETRY_TOPIC) {
             return Ok(false);
-        };
+        }
         if self.due.is_none() {
             let reached = held::reached(context, &self.delayed).await;
             if !reached.map_err(|it| context.target.describe(&it))? {
                 return Ok(false);
             }
-            let mut due = Vec::new();
-            for link in &topic.links {
-                let Queue { topic, broker, id } = link.source.clone();
-                let request = GetMaxOffset { topic, queue_id: id, committed: true };
-                let end = context.source.ask(&broker, &request).await;
-                due.push((link.clone(), end.map_err(|it| context.source.describe(&it))?.0.offset));
+            let mut reads = Vec::new();
+            for (name, topic) in topics.iter() {
+                let is_output = !is_of_group(name) && context.configurations.is_output(name);
+                if is_output || name == EVENT_RETRY_TOPIC {
+                    for link in &topic.links {
+                        reads.push(end(context, link.clone()));
+                    }
+                }
             }
-            self.due = Some(due);
+            let ends: Vec<_> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+            self.due = Some(ends);
         }
-        for (link, end) in self.due.iter().flatten().filter(|it| it.1 > 0) {
-            if Slot::read(context, link).await?.checkpoint.is_none_or(|it| it.next < *end) {
-                return Ok(false);
-            }
+        let checkpoints = checkpoints::read_all(context).await?;
+        let lag = |(link, end): &(Link, i64)| {
+            (end - checkpoints.get(&link.source).map_or(0, |it| it.next)).max(0)
+        };
+        let missing: i64 = self.due.iter().flatten().map(lag).sum();
+        if std::mem::replace(&mut self.missing, missing) > missing {
+            self.rounds = 0;
         }
-        Ok(true)
+        Ok(missing == 0)
+    }
+}
+
+/// A topic that the source has deleted has nothing to wait for.
+async fn end(context: &Context, link: Link) -> worker::Result<(Link, i64)> {
+    match gauge::end(&context.source, &link.source).await {
+        Ok(end) => Ok((link, end)),
+        Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok((link, 0)),
+        Err(failed) => Err(context.source.describe(&failed)),
     }
 }
 

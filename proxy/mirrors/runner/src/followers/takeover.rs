@@ -10,9 +10,10 @@ use mirror::report::{FollowerKind, FollowerStatus};
 use protocol::internal::EVENT_RETRY_TOPIC;
 use worker::{ConfigStore, Queue};
 
-use super::configuration::{change, get};
+use super::configuration::{bus_topic, change, get};
 use super::positions::{Positions, retry_group};
-use crate::context::{Context, Topics};
+use crate::checkpoints::Slot;
+use crate::context::{Context, Link, Topics};
 use crate::switch::list;
 use crate::{checkpoints, discovery};
 
@@ -49,7 +50,14 @@ impl Work {
         }
         discovery::load(context).await?;
         let (topics, positions) = (context.topics(), Positions::stored(context).await?);
-        let checkpoints = checkpoints::read_all(context).await?;
+        let mut checkpoints = checkpoints::read_all(context).await?;
+        for link in topics.values().flat_map(|it| &it.removed) {
+            let is_known = checkpoints.contains_key(&link.source);
+            if !is_known && source.rules.values().any(|it| it.topic == link.source.topic) {
+                let found = Slot::read(context, link).await?.checkpoint;
+                checkpoints.extend(found.map(|it| (link.source.clone(), it)));
+            }
+        }
         let progress = Progress { context, topics: &topics, checkpoints, positions };
         // The targets that continue the work of each reader at the source.
         let mut successors: BTreeMap<(&str, &str), BTreeSet<String>> = BTreeMap::new();
@@ -57,6 +65,7 @@ impl Work {
         for (path, theirs) in &source.rules {
             let rule = get::<Rule>(target, &format!("rule/{path}"));
             let rule = rule.filter(|it| it.state != State::Disabled && it.copies != Copies::Ignore);
+            let rule = rule.filter(|it| bus_topic(target, &it.bus) == theirs.topic);
             let Some(rule) = rule else {
                 work.left_behind.extend((!theirs.readers.is_empty()).then(|| path.clone()));
                 continue;
@@ -106,8 +115,8 @@ impl Work {
         let mut warnings = Vec::new();
         if !self.left_behind.is_empty() {
             warnings.push(format!(
-                "The rules {} do not continue at the target, where they are missing, disabled or set to ignore copies. \
-                 Their unprocessed events and waiting retries stay at the source.",
+                "The rules {} do not continue at the target, where they are missing, disabled, set to ignore copies, or \
+                 on a bus with another topic. Their unprocessed events and waiting retries stay at the source.",
                 list(&self.left_behind)
             ));
         }
@@ -124,7 +133,7 @@ impl Work {
                 }
             };
             warnings.push(format!(
-                "The rules {} continue at {what} repeat with the same delivery id.",
+                "The rules {} continue at {what} repeat with the same delivery id, or as new messages in topics and buses.",
                 list(&behind)
             ));
         }
@@ -160,9 +169,12 @@ impl Progress<'_> {
     /// The copies of a topic that a reader at the source has not passed, without their targets.
     fn unprocessed(&self, group: &str, topic: &str) -> Vec<Takeover> {
         let mut all = Vec::new();
-        for link in self.topics.get(topic).iter().flat_map(|it| &it.links) {
+        let Some(known) = self.topics.get(topic) else { return all };
+        // A reader that is newer than the removal of a queue has no work in it.
+        let has_read = |it: &&Link| self.positions.offset(group, &it.source).is_some();
+        for link in known.links.iter().chain(known.removed.iter().filter(has_read)) {
             let Some(checkpoint) = self.checkpoints.get(&link.source) else { continue };
-            let position = self.positions.offset(group, &link.source);
+            let position = self.positions.offset(group, &link.source).unwrap_or(0);
             let offsets = position.max(checkpoint.first)..checkpoint.next;
             if offsets.is_empty() {
                 continue;
