@@ -30,7 +30,11 @@ pub(crate) async fn run(
 ) {
     let observing = || async {
         let observer = Box::pin(observer::run(&context, &gauge, &seat));
-        tokio::join!(observer, Box::pin(registrar::run(&context)));
+        tokio::join!(
+            observer,
+            Box::pin(registrar::run(&context)),
+            Box::pin(guard_topics(&context))
+        );
     };
     let following = async {
         tokio::join!(observing(), Box::pin(follow_source(&context, &*host)));
@@ -55,6 +59,13 @@ async fn follow_source(context: &Arc<Context>, host: &dyn Host) {
         Box::pin(held::run(context.clone(), stop.clone())),
         Box::pin(followers::run(context, host)),
     );
+}
+
+async fn guard_topics(context: &Context) {
+    while discovery::load(context).await.is_err() {
+        tokio::time::sleep(COMPARISON_PAUSE).await;
+    }
+    read_only::run(context).await;
 }
 
 /// Waits until the two sides are known to differ. The source may not have answered when the mirror was created.

@@ -18,7 +18,6 @@ use protocol::reply::ReplyCode;
 use worker::Error;
 
 use crate::context::Context;
-use crate::discovery;
 use crate::site::{self, Site};
 
 pub(crate) const TASK: &str = "readOnly";
@@ -38,12 +37,12 @@ enum Release {
     Incomplete(String),
 }
 
-/// Follows the definition and the topics until it is dropped.
+/// Follows the definition and the topics until it is dropped. The queue maps must have been loaded.
 pub(crate) async fn run(context: &Context) {
     let mut maps = context.topics.subscribe();
     loop {
         // The supervisor reports a failure to read the state.
-        let (Ok(()), Ok(noted)) = (discovery::load(context).await, noted(context).await) else {
+        let Ok(noted) = noted(context).await else {
             tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
