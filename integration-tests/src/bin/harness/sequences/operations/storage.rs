@@ -30,9 +30,9 @@ fn upload(world: &mut World, group: &str) -> Result<u64> {
     let mut wire = world.site().connect(group)?;
     wire.ask(&ask::topic(FILLER, 1))?;
     let end = ask::status(&mut wire, "commitLogMaxOffset")?;
-    while ask::status(&mut wire, "commitLogMaxOffset")?
-        <= (end + 1).next_multiple_of(LOG_FILE_BYTES)
-    {
+    // With a second file, a restore does not have to download the first.
+    let filled = (end + 1).next_multiple_of(LOG_FILE_BYTES) + LOG_FILE_BYTES;
+    while ask::status(&mut wire, "commitLogMaxOffset")? <= filled {
         let request = ask::plain_send(FILLER, 0, &vec![b' '; FILLER_BYTES]);
         success(request.code, wire.call(request)?)?;
     }
