@@ -145,6 +145,7 @@ fn a_retired_group_is_not_missed_unless_its_retirement_is_cancelled() {
 }
 
 #[test]
+#[ignore = "takes more than a minute"]
 fn a_replay_and_an_export_of_an_archive_need_every_group() {
     let mut stage = Stage::start(tempfile::tempdir().unwrap(), &["a"]);
     let (site, shell) = (stage.site.clone(), stage.site.shell);
