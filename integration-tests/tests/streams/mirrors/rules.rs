@@ -199,10 +199,10 @@ fn a_mirror_at_the_source_prepares_a_target_that_has_no_definitions() {
 fn a_switch_takes_over_the_copies_of_a_lost_source_broker() {
     let (mut a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
     let target = Target::start(TAKES);
-    save(&a, "ship", &target.with(json!({})), &json!({"state": "paused"}));
-    save(&b, "ship", &target.with(json!({})), &json!({}));
+    for site in [&a, &b] {
+        save(site, "ship", &target.with(json!({})), &json!({}));
+    }
     target::put(a.proxy(), 0..20, 20);
-    a.ok("rule resume ship", "");
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["default"]}));
     b.wait_for("default", 20);
     wait_for_follower(&b, "m", 0);

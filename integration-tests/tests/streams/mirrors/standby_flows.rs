@@ -145,6 +145,25 @@ fn a_failover_continues_from_the_last_copy_and_repeats_with_the_same_delivery_id
 }
 
 #[test]
+fn a_flow_skips_the_copies_of_a_retired_source_broker() {
+    let (a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&a, 2, &flows);
+    deploy(&b, 4, &flows);
+    mirror("standby", &a, &b);
+    send(&a, 0..4);
+    assert_numbers(&b, "invoices", 0..4);
+    a.ok("broker retire broker-a --target broker-b --grace 1s --yes --wait --timeout 2m", "");
+    b.ok("mirror promote standby --yes", "");
+    send(&b, 4..6);
+    b.wait("the new results", || {
+        let all = b.texts("invoices").concat();
+        ["4", "5"].iter().all(|it| all.iter().any(|text| text == it)).then_some(())
+    });
+    assert_numbers(&b, "invoices", 0..6);
+}
+
+#[test]
 fn in_a_pair_of_mirrors_one_flow_processes_the_messages_of_both_sites() {
     let (a, b) = (Site::ours("a"), Site::ours("b"));
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];

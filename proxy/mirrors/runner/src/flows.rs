@@ -106,6 +106,32 @@ impl Standby {
         Ok(links.map(|link| (link.source.clone(), link.target.clone())).collect())
     }
 
+    /// Like [`Self::queues`], for the queues that the source no longer has, each with the last position of a flow. A
+    /// retirement has waited until the flow had read all messages.
+    pub async fn former_queues(
+        &self,
+        flow: &str,
+        topics: &[String],
+    ) -> Result<Vec<(Queue, Queue, i64)>> {
+        let (all, mut found) = (self.0.topics(), Vec::new());
+        for topic in topics.iter().filter_map(|it| all.get(it)) {
+            let row = |link: &Link, at| (link.source.clone(), link.target.clone(), at);
+            found.extend(topic.retired.iter().map(|link| row(link, i64::MAX)));
+            if topic.removed.is_empty() {
+                continue;
+            }
+            let stored = self.0.home.read(&format!("{PREFIX}{flow}")).await?;
+            let stored = stored.and_then(|it| serde_json::from_slice::<Positions>(&it.value).ok());
+            let stored = stored.map(|it| it.queues).unwrap_or_default();
+            for link in &topic.removed {
+                let Queue { topic, broker, id } = &link.source;
+                let last = stored.iter().find(|it| (&it.0, &it.1, &it.2) == (topic, broker, id));
+                found.push(row(link, last.map_or(0, |it| it.3)));
+            }
+        }
+        Ok(found)
+    }
+
     /// The offset at which the copying of a queue began; `None` if the queue is not mirrored.
     pub async fn first_copied(&self, queue: &Queue) -> Result<Option<i64>> {
         let Some(link) = self.link(queue) else { return Ok(None) };
@@ -179,8 +205,12 @@ impl Standby {
     /// Stores the positions from which a flow would continue, for the status. `None` removes the flow from the status.
     pub async fn publish(&self, flow: &str, positions: Option<&[(Queue, i64)]>) -> Result<()> {
         let row = |(it, at): &(Queue, i64)| (it.topic.clone(), it.broker.clone(), it.id, *at);
+        let topics = self.0.topics();
+        let is_mapped = |queue: &Queue| {
+            topics.get(&queue.topic).is_some_and(|it| it.all_links().any(|it| it.source == *queue))
+        };
         let value = positions.map(|all| {
-            let queues = all.iter().filter(|it| self.link(&it.0).is_some()).map(row).collect();
+            let queues = all.iter().filter(|it| is_mapped(&it.0)).map(row).collect();
             let positions = Positions { restarts: self.0.mirror.restarts, queues };
             serde_json::to_vec(&positions).expect("the positions have no maps")
         });

@@ -153,7 +153,11 @@ pub(super) async fn release(flows: &Flows, standby: Standby) -> Result<()> {
 pub(super) async fn leave(sites: &Sites<'_>, pair: &Pair) -> Result<()> {
     let Ok(flow) = sites.flow(pair) else { return sites.assign(pair, None, None).await };
     let (runner, mut queues) = (sites.flows.runner.in_cluster(sites.standby.target()?), Vec::new());
-    for (source, target) in sites.standby.queues(&sites.inputs(&flow.plan)).await? {
+    let inputs = sites.inputs(&flow.plan);
+    let mut pairs = sites.standby.queues(&inputs).await?;
+    let former = sites.standby.former_queues(&pair.name, &inputs).await?;
+    pairs.extend(former.into_iter().map(|(source, target, _)| (source, target)));
+    for (source, target) in pairs {
         queues.push((source, runner.floor(&flow, &target).await?));
     }
     runner.store_snapshot(&flow, None).await?;

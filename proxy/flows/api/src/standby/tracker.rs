@@ -209,8 +209,17 @@ impl Session {
         let positions = self.positions(&snapshot);
         Box::pin(self.translate(sites, &positions)).await?;
         snapshot.translate(|queue| self.translations.get(queue).map(|it| it.2.clone()));
+        let (name, inputs) = (self.flow.plan.name(), sites.inputs(&self.flow.plan));
+        for (source, target, offset) in sites.standby.former_queues(name, &inputs).await? {
+            let floor = match self.translations.get(&source) {
+                Some(known) => known.2.clone(),
+                None => self.target.floor(&self.flow, &target).await?,
+            };
+            snapshot.add_former(&source, offset, floor.clone());
+            self.translations.entry(source).or_insert((floor.clone(), offset, floor));
+        }
         self.target.store_snapshot(&self.flow, Some(&snapshot)).await?;
-        sites.standby.publish(self.flow.plan.name(), Some(&positions)).await?;
+        sites.standby.publish(name, Some(&self.positions(&snapshot))).await?;
         let pause = Duration::from_secs_f64(snapshot.bytes() as f64 / BYTES_PER_SECOND);
         (self.is_outdated, self.is_published) = (false, Some(true));
         self.next_at = clock::instant() + pause;

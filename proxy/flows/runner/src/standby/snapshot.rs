@@ -97,19 +97,31 @@ impl Snapshot {
 
     /// A snapshot without state, after which a flow skips all copies of these queues that its cluster has so far.
     pub fn of_copies(flow: &Flow, site: &str, queues: Vec<(Queue, Translation)>) -> Self {
-        let saved = |(queue, translation): (Queue, Translation)| {
-            let end = Position { queue: names::queue_name(&queue), offset: i64::MAX, last: None };
-            Saved {
-                name: String::new(),
-                stage: 0,
-                partition: None,
-                work: Work { positions: vec![end], ..Work::default() },
-                translation: Some(translation),
-                state: Bytes::new(),
-                messages: Vec::new(),
-            }
-        };
-        Self { tasks: queues.into_iter().map(saved).collect(), ..Self::new(flow, site, "") }
+        let mut snapshot = Self::new(flow, site, "");
+        for (queue, translation) in queues {
+            snapshot.add_former(&queue, i64::MAX, translation);
+        }
+        snapshot
+    }
+
+    /// Lets a flow skip the copies before `offset` of a queue that the source's flow no longer reads. If the snapshot has
+    /// a position in that queue, it counts instead.
+    pub fn add_former(&mut self, queue: &Queue, offset: i64, floor: Translation) {
+        let is_known = |it: &&mut Saved| it.position().is_some_and(|it| it.0 == *queue);
+        if let Some(task) = self.tasks.iter_mut().find(is_known) {
+            task.translation.get_or_insert(floor);
+            return;
+        }
+        let position = Position { queue: names::queue_name(queue), offset, last: None };
+        self.tasks.push(Saved {
+            name: String::new(),
+            stage: 0,
+            partition: None,
+            work: Work { positions: vec![position], ..Work::default() },
+            translation: Some(floor),
+            state: Bytes::new(),
+            messages: Vec::new(),
+        });
     }
 
     /// The position in each source queue.
