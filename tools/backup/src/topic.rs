@@ -138,7 +138,7 @@ fn sources<'a>(
     let mut groups = groups_at(&backups, point);
     if groups.is_empty() {
         return Err(Error::Invalid(format!(
-            "{} has no backup that covers this time",
+            "{} has no backup that covers this time; `ferromq backup list` shows the covered ranges",
             repository.location()
         )));
     }
@@ -149,6 +149,9 @@ fn sources<'a>(
         )));
     }
     groups.retain(|group| !options.without.iter().any(|it| it == group));
+    if groups.is_empty() {
+        return Err(Error::Invalid("--without leaves out all groups of the backup".to_owned()));
+    }
     let mut refusal = None;
     for group in groups {
         match Image::open(repository, &backups, group, point) {
@@ -226,7 +229,7 @@ fn copy(
         let (open_transactions, damaged) = (source.open_transactions, source.damaged);
         report.groups.push(TopicGroup { open_transactions, damaged, ..importer.counts });
     }
-    report.consumers.retain(|group, _| !name::is_system_group(group));
+    report.consumers.retain(|group, _| !internal::is_group(group));
     Ok(())
 }
 

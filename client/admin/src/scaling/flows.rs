@@ -37,7 +37,7 @@ pub(crate) struct Configuration {
 pub(crate) struct Flow {
     pub(crate) name: String,
     pub(crate) identity: Identity,
-    pub(super) record: Value,
+    pub(crate) record: Value,
     holder: Group,
     offset: i64,
 }

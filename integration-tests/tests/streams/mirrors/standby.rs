@@ -127,3 +127,23 @@ fn tls_without_trust_is_a_warning() {
         assert!(findings.contains(advice), "{advice}: {findings}");
     }
 }
+
+#[test]
+fn a_topic_that_is_restored_from_the_backup_of_the_standby_is_writable_and_mirrored() {
+    let (a, b, folder) = (Site::ours("a"), Site::ours("b"), tempfile::tempdir().unwrap());
+    let backups = folder.path().join("backups").display().to_string();
+    a.create_topic("orders", 1);
+    a.send("orders", 0, "first");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["order*"], "readOnly": true}));
+    b.wait_for("orders", 1);
+    b.ok(&format!("backup create {backups}"), "");
+    let restore = format!("backup restore {backups} --topic orders");
+    b.fails(&restore, "", &["the mirror `m`", "read-only"]);
+
+    let plan = printed(&a.run(&format!("{restore} --as orders-old --dry-run"), ""));
+    assert!(plan.contains("mirror m of site b"), "{plan}");
+    a.ok(&format!("{restore} --as orders-old"), "");
+    a.send("orders-old", 0, "second");
+    b.wait_for("orders-old", 2);
+    assert_eq!(b.texts("orders-old"), [["first", "second"]]);
+}

@@ -12,6 +12,7 @@ export default {
     running: "Running",
     waiting: "Blocked",
     paused: "Paused",
+    following: "Following",
   },
 
   revision: (revision: number, time: string) => `Revision ${revision}, saved ${time}`,

@@ -14,6 +14,7 @@ export default {
     running: "运行中",
     waiting: "受阻",
     paused: "已暂停",
+    following: "跟随中",
   },
 
   revision: (revision, time) => `版本 ${revision}，保存于 ${time}`,

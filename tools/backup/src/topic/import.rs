@@ -24,6 +24,9 @@ const REQUEST_BYTES: usize = 256 << 10;
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
 /// The queue id under which the master keeps the cursor of delayed messages.
 const DELAYED: i32 = -1;
+/// The properties that make a message a mirror's copy. A mirror would not copy a restored message that has them.
+const MIRROR_MARKS: [&str; 5] =
+    ["MIRROR_FROM", "MIRROR_PATH", "MIRROR_ORIGIN", "MIRROR_STORED", protocol::mirrors::MOVED];
 
 /// Blocking requests to the cluster.
 #[derive(Debug)]
@@ -132,6 +135,9 @@ impl<'a> Importer<'a> {
     fn properties(&self, queue_id: i32, record: &Record<'_>) -> Vec<u8> {
         let (mut text, TopicOptions { topic, target, .. }) =
             (record.properties.to_vec(), self.options);
+        for mark in MIRROR_MARKS {
+            properties::remove(&mut text, mark);
+        }
         if queue_id == DELAYED {
             properties::set(&mut text, property::REAL_TOPIC, target.as_bytes());
         }

@@ -6,7 +6,8 @@ use admin::Admin;
 use admin::cluster::{Master, body};
 use admin::query::{is_compacted, message_count};
 use admin::topics::TopicSpec;
-use protocol::attributes::QUEUE_TYPE;
+use admin::topics::receivers::Receivers;
+use protocol::attributes::{MIRROR_READ_ONLY, QUEUE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::reply::ReplyCode;
@@ -67,6 +68,12 @@ pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candid
             reply => Some(body::<GroupStatus>(&reply?)?.phase),
         };
         let config = runtime.block_on(cluster.topic_config(&master.address, topic))?;
+        if let Some(mirror) = config.as_ref().and_then(|it| it.attributes.get(MIRROR_READ_ONLY)) {
+            return Err(Error::Invalid(format!(
+                "the mirror `{mirror}` keeps `{topic}` read-only; restore the topic at the mirror's source, or choose \
+                 another name with --as"
+            )));
+        }
         candidates.push(Candidate { master, phase, config });
     }
     Ok(candidates)
@@ -98,7 +105,7 @@ impl<'a> Target<'a> {
                 options.target
             )));
         }
-        let (created, differences) = (Vec::new(), BTreeSet::new());
+        let (created, differences) = (Vec::new(), receivers(connection, sources, &begun, options)?);
         let mut target = Self { importers: Vec::new(), created, other_messages, differences };
         let mut single = begun.iter().flatten().map(|it| it.master.clone()).next();
         for (index, (source, begun)) in sources.iter().zip(begun).enumerate() {
@@ -130,6 +137,7 @@ impl<'a> Target<'a> {
         options: &TopicOptions,
     ) -> Result<(), Error> {
         let (name, mut config) = (&options.target, source.config.clone());
+        config.attributes.remove(MIRROR_READ_ONLY);
         if let Some(mapping) = &source.state.mapping {
             (config.read_queue_nums, config.write_queue_nums) =
                 (mapping.total_queues, mapping.total_queues);
@@ -203,6 +211,33 @@ fn earlier_run<'a>(
         }
     }
     Ok(None)
+}
+
+/// Says what acts on the restored messages, and refuses to schedule delayed messages that may still be waiting.
+fn receivers(
+    Connection { cluster, runtime }: &Connection,
+    sources: &[Source<'_>],
+    begun: &[Option<Importer<'_>>],
+    TopicOptions { target: topic, append, with_delayed, .. }: &TopicOptions,
+) -> Result<BTreeSet<String>, Error> {
+    let admin = Admin::from(cluster.clone());
+    let Receivers { readers, delayed } = runtime.block_on(Box::pin(admin.receivers(topic)))?;
+    let is_first_run = begun.iter().all(Option::is_none);
+    if *with_delayed && !append && is_first_run && delayed > 0 {
+        for source in sources {
+            if source.due_by(i64::MAX)? > 0 {
+                return Err(Error::Invalid(format!(
+                    "{delayed} delayed messages still wait for `{topic}`, and those of the backup may be the same; \
+                     nothing was changed. Leave out --with-delayed, or add --append to schedule them in addition"
+                )));
+            }
+        }
+    }
+    let readers = Vec::from_iter(readers).join(", ");
+    let sentence = format!(
+        "the restored messages count as new for {readers}, even if these have processed them before; use --as to avoid that"
+    );
+    Ok((!readers.is_empty()).then_some(sentence).into_iter().collect())
 }
 
 /// The number of messages in the topic that no earlier run of this restore has stored.

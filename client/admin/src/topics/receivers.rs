@@ -1,0 +1,63 @@
+//! Finds what acts on the messages that are added to a topic, for the plan of a restore.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::waiting::Waiting;
+use crate::archives::{Archive, bus_topic};
+use crate::error::Error;
+use crate::handle::Admin;
+use crate::mirrors;
+use crate::scaling::flows::Configuration;
+
+/// The bus that exists without a record.
+const DEFAULT_BUS: &str = "default";
+
+/// The state of a topic's name, which can outlast the topic.
+#[derive(Debug, Default)]
+pub struct Receivers {
+    /// The rules, flows, archives and mirrors that read the topic, each as a noun phrase.
+    pub readers: BTreeSet<String>,
+    /// The delayed messages that wait for the topic.
+    pub delayed: i64,
+}
+
+impl Admin {
+    /// The topic need not exist.
+    pub async fn receivers(&self, topic: &str) -> Result<Receivers, Error> {
+        let (cluster, mut readers) = (&self.cluster, BTreeSet::new());
+        let masters = cluster.masters().await?;
+        for master in &masters {
+            let registered = mirrors::registered(cluster, &master.address, Some(topic)).await?;
+            let reading = registered.iter().flatten().filter(|it| mirrors::needs(it, topic));
+            readers.extend(reading.map(|it| format!("the {}", mirrors::title(it))));
+        }
+        let stored = Configuration::read(cluster, &cluster.info().await?).await?;
+        let buses = stored.buses.keys().map(String::as_str).chain([DEFAULT_BUS]);
+        let buses: Vec<&str> = buses.filter(|it| bus_topic(&stored, it) == topic).collect();
+        readers.extend(buses.iter().map(|it| format!("the rules of the bus `{it}`")));
+        let archives = Archive::all(&stored)?.into_iter().filter(|it| it.bus_topic == topic);
+        readers.extend(archives.map(|it| format!("the archive `{}`", it.name)));
+        for flow in &stored.flows {
+            let text = flow.record["definition"].as_str().unwrap_or_default();
+            let source = serde_json::from_str::<Value>(text).unwrap_or_default()["source"].take();
+            if mentions(&source["config"], &|it| it == topic || buses.contains(&it)) {
+                readers.insert(format!("the flow `{}`", flow.name));
+            }
+        }
+        Ok(Receivers {
+            readers,
+            delayed: Waiting::count(cluster, &masters, &[topic]).await.delayed,
+        })
+    }
+}
+
+fn mentions(value: &Value, is_name: &dyn Fn(&str) -> bool) -> bool {
+    match value {
+        Value::String(text) => is_name(text),
+        Value::Array(items) => items.iter().any(|it| mentions(it, is_name)),
+        Value::Object(fields) => fields.values().any(|it| mentions(it, is_name)),
+        _ => false,
+    }
+}
