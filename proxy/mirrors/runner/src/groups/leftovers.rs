@@ -40,6 +40,8 @@ struct Leftovers {
 struct Survey {
     backfill: Backfill,
     dead_letters: DeadLetters,
+    /// Whether the last pass has left late copies to be made.
+    is_backfill_pending: bool,
     /// The warnings of `untranslated`, and the time at which they are renewed.
     untranslated: Vec<String>,
     count_ms: i64,
@@ -103,7 +105,12 @@ impl Survey {
     async fn pass(&mut self, context: &Context, writes: bool) -> Leftovers {
         let (topics, catalog) = (context.topics(), Catalog::default());
         let mut leftovers = Leftovers::default();
-        if let Err(error) = self.copy_retries(context, writes, &mut leftovers).await {
+        let copied = self.copy_retries(context, writes, &mut leftovers).await;
+        if std::mem::replace(&mut self.is_backfill_pending, copied.is_err()) && copied.is_ok() {
+            // The source may have settled a dead letter before its late copy arrived.
+            self.dead_letters = DeadLetters::default();
+        }
+        if let Err(error) = copied {
             leftovers.failures.push(format!(
                 "Cannot check whether the target has the older retries and dead letters of added topics: {error}."
             ));
