@@ -3,21 +3,21 @@
 mod effects;
 mod location;
 mod restore;
+mod terminal;
 mod topic;
 
 use std::io::Write;
 
-use ::backup::{CreateOptions, Manifest, Observer, Repository, Selection};
+use ::backup::{CreateOptions, Manifest, Repository, Selection};
 use anyhow::{Result, bail};
-use cli::failure::Failure;
 use cli::notice;
 use cli::output::{Format, Table};
-use cli::progress::Progress;
 use cli::time::{self, Moment};
 use remoting::clock;
 use serde_json::json;
 
 use location::LocationFlags;
+use terminal::{EVENT_KEY, count, observed, size, size_cell, with_status};
 
 /// Back up a running cluster, and restore its brokers.
 #[derive(Debug, clap::Args)]
@@ -91,8 +91,6 @@ struct Delete {
     #[arg(short, long, help_heading = "Changes")]
     yes: bool,
 }
-
-const EVENT_KEY: &str = "a backup does not contain the proxies' key file (events.key, or eventKeyFile). Without that file, the credentials of event connections and webhooks must be entered again after a restore";
 
 /// This function blocks without yielding, so Ctrl-C ends the process with a failure status.
 pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
@@ -227,57 +225,4 @@ fn delete(args: Delete, output: Format, out: &mut dyn Write) -> Result<()> {
     let freed = observed(|observer| ::backup::delete(&repository, &plan, observer))?;
     let message = format!("deleted {which}, kept {} and freed {}", plan.remaining, size(freed));
     Ok(output.print_change(!plan.ids.is_empty() || freed > 0, &message, out)?)
-}
-
-/// Shows the progress of an operation in MiB, and its warnings.
-struct Terminal(Progress);
-
-impl Observer for Terminal {
-    fn step(&self, label: &str) {
-        self.0.label(label);
-    }
-
-    fn bytes(&self, done: u64, total: u64) {
-        self.0.set(done >> 20, Some(total.div_ceil(1 << 20)));
-    }
-
-    fn warn(&self, warning: &str) {
-        notice(&format!("warning: {warning}"));
-    }
-}
-
-/// Runs an operation on a thread outside the runtime of the command line, and reports its progress.
-fn observed<T: Send>(
-    operation: impl FnOnce(&dyn Observer) -> Result<T, ::backup::Error> + Send,
-) -> Result<T> {
-    let terminal = Terminal(Progress::start("reading the list of backups"));
-    let result = std::thread::scope(|threads| threads.spawn(|| operation(&terminal)).join());
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(with_status)
-}
-
-/// Converts an error to the failure that has its exit status.
-fn with_status(error: ::backup::Error) -> anyhow::Error {
-    use ::backup::Error::{Cluster, Invalid, NotFound};
-    match error {
-        Invalid(text) => Failure::Wrong(text).into(),
-        NotFound(text) => Failure::NotFound(text).into(),
-        Cluster(error) => Failure::Admin(error).into(),
-        error => error.into(),
-    }
-}
-
-fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-fn size_cell(bytes: u64, output: Format) -> serde_json::Value {
-    if output.is_for_people() { json!(size(bytes)) } else { json!(bytes) }
-}
-
-fn size(bytes: u64) -> String {
-    let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-    match units.into_iter().find(|(_, bits)| bytes >> bits > 0) {
-        Some((unit, bits)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << bits) as f64),
-        None => format!("{bytes} bytes"),
-    }
 }

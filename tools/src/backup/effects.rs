@@ -2,7 +2,7 @@
 
 use backup::{Counts, Definition, Effects, RestorePlan};
 
-use super::EVENT_KEY;
+use super::terminal::EVENT_KEY;
 
 /// The data that is lost, or may be.
 pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String> {

@@ -8,7 +8,7 @@ use backup::{Location, Repository};
 use cli::failure::Failure;
 use protocol::{java_properties, text};
 
-use super::with_status;
+use super::terminal::with_status;
 
 const ACCESS_KEY: &str = "objectStoreAccessKey";
 /// The variables of the AWS tools, which apply to `s3://` if the keys are not set.

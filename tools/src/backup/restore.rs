@@ -13,7 +13,8 @@ use remoting::clock;
 use store::tier::SingleBroker;
 
 use super::location::LocationFlags;
-use super::{effects, observed, size, topic, with_status};
+use super::terminal::{observed, size, with_status};
+use super::{effects, topic};
 use crate::restored::{RestoredBroker, name_advice};
 
 #[derive(Debug, clap::Args)]

@@ -10,7 +10,7 @@ use cli::output::Format;
 use cli::{notice, time};
 
 use super::effects::{counted, damage};
-use super::{count, observed, size};
+use super::terminal::{count, observed, size};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "topic-flags")]

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use worker::Queue;
 
 use crate::bandwidth::Share;
-use crate::followers::Configurations;
+use crate::followers::cache::Configurations;
 use crate::meter::{Counters, Problems};
 use crate::record::{HomeCluster, Mirror};
 use crate::site::Site;

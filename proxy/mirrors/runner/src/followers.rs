@@ -4,6 +4,7 @@
 //! stores how far the source's rules have come (`positions`). A promotion stops them (`handover`), and every switch gives
 //! the rest of their work to the target (`takeover`).
 
+pub(crate) mod cache;
 pub(crate) mod configuration;
 mod definitions;
 mod handover;
@@ -18,7 +19,7 @@ use remoting::clock;
 
 use crate::context::Context;
 use crate::record::Host;
-pub(crate) use configuration::{Configurations, announce};
+pub(crate) use configuration::announce;
 pub(crate) use handover::Stopper;
 
 pub(crate) const TASK: &str = "followers";

@@ -36,6 +36,7 @@ mod supervisor;
 mod switch;
 mod table;
 mod users;
+mod wording;
 
 pub use flows::{Flows, Goal, Standby};
 pub use record::{HomeCluster, Host, Identity, Mirror, Settings, Switch};

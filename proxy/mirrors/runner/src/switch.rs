@@ -21,7 +21,7 @@ use crate::gauge::{self, Gauge};
 use crate::lag::{Effort, Positions};
 use crate::record::Host;
 use crate::{checkpoints, discovery, followers, groups, held, removal};
-pub(crate) use drain::{list, preview};
+pub(crate) use drain::preview;
 use journal::Journal;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

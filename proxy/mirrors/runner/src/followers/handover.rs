@@ -17,7 +17,7 @@ use super::positions::Positions;
 use super::takeover::Work;
 use crate::context::Context;
 use crate::site::unless_denied;
-use crate::switch::list;
+use crate::wording::list;
 
 /// Readers that are told to stop finish their deliveries and commit within this time.
 const SETTLING: Duration = Duration::from_millis(2500);

@@ -14,7 +14,7 @@ use super::configuration::{bus_topic, change, get};
 use super::positions::{Positions, retry_group};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link, Topics};
-use crate::switch::list;
+use crate::wording::list;
 use crate::{checkpoints, discovery};
 
 /// The work that a switch would pass to the target now.

@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::flows::{Flows, Standby};
 use crate::gauge::Gauge;
 use crate::lag::Positions;
+use crate::wording::{NAMES_MAX, list};
 use crate::{discovery, followers, groups, held};
 
 /// The time that the tasks get to reach the ends that a round has read.
@@ -23,8 +24,6 @@ const CATCH_UP: Duration = Duration::from_millis(400);
 const QUIET_MS: i64 = 3000;
 /// A transaction or a delayed message can enter its queue between two questions of one round.
 const CLEAR_ROUNDS: u32 = 2;
-/// The number of names in one blocker.
-const NAMES_MAX: usize = 5;
 /// The number of warnings about single topics.
 const WARNINGS_MAX: usize = 20;
 /// The time limit of a dry run.
@@ -249,14 +248,5 @@ impl<'a> Drain<'a> {
                 list(&names)
             )
         })
-    }
-}
-
-/// Lists the first names, and counts the others.
-pub(crate) fn list(names: &[String]) -> String {
-    let shown: Vec<String> = names.iter().take(NAMES_MAX).map(|name| format!("`{name}`")).collect();
-    match names.len() - shown.len() {
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
     }
 }
