@@ -102,5 +102,9 @@ pub(crate) enum Feature {
     Standby,
 }
 
-pub(crate) static FEATURES: &[(&str, Feature)] =
-    &[("tiered", Feature::Tiered), ("replicas", Feature::Replicas), ("standby", Feature::Standby)];
+/// Each with the percentage of seeds that select it. Features with more processes cost more time.
+pub(crate) static FEATURES: &[(&str, Feature, u32)] = &[
+    ("tiered", Feature::Tiered, 60),
+    ("replicas", Feature::Replicas, 20),
+    ("standby", Feature::Standby, 40),
+];

@@ -64,7 +64,7 @@ pub(crate) fn run(
         kinds = kinds.choose_multiple(&mut random, TOPICS).copied().collect();
     }
     let (mut features, are_named) = settings.rows(FEATURES, |it| it.0);
-    features.retain(|_| are_named || random.random_ratio(3, 5));
+    features.retain(|it| are_named || random.random_ratio(it.2, 100));
     history.kinds = kinds.iter().map(|it| it.name).chain(features.iter().map(|it| it.0)).collect();
     // The claim outlives the processes.
     let (first_port, _claim) = free_ports()?;
