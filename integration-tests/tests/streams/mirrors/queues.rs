@@ -106,3 +106,17 @@ fn offsets_are_found_without_the_table_and_missing_permissions_at_the_target_are
     a.mirror("out", a.local(), b.remote(), json!({"topics": ["stock"]}));
     a.wait_for_status("out", |it| it["problems"].to_string().contains("settings of groups"));
 }
+
+#[test]
+fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
+    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    a.ok("topic create steps --static --queues 2", "");
+    let send = || a.ok("pub steps", "0\n1\n2\n3\n");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
+    send();
+    b.wait_for("steps", 4);
+    a.ok("admin remappingStaticTopic -b broker-b -t steps", "");
+    send();
+    b.wait_for("steps", 8);
+    b.wait_for_status("m", |it| it["skippedMessages"] == 0 && it["problems"] == json!([]));
+}

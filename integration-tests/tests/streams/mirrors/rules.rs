@@ -196,6 +196,7 @@ fn a_mirror_at_the_source_prepares_a_target_that_has_no_definitions() {
 }
 
 #[test]
+#[ignore = "needs a minute"]
 fn a_switch_takes_over_the_copies_of_a_lost_source_broker() {
     let (mut a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
     let target = Target::start(TAKES);

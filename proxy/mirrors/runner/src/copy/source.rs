@@ -22,6 +22,8 @@ const SUSPEND: i32 = 2;
 /// Long polls wait for this time and up to `POLL_SPREAD_MS` more. Brokers close connections that are idle for 120 s.
 const POLL_MIN: Duration = Duration::from_secs(80);
 const POLL_SPREAD_MS: u64 = 30_000;
+/// After `remappingStaticTopic`, a queue continues at a multiple of this offset.
+const REMAPPING_BLOCK: i64 = 10_000;
 /// If the clock of a new master is behind, the messages of this period are copied again rather than lost.
 const SKEW_MAX_MS: i64 = 10_000;
 
@@ -161,6 +163,19 @@ impl<'t> Source<'t> {
         let Ok(backend) = self.site.backend() else { return false };
         let Ok(Some(config)) = backend.topic(&self.queue.topic).await else { return false };
         config.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION")
+    }
+
+    /// Whether the offsets `from..until` never had messages, because `remappingStaticTopic` has moved the queue there.
+    pub(super) async fn is_jump(&self, from: i64, until: i64) -> Result<bool, Failed> {
+        let is_static = self.context.topics().values().any(|topic| {
+            topic.is_static && topic.links.iter().any(|link| link.source == *self.queue)
+        });
+        if !is_static || until % REMAPPING_BLOCK != 0 {
+            return Ok(false);
+        }
+        let Queue { topic, broker, id } = self.queue;
+        let request = GetMinOffset { topic: topic.clone(), queue_id: *id };
+        Ok(self.site.ask(broker, &request).await?.0.offset <= from)
     }
 
     /// New messages at old offsets are recognized by their store time. `differs` says that one is at `last.offset`.

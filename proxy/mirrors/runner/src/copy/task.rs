@@ -133,6 +133,12 @@ impl<'t> Task<'t> {
             }
             Exit::Gap { until } => {
                 Box::pin(self.require_master()).await?;
+                let is_jump = Box::pin(self.source.is_jump(session.position.next, until)).await;
+                if is_jump.map_err(|it| self.source_fault(it))? {
+                    let passed =
+                        Checkpoint { next: until, blocked: None, ..session.position.clone() };
+                    return session.slot.write(passed).await.map(drop).map_err(Fault::state);
+                }
                 *is_compacted = Box::pin(self.source.is_compacted()).await;
                 if *is_compacted { Ok(()) } else { Box::pin(session.meet_gap(until)).await }
             }
