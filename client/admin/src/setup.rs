@@ -8,7 +8,7 @@ use protocol::body::{
 };
 use protocol::internal::is_of_proxies;
 use protocol::reply::ReplyCode;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::PolicyEntry;
 use crate::cluster::{Cluster, Master};
@@ -42,10 +42,20 @@ pub struct Topic {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
     /// For a static topic, the broker group of each queue.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "static_queues")]
     pub static_queues: Vec<String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
+}
+
+fn static_queues<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let queues = Vec::<String>::deserialize(deserializer)?;
+    if queues.is_empty() || queues.iter().any(|it| it.trim().is_empty()) {
+        return Err(serde::de::Error::custom(
+            "`staticQueues` must name the broker group of each queue; remove the field for an ordinary topic",
+        ));
+    }
+    Ok(queues)
 }
 
 impl Default for Topic {
@@ -220,11 +230,11 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
     Ok(Partial { value: export.value.without_event_runtime(), ..export })
 }
 
-/// The broker group of each queue of a static topic. The name is empty if no master knows the queue.
+/// The broker group of each queue of a static topic. The name is `?` if no master knows the queue.
 fn leaders(mappings: &[TopicQueueMappingDetail]) -> Vec<String> {
     let leader = |queue: i32| {
         let known = mappings.iter().filter_map(|it| it.hosted_queues.get(&queue)?.last());
-        known.max_by_key(|last| last.r#gen).map(|last| last.bname.clone()).unwrap_or_default()
+        known.max_by_key(|last| last.r#gen).map_or("?", |last| last.bname.as_str()).to_owned()
     };
     let total = mappings.iter().map(|it| it.total_queues).max().unwrap_or(0);
     (0..total.min(u16::MAX.into())).map(leader).collect()
@@ -262,6 +272,15 @@ async fn add_users(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn static_queues_need_the_names_of_broker_groups() {
+        let parse = |list| toml::from_str::<Setup>(&format!("[topics.t]\nstaticQueues = {list}"));
+        for list in ["[]", r#"[""]"#, r#"["a", " "]"#] {
+            assert!(parse(list).unwrap_err().to_string().contains("`staticQueues` must name"));
+        }
+        assert_eq!(parse(r#"["a", "?"]"#).unwrap().topics["t"].static_queues, ["a", "?"]);
+    }
 
     #[test]
     fn a_retry_policy_is_exported_and_stays_where_a_file_has_none() {
