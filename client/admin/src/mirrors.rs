@@ -144,10 +144,15 @@ pub(crate) async fn describe_uncopied(
     };
     let counts = uncopied(cluster, address, &mirrors, (topic, queues)).await?;
     let behind = mirrors.iter().zip(counts).filter(|it| it.1 > 0);
-    let describe = |(mirror, count): (&Registration, i64)| {
-        format!("in {topic} on {broker}, {count} messages for the {}", title(mirror))
-    };
-    Ok(behind.map(describe).collect())
+    Ok(behind.map(|(mirror, count)| describe_count(mirror, (topic, broker), count)).collect())
+}
+
+pub(crate) fn describe_count(
+    mirror: &Registration,
+    (topic, broker): (&str, &str),
+    count: i64,
+) -> String {
+    format!("in {topic} on {broker}, {count} messages for the {}", title(mirror))
 }
 
 /// The hazard of removing all messages of these topics. Other hazards name a master that does not answer.

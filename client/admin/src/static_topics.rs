@@ -3,18 +3,21 @@
 pub(crate) mod import;
 pub mod layout;
 pub mod mappings;
+pub(crate) mod uncopied;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::body::TopicConfigAndMappingSerializeWrapper;
 use protocol::header::offset::{GetMaxOffset, QueryConsumerOffset};
 use protocol::perm;
+use protocol::reply::ReplyCode;
 use remoting::clock;
 use serde::Serialize;
 
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::mirrors::describe_count;
 use crate::query::{backlog, is_compacted};
 use crate::topics::{TopicPlan, TopicSpec};
 use layout::take_emptiest;
@@ -205,7 +208,14 @@ impl Admin {
             topics: vec![topic.clone()],
             places: vec![format!("the unread messages of {topic} on {group}")],
         });
-        let hazards = Vec::from_iter(hidden);
+        let mut hazards = Vec::from_iter(hidden);
+        let counts = match Box::pin(uncopied::count(&self.cluster, &mappings, &group)).await {
+            Err(error) if error.is(ReplyCode::NoPermission) => Vec::new(),
+            counts => counts?,
+        };
+        let behind = counts.iter().filter(|it| it.1 > 0);
+        let places = behind.map(|(mirror, count)| describe_count(mirror, (&topic, &group), *count));
+        hazards.extend(Hazard::if_any(places, |places| Hazard::UncopiedMessages { places }));
         Ok(ForgetPlan { segments, unread, hazards, topic, group, admin: self.clone() })
     }
 

@@ -14,6 +14,8 @@ use super::group::Group;
 use super::report::{Dependent, DependentKind, Handling, Rows};
 use crate::error::Error;
 use crate::mirrors::{self, NO_TOPIC, needs, position};
+use crate::static_topics::mappings::Mappings;
+use crate::static_topics::uncopied;
 
 const ADVICE: &str = "it must copy the rest and release the group; resume it if it is paused, or run `ferromq broker \
                       forget-mirror` if its site is lost";
@@ -89,7 +91,13 @@ pub(super) async fn add_rows(
         return Ok(());
     }
     let (all, mut totals) = (source.topics().await?, vec![0; holding.len()]);
-    // The positions in a static topic are registered at the group that has its queues now.
+    for topic in all.topic_queue_mapping_detail_map.keys() {
+        let mappings = Box::pin(Mappings::read(&source.cluster, topic)).await?;
+        let counts = Box::pin(uncopied::count(&source.cluster, &mappings, &source.name)).await?;
+        for (total, mirror) in totals.iter_mut().zip(&holding) {
+            *total += counts.iter().find(|it| it.0.id == mirror.id).map_or(0, |it| it.1);
+        }
+    }
     let is_counted = |topic: &&String| {
         !all.topic_queue_mapping_detail_map.contains_key(*topic)
             && !crate::figures::is_system_topic(info, topic)

@@ -74,6 +74,33 @@ fn plans_at_the_source_name_a_mirror_until_it_is_forgotten_or_deleted() {
 }
 
 #[test]
+fn plans_count_the_uncopied_messages_of_a_static_topic() {
+    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    a.ok("topic create steps --static --queues 1", "");
+    a.ok("pub steps copied", "");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
+    b.wait_for("steps", 1);
+    b.ok("mirror pause m", "");
+    let mut sent = 1;
+    a.wait("the pause", || {
+        a.ok("pub steps uncopied", "");
+        sent += 1;
+        (sent - b.end("steps", 0) >= 3).then_some(())
+    });
+    // The mirror may have copied a message before it stopped.
+    let has_count = |plan: &str, before: &str, after: &str| {
+        let count = sent - b.end("steps", 0);
+        let words = Vec::from_iter(plan.split_whitespace()).join(" ");
+        words.contains(&format!("{before} {count} {after}"))
+    };
+    wait_for_plan(&a, RETIRE, |it| has_count(it, "mirror m of site b", "wait"));
+    a.ok("topic move steps --from broker-a --to broker-b --yes", "");
+    wait_for_plan(&a, RETIRE, |it| has_count(it, "mirror m of site b", "wait"));
+    let forget = "topic move steps --forget broker-a";
+    wait_for_plan(&a, forget, |it| has_count(it, "on broker-a,", "messages for the mirror m"));
+}
+
+#[test]
 fn the_documented_permissions_suffice_to_register_and_a_switch_ends_the_protection() {
     let (a, b) = (Site::ours_with_acl("a", &[]), Site::ours("b"));
     a.create_topic("orders", 1);
