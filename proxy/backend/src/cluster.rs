@@ -8,7 +8,9 @@ use std::thread::ThreadId;
 use std::time::Duration;
 
 use auth::{Access, Asks, Credentials, Mode};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
+use protocol::body::known_groups::KnownGroups;
 use protocol::body::{ClusterInfo, SubscriptionGroupConfig, TopicConfig, TopicRouteData};
 use protocol::fields::Sink as _;
 use protocol::frame::Command;
@@ -121,6 +123,8 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const MASTER_REFRESH_PERIOD: Duration = Duration::from_secs(1);
 /// How long a send or an acknowledgement is retried while its broker group has no master.
 const NO_MASTER_TIMEOUT: Duration = Duration::from_millis(500);
+/// A hanging master must not delay the broker table, which names its successor.
+const KNOWN_GROUPS_TIMEOUT: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 impl Cluster {
@@ -357,7 +361,32 @@ impl Cluster {
             Some(table) => table,
             None => self.routed_brokers().await?,
         };
+        Box::pin(self.remove_former_groups(&table)).await;
         Ok(self.directory.lock().merge(table, clock::instant()))
+    }
+
+    /// Removes the unlisted groups that were retired or forgotten from the directory, because they will not register again.
+    async fn remove_former_groups(&self, table: &Brokers) {
+        let unlisted = self.directory.lock().unlisted(table);
+        if unlisted.is_empty() || self.is_proxied {
+            return;
+        }
+        let code = RequestCode::GetKnownGroups.to_wire();
+        let mut calls = Vec::new();
+        for address in table.values().filter_map(|it| it.broker_addrs.get(&0)) {
+            let request = Command::request(code, &protocol::header::Empty {});
+            let call = self.pool.call(address, request, ANSWER_TIMEOUT);
+            calls.push(tokio::time::timeout(KNOWN_GROUPS_TIMEOUT, call));
+        }
+        for reply in join_all(calls).await.into_iter().flatten().flatten() {
+            let known =
+                successful(reply).and_then(|it| read::<KnownGroups>(&it)).unwrap_or_default();
+            for name in &unlisted {
+                if known.groups.get(name).is_some_and(|it| it.has_left()) {
+                    self.directory.lock().remove(name);
+                }
+            }
+        }
     }
 
     /// Returns `None` if the credentials for another cluster allow only the use of topics, or if its proxy does

@@ -24,6 +24,15 @@ impl BrokerDirectory {
         let all = self.0.iter().map(|(name, (broker, _))| (name.clone(), broker.clone()));
         Some(all.collect()).filter(|all: &Brokers| !all.is_empty())
     }
+
+    /// The known brokers that a nameserver's table lacks.
+    pub(crate) fn unlisted(&self, table: &Brokers) -> Vec<String> {
+        self.0.keys().filter(|name| !table.contains_key(*name)).cloned().collect()
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
 }
 
 #[cfg(test)]

@@ -158,13 +158,12 @@ fn a_replay_and_an_export_of_an_archive_need_every_group() {
     send_orders(stage.brokers["b"].1, 10..20);
     stage.kill("b");
     let export = format!("archive export whole {}", stage.path("export"));
-    // Until the proxy has read the nameserver again, the export fails because it cannot connect.
+    assert!(printed(&shell.run("archive show whole", "")).contains("on b are not counted"));
     wait_until("the name of the missing group", || {
         let output = shell.run(&export, "");
         assert!(!output.status.success(), "{}", printed(&output));
         printed(&output).contains("broker forget b")
     });
-    assert!(printed(&shell.run("archive show whole", "")).contains("on b are not counted"));
     site.start_replay("again", "whole", 0..remoting::clock::now_ms() + 1000);
     shell.wait_for("again", 10);
     assert!(!site.has_replayed("again"));

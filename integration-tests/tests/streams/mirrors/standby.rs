@@ -95,6 +95,8 @@ fn users_follow_the_source_and_leave_those_of_the_target_alone() {
     b.apply(json!({"connections": [{"name": "a", "auth": auth}]}));
     wait_for("first", true);
     b.wait_for_status("m", warns("`shared`"));
+    let checks = b.ok("mirror check m", "");
+    assert!(checks.contains("`shared`") && !checks.contains("`shop`"), "{checks}");
 
     a.ok("admin updateUser -c DefaultCluster -u shop -p second", "");
     wait_for("second", true);

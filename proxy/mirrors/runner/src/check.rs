@@ -1,5 +1,6 @@
 //! Tests a definition against the two clusters, and chooses the home broker of a new mirror. Nothing is copied.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,9 +59,11 @@ pub(crate) async fn identity(
     Ok(Identity { id: format!("{id:016x}"), created_ms, home, home_cluster, moving: None })
 }
 
+/// `created` are the users that the mirror has created at the target.
 pub(crate) async fn check(
     connectors: &Arc<connector::Context>,
     definition: &Definition,
+    created: &BTreeSet<String>,
     shutdown: &Shutdown,
 ) -> Vec<Check> {
     let sites = Sites::new(connectors, definition, shutdown);
@@ -83,7 +86,7 @@ pub(crate) async fn check(
     let Ok(names) = names else { return checks };
     if is_reached {
         checks.push(result("clusters", Box::pin(sites.test_pair()).await));
-        checks.extend(Box::pin(sites.test_options(definition)).await);
+        checks.extend(Box::pin(sites.test_options(definition, created)).await);
     }
     let (names, of_groups): (Vec<&String>, Vec<_>) =
         names.iter().partition(|name| definition.has_topic(name));
@@ -144,7 +147,11 @@ impl Sites {
         ))
     }
 
-    async fn test_options(&self, definition: &Definition) -> Vec<Check> {
+    async fn test_options(
+        &self,
+        definition: &Definition,
+        created: &BTreeSet<String>,
+    ) -> Vec<Check> {
         let (Self { source, target, .. }, mut checks) = (self, Vec::new());
         if definition.read_only {
             let supported = limited(target, read_only::check_target(target)).await;
@@ -154,7 +161,7 @@ impl Sites {
         if !definition.users.is_empty() {
             checks.push(result(
                 "users",
-                limited(source, users::test(source, target, definition)).await,
+                limited(source, users::test(source, target, definition, created)).await,
             ));
         }
         checks

@@ -1,6 +1,6 @@
 //! The runner of one proxy: it runs this proxy's share of all mirrors, and answers requests about any mirror.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use mirror::definition::Definition;
@@ -19,7 +19,7 @@ use crate::site::Site;
 use crate::supervisor::{self, Shared};
 use crate::{
     check, checkpoints, cleanup, discovery, earlier, gaps, registrar, registration, removal,
-    roster, status, switch,
+    roster, status, switch, users,
 };
 
 /// Runs mirrors. Without mirrors it sends no request.
@@ -117,9 +117,15 @@ impl Runner {
         Box::pin(earlier::warning(&target, definition)).await
     }
 
-    /// Tests the connections and the permissions that a mirror needs, without copying a message.
-    pub async fn check(&self, definition: &Definition) -> Vec<Check> {
-        Box::pin(check::check(&self.connectors, definition, &self.shutdown)).await
+    /// Tests the connections and the permissions that a mirror needs, without copying a message. `stored` is the mirror
+    /// with this name, if it exists.
+    pub async fn check(&self, definition: &Definition, stored: Option<&Mirror>) -> Vec<Check> {
+        let mut created = BTreeSet::new();
+        if let Some(mirror) = stored.filter(|_| !definition.users.is_empty()) {
+            let Instance { context, .. } = self.instance(mirror);
+            created = status::limited(users::created(&context)).await.unwrap_or_default();
+        }
+        Box::pin(check::check(&self.connectors, definition, &created, &self.shutdown)).await
     }
 
     /// Returns the state of a mirror in the whole cluster. It waits at most a second for the source.

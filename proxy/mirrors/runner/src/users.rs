@@ -61,11 +61,18 @@ pub(crate) async fn finish(context: &Context, is_failover: bool) -> Option<Strin
     outcome.unwrap_or_else(|_| Some("the last changes of users may not be copied".to_owned()))
 }
 
+/// The users that the mirror has created at the target.
+pub(crate) async fn created(context: &Context) -> worker::Result<BTreeSet<String>> {
+    let rows = context.home.scan(KEY_PREFIX).await?;
+    Ok(rows.iter().map(|(key, _)| key[KEY_PREFIX.len()..].to_owned()).collect())
+}
+
 /// Tests that the mirror can read the users and their secrets. It changes nothing.
 pub(crate) async fn test(
     source: &Site,
     target: &Site,
     definition: &Definition,
+    created: &BTreeSet<String>,
 ) -> worker::Result<String> {
     let (wanted, mut warnings) = selected(definition, source, target, &list(source).await?)?;
     let present = list(target).await?;
@@ -73,7 +80,8 @@ pub(crate) async fn test(
     if !hidden.is_empty() {
         return Err(without_secrets(source, &hidden).into());
     }
-    let existing: Vec<_> = wanted.keys().filter(|name| present.has(name)).collect();
+    let existing: Vec<_> =
+        wanted.keys().filter(|name| present.has(name) && !created.contains(*name)).collect();
     if !existing.is_empty() {
         warnings.push(format!(
             "the target has {}, and the mirror changes only the users that it has created",
@@ -104,9 +112,8 @@ impl Copier {
             (context.definition(), &*context.source, &*context.target);
         let (at_source, at_target) = (list(source).await?, list(target).await?);
         let (wanted, mut warnings) = selected(definition, source, target, &at_source)?;
-        let rows = context.home.scan(KEY_PREFIX).await?;
-        let created: BTreeSet<&str> =
-            rows.iter().map(|(key, _)| &key[KEY_PREFIX.len()..]).collect();
+        let noted = created(context).await?;
+        let created: BTreeSet<&str> = noted.iter().map(String::as_str).collect();
         let (mut foreign, mut hidden, mut failure) = (Vec::new(), Vec::new(), None);
         for (name, account) in &wanted {
             let is_created = created.contains(name.as_str());
@@ -201,11 +208,17 @@ async fn list(site: &Site) -> worker::Result<Listing> {
     if masters.is_empty() {
         return Err(format!("the site `{}` lists no master", site.name()).into());
     }
-    let is_complete = groups.keys().all(|group| masters.contains(group));
+    let mut is_complete = groups.keys().all(|group| masters.contains(group));
     let mut brokers = Vec::new();
     for name in masters {
-        let accounts = Broker { site, name: &name }.accounts().await.map_err(cannot)?;
-        brokers.push((name, accounts));
+        let accounts = Broker { site, name: &name }.accounts().await;
+        match accounts {
+            // The backend remembers a stopped group for some time after the nameservers have dropped it.
+            Err(Failed::Call(_)) if !groups.is_empty() && !groups.contains_key(&name) => {
+                is_complete = false;
+            }
+            accounts => brokers.push((name, accounts.map_err(cannot)?)),
+        }
     }
     Ok(Listing { brokers, is_complete })
 }

@@ -1,6 +1,7 @@
 //! The topics of archives on each broker, and their retention.
 
 use admin::archives::retention::{self, ATTRIBUTE, BrokerRetention};
+use admin::masters::MissingBroker;
 use backend::{Backend, Failed};
 use protocol::archives::Part;
 use protocol::body::TopicConfig;
@@ -8,6 +9,7 @@ use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::topic::CreateTopic;
 use protocol::java_properties;
+use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use worker::Queue;
 use worker::topics::config;
@@ -32,6 +34,30 @@ pub(crate) async fn queues(backend: &Backend, topic: &str) -> Result<Vec<Queue>,
     for (broker, config) in holders(backend, topic).await? {
         let queue = |id| Queue { topic: topic.to_owned(), broker: broker.clone(), id };
         queues.extend((0..config.read_queue_nums).map(queue));
+    }
+    Ok(queues)
+}
+
+/// Like [`queues`], but leaves out the brokers in `silent`, and adds to it those that do not answer.
+pub(super) async fn reachable_queues(
+    backend: &Backend,
+    topic: &str,
+    silent: &mut Vec<MissingBroker>,
+) -> Result<Vec<Queue>, Failed> {
+    let mut queues = Vec::new();
+    for broker in backend.brokers().await? {
+        if silent.iter().any(|it| it.broker == broker) {
+            continue;
+        }
+        let outcome = config(backend, &broker, topic).await;
+        if let Err(failed) = &outcome
+            && (matches!(failed, Failed::Call(_)) || failed.has_code(ReplyCode::BrokerNotExist))
+        {
+            silent.push(MissingBroker { broker, error: format!("it does not answer ({failed})") });
+            continue;
+        }
+        let queue = |id| Queue { topic: topic.to_owned(), broker: broker.clone(), id };
+        queues.extend((0..outcome?.map_or(0, |it| it.read_queue_nums)).map(queue));
     }
     Ok(queues)
 }

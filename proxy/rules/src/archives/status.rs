@@ -67,7 +67,8 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
         warnings: Vec::new(),
     };
     let oldest_ms = archive.oldest_ms(clock::now_ms());
-    let of_bus = brokers::queues(backend, bus.topic()).await?;
+    let mut silent = Vec::new();
+    let of_bus = brokers::reachable_queues(backend, bus.topic(), &mut silent).await?;
     // A copy moves from `waiting` to `events`. In this order, it is never absent from both.
     if let Some(topic) = &archive.copy_topic {
         for queue in &of_bus {
@@ -85,14 +86,14 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
             status.waiting += offsets::count(backend, queue, next..end).await?;
         }
     }
-    for queues in
-        brokers::queues(backend, &status.topic).await?.chunk_by(|a, b| a.broker == b.broker)
-    {
+    let stored = brokers::reachable_queues(backend, &status.topic, &mut silent).await?;
+    for queues in stored.chunk_by(|a, b| a.broker == b.broker) {
         status.add_broker(backend, archive, queues, oldest_ms).await?;
     }
     for part in &archive.moved {
-        let (queues, holder) = (brokers::queues(backend, &part.topic).await?, &part.holder);
+        let queues = brokers::reachable_queues(backend, &part.topic, &mut silent).await?;
         if queues.is_empty() {
+            let holder = &part.holder;
             let warning = format!("the moved events on the broker `{holder}` cannot be counted");
             status.warnings.push(warning);
         } else {
@@ -104,7 +105,7 @@ pub(crate) async fn of(buses: &Buses, archive: &Archive) -> Result<ArchiveStatus
         let retention = brokers::retention(backend, broker).await?;
         status.warnings.extend(retention.check(broker, archive.retention_hours()).err());
     }
-    status.missing = missing::groups(buses, bus.topic()).await?;
+    status.missing = missing::with_silent(buses, bus.topic(), silent).await?;
     for MissingBroker { broker, error } in &status.missing {
         status.warnings.push(format!("the events on {broker} are not counted, because {error}"));
     }

@@ -8,6 +8,24 @@ use protocol::perm;
 use super::Buses;
 use super::past::queues_of;
 
+/// Like [`groups`], together with those of `silent` that were not retired or forgotten.
+pub(crate) async fn with_silent(
+    buses: &Buses,
+    topic: &str,
+    mut silent: Vec<MissingBroker>,
+) -> Result<Vec<MissingBroker>> {
+    let mut missing = groups(buses, topic).await?;
+    silent.retain(|it| missing.iter().all(|known| known.broker != it.broker));
+    if let Some(cluster) = buses.cluster.as_ref().filter(|_| !silent.is_empty())
+        && let Ok(info) = cluster.info().await
+    {
+        let former = cluster.former_groups(&info).await;
+        silent.retain(|it| !former.contains(&it.broker));
+    }
+    missing.extend(silent);
+    Ok(missing)
+}
+
 /// The groups that may have messages of `topic`, but have no master or are not in this proxy's routes yet.
 pub(crate) async fn groups(buses: &Buses, topic: &str) -> Result<Vec<MissingBroker>> {
     let Some(cluster) = &buses.cluster else { return Ok(Vec::new()) };

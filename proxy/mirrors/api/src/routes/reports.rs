@@ -93,6 +93,7 @@ pub(super) async fn check(mirrors: Arc<Mirrors>, call: Call) -> Result<Json<Mirr
         true => parse::named(parse::json_of(&call.request.body)?, name)?,
         false => mirrors.store.get(name)?.mirror()?.definition,
     };
-    let checks = mirrors.runner.check(&definition).await;
+    let stored = mirrors.store.get(name).and_then(|it| it.mirror()).ok();
+    let checks = mirrors.runner.check(&definition, stored.as_ref()).await;
     Ok(Json(MirrorCheckList { ok: checks.iter().all(|check| check.ok), checks }))
 }
