@@ -30,6 +30,10 @@ pub enum Hazard {
     UncopiedMessages {
         places: Vec<String>,
     },
+    /// Each place names a topic, and a mirror that copies into it.
+    RemovedCopies {
+        places: Vec<String>,
+    },
     /// The topic has received messages.
     ChangedType {
         topic: String,
@@ -181,6 +185,8 @@ impl Hazard {
                 format!("hide messages from consumers ({})", listed(places, "; "))),
             Self::UncopiedMessages { places } => ("losesUncopiedMessages", Confirmation,
                 format!("keep messages from mirrors that have not copied them ({})", listed(places, "; "))),
+            Self::RemovedCopies { places } => ("removesCopies", Confirmation,
+                format!("remove copies that are not made again, so that they are missing after a switch ({})", listed(places, "; "))),
             Self::ChangedType { topic, from, to } => ("changesType", Confirmation,
                 format!("change the type of {topic} from {from} to {to}, so that its gRPC and HTTP producers can send only {to} messages")),
             Self::MovedOrderKeys { topics } => ("movesOrderKeys", Confirmation, keys(topics)),

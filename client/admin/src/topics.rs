@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub mod contents;
+mod copies;
 pub mod receivers;
 pub(crate) mod review;
 pub mod waiting;

@@ -50,6 +50,9 @@ pub struct Checkpoint {
     /// The messages of this generation that were not copied, because they had been copied from a retired group.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moved: Vec<Run>,
+    /// The value of `sequence` when a retirement at the target last replaced the target queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier_copies: Option<u64>,
 }
 
 pub(crate) fn is_zero(count: &u32) -> bool {
@@ -89,6 +92,12 @@ impl Checkpoint {
 
     pub fn decode(body: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(body).map_err(|error| format!("invalid checkpoint: {error}"))
+    }
+
+    /// The number of copies that the present target queue has received, but at most the offsets of this generation.
+    pub fn copies_in_target(&self) -> i64 {
+        let copies = self.sequence.saturating_sub(self.earlier_copies.unwrap_or(0));
+        i64::try_from(copies).unwrap_or(i64::MAX).min(self.next - self.first)
     }
 
     /// Returns the checkpoint after the messages that block this one, or `None` if it is not blocked.

@@ -142,6 +142,15 @@ async fn copy_keys(Mover { source, target, .. }: &Mover, id: &str) -> Result<(),
             *value = Value::Object(cursor).to_string().into_bytes();
         }
     }
+    // The new queues need not have the copies that these checkpoints count.
+    for (_, (_, value)) in all.iter_mut().filter(|it| it.0.starts_with("copy/")) {
+        if let Ok(Value::Object(mut checkpoint)) = serde_json::from_slice(value)
+            && let Some(sequence) = checkpoint.get("sequence").cloned()
+        {
+            checkpoint.insert("earlierCopies".to_owned(), sequence);
+            *value = Value::Object(checkpoint).to_string().into_bytes();
+        }
+    }
     // An index describes the offsets of its own topic.
     let new = all.iter().filter(|(key, _)| *key != "index" && !known.contains_key(*key));
     let mut rest = Vec::from_iter(new.map(|(key, (_, value))| (key.as_str(), value.as_slice())))

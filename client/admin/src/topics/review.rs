@@ -6,6 +6,7 @@ use protocol::attributes::MESSAGE_TYPE;
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::{flows, internal, mirrors};
 
+use super::copies;
 use crate::archives::losses::{self, Reduction};
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
@@ -104,6 +105,7 @@ pub(crate) async fn emptying(
         stored => stored?,
     };
     hazards.extend(topics.iter().filter_map(|topic| state_in_use(&stored, topic)));
+    hazards.extend(Box::pin(copies::emptying(cluster, info, &stored, topics)).await);
     hazards.extend(Box::pin(losses::emptying(cluster, info, &stored, topics)).await?);
     Ok(hazards)
 }

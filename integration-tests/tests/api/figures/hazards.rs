@@ -21,7 +21,7 @@ type Case = (&'static str, &'static str, &'static str, &'static str);
 type Step = fn(&mut Shop, &Path);
 
 #[rustfmt::skip]
-const CASES: [(Step, &[Case]); 5] = [
+const CASES: [(Step, &[Case]); 7] = [
     (add_second_group, &[
         ("topic update steps --access read-write", "PUT topics/steps", r#"{"access": "read-write"}"#, ""),
         ("topic update idle --kind delay", "PUT topics/idle", r#"{"kind": "delay"}"#, ""),
@@ -48,6 +48,10 @@ const CASES: [(Step, &[Case]); 5] = [
         ("broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
     ]),
     (register_mirror, &[("topic delete steps", "DELETE topics/steps", "null", "losesUncopiedMessages")]),
+    (add_waiting_messages, &[
+        ("topic delete later", "DELETE topics/later", "null", "orphansMessages discardsRetries"),
+    ]),
+    (add_mirror_with_copies, &[("topic delete input", "DELETE topics/input", "null", "removesCopies")]),
     (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
     (add_group_without_master, &[
         ("user delete ann", "DELETE users/ann", "null", "skipsBrokers"),
@@ -235,6 +239,18 @@ fn register_mirror(shop: &mut Shop, _: &Path) {
     let header = RegisterMirror { consumer_group: "MIRROR_WORKERS".to_owned(), with_offsets: None };
     let request = Command::request(RequestCode::RegisterMirror.to_wire(), &header);
     assert_eq!(shop.wire(0).call(request.with_body(change.into_bytes())).unwrap().code, 0);
+}
+
+/// Stores the record of a mirror whose home is not running, so that its patterns decide.
+fn add_mirror_with_copies(shop: &mut Shop, _: &Path) {
+    let record = json!({"value": {"definition": {"topics": ["input"]}}}).to_string();
+    let properties = Some("KEYS\x01mirror/inward\x02");
+    let header = Send { properties, ..Send::plain("tests", EVENT_RULES_TOPIC, 0) };
+    let request = ask::send(RequestCode::SendMessageV2, &header, record.into_bytes());
+    assert_eq!(shop.wire(0).call(request).unwrap().code, 0);
+    wait_until("the record", || {
+        run(shop, "message find EVENTBRIDGE_RULES --key mirror/inward").status.success()
+    });
 }
 
 fn damage_definitions(shop: &mut Shop, _: &Path) {

@@ -52,6 +52,31 @@ fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
 }
 
 #[test]
+fn the_plan_and_the_mirror_name_the_copies_that_a_deletion_at_the_target_loses() {
+    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    a.create_topic("orders", 1);
+    b.create_topic("own", 1);
+    a.send_all("orders", 0, 0..6);
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["*"]}));
+    b.wait_for("orders", 6);
+    for line in ["topic purge orders", "topic delete orders"] {
+        b.fails(line, "", &["those of the mirror m"]);
+    }
+    assert!(!b.ok("topic delete own --dry-run", "").contains("mirror"));
+    b.ok("topic delete orders --yes", "");
+    let warning = "lacks at least 6 copied messages of `orders`";
+    b.wait_for_status("m", |it| it["problems"].to_string().contains(warning));
+    // Other messages do not hide the loss.
+    b.wait("the new topic", || b.run("pub orders x", "").status.success().then_some(()));
+    b.send_all("orders", 0, 0..6);
+    for switch in ["promote", "failover"] {
+        let report = b.json(&format!("mirror {switch} m --yes")).to_string();
+        assert!(report.contains(warning), "{report}");
+        b.ok("mirror restart m --yes", "");
+    }
+}
+
+#[test]
 fn a_deletion_names_the_topics_that_remain_at_a_lost_target() {
     let (a, b) = (Site::ours("a"), Site::ours("b"));
     a.create_topic("orders", 1);

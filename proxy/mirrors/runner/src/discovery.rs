@@ -22,6 +22,7 @@ use remoting::process::Shutdown;
 use worker::Queue;
 
 use crate::context::{Context, Link, Topic, Topics};
+use crate::lost_copies;
 use crate::site::Site;
 use catalog::Catalog;
 
@@ -35,6 +36,9 @@ const CONCURRENCY: usize = 16;
 const RECHECKS_MAX: usize = 200;
 /// The number of pop retry topics that are looked for by name in a cluster that lists no topics.
 const GUESSES_MAX: usize = 4000;
+
+/// The number of rounds after which lost copies are looked for although the target's topics have not changed.
+const LOSS_ROUNDS: u32 = 30;
 
 /// A reason why topics are not mapped.
 #[derive(Debug)]
@@ -54,6 +58,10 @@ struct Discovery {
     checked: HashSet<String>,
     /// The last topic that was checked again.
     turn: String,
+    /// The warnings about lost copies by topic, the version of the target's topics at that time, and the rounds since.
+    lost: BTreeMap<String, String>,
+    lost_version: String,
+    lost_rounds: u32,
 }
 
 /// The stored maps with the offsets of their keys, by the names of their topics.
@@ -206,7 +214,23 @@ impl Discovery {
         failures.extend(self.check_all(context, names).await?);
         let unmatched = unmatched_except(context, &failures, self.source.is_listed());
         failures.extend(unmatched.map(|message| failure(ProblemKind::Warning, message)));
-        Ok(failures)
+        Box::pin(self.find_lost_copies(context)).await;
+        // Without a topic, they do not replace another warning about that topic. They come first, because a report may
+        // omit the last warnings.
+        let lost = self.lost.values().map(|it| failure(ProblemKind::Warning, it.as_str()));
+        Ok(lost.chain(failures).collect())
+    }
+
+    async fn find_lost_copies(&mut self, context: &Context) {
+        let version = self.target.version();
+        self.lost_rounds = self.lost_rounds.saturating_add(1);
+        let is_due = version != self.lost_version || self.lost_rounds >= LOSS_ROUNDS;
+        // The copy tasks report a target that does not answer.
+        if (is_due || !self.lost.is_empty())
+            && let Ok(lost) = lost_copies::warnings(context).await
+        {
+            (self.lost, self.lost_version, self.lost_rounds) = (lost, version, 0);
+        }
     }
 
     /// Checks the topics in `names`, which has the full name of each.

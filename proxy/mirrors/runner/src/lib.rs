@@ -21,6 +21,7 @@ mod gauge;
 mod groups;
 mod held;
 mod lag;
+mod lost_copies;
 mod meter;
 mod observer;
 mod read_only;

@@ -20,7 +20,7 @@ use crate::flows::{self, Flows, Standby};
 use crate::gauge::{self, Gauge};
 use crate::lag::{Effort, Positions};
 use crate::record::Host;
-use crate::{checkpoints, discovery, followers, groups, held, removal};
+use crate::{checkpoints, discovery, followers, groups, held, lost_copies, removal};
 pub(crate) use drain::preview;
 use journal::Journal;
 
@@ -139,6 +139,10 @@ async fn set_groups(
     report.warnings.extend(groups::unmatched(context));
     // A promotion has this warning from its last discovery.
     report.warnings.extend(discovery::unmatched(context).filter(|_| report.is_failover));
+    if report.is_failover {
+        let lost = Box::pin(lost_copies::warnings(context)).await.unwrap_or_default();
+        report.warnings.extend(lost.into_values());
+    }
     report.groups.sort_by_key(|group| group.note.is_none());
     report.groups.truncate(GROUPS_MAX);
     Ok(SwitchStep::Scheduling)

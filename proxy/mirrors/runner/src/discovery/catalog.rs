@@ -101,6 +101,11 @@ impl Catalog {
         !self.tables.is_empty()
     }
 
+    /// A text that changes when a topic is created or deleted. Without tables, it never changes.
+    pub(super) fn version(&self) -> String {
+        format!("{:?}", Vec::from_iter(self.tables.values().map(|it| it.data_version)))
+    }
+
     pub(super) fn is_listed(&self) -> bool {
         self.has_tables() || self.listed.is_some()
     }
