@@ -143,6 +143,9 @@ impl<'a> Target<'a> {
                 "the static topic becomes an ordinary topic on one broker group".to_owned(),
             );
         }
+        if !protocol::perm::may_write(existing.unwrap_or(&config).perm) {
+            self.differences.insert(format!("`{name}` is read-only on {}", master.name));
+        }
         let queues = existing.unwrap_or(&config).read_queue_nums.max(1);
         if let Some(last) = source.queues().last().filter(|last| *last >= queues) {
             self.differences.insert(format!(
@@ -266,6 +269,11 @@ fn other_messages(
         format!(
             "an earlier run of this restore stored {stored} messages in `{topic}`, but only {present} are left; delete \
              the topic, or choose another name with --as"
+        )
+    } else if delivered > 0 && candidates.iter().all(|it| it.config.is_none()) {
+        format!(
+            "an earlier run of this restore scheduled {delivered} delayed messages that were due before `{topic}` was \
+             deleted, and cannot schedule them again under this name; choose another name with --as"
         )
     } else if others > 0 && !append {
         format!(
