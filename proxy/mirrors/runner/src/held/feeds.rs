@@ -24,6 +24,8 @@ pub(super) struct Feed {
     pub(super) queue: Queue,
     /// The topic has the notes of arrivals, and not waiting messages.
     pub(super) has_arrivals: bool,
+    /// The queue is on a target broker that has the name of the home broker in another cluster.
+    is_twin: bool,
 }
 
 /// The delay queues of the source.
@@ -36,7 +38,12 @@ pub(super) struct DelayQueues {
 
 impl Feed {
     pub(super) fn of_source(context: &Context, queue: Queue) -> Self {
-        Self { site: context.source.clone(), queue, has_arrivals: false }
+        Self { site: context.source.clone(), queue, has_arrivals: false, is_twin: false }
+    }
+
+    /// Returns the key of the feed's position.
+    pub(super) fn key(&self) -> String {
+        format!("{}{}", key(&self.queue), if self.is_twin { "@target" } else { "" })
     }
 
     /// Returns the feeds of the brokers that have checkpoints, as far as the queue maps are known.
@@ -62,6 +69,8 @@ impl Feed {
                 id: 0,
             },
             has_arrivals: true,
+            is_twin: !Arc::ptr_eq(table, &context.home)
+                && table.stored.broker == context.home.stored.broker,
         });
         Ok(feeds.collect())
     }

@@ -151,7 +151,7 @@ impl<'a> Follower<'a> {
             }
         };
         for feed in feeds {
-            let key = feeds::key(&feed.queue);
+            let key = feed.key();
             if self.feeds.contains_key(&key) {
                 continue;
             }
@@ -182,7 +182,7 @@ impl<'a> Follower<'a> {
 
     /// Fails with the reason why the reader has failed, unless the source refuses the topic.
     fn apply(&mut self, Event { feed, read }: Event) -> worker::Result<()> {
-        let Some(followed) = self.feeds.get_mut(&feeds::key(&feed.queue)) else { return Ok(()) };
+        let Some(followed) = self.feeds.get_mut(&feed.key()) else { return Ok(()) };
         let (refusal_key, unreadable) =
             (feeds::refusal_key(&feed.queue), &mut self.holder.state.unreadable);
         let complete_ms = match read {

@@ -10,7 +10,7 @@ use protocol::record::Record;
 use remoting::clock;
 use worker::{Queue, topics};
 
-use super::feeds::{self, Feed};
+use super::feeds::Feed;
 use super::log::Log;
 use super::reader::Batch;
 use super::selection;
@@ -101,7 +101,7 @@ impl Holder {
                 }
             }
         }
-        let key = feeds::key(&feed.queue);
+        let key = feed.key();
         if batch.position.next > 0 {
             self.state.positions.insert(key, batch.position);
         } else {

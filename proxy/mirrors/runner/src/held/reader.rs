@@ -168,7 +168,7 @@ impl Reader {
     }
 
     async fn pull(&self, from: i64, waits: bool) -> Result<Page, Failed> {
-        let Feed { site, queue, has_arrivals } = &*self.feed;
+        let Feed { site, queue, has_arrivals, .. } = &*self.feed;
         let mut request =
             PullMessage::everything(&self.group(), &queue.topic, queue.id, from, PULL_MESSAGES);
         request.max_msg_bytes = Some(self.round_bytes().min(PULL_BYTES) as i32);
