@@ -196,6 +196,23 @@ fn a_mirror_at_the_source_prepares_a_target_that_has_no_definitions() {
 }
 
 #[test]
+fn a_mirror_at_the_source_holds_only_the_retries_that_still_wait() {
+    let (a, b, target) = (Site::ours("a"), Site::ours("b"), Target::start(FAILS));
+    for site in [&a, &b] {
+        save(site, "ship", &target.with(json!({})), &json!({}));
+    }
+    a.mirror("m", a.local(), b.remote(), json!({"topics": ["default"]}));
+    put(&a, 0..3);
+    a.wait("retries of retries", || {
+        (a.status("m")["copiedMessages"].as_u64() >= Some(9)).then_some(())
+    });
+    a.ok("mirror promote m --yes", "");
+    assert!(a.status("m")["held"]["scheduled"].as_u64() <= Some(3));
+    target.set(TAKES);
+    assert_once(&target, 3);
+}
+
+#[test]
 #[ignore = "needs a minute"]
 fn a_switch_takes_over_the_copies_of_a_lost_source_broker() {
     let (mut a, b) = (Site::separate("a", 2, 1, &[]), Site::ours("b"));
@@ -259,7 +276,7 @@ fn a_user_who_may_only_read_topics_can_promote() {
     target.wait_for(1);
     a.ok("admin createUser -c DefaultCluster -u reader -p only-reads", "");
     a.ok("user allow reader Cluster:DefaultCluster -a List,Get", "");
-    a.ok("user allow reader Topic:* Group:shop Group:MIRROR_WORKERS -a Sub,Get", "");
+    a.ok("user allow reader Topic:* Group:shop Group:FLOW_* Group:MIRROR_WORKERS -a Sub,Get", "");
     let auth = json!({"type": "rocketmq", "accessKey": "reader", "secretKey": "only-reads"});
     b.apply(json!({"connections": [{"name": "a", "auth": auth}]}));
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["*"], "groups": ["shop"]}));

@@ -58,8 +58,12 @@ pub(crate) async fn run(context: &Context, host: &dyn Host) {
 async fn list_and_wait(context: &Context, host: &dyn Host) -> worker::Result<()> {
     let listed = configuration::list(context).await;
     handover::release(context).await?;
-    listed?;
+    // A missing permission for flows must not keep the rules from being copied.
+    if let Err(worker::Error::Unavailable(_)) = listed {
+        return listed;
+    }
     let is_complete = Box::pin(definitions::copy(context, host)).await?;
+    listed?;
     match context.configurations.source() {
         // Another task has read a change meanwhile, for which a poll would not return.
         Some(source) if source.has_changes() => {}

@@ -38,7 +38,8 @@ pub(crate) struct Configurations {
     pub(super) listed: Mutex<Option<Arc<Source>>>,
     pub(super) described: Mutex<Option<Arc<Described>>>,
     pub(super) has_followers: AtomicBool,
-    pub(super) has_read_positions: AtomicBool,
+    /// Whether the mirror may read the source's rules, the source's flows and the target's flows.
+    pub(super) permitted: [AtomicBool; 3],
     /// Whether the target has refused to store the list.
     pub(super) is_target_closed: AtomicBool,
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use backend::Failed;
 use events::rule::{Bus, Parameter, Rule, State, Target};
@@ -20,9 +20,11 @@ use worker::{ConfigStore, PutError};
 
 use super::cache::{ANY_TOPIC, Described, NAMES};
 use crate::context::Context;
-use crate::site::unless_denied;
+use crate::site::{Site, unless_denied};
 
 const WRITE_ATTEMPTS_MAX: usize = 32;
+/// A group and a topic that need the same permissions as the state of flows.
+const FLOW_PROBE: (&str, &str) = ("FLOW_WORKERS", "FLOW_PULSE");
 
 /// Reads the records of the source; `None` if it has none.
 pub(crate) async fn of_source(context: &Context) -> worker::Result<Option<Arc<ConfigStore>>> {
@@ -98,13 +100,39 @@ async fn list_now(context: &Context) -> worker::Result<()> {
     let described = known.unwrap_or_else(|| Arc::new(describe(context, &records)));
     *own.described.lock() = Some(described.clone());
     let mut listed = described.0.clone();
-    let is_denied = !listed.rules.is_empty() && !Box::pin(may_read_positions(context)).await;
-    if is_denied {
-        listed = Arc::new(Source { rules: BTreeMap::new(), ..Source::clone(&listed) });
-    }
+    let outcome = Box::pin(remove_denied(context, &target, &mut listed)).await;
     *own.listed.lock() = Some(listed.clone());
     Box::pin(store(context, &target, &listed)).await?;
-    if is_denied { Err(denial("the offsets of the rules", "the rules")) } else { Ok(()) }
+    outcome
+}
+
+/// Removes the rules or the flows from a list if the mirror may not read their positions, and then fails with the reason.
+async fn remove_denied(
+    context: &Context,
+    target: &ConfigStore,
+    listed: &mut Arc<Source>,
+) -> worker::Result<()> {
+    let [of_rules, at_source, at_target] = &context.configurations.permitted;
+    let (mut outcome, retries) = (Ok(()), super::positions::retry_group());
+    for (site, known) in [(&context.source, at_source), (&context.target, at_target)] {
+        if !listed.flows.is_empty() && !may_read(site, FLOW_PROBE, known).await {
+            Arc::make_mut(listed).flows.clear();
+            if target.count("flow/") == 0 && context.definition().flows.is_empty() {
+                break;
+            }
+            outcome = Err(worker::Error::Invalid(format!(
+                "the mirror's user may not read the state of the flows at the site `{}`, so the flows of the target \
+                 also process the copies; give it the permissions for `Topic:FLOW_*` and `Group:FLOW_*`",
+                site.name()
+            )));
+        }
+    }
+    let probe = (retries.as_str(), EVENT_RETRY_TOPIC);
+    if !listed.rules.is_empty() && !may_read(&context.source, probe, of_rules).await {
+        Arc::make_mut(listed).rules.clear();
+        outcome = Err(denial("the offsets of the rules", "the rules"));
+    }
+    outcome
 }
 
 fn denial(subject: &str, followers: &str) -> worker::Error {
@@ -127,21 +155,20 @@ async fn empty_target(context: &Context) -> worker::Result<Option<Arc<ConfigStor
     Ok(matches!(store.exists().await, Ok(false)).then_some(store))
 }
 
-/// Rules whose positions are hidden cannot be followed. Only a refusal makes the answer false.
-async fn may_read_positions(context: &Context) -> bool {
-    let known = &context.configurations.has_read_positions;
+/// Whether the mirror may read a topic as a group. Only a refusal makes the answer false. `known` remembers a success.
+async fn may_read(site: &Site, (group, topic): (&str, &str), known: &AtomicBool) -> bool {
     if known.load(Ordering::Relaxed) {
         return true;
     }
-    let route = context.source.route_data(EVENT_RULES_TOPIC).await.ok().flatten();
+    let route = site.route_data(EVENT_RULES_TOPIC).await.ok().flatten();
     let Some(holder) = route.as_ref().and_then(|it| it.queue_datas.first()) else { return true };
     let request = QueryConsumerOffset {
-        consumer_group: super::positions::retry_group(),
-        topic: EVENT_RETRY_TOPIC.to_owned(),
+        consumer_group: group.to_owned(),
+        topic: topic.to_owned(),
         queue_id: 0,
         set_zero_if_not_found: Some(false),
     };
-    match unless_denied(context.source.ask(&holder.broker_name, &request).await) {
+    match unless_denied(site.ask(&holder.broker_name, &request).await) {
         Ok(None) => return false,
         Ok(Some(_)) | Err(Failed::Refused { .. }) => known.store(true, Ordering::Relaxed),
         Err(_) => {}

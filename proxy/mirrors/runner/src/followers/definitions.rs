@@ -72,7 +72,8 @@ pub(super) async fn copy(context: &Context, host: &dyn Host) -> worker::Result<b
     }
     store(context, &mut stored, &copied).await?;
     if has_deletions {
-        configuration::list(context).await?;
+        // The caller reports a lasting failure.
+        let _ = configuration::list(context).await;
     }
     for number in 0..PROBLEMS_MAX {
         let key = format!("{PROBLEMS}/{number}");
