@@ -49,6 +49,8 @@ pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
     let finishing = async {
         let (replay, definition) =
             (buses.configuration.replay(bus, name)?, buses.configuration.bus(bus)?);
+        // The cached route may lack queues that were just added.
+        buses.backend.refresh_route(definition.topic()).await;
         // The queues of a missing group are in no route. It may return or leave while the others are examined.
         if missing::groups(buses, definition.topic()).await?.is_empty()
             && is_complete(buses, &replay).await?
