@@ -111,7 +111,8 @@ fn offsets_are_found_without_the_table_and_missing_permissions_at_the_target_are
 fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
     let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
     a.ok("topic create steps --static --queues 2", "");
-    let send = || a.ok("pub steps", "0\n1\n2\n3\n");
+    // These keys reach both queues.
+    let send = || (0..4).for_each(|key| drop(a.ok(&format!("pub steps -k {key} {key}"), "")));
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
     send();
     b.wait_for("steps", 4);
