@@ -53,6 +53,15 @@ fn assert_numbers(site: &Site, topic: &str, expected: impl IntoIterator<Item = u
     assert_eq!(found, expected, "{topic} at {}", site.name);
 }
 
+/// Waits for the results of the last message of each queue, which follow any repetitions.
+#[track_caller]
+fn wait_for_numbers(site: &Site, topic: &str, numbers: Range<u32>) {
+    site.wait("the new results", || {
+        let all = site.texts(topic).concat();
+        numbers.clone().all(|it| all.contains(&it.to_string())).then_some(())
+    });
+}
+
 #[track_caller]
 fn wait_for_state(site: &Site, flow: &str, state: &str) -> Value {
     site.wait(&format!("the flow {flow} to be {state} at {}", site.name), || {
@@ -156,11 +165,59 @@ fn a_flow_skips_the_copies_of_a_retired_source_broker() {
     a.ok("broker retire broker-a --target broker-b --grace 1s --yes --wait --timeout 2m", "");
     b.ok("mirror promote standby --yes", "");
     send(&b, 4..6);
-    b.wait("the new results", || {
-        let all = b.texts("invoices").concat();
-        ["4", "5"].iter().all(|it| all.iter().any(|text| text == it)).then_some(())
-    });
+    wait_for_numbers(&b, "invoices", 4..6);
     assert_numbers(&b, "invoices", 0..6);
+}
+
+#[test]
+fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
+    let (a, b) = (Site::ours("a"), Site::ours("b"));
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&a, 2, &flows);
+    mirror("standby", &a, &b);
+    send(&a, 0..4);
+    b.wait_for("orders", 4);
+    assert_numbers(&b, "invoices", 0..4);
+    // A mirror that resumes looks at the topics at once.
+    b.ok("mirror pause standby", "");
+    a.create_topic("orders", 1);
+    b.ok("mirror resume standby", "");
+    b.apply(json!({"flows": flows}));
+    wait_for_state(&b, "bill", "following");
+    b.ok("mirror promote standby --yes", "");
+    send(&b, 4..6);
+    wait_for_numbers(&b, "invoices", 4..6);
+    assert_numbers(&b, "invoices", 0..6);
+}
+
+#[test]
+#[ignore = "needs more than a minute"]
+fn the_work_of_a_flow_is_copied_again_after_a_lost_source_broker_is_skipped() {
+    let (mut a, b) = (Site::separate("a", 1, 1, &[]), Site::ours("b"));
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&a, 1, &flows);
+    a.add_broker();
+    a.create_topic("orders", 1);
+    deploy(&b, 2, &flows);
+    mirror("standby", &a, &b);
+    send(&a, 0..4);
+    b.wait_for("orders", 4);
+    assert_numbers(&b, "invoices", 0..4);
+    wait_for_copy(&b, "bill", 0);
+    a.kill_broker(1);
+    a.wait("one master", || (!a.ok("broker list", "").contains("broker-b")).then_some(()));
+    b.wait("the skip", || {
+        b.run("mirror skip-gap standby --yes", "").status.success().then_some(())
+    });
+    send(&a, 4..5);
+    b.wait_for("orders", 5);
+    assert_numbers(&b, "invoices", 0..5);
+    wait_for_copy(&b, "bill", 0);
+    a.kill();
+    b.ok("mirror failover standby --yes", "");
+    send(&b, 5..7);
+    wait_for_numbers(&b, "invoices", 5..7);
+    assert_numbers(&b, "invoices", 0..7);
 }
 
 #[test]

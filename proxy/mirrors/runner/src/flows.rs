@@ -107,7 +107,8 @@ impl Standby {
     }
 
     /// Like [`Self::queues`], for the queues that the source no longer has, each with the last position of a flow. A
-    /// retirement has waited until the flow had read all messages.
+    /// retirement has waited until the flow had read all messages, and a flow that is newer than the removal of a queue has
+    /// no work in it.
     pub async fn former_queues(
         &self,
         flow: &str,
@@ -126,10 +127,18 @@ impl Standby {
             for link in &topic.removed {
                 let Queue { topic, broker, id } = &link.source;
                 let last = stored.iter().find(|it| (&it.0, &it.1, &it.2) == (topic, broker, id));
-                found.push(row(link, last.map_or(0, |it| it.3)));
+                found.push(row(link, last.map_or(i64::MAX, |it| it.3)));
             }
         }
         Ok(found)
+    }
+
+    /// The queues of these topics that the mirror no longer reads, as of the last loaded maps.
+    pub fn ended_queues(&self, topics: &[String]) -> BTreeSet<Queue> {
+        let all = self.0.topics();
+        let topics = topics.iter().filter_map(|it| all.get(it));
+        let links = topics.flat_map(|it| it.removed.iter().chain(&it.retired));
+        links.map(|link| link.source.clone()).collect()
     }
 
     /// The offset at which the copying of a queue began; `None` if the queue is not mirrored.

@@ -3,7 +3,7 @@
 //! A snapshot is stored only when the mirror has copied the input that it has read and the output that it has written.
 //! A failover can therefore use the stored snapshot at any time.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,8 @@ pub(super) struct Tracker {
 pub(super) struct Session {
     revisions: [(String, i64); 2],
     backends: [Arc<Backend>; 2],
+    /// The source queues that the mirror no longer reads. Only a new `namesake` stops asking a broker that is lost.
+    ended: BTreeSet<Queue>,
     pub(super) namesake: Namesake,
     target: Arc<Runner>,
     flow: Flow,
@@ -126,12 +128,14 @@ impl Tracker {
 impl Session {
     pub(super) fn new(sites: &Sites<'_>, pair: &Pair, source: &Record) -> Result<Self> {
         let backends = [sites.standby.source()?, sites.standby.target()?];
+        let flow = sites.flow(pair)?;
         Ok(Self {
             revisions: revisions(pair, source),
+            ended: sites.standby.ended_queues(&sites.inputs(&flow.plan)),
             namesake: sites.namesake(pair, source)?,
             target: sites.flows.runner.in_cluster(backends[1].clone()),
             backends,
-            flow: sites.flow(pair)?,
+            flow,
             translations: HashMap::new(),
             has_own_messages: false,
             translated_at: clock::instant(),
@@ -183,6 +187,7 @@ impl Session {
 
     fn fits(&self, sites: &Sites<'_>, pair: &Pair, source: &Record) -> Result<bool> {
         Ok(self.revisions == revisions(pair, source)
+            && self.ended == sites.standby.ended_queues(&sites.inputs(&self.flow.plan))
             && Arc::ptr_eq(&self.backends[0], &sites.standby.source()?)
             && Arc::ptr_eq(&self.backends[1], &sites.standby.target()?))
     }
