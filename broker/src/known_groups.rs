@@ -243,9 +243,12 @@ mod tests {
         forgotten.set_left(&name, true);
         store(&broker, &forgotten).unwrap();
         assert_eq!(current(&broker).groups[&name].version, 2);
+        // The next round stores that the group is still there.
+        let returned = current(&broker);
+        store(&broker, &returned).unwrap();
         let status = GroupStatus { phase: Phase::Retired, ..GroupStatus::default() };
         broker.record(&[Event::GroupStatus(status)]).unwrap();
         assert_eq!(current(&broker).groups[&name].version, 3);
-        assert!(broker.state.events().contains(&Event::KnownGroups(forgotten)));
+        assert!(broker.state.events().contains(&Event::KnownGroups(returned)));
     }
 }

@@ -118,6 +118,10 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         Code::UpdateTopicList => {
             (fields(&[]), format!(r#"{{"topicConfigList":[{{"topicName":"{topic}"}}]}}"#))
         }
+        Code::RegisterMirror => {
+            let positions = format!(r#"{{"positions":{{"{topic}":{{}}}}}}"#);
+            (fields(&[("consumerGroup", group)]), positions)
+        }
         Code::DeleteTopicInBrokerList => (fields(&[]), format!(r#"{{"topicList":["{topic}"]}}"#)),
         Code::DeleteSubscriptionGroupList => {
             (fields(&[]), format!(r#"{{"groupNameList":["{group}"]}}"#))
