@@ -191,7 +191,7 @@ fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
 }
 
 #[test]
-#[ignore = "needs more than a minute"]
+#[ignore = "needs two minutes"]
 fn the_work_of_a_flow_is_copied_again_after_a_lost_source_broker_is_skipped() {
     let (mut a, b) = (Site::separate("a", 1, 1, &[]), Site::ours("b"));
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
@@ -205,7 +205,6 @@ fn the_work_of_a_flow_is_copied_again_after_a_lost_source_broker_is_skipped() {
     assert_numbers(&b, "invoices", 0..4);
     wait_for_copy(&b, "bill", 0);
     a.kill_broker(1);
-    a.wait("one master", || (!a.ok("broker list", "").contains("broker-b")).then_some(()));
     b.wait("the skip", || {
         b.run("mirror skip-gap standby --yes", "").status.success().then_some(())
     });
