@@ -152,15 +152,7 @@ fn serve(
     if let Some(admin) = remote.clone() {
         serving.spawn(crate::known_groups::record(admin, shutdown.clone()).boxed());
     }
-    let bridge = match proxy.config.event_bridge {
-        true => {
-            let vault = Vault::open(proxy.config.event_key_file.as_deref())?;
-            let (backend, ending) = (proxy.backend.clone(), proxy.ending.clone());
-            let settings = proxy.config.event_settings(remote.map(|it| it.cluster().clone()));
-            Some(Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions()))
-        }
-        false => None,
-    };
+    let bridge = proxy.config.event_bridge.then(|| bridge_of(&proxy, remote)).transpose()?;
     let events = bridge.map(|bridge| events_of(&proxy, bridge));
     let metrics = metrics_of(&proxy, events.as_deref());
     let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
@@ -215,6 +207,14 @@ fn serve(
         calls: None,
         _workers: workers.clone(),
     })
+}
+
+/// `remote` administers the cluster, unless the proxy shares its process with its only broker.
+fn bridge_of(proxy: &Proxy, remote: Option<admin::Admin>) -> anyhow::Result<Arc<Bridge>> {
+    let vault = Vault::open(proxy.config.event_key_file.as_deref())?;
+    let (backend, ending) = (proxy.backend.clone(), proxy.ending.clone());
+    let settings = proxy.config.event_settings(remote.map(|it| it.cluster().clone()));
+    Ok(Bridge::new(backend, &proxy.own_id, ending, settings, vault, extensions()))
 }
 
 fn extensions() -> Vec<Box<dyn rules::Extension>> {

@@ -60,6 +60,7 @@ impl Stage {
 }
 
 /// A request about this topic and this group, as clients send it.
+#[expect(clippy::too_many_lines, reason = "one arm for each kind of request")]
 fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
     let fields = |pairs: &[(&str, &str)]| {
         pairs.iter().fold(Fields::default(), |fields, (name, value)| fields.with(name, value))

@@ -58,7 +58,7 @@ impl Mirrors {
         }
         let known = all.entry(change.id.clone()).or_default();
         known.id.clone_from(&change.id);
-        known.reader = change.reader.clone().or(known.reader.take());
+        known.reader = change.reader.clone().or_else(|| known.reader.take());
         known.released_ms = change.released_ms.or(known.released_ms);
         for (topic, queues) in &change.positions {
             known.positions.entry(topic.clone()).or_default().extend(queues);

@@ -43,7 +43,7 @@ pub(super) fn run(args: &Args, output: Format, out: &mut dyn Write) -> Result<()
     let point =
         Point { backup: args.id.clone(), time_ms: args.to.map(|to| to.at(clock::now_ms())) };
     if let Some(options) = args.topic.options(args.dry_run) {
-        let is_fixed = args.to.map_or(args.id.is_some(), |to| matches!(to, Moment::At(_)));
+        let is_fixed = args.to.map_or_else(|| args.id.is_some(), |to| matches!(to, Moment::At(_)));
         let request = topic::Request { repository, point, is_fixed, options };
         return topic::run(&args.topic.cluster(args.broker.namesrv())?, &request, output, out);
     }

@@ -260,7 +260,7 @@ pub(super) async fn refuse_users(
         for group in [source, target] {
             if !mirror_readers::is_supported(group).await? {
                 let advice = format!("upgrade {}, or delete the mirror", group.name);
-                reason = reason.or(Some((name.clone(), Handling::Manual, advice)));
+                reason = reason.or_else(|| Some((name.clone(), Handling::Manual, advice)));
             }
         }
     }
@@ -271,8 +271,10 @@ pub(super) async fn refuse_users(
     )))
 }
 
-/// The key, the offset and the contents of each queue map.
-pub(super) fn maps(keys: Values) -> Result<Vec<(String, (i64, Value), Map)>, Error> {
+/// The key of a queue map, its offset with the stored value, and its contents.
+type StoredMap = (String, (i64, Value), Map);
+
+pub(super) fn maps(keys: Values) -> Result<Vec<StoredMap>, Error> {
     let mut maps = Vec::new();
     for (key, (offset, bytes)) in keys.into_iter().filter(|it| it.0.starts_with("map/")) {
         let malformed = |it| Error::unreadable("a mirror's home", format!("{key}: {it}"));

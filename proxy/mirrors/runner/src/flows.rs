@@ -165,7 +165,7 @@ impl Standby {
         let mut ends: Vec<(Link, i64)> = inputs.collect();
         let mut outputs = Vec::new();
         for (name, topic) in known.iter() {
-            if topics.map_or(!mirror::map::is_of_group(name), |it| it.contains(name)) {
+            if topics.map_or_else(|| !mirror::map::is_of_group(name), |it| it.contains(name)) {
                 outputs.extend(topic.links.iter().cloned());
             }
         }

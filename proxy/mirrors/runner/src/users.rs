@@ -131,7 +131,8 @@ impl Copier {
                 }
                 hidden.extend(account.secret.is_none().then_some(name));
                 let copied = self.copy(target, &at_target, name, account).await;
-                failure = failure.or(copied.err().map(|it| refusal(target, "write", name, &it)));
+                failure =
+                    failure.or_else(|| copied.err().map(|it| refusal(target, "write", name, &it)));
             }
         }
         let own = own_users(source, target)?;
@@ -146,7 +147,9 @@ impl Copier {
                     context.home.put(&format!("{KEY_PREFIX}{name}"), b"").await?;
                 }
                 Ok(()) => {}
-                Err(failed) => failure = failure.or(Some(refusal(target, "delete", name, &failed))),
+                Err(failed) => {
+                    failure = failure.or_else(|| Some(refusal(target, "delete", name, &failed)))
+                }
             }
         }
         if !foreign.is_empty() {

@@ -119,7 +119,7 @@ pub(crate) async fn save(
         };
         for part in after.moved.iter().filter(|_| after.retention_days != days_before) {
             let retained = brokers::retain_part(backend, part, after.retention_hours()).await;
-            adjusted = adjusted.and(retained.map_err(Error::from));
+            adjusted = adjusted.and_then(|()| retained.map_err(Error::from));
         }
         if let Err(Error { message, .. }) = adjusted {
             effect.warnings.push(format!(

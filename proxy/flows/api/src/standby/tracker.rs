@@ -221,7 +221,7 @@ impl Session {
                 None => self.target.floor(&self.flow, &target).await?,
             };
             snapshot.add_former(&source, offset, floor.clone());
-            self.translations.entry(source).or_insert((floor.clone(), offset, floor));
+            self.translations.entry(source).or_insert_with(|| (floor.clone(), offset, floor));
         }
         self.target.store_snapshot(&self.flow, Some(&snapshot)).await?;
         sites.standby.publish(name, Some(&self.positions(&snapshot))).await?;

@@ -35,7 +35,7 @@ pub(crate) async fn of_source(context: &Context) -> worker::Result<Option<Arc<Co
 /// Reads the records of the target; `None` if it has none, or if the mirror may not read them. Rules and flows have no
 /// namespace, so a mirror with one has no followers.
 pub(crate) async fn of_target(context: &Context) -> worker::Result<Option<Arc<ConfigStore>>> {
-    if context.source.namespace().or(context.target.namespace()).is_some() {
+    if context.source.namespace().or_else(|| context.target.namespace()).is_some() {
         return Ok(None);
     }
     let outcome = unless_denied(context.configurations.target.read(&context.target).await);
@@ -145,7 +145,7 @@ fn denial(subject: &str, followers: &str) -> worker::Error {
 /// The store of a FerroMQ target that has no records yet. The first write creates its topic.
 async fn empty_target(context: &Context) -> worker::Result<Option<Arc<ConfigStore>>> {
     let (source, target) = (&context.source, &context.target);
-    if source.namespace().or(target.namespace()).is_some()
+    if source.namespace().or_else(|| target.namespace()).is_some()
         || context.configurations.is_target_closed.load(Ordering::Relaxed)
         || target.capable_brokers().await.unwrap_or_default().is_empty()
     {

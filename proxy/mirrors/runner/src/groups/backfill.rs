@@ -74,7 +74,8 @@ impl Backfill {
     ) -> worker::Result<Refused> {
         let (topics, mut all, mut failure) = (context.topics(), Refused::new(), None);
         for (name, topic) in &*topics {
-            let Some(group) = retry_group(name).or(name.strip_prefix(DEAD_LETTER_PREFIX)) else {
+            let Some(group) = retry_group(name).or_else(|| name.strip_prefix(DEAD_LETTER_PREFIX))
+            else {
                 continue;
             };
             for link in &topic.links {
@@ -119,7 +120,7 @@ async fn complete(
     let stored = row.as_ref().and_then(|it| serde_json::from_slice::<Cursor>(&it.value).ok());
     let cursor = stored.filter(|it| it.selection == selection && it.next <= checkpoint.next);
     let cursor =
-        cursor.unwrap_or(Cursor { selection, next: checkpoint.first, ..Cursor::default() });
+        cursor.unwrap_or_else(|| Cursor { selection, next: checkpoint.first, ..Cursor::default() });
     let copies = checkpoint.sequence.saturating_sub(cursor.sequence);
     let is_whole = checkpoint.generation == 0 && copies == checkpoint.next.abs_diff(cursor.next);
     if !writes || is_whole || cursor.next == checkpoint.next {

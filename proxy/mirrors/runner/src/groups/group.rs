@@ -360,7 +360,7 @@ impl Group {
 }
 
 fn goal<'a>(current: &Snapshot, safe: &'a Snapshot, queue: &Queue, is_former: bool) -> Goal<'a> {
-    let offset = current.offsets.get(queue).or(safe.retired.get(queue)).copied();
+    let offset = current.offsets.get(queue).or_else(|| safe.retired.get(queue)).copied();
     let current = Current { offset, pops: current.ledgers.contains_key(queue) };
     let ledgers = safe.ledgers.get(queue);
     Goal { current, committed: safe.committed(queue), ledgers, is_former }

@@ -134,18 +134,7 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
         plan.buses().iter().flat_map(|bus| plan.replays(&bus.name)).collect::<Vec<_>>()
     };
     if operation == "ListReplays" {
-        let prefix = input.text("NamePrefix").unwrap_or_default();
-        let state = input.one_of("State", &REPLAY_STATES)?;
-        let all = all();
-        let found = all
-            .iter()
-            .filter(|replay| replay.name.starts_with(prefix))
-            .map(|it| replay_out(bridge, it));
-        let found = found.filter(|it| {
-            input.wants_source(last(it["EventSourceArn"].as_str().unwrap_or_default()))
-        });
-        let found = found.filter(|replay| state.is_none_or(|state| replay["State"] == state));
-        return page(input, "Replays", found);
+        return list_replays(bridge, input, &all());
     }
     let name = input.need("ReplayName")?;
     let known = all().into_iter().find(|replay| replay.name == name);
@@ -202,6 +191,19 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
         }
         _ => Ok(replay_out(bridge, &replay)),
     }
+}
+
+fn list_replays(bridge: &Arc<Bridge>, input: &Input, all: &[Replay]) -> Result<Value> {
+    let prefix = input.text("NamePrefix").unwrap_or_default();
+    let state = input.one_of("State", &REPLAY_STATES)?;
+    let found = all
+        .iter()
+        .filter(|replay| replay.name.starts_with(prefix))
+        .map(|it| replay_out(bridge, it));
+    let found = found
+        .filter(|it| input.wants_source(last(it["EventSourceArn"].as_str().unwrap_or_default())));
+    let found = found.filter(|replay| state.is_none_or(|state| replay["State"] == state));
+    page(input, "Replays", found)
 }
 
 /// A time after the store times of all events of a bus so far. The clocks of its brokers may be ahead.
