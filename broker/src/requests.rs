@@ -338,6 +338,10 @@ pub const TABLE: &[Request] = &[
         .routine()
         .names(Body(resources::registration)),
     topic(GET, Code::ListMirrors, Blocking(scaling::mirrors::list)).master_only(),
+    // The list of broker groups. Every user may read it, because it shows whether a result is complete.
+    cluster(GET, Code::GetKnownGroups, AtOnce(known_groups::get)).names(Later),
+    cluster(UPDATE, Code::ShareKnownGroups, Committed(known_groups::merge)).writes().routine(),
+    cluster(UPDATE, Code::UpdateKnownGroups, Committed(known_groups::merge)).writes(),
     // Messages that wait for their time
     topic(GET, Code::ListTimers, Blocking(timers::list)),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),

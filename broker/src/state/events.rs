@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use auth::Acl;
+use protocol::body::known_groups::KnownGroups;
 use protocol::body::mirrors::Registration;
 use protocol::body::scaling::{GroupStatus, ImportCursor};
 use protocol::body::{

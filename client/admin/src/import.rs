@@ -355,10 +355,16 @@ impl ImportPlan {
                     change.masters.push(master.clone());
                 }
                 let is_changed = change.masters.contains(master);
-                let config = is_changed.then(|| match old.filter(|_| is_static) {
+                let mut config = is_changed.then(|| match old.filter(|_| is_static) {
                     Some(old) => static_topics::change(old, new, None),
                     None => topic_config(&change.name, new, None),
                 });
+                if let Some(config) = &mut config
+                    && current.attributes.contains_key(RESERVE_TIME)
+                    && !new.attributes.contains_key(RESERVE_TIME)
+                {
+                    config.attributes.insert(format!("-{RESERVE_TIME}"), String::new());
+                }
                 review.add(&self.cluster, master, old, config.as_ref()).await?;
             }
         }

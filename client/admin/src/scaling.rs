@@ -8,6 +8,7 @@ mod copy;
 mod flow_tasks;
 pub(crate) mod flows;
 pub(crate) mod group;
+mod left_behind;
 mod mirror_queues;
 mod mirror_readers;
 mod mirror_state;

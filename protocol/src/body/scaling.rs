@@ -122,6 +122,23 @@ pub struct Dependents {
     pub transactions: i64,
     /// The topics that have connected consumers or recent pops.
     pub topics_in_use: Vec<String>,
+    /// For each topic, the number of offsets in `dead_letters` and `unconsumed` that lie in gaps.
+    pub gap_offsets: BTreeMap<String, i64>,
+    /// The topics and the light queues that have messages, the largest first. Compacted topics are left out.
+    pub stored: Vec<StoredTopic>,
+    pub light_queues: Vec<StoredTopic>,
+    /// All messages of the topics that connected broadcasting consumers read.
+    pub broadcasting: Vec<Unread>,
+}
+
+/// The messages that a broker has in a topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct StoredTopic {
+    pub topic: String,
+    pub messages: i64,
+    /// The attribute `reserve.time`.
+    pub reserved_hours: Option<i64>,
 }
 
 /// The messages of a topic that a consumer group has not acknowledged.

@@ -9,7 +9,7 @@ use protocol::properties::{self, name};
 use protocol::record::Record;
 
 use crate::checkpoint::{Checkpoint, LastRead};
-use crate::mark::{Mark, Place, Subject};
+use crate::mark::{self, Mark, Place, Subject};
 use crate::moves;
 use crate::rewrite::{self, Hop, Position};
 

@@ -6,6 +6,7 @@ pub mod held;
 pub mod map;
 pub mod mark;
 pub mod moves;
+pub mod ranges;
 pub mod rewrite;
 pub mod search;
 pub mod translate;

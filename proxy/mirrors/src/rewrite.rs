@@ -14,6 +14,7 @@ const REMOVED: &[&str] = &[
     mark::FROM,
     mark::PATH,
     mark::ORIGIN,
+    mark::STORED,
     protocol::mirrors::MOVED,
     name::CHECK_IMMUNITY_TIME_IN_SECONDS,
     name::CRC32,

@@ -398,6 +398,17 @@ impl Plan {
         readers
     }
 
+    /// The readers of running replays, each with the topic of a moved part of its archive.
+    pub(crate) fn readers_of_parts(&self) -> Vec<(Reader, String)> {
+        let mut readers = Vec::new();
+        for ((bus, name), compiled) in self.replays.iter().filter(|it| !it.1.replay.ended()) {
+            let reader = Reader::Replay { bus: bus.clone(), replay: name.clone() };
+            readers
+                .extend(compiled.replay.moved.iter().map(|it| (reader.clone(), it.topic.clone())));
+        }
+        readers
+    }
+
     /// The rule of a target.
     pub(crate) fn rule_of(&self, target: &CompiledTarget) -> Option<&Rule> {
         Some(&self.buses.get(&target.bus)?.rules.get(&target.rule)?.rule)

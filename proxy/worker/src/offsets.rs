@@ -1,12 +1,14 @@
 //! Queries and commits of queue offsets.
 
+use std::ops::Range;
+
 use protocol::frame::Command;
 use protocol::header::offset::{
     CountMessages, CountMessagesReply, GetMaxOffset, GetMinOffset, QueryConsumerOffset,
     SearchOffset, UpdateConsumerOffset,
 };
 use protocol::reply::ReplyCode;
-use protocol::request::Request;
+use protocol::request::{Request, RequestCode};
 
 use crate::topics::{self, Queue};
 use backend::{Backend, Failed};
@@ -99,7 +101,9 @@ pub async fn count(backend: &Backend, queue: &Queue, offsets: Range<i64>) -> Res
     let header =
         CountMessages { topic: queue.topic.clone(), queue_id: queue.id, count_from, count_to };
     let request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);
-    let reply = backend.command(&queue.broker, request).await?;
+    let request = &request;
+    let call = |broker: String| async move { backend.command(&broker, request.clone()).await };
+    let reply = backend.at_leader((&queue.topic, queue.id), &queue.broker, call).await?;
     let counted = reply.fields.read::<CountMessagesReply>().ok();
     Ok(counted.and_then(|it| it.messages).unwrap_or(offsets.end - offsets.start))
 }

@@ -46,7 +46,8 @@ pub fn no_broker() -> Failed {
     refused(ReplyCode::TopicNotExist, "the topic is not available on any broker")
 }
 
-pub(crate) fn unavailable(remark: &str) -> Failed {
+/// The error for a request that can be repeated later.
+pub fn unavailable(remark: &str) -> Failed {
     refused(ReplyCode::SystemError, remark)
 }
 

@@ -191,6 +191,7 @@ impl Survey {
         all.unread.retain(|it| !moves(&it.topic));
         all.unconsumed.retain(|it| !moves(&it.topic));
         all.dead_letters.retain(|it| !moves(&it.topic));
+        all.stored.retain(|it| !moves(&it.topic));
     }
 
     pub(super) fn add_rows(&self, rows: &mut Rows) {

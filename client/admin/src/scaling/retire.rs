@@ -15,7 +15,7 @@ use super::mirror_readers::{self, Readers};
 use super::mirrors::{self, Survey};
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
-use super::{Progress, absent, compacted, mirror_state, static_topics};
+use super::{Progress, absent, archives, compacted, left_behind, mirror_state, static_topics};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
@@ -193,6 +193,8 @@ impl RetirePlan {
                 mover.source.set_status(GroupStatus { phase: Phase::Closed, ..status }).await?;
             all = self.dependents(&mover.source).await?;
         }
+        all.unconsumed.retain(|_| !self.options.skip_unconsumed);
+        Box::pin(archives::remove_unused(&mover, &info, false)).await?;
         if !have_mirrors_moved {
             // These messages may be copies, which must keep their order.
             (all.unconsumed, all.dead_letters) = Default::default();
@@ -249,7 +251,12 @@ impl RetirePlan {
         }
         mirror_state::reopen(&source).await?;
         Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
+        let mover = self.connect().await;
         source.set_status(GroupStatus::default()).await?;
+        // A retirement can be cancelled while its target is down. Readers ignore an unfinished copy, and it expires.
+        if let Ok((_, mover, _)) = mover {
+            let _ = Box::pin(archives::remove_unused(&mover, &info, true)).await;
+        }
         Box::pin(self.cluster.set_left(&self.broker, false)).await?.into_result()
     }
 

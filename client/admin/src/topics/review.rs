@@ -71,6 +71,7 @@ impl Review {
         });
         let mut hazards = Vec::from_iter(hidden);
         hazards.extend(Hazard::if_any(self.uncopied, |places| Hazard::UncopiedMessages { places }));
+        hazards.extend(losses::reducing(&admin.cluster, &self.reductions).await);
         for (topic, (from, to)) in self.types {
             if admin.may_have_messages(&topic).await {
                 hazards.push(Hazard::ChangedType { topic, from, to });

@@ -6,6 +6,7 @@ use std::process::Output;
 use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
 use protocol::frame::Command;
+use protocol::header::pop::PopMessage;
 use protocol::header::scaling::RegisterMirror;
 use protocol::header::send::Send;
 use protocol::name::EVENT_RULES_TOPIC;

@@ -87,6 +87,36 @@ pub(crate) struct Work {
     /// The lanes of static target topics.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) lanes: BTreeMap<String, Lanes>,
+    /// The number of records that a stateful task has sent to the next stage.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub(crate) shuffled: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) handover: Option<Handover>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inherited: Option<Inherited>,
+}
+
+/// A promotion has given the task's work to another site. The task does not run until the flow's state is replaced.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Handover {
+    pub(crate) site: String,
+    pub(crate) state_resets: u32,
+}
+
+/// The messages behind the position in a source queue that were processed before a switch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Inherited {
+    /// The position of the other site's flow in its own queue.
+    pub(crate) site: String,
+    pub(crate) broker: String,
+    pub(crate) queue: i32,
+    pub(crate) offset: i64,
+    /// The position for the messages that are not copies from that queue.
+    pub(crate) own_offset: i64,
+    /// The end of this cluster's queue at the switch.
+    pub(crate) end: i64,
 }
 
 /// The queues of a static topic, by the broker to which a task addresses their messages.
@@ -150,8 +180,8 @@ impl Inherited {
 }
 
 impl Checkpoint {
-    /// Whether the third area has output that is not in its topics yet.
-    pub(crate) fn has_unsent_output(&self) -> bool {
+    /// Whether a commit has output that is not in its topics yet.
+    pub(crate) fn has_overflow(&self) -> bool {
         self.areas[2].parts > 0
     }
 

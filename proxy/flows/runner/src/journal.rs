@@ -79,6 +79,15 @@ impl From<worker::Error> for Halt {
     }
 }
 
+impl From<Halt> for worker::Error {
+    fn from(halt: Halt) -> Self {
+        match halt {
+            Halt::Fenced => "another proxy has changed a checkpoint".into(),
+            Halt::Wait(reason) => reason.into(),
+        }
+    }
+}
+
 /// A message for a queue of the task's home broker, or for a queue of a static topic that has moved.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Message {
@@ -240,7 +249,7 @@ impl<L: Log> Journal<L> {
         leaders.resize(total, None);
         // The index of a message that another broker has refused, and the reason.
         let mut invalid: Option<(usize, String)> = None;
-        while self.checkpoint.has_unsent_output() {
+        while self.checkpoint.has_overflow() {
             let mut next = self.checkpoint.clone();
             let first = next.overflow_sent.min(total);
             if let Some(begun) = next.transfer.take() {

@@ -85,7 +85,7 @@ async fn wait_until_forwarded(instance: &Instance, home: &str, broker: &str) -> 
         let stored = stored.map_err(|it| waiting(&it))?.unwrap_or_default();
         let position = stored.work.positions.iter().find(|it| it.queue == name);
         let offset = position.map_or(0, |it| it.offset.max(0));
-        if !stored.has_unsent_output() && is_empty(instance, &outbox, offset..end, &tag).await? {
+        if !stored.has_overflow() && is_empty(instance, &outbox, offset..end, &tag).await? {
             return Ok(());
         }
         if started.elapsed() > PATIENCE {

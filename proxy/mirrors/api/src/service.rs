@@ -24,15 +24,18 @@ impl Mirrors {
     /// Without `runs_tasks`, the proxy serves the API but copies nothing.
     pub fn new(
         bridge: Arc<Bridge>,
-        flows: Arc<dyn Adopter>,
+        flows: Arc<impl Adopter + mirror_runner::Flows + 'static>,
         proxy_id: &str,
         shutdown: Shutdown,
         runs_tasks: bool,
     ) -> Arc<Self> {
         let settings = mirror_runner::Settings { proxy_id: proxy_id.to_owned() };
-        let (context, store) =
-            (bridge.sink_context(), Store { records: bridge.records(KIND), bridge, flows });
-        let runner = Runner::new(context, Arc::new(store.clone()), settings, shutdown.clone());
+        let (context, store) = (
+            bridge.sink_context(),
+            Store { records: bridge.records(KIND), bridge, flows: flows.clone() },
+        );
+        let runner =
+            Runner::new(context, Arc::new(store.clone()), flows, settings, shutdown.clone());
         // The first watcher takes a snapshot, which must not see a configuration that is only partly read.
         drop(store.records.watch());
         Arc::new(Self { store, runner, runs_tasks, passing: Default::default(), shutdown })

@@ -21,7 +21,7 @@ use worker::{Error, Queue, topics};
 
 use crate::record::{HomeCluster, Identity};
 use crate::site::{Site, TIMEOUT, unless_denied};
-use crate::{discovery, gauge, registration};
+use crate::{discovery, gauge, read_only, registration, users};
 
 /// The time limit of each test.
 const TEST_TIME: Duration = Duration::from_secs(5);

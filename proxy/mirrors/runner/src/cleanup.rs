@@ -11,11 +11,12 @@ use worker::topics;
 use crate::context::Context;
 use crate::flows::{Flows, Standby};
 use crate::site::Site;
-use crate::{discovery, read_only, status};
+use crate::{discovery, followers, read_only, status};
 
 /// The time that other proxies get to stop their tasks, which would create the topics again.
 const STOP_TIME: Duration = Duration::from_secs(1);
-const RELEASE_TIME: Duration = Duration::from_secs(20);
+/// The time limit for moving the flows that follow past the copies, and that for making the topics writable.
+const RELEASE_TIME: Duration = Duration::from_secs(15);
 const ADVICE: &str = "delete them with `ferromq topic delete`, because they prevent the retirement of their broker group";
 
 /// Returns a warning for each broker on which topics remain. A cluster that does not answer keeps its topics, so that a

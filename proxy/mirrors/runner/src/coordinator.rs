@@ -12,11 +12,22 @@ use crate::context::Context;
 use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
-use crate::{check, discovery, groups, held, observer, registrar, switch};
+use crate::{
+    check, discovery, followers, groups, held, observer, read_only, registrar, switch, users,
+};
 
 /// The names of the coordinator's parts in the keys of problems.
-pub(crate) const PARTS: [&str; 5] =
-    ["discovery", "groups", "held", observer::TASK, registrar::TASK];
+pub(crate) const PARTS: [&str; 9] = [
+    "discovery",
+    "groups",
+    "held",
+    flows::TASK,
+    followers::TASK,
+    observer::TASK,
+    read_only::TASK,
+    registrar::TASK,
+    users::TASK,
+];
 
 const COMPARISON_PAUSE: Duration = Duration::from_secs(2);
 
@@ -37,7 +48,7 @@ pub(crate) async fn run(
         );
     };
     let following = async {
-        tokio::join!(observing(), Box::pin(follow_source(&context, &*host)));
+        tokio::join!(observing(), Box::pin(follow_source(&context, &*host, &*flows)));
     };
     match context.mirror.phase {
         Phase::Running => following.await,
@@ -50,14 +61,16 @@ pub(crate) async fn run(
     pending().await
 }
 
-async fn follow_source(context: &Arc<Context>, host: &dyn Host) {
+async fn follow_source(context: &Arc<Context>, host: &dyn Host, flows: &dyn Flows) {
     Box::pin(compare_sites(context)).await;
     let stop = Shutdown::new();
     tokio::join!(
         Box::pin(discovery::run(context.clone(), stop.clone())),
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
+        Box::pin(users::run(context)),
         Box::pin(followers::run(context, host)),
+        flows.follow(Standby(context.clone())),
     );
 }
 

@@ -12,7 +12,9 @@ mod consumers;
 mod dead_letters;
 mod follower;
 mod group;
+pub(crate) mod leftovers;
 mod moved;
+mod notes;
 mod offsets;
 mod placed;
 mod pop_copy;
@@ -23,6 +25,7 @@ mod reader;
 mod reset;
 mod round;
 mod setback;
+mod snapshot;
 mod statuses;
 mod track;
 mod untranslated;
@@ -168,11 +171,18 @@ impl<'c> Task<'c> {
             _ => self.catalog.read(context, &self.topics, has_new_queues).await,
         };
         let polled = self.poller.poll(context, self.catalog.names(context)).await;
-        if let Some(mut all) = self.poller.take_changed() {
-            for group in moved::groups(&self.topics) {
-                if self.catalog.config(group).is_some() {
-                    all.entry(group.clone()).or_default();
-                }
+        if self.mode != Mode::Failover {
+            self.placements.load(context).await?;
+        }
+        // A group that was created again has no offsets at the source, but keeps those at the target.
+        let placed = self.placements.groups().chain(moved::groups(&self.topics));
+        let placed = placed.filter(|it| self.catalog.config(it).is_some());
+        let placed: Vec<String> = placed.cloned().collect();
+        let is_new = placed != self.placed;
+        self.placed = placed;
+        if let Some(mut all) = self.poller.take_changed(is_new) {
+            for name in &self.placed {
+                all.entry(name.clone()).or_default();
             }
             // The target may have groups of its own.
             all.retain(|name, _| {

@@ -177,7 +177,7 @@ impl Runner {
     /// that name the topics that could not be deleted.
     pub async fn delete(&self, old: &Mirror) -> Vec<String> {
         let context = self.instance(old).context;
-        let mut warnings = Box::pin(cleanup::delete(&context)).await;
+        let mut warnings = Box::pin(cleanup::delete(&context, &*self.shared.flows)).await;
         warnings.extend(Box::pin(registration::remove(&context)).await);
         warnings
     }

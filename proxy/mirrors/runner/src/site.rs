@@ -271,6 +271,11 @@ impl Site {
         self.leaders.lock().keys().map(|(topic, _)| topic.clone()).collect()
     }
 
+    /// The credentials with which the mirror signs its requests to another cluster.
+    pub(crate) fn signer(&self) -> worker::Result<Option<auth::Credentials>> {
+        Ok(access::Secrets::of(&self.connectors, &self.side)?.signer)
+    }
+
     /// Notes the broker that has a queue of a static topic now. The queue was mapped on `first`.
     pub(crate) fn set_leader(&self, (topic, id): (&str, i32), first: &str, leader: &str) {
         let (mut leaders, queue) = (self.leaders.lock(), (topic.to_owned(), id));

@@ -162,6 +162,7 @@ async fn schedule(
     let of_flows = flows.take_over(Standby(context.clone()), report.is_failover).await?;
     Box::pin(followers::switch(context, report, warnings.is_empty())).await?;
     describe_queues(context, gauge, report).await?;
+    report.followers.extend(flows::status(context).await?);
     Box::pin(groups::leftovers::finish(context, report)).await;
     report.warnings.extend(Box::pin(crate::users::finish(context, report.is_failover)).await);
     report.warnings.extend(released);

@@ -1,6 +1,10 @@
 //! Counts the events of an archive, and those that it has yet to copy.
 
+use std::ops::Range;
+use std::sync::Arc;
+
 use admin::masters::MissingBroker;
+use admin::scan::Direction;
 use api::Result;
 use backend::{Backend, Failed};
 use protocol::archives::{self, Part};

@@ -54,7 +54,9 @@ pub(crate) fn read_event(
 /// The event fingerprint that goes into delivery ids. `None` if an earlier release published the event: a receiver may
 /// already have seen the delivery id that is derived from the offset alone.
 pub(crate) fn fingerprint(record: &Record<'_>, stored_ms: i64) -> Option<Fingerprint> {
-    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) {
+    // The offsets of moved events also occur in the other topics of their archive.
+    let is_moved = protocol::archives::is_moved(record.topic);
+    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) && !is_moved {
         return None;
     }
     let message_id = properties::get_str(record.properties, name::UNIQ_KEY).unwrap_or_default();

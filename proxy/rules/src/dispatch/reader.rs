@@ -176,7 +176,7 @@ impl Router<'_> {
         let plan = self.buses.configuration.plan();
         let mut targets = plan.matching(&in_flight.reader, &event);
         targets.retain(|target| self.is_ours(&plan, target, record));
-        if targets.is_empty() || !replays::includes(&plan, &in_flight.reader, record, &event) {
+        if targets.is_empty() || !replays::includes(&plan, in_flight, record, &event) {
             return;
         }
         in_flight.hold(offset, targets.len(), bytes(record, &event));

@@ -10,6 +10,7 @@ use worker::{Queue, offsets, topics};
 
 use crate::archives::{brokers, checkpoint};
 use crate::bus::{Buses, missing, search};
+use crate::delivery::job::InFlight;
 use crate::names::Reader;
 use crate::plan::Plan;
 

@@ -8,7 +8,6 @@ use admin::cluster::{Cluster, Master, body};
 use protocol::body::scaling::{ImportCursor, RELEASED_TIMERS_TOPIC};
 use protocol::header::scaling::ImportRecords;
 use protocol::light;
-use protocol::mirrors::MOVED;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
 use tokio::runtime::Runtime;
@@ -136,8 +135,9 @@ impl<'a> Importer<'a> {
     fn properties(&self, queue_id: i32, record: &Record<'_>) -> Vec<u8> {
         let (mut text, TopicOptions { topic, target, .. }) =
             (record.properties.to_vec(), self.options);
-        // A mirror would skip the message as one that it has copied before a retirement.
-        properties::remove(&mut text, MOVED);
+        for mark in MIRROR_MARKS {
+            properties::remove(&mut text, mark);
+        }
         if queue_id == DELAYED {
             properties::set(&mut text, property::REAL_TOPIC, target.as_bytes());
         }

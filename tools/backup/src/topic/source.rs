@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use admin::query::is_compacted;
-use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::body::TopicConfig;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -85,12 +84,10 @@ impl<'a> Source<'a> {
             })?;
         }
         let mut own = state.tables.topics.remove(topic).unwrap_or_default();
-        let Some(mut config) = own.config.take() else {
+        let Some(config) = own.config.take() else {
             deleted_ms.extend(state.deletions.get(topic).map(|(_, time_ms)| *time_ms));
             return Ok(None);
         };
-        // No mirror would remove this attribute from the restored topic.
-        config.attributes.remove(MIRROR_READ_ONLY);
         let (timers, open_transactions) = (state.tables.timers, found.halves.len() as u64);
         Ok(Some(Self { image, config, state: own, open_transactions, damaged, timers, found }))
     }

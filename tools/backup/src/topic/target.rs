@@ -6,6 +6,7 @@ use admin::Admin;
 use admin::cluster::{Master, body};
 use admin::query::{is_compacted, message_count};
 use admin::topics::TopicSpec;
+use admin::topics::receivers::Receivers;
 use protocol::attributes::{MIRROR_READ_ONLY, QUEUE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{GroupStatus, Phase};
@@ -69,7 +70,8 @@ pub(super) fn masters(connection: &Connection, topic: &str) -> Result<Vec<Candid
         let config = runtime.block_on(cluster.topic_config(&master.address, topic))?;
         if let Some(mirror) = config.as_ref().and_then(|it| it.attributes.get(MIRROR_READ_ONLY)) {
             return Err(Error::Invalid(format!(
-                "`{topic}` is read-only, because the mirror `{mirror}` copies it; choose another name with --as"
+                "the mirror `{mirror}` keeps `{topic}` read-only; restore the topic at the mirror's source, or choose \
+                 another name with --as"
             )));
         }
         candidates.push(Candidate { master, phase, config });

@@ -42,6 +42,14 @@ pub enum Command {
     Add(scaling::AddArgs),
     /// Stop new writes to a broker group, move its data, and say when it can be switched off
     Retire(scaling::RetireArgs),
+    /// Stop expecting a broker group that is lost, or was removed without a retirement
+    Forget {
+        /// Name of the broker group, as `ferromq broker list` shows it
+        #[arg(value_name = "GROUP")]
+        broker: String,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Remove the registration of a mirror whose site is lost, so that no plan waits for it
     ForgetMirror {
         /// Name of the mirror, as `ferromq broker retire` shows it
@@ -82,10 +90,11 @@ pub async fn run(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
     let common = match &command {
         Command::Add(args) => return scaling::add(args, out).await,
         Command::Retire(args) => return scaling::retire(args, out).await,
-        Command::List { common } | Command::Replicas { common } | Command::Elect { common, .. } => {
-            common
-        }
-        Command::ForgetMirror { common, .. } => common,
+        Command::Forget { common, .. }
+        | Command::ForgetMirror { common, .. }
+        | Command::List { common }
+        | Command::Replicas { common }
+        | Command::Elect { common, .. } => common,
         Command::Show(args)
         | Command::Config { args, .. }
         | Command::Drain(args)
@@ -103,6 +112,7 @@ pub async fn run(command: Command, out: &mut dyn Write) -> Result<(), Failure> {
         Command::Add(_) | Command::Retire(_) => {
             unreachable!("these commands print their own output")
         }
+        Command::Forget { broker, .. } => forget(admin, common, broker).await,
         Command::ForgetMirror { mirror, site, .. } => {
             scaling::forget_mirror(admin, common, mirror, site.as_deref()).await
         }

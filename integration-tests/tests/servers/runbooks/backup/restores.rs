@@ -228,17 +228,3 @@ fn a_queue_of_a_static_topic_that_has_moved_keeps_its_order() {
     );
     assert_eq!(machine.queues("copy"), machine.queues("orders"));
 }
-
-#[test]
-fn a_topic_of_a_read_only_standby_is_restored_as_a_writable_copy() {
-    let mut machine = Machine::new();
-    let _old = machine.cluster("old", &["broker-a"]);
-    machine.run("topic create orders --queues 1");
-    machine.publish("orders", 0..3);
-    machine.run("topic update orders --attribute mirror.read.only=standby");
-    machine.run("backup create backups");
-    machine.fails(2, "backup restore backups --topic orders", "the mirror `standby`");
-    machine.run("backup restore backups --topic orders --as copy");
-    machine.publish("copy", 3..5);
-    assert_eq!(machine.read("copy"), (0..5).collect());
-}

@@ -11,6 +11,7 @@ use mirror::definition::OnGap;
 use mirror::report::ProblemKind;
 use mirror::rewrite::Hop;
 use mirror::window::{Sizes, Window};
+use protocol::name::DEAD_LETTER_PREFIX;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use tokio::sync::Semaphore;

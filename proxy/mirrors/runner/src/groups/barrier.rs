@@ -17,8 +17,8 @@ use protocol::reply::ReplyCode;
 use remoting::pool::successful;
 use worker::Queue;
 
-use super::position::Position;
 use super::round::{Round, concurrently};
+use super::snapshot::Snapshot;
 use crate::site::{Site, TIMEOUT, unless_denied};
 use crate::{discovery, held};
 
@@ -27,8 +27,8 @@ const UNMAPPED_QUEUES_MAX: i32 = 64;
 
 #[derive(Debug)]
 pub(super) struct Barrier {
-    /// The position that may be translated once the barrier has passed.
-    pub(super) position: Position,
+    /// The snapshot that may be translated once the barrier has passed.
+    pub(super) snapshot: Snapshot,
     stage: Stage,
 }
 
@@ -40,9 +40,9 @@ enum Stage {
 }
 
 impl Barrier {
-    /// `ends` must have been read after `position`.
-    pub(super) fn new(position: Position, ends: Arc<held::Ends>) -> Self {
-        Self { position, stage: Stage::Delayed(ends) }
+    /// `ends` must have been read after `snapshot`.
+    pub(super) fn new(snapshot: Snapshot, ends: Arc<held::Ends>) -> Self {
+        Self { snapshot, stage: Stage::Delayed(ends) }
     }
 
     /// `popped` are the full names of the topics that the group pops from RocketMQ.
@@ -108,7 +108,7 @@ impl Barrier {
             };
             topics.extend(POP_SEPARATORS.map(|separator| (name(separator), 1)));
         }
-        let read = self.offsets.keys().filter(|queue| !super::moved::is_retired(round, queue));
+        let read = self.snapshot.offsets.keys();
         let brokers: BTreeSet<String> = read.map(|queue| source.current_broker(queue)).collect();
         let mut queues = BTreeSet::new();
         for (topic, count) in topics {
@@ -135,7 +135,7 @@ impl Barrier {
             Err(failed) if is_dead_letter_denial(queue, &failed) => 0,
             outcome => outcome?.0.offset,
         };
-        if end <= self.position.committed(queue) {
+        if end <= self.snapshot.committed(queue) {
             return Ok(None);
         }
         let first = site.ask(&queue.broker, &GetMinOffset { topic, queue_id }).await?.0.offset;

@@ -9,7 +9,7 @@ use protocol::name::{RETRY_PREFIX, retry_topic};
 use worker::Queue;
 
 use super::barrier::Barrier;
-use super::follower::Follower;
+use super::notes::{Count, Differences};
 use super::offsets::Offsets;
 use super::placed::{ByQueue, Placed};
 use super::pop_retries::PopRetries;
@@ -17,7 +17,9 @@ use super::pop_state::PopReader;
 use super::reset::Current;
 use super::round::{Mode, Round, concurrently};
 use super::setback::Setback;
+use super::snapshot::Snapshot;
 use super::statuses::UNREAD_NOTE;
+use super::track::{Goal, Track};
 use super::{consumers, moved};
 use crate::context::{Context, Link, Topics};
 
@@ -44,15 +46,15 @@ pub(super) struct Group {
     offsets: Offsets,
     pops: PopReader,
     /// Both together, and whether they have changed since the last barrier began.
-    current: Position,
+    current: Snapshot,
     is_changed: bool,
     setback: Setback,
     barrier: Option<Barrier>,
     barrier_since_ms: i64,
     /// The barriers that were replaced since one has passed.
     replaced_barriers: u32,
-    /// The position whose barrier has passed.
-    safe: Position,
+    /// The snapshot whose barrier has passed.
+    safe: Snapshot,
     tracks: HashMap<Queue, Track>,
     pub(super) placed: ByQueue,
     /// The time at which the tracks have work again.
@@ -88,8 +90,10 @@ impl Group {
             self.set_former(context, topics);
         }
         self.is_changed |= has_new_queues && mode != Mode::Failover;
-        if offsets != self.current && mode != Mode::Failover {
-            (self.current, self.is_changed) = (offsets, true);
+        if offsets != self.offsets && mode != Mode::Failover {
+            self.pops.set_offsets(&context.source, &self.offsets, &offsets);
+            self.offsets = offsets;
+            self.set_current(context);
         }
     }
 
@@ -107,12 +111,12 @@ impl Group {
     }
 
     fn set_current(&mut self, context: &Context) {
-        let ledgers = self.pops.ledgers(&context.source, &self.name);
-        let current = Position::new(self.offsets.clone(), ledgers);
+        let ledgers = self.pops.ledgers(&context.source, &self.name, &self.offsets);
+        let current = Snapshot::new(self.offsets.clone(), ledgers);
         if current != self.current {
             self.safe.limit_to(&current);
             if let Some(barrier) = &mut self.barrier {
-                barrier.position.limit_to(&current);
+                barrier.snapshot.limit_to(&current);
             }
             (self.current, self.is_changed, self.follow_ms) = (current, true, 0);
         }
@@ -203,10 +207,14 @@ impl Group {
             );
             self.setback.has_unreadable_retries = checked.and(ends)?.unreadable;
         }
-        let offsets = self.setback.apply(round, &self.name, &self.current);
-        let offsets = Box::pin(moved::complete(round, &self.name, offsets)).await?;
-        if offsets != self.safe {
-            self.barrier = Some(Barrier::new(offsets, round.delay_ends().await?));
+        let offsets = self.setback.apply(round, &self.name, &self.current.offsets);
+        let (offsets, retired) = Box::pin(moved::complete(round, &self.name, offsets)).await?;
+        // A ledger would take its queue past an offset that is set back.
+        let mut ledgers = self.current.ledgers.clone();
+        ledgers.retain(|queue, _| offsets.get(queue) == self.current.offsets.get(queue));
+        let snapshot = Snapshot { offsets, ledgers, retired };
+        if snapshot != self.safe {
+            self.barrier = Some(Barrier::new(snapshot, round.delay_ends().await?));
             self.barrier_since_ms = round.now_ms;
         }
         self.is_changed = false;
@@ -220,7 +228,7 @@ impl Group {
         // After an error, a new barrier begins, because this one may wait for a broker that no longer exists.
         self.is_changed |= outcome.is_err();
         if outcome? {
-            (self.safe, self.follow_ms, self.replaced_barriers) = (barrier.position, 0, 0);
+            (self.safe, self.follow_ms, self.replaced_barriers) = (barrier.snapshot, 0, 0);
         } else if round.now_ms - self.barrier_since_ms < BARRIER_MS << self.replaced_barriers {
             self.barrier = Some(barrier);
             return Ok(false);

@@ -33,12 +33,12 @@ pub(super) fn is_retired(round: &Round<'_>, queue: &Queue) -> bool {
     retired.is_some_and(|it| it.queues.contains(&queue.id))
 }
 
-/// Adds the offsets in retired queues, and corrects those in queues whose messages have moved.
+/// Corrects the offsets in queues whose messages have moved. Returns those in existing queues, and those in retired ones.
 pub(super) async fn complete(
     round: &Round<'_>,
     group: &str,
     mut offsets: Offsets,
-) -> worker::Result<Offsets> {
+) -> worker::Result<(Offsets, Offsets)> {
     let source = &round.context.source;
     let full: BTreeSet<&String> = offsets.keys().map(|it| &it.topic).collect();
     let mut names: BTreeSet<String> =
@@ -64,10 +64,10 @@ pub(super) async fn complete(
             let retired = topic.retirements.get(&run.broker);
             let has_ended_queue = retired.is_some_and(|it| it.retirement == run.retirement);
             let offset = run.offset(of(&old), of(new), has_ended_queue);
-            if offset != of(&old) {
+            if offset != of(&old) || has_ended_queue {
                 offsets.insert(old, offset);
             }
         }
     }
-    Ok(offsets)
+    Ok(offsets.into_iter().partition(|it| !is_retired(round, &it.0)))
 }

@@ -71,10 +71,10 @@ impl Ledger {
 
 impl PopReader {
     /// Follows the topics in which the group has offsets, and reads soon those whose offsets have changed.
-    pub(super) fn set_offsets(&mut self, before: &Offsets, offsets: &Offsets) {
+    pub(super) fn set_offsets(&mut self, site: &Site, before: &Offsets, offsets: &Offsets) {
         let mut keys = BTreeSet::new();
         for (queue, offset) in offsets.iter().filter(|it| !it.0.topic.starts_with(RETRY_PREFIX)) {
-            let key = (queue.topic.clone(), queue.broker.clone());
+            let key = (queue.topic.clone(), site.current_broker(queue));
             let place = self.places.entry(key.clone()).or_default();
             if before.get(queue) != Some(offset) {
                 place.due_ms = place.free_ms;
@@ -99,12 +99,24 @@ impl PopReader {
         (is_changed, outcomes.into_iter().find_map(Result::err))
     }
 
-    pub(super) fn ledgers(&self, site: &Site, group: &str) -> Ledgers {
+    pub(super) fn ledgers(&self, site: &Site, group: &str, offsets: &Offsets) -> Ledgers {
+        // A queue of a static topic keeps the name of the broker on which it was mapped.
+        let mut mapped = BTreeMap::new();
+        for queue in offsets.keys() {
+            let broker = site.current_broker(queue);
+            if broker != queue.broker {
+                mapped.insert(Queue { broker, ..queue.clone() }, queue);
+            }
+        }
         let (retries, mut all) = (site.full_name(&retry_topic(group)), Ledgers::new());
         for ((popped, broker), place) in &self.places {
             for ledger in &place.ledgers {
                 let topic = if ledger.state.is_retry { &retries } else { popped }.clone();
                 let queue = Queue { topic, broker: broker.clone(), id: ledger.state.queue_id };
+                if site.current_broker(&queue) != *broker {
+                    continue;
+                }
+                let queue = mapped.get(&queue).map_or(queue, |it| (*it).clone());
                 all.entry(queue).or_default().insert(popped.clone(), ledger.clone());
             }
         }

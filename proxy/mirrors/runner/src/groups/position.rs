@@ -1,46 +1,37 @@
-//! The position of a group at the source: its offsets, and the ledgers of the queues that it pops.
+//! Translates a position that no consumer group holds.
 
-use worker::Queue;
+use mirror::translate::{Scans, Stop, Translator};
 
-use super::offsets::Offsets;
-use super::pop_state::Ledgers;
+use super::catalog::Catalog;
+use super::reader::LinkReader;
+use super::round::{Mode, Round};
+use crate::context::{Context, Link};
 
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Position {
-    pub(super) offsets: Offsets,
-    pub(super) ledgers: Ledgers,
-}
+/// The reads after which a translation discards the messages that it has cached.
+const READS_MAX: usize = 64;
 
-impl Position {
-    /// The offsets and the ledgers are read at different times. A queue of a popped topic gets the offset of its ledger,
-    /// because a commit beyond that offset would empty the ledger at the target.
-    pub(super) fn new(mut offsets: Offsets, ledgers: Ledgers) -> Self {
-        for (queue, by_topic) in &ledgers {
-            if let Some((offset, ledger)) = offsets.get_mut(queue).zip(by_topic.get(&queue.topic)) {
-                *offset = ledger.state.committed();
-            }
+/// Advances the target offset `from` over the messages that a reader at the source offset `committed` has passed, and over
+/// the other sites' messages before `own_offset`. Also returns whether such a message stops the translation.
+pub(crate) async fn translate(
+    context: &Context,
+    link: &Link,
+    committed: i64,
+    mut from: i64,
+    own_offset: i64,
+) -> worker::Result<(i64, bool)> {
+    let (topics, catalog, mut scans) = (context.topics(), Catalog::default(), Scans::default());
+    let round = Round::new(context, Mode::Running, &topics, &catalog);
+    let progress = round.progress(link, committed).await?;
+    let mut translator = Translator::new(LinkReader { round: &round, link });
+    loop {
+        let (to, stop) = translator.advance(from, progress, &mut scans, READS_MAX).await?;
+        from = match stop {
+            Stop::Limit => to,
+            Stop::Foreign if to < own_offset => to + 1,
+            _ => return Ok((to, stop == Stop::Foreign)),
+        };
+        if stop == Stop::Limit || from % 1024 == 0 {
+            translator = Translator::new(LinkReader { round: &round, link });
         }
-        Self { offsets, ledgers }
-    }
-
-    /// A queue without an offset gets one before its first message, because a consumer might otherwise start at its end.
-    pub(super) fn committed(&self, queue: &Queue) -> i64 {
-        self.offsets.get(queue).copied().unwrap_or(0)
-    }
-
-    /// Removes the progress that a reset has undone in a later position.
-    pub(super) fn limit_to(&mut self, later: &Self) {
-        for (queue, offset) in &mut self.offsets {
-            *offset = later.offsets.get(queue).map_or(*offset, |it| (*it).min(*offset));
-        }
-        self.ledgers.retain(|queue, by_topic| {
-            let later = later.ledgers.get(queue);
-            by_topic.retain(|topic, ledger| {
-                later
-                    .and_then(|it| it.get(topic))
-                    .is_some_and(|it| it == ledger || it.continues(ledger))
-            });
-            !by_topic.is_empty()
-        });
     }
 }

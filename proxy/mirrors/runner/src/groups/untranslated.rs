@@ -26,7 +26,8 @@ const TIMER_TOPICS_MAX: usize = 64;
 /// Returns one sentence for each group or kind of message that a switch leaves behind.
 pub(super) async fn warnings(round: &Round<'_>) -> Result<Vec<String>, Failed> {
     let (context, links) = (round.context, round.topics.values().flat_map(|it| &it.links));
-    let brokers: BTreeSet<&str> = links.map(|link| link.source.broker.as_str()).collect();
+    let names: BTreeSet<_> = links.map(|it| context.source.current_broker(&it.source)).collect();
+    let brokers: BTreeSet<&str> = names.iter().map(String::as_str).collect();
     let mut warnings = Vec::from_iter(delayed(round, &brokers).await?);
     warnings.extend(light_queues(context, &brokers).await?);
     let groups = catalog::all_names(context, &brokers).await?;

@@ -175,6 +175,13 @@ pub(super) fn notes(groups: &[GroupStatus], limit: usize) -> Vec<String> {
     noted.iter().take(limit).map(line).chain((more > 0).then_some(rest)).collect()
 }
 
+pub(super) fn followers(server: &Server, mut all: Vec<FollowerStatus>, limit: usize) -> Result<()> {
+    all.sort_by_key(|it| (it.note.is_none(), Reverse(it.unprocessed)));
+    table(server, (all, limit), ["FOLLOWER", "KIND", "UNPROCESSED", "NOTE"], |it| {
+        [it.name, words(it.kind), it.unprocessed.to_string(), or_empty(it.note)]
+    })
+}
+
 /// Prints the queues that have uncopied messages. With `all`, only the queues that are known to be empty are left out.
 fn queues(server: &Server, mut queues: Vec<QueueStatus>, all: bool, limit: usize) -> Result<()> {
     queues.retain(|it| all && it.source_end != Some(0) || it.lag_messages > 0);
