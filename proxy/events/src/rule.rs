@@ -239,6 +239,9 @@ pub struct Replay {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<Value>")]
     pub moved: Vec<Part>,
+    /// Names the moved parts that a finished replay could not read. The proxy sets this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The state of a replay.

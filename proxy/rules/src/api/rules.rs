@@ -226,7 +226,7 @@ async fn start_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
 
 async fn cancel_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
     let (bus, replay) = (request.param("bus"), request.param("replay"));
-    bridge.configuration.end_replay(bus, replay, Progress::Cancelled).await.map(Json)
+    bridge.configuration.end_replay(bus, replay, Progress::Cancelled, None).await.map(Json)
 }
 
 async fn delete_replay(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Replay>> {

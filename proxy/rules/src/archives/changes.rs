@@ -314,7 +314,7 @@ pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect> {
     let Buses { backend, configuration, .. } = buses;
     let archive = &configuration.archive(name)?.archive;
     for replay in running_replays(buses, archive) {
-        configuration.end_replay(&archive.bus, &replay, Progress::Cancelled).await?;
+        configuration.end_replay(&archive.bus, &replay, Progress::Cancelled, None).await?;
     }
     let topic = configuration.plan().archive_topic(archive).unwrap_or_default();
     let (managed, others) = hours_on(buses, &topic, name);

@@ -26,6 +26,13 @@ pub(crate) async fn with_silent(
     Ok(missing)
 }
 
+/// Whether a group was retired or forgotten.
+pub(crate) async fn has_left(buses: &Buses, broker: &str) -> bool {
+    let Some(cluster) = &buses.cluster else { return false };
+    let Ok(info) = cluster.info().await else { return false };
+    cluster.former_groups(&info).await.contains(broker)
+}
+
 /// The groups that may have messages of `topic`, but have no master or are not in this proxy's routes yet.
 pub(crate) async fn groups(buses: &Buses, topic: &str) -> Result<Vec<MissingBroker>> {
     let Some(cluster) = &buses.cluster else { return Ok(Vec::new()) };

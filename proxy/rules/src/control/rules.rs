@@ -220,8 +220,15 @@ impl Control {
         let topic = self.try_replay(&replay)?;
         let archive = replay.archive.as_deref().map(|name| self.configuration.archive(name));
         replay.moved = archive.transpose()?.map(|it| it.archive.moved.clone()).unwrap_or_default();
+        self.backend.refresh_route(&topic).await;
         let mut queues = queues_of(&self.backend, &topic).await?;
-        queues.extend(replay.moved.iter().flat_map(crate::archives::brokers::queues_of_part));
+        // The reader of a part that cannot be reached now finds its start itself.
+        for part in &replay.moved {
+            let route = self.backend.refresh_route(&part.topic).await;
+            if route.is_some_and(|it| it.holder(&part.holder).is_some()) {
+                queues.extend(crate::archives::brokers::queues_of_part(part));
+            }
+        }
         let reader = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() };
         let record = key("replay", &[&replay.bus, &replay.name]);
         let start = Origin::Start(Start::Timestamp(replay.stored_ms().start));
@@ -232,7 +239,7 @@ impl Control {
             .update(&record, |before: Option<Replay>| {
                 IfExists::Fail.check(before.is_some(), "replay", &replay.name)?;
                 let (created_ms, state) = (clock::now_ms(), Progress::Running);
-                Ok(Some(Replay { created_ms, state, ..replay.clone() }))
+                Ok(Some(Replay { created_ms, state, warning: None, ..replay.clone() }))
             })
             .await?;
         self.configuration.replay(&replay.bus, &replay.name)

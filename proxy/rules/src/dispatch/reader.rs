@@ -39,7 +39,13 @@ pub(super) async fn run(
     let until_ms = match &reader {
         Reader::Replay { bus, replay } => {
             let ending = stop.run_until_cancelled(replays::until_ms(buses, bus, replay, &queue));
-            let Some(Some(until_ms)) = ending.await else { return };
+            let Some(found) = ending.await else { return };
+            let Some(until_ms) = found else {
+                // The queue may be on a group that has left, and no other queue may be in the cached route.
+                stop.run_until_cancelled(Box::pin(replays::finish_if_complete(buses, bus, replay)))
+                    .await;
+                return;
+            };
             Some(until_ms)
         }
         _ => None,

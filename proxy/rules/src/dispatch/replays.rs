@@ -48,22 +48,50 @@ pub(super) async fn until_ms(buses: &Buses, bus: &str, name: &str, queue: &Queue
 /// Marks a replay as finished if all its queues have been replayed. Each reader calls this at the end of its queue.
 pub(super) async fn finish_if_complete(buses: &Buses, bus: &str, name: &str) {
     let finishing = async {
-        let (replay, definition) =
+        let (mut replay, definition) =
             (buses.configuration.replay(bus, name)?, buses.configuration.bus(bus)?);
-        // The cached route may lack queues that were just added.
+        // The cached routes may lack queues that were just added, and no reader or copier starts without them.
+        let topic = buses.configuration.plan().replay_topic(&replay);
         buses.backend.refresh_route(definition.topic()).await;
+        if let Some(topic) = topic.filter(|it| it != definition.topic()) {
+            buses.backend.refresh_route(&topic).await;
+        }
+        let warning = Box::pin(remove_lost_parts(buses, &mut replay)).await?;
         // The queues of a missing group are in no route. It may return or leave while the others are examined.
         if missing::groups(buses, definition.topic()).await?.is_empty()
             && is_complete(buses, &replay).await?
             && missing::groups(buses, definition.topic()).await?.is_empty()
         {
-            buses.configuration.end_replay(bus, name, Progress::Finished).await?;
+            buses.configuration.end_replay(bus, name, Progress::Finished, warning).await?;
         }
         Ok(())
     };
     if let Err(Error { message, .. }) = finishing.await {
         tracing::debug!(bus, name, message, "cannot mark a replay as finished yet");
     }
+}
+
+/// Removes the parts whose topic is deleted or whose group has left, and returns a warning that names them.
+async fn remove_lost_parts(buses: &Buses, replay: &mut Replay) -> Result<Option<String>> {
+    let mut lost = Vec::new();
+    for part in std::mem::take(&mut replay.moved) {
+        let config = topics::config(&buses.backend, &part.holder, &part.topic).await;
+        match config {
+            Ok(Some(_)) => replay.moved.push(part),
+            outcome => {
+                if !missing::has_left(buses, &part.holder).await {
+                    outcome?;
+                }
+                lost.push(format!("from {} to {}", part.origin, part.holder));
+            }
+        }
+    }
+    Ok((!lost.is_empty()).then(|| {
+        format!(
+            "the events that a retirement had moved {} are no longer there, so some or all of them were not replayed",
+            lost.join(" and ")
+        )
+    }))
 }
 
 async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool> {
@@ -81,13 +109,7 @@ async fn is_complete(buses: &Buses, replay: &Replay) -> Result<bool> {
             brokers::queues(backend, &topic).await?
         }
     };
-    for part in &replay.moved {
-        // A missing topic would look like an empty one.
-        if topics::config(backend, &part.holder, &part.topic).await?.is_none() {
-            return Ok(false);
-        }
-        queues.extend(brokers::queues_of_part(part));
-    }
+    queues.extend(replay.moved.iter().flat_map(brokers::queues_of_part));
     let group = Reader::Replay { bus: replay.bus.clone(), replay: replay.name.clone() }.group();
     for queue in queues {
         let end = search::offset_at(backend, &queue, stored_ms.end).await?;

@@ -147,9 +147,16 @@ impl Configuration {
         bus: &str,
         name: &str,
         state: Progress,
+        warning: Option<String>,
     ) -> Result<Replay> {
         self.replay(bus, name)?;
-        let end = |replay: Replay| if replay.ended() { replay } else { Replay { state, ..replay } };
+        let end = |replay: Replay| {
+            if replay.ended() {
+                replay
+            } else {
+                Replay { state, warning: warning.clone(), ..replay }
+            }
+        };
         self.update(&key("replay", &[bus, name]), |before| Ok(before.map(end))).await?;
         self.replay(bus, name)
     }

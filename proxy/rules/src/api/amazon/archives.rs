@@ -121,10 +121,14 @@ fn replay_out(bridge: &Bridge, replay: &Replay) -> Value {
         Progress::Finished => "COMPLETED",
         Progress::Cancelled => "CANCELLED",
     };
-    json!({"ReplayName": replay.name, "ReplayArn": arn("replay", &replay.name), "State": state,
+    let mut all = json!({"ReplayName": replay.name, "ReplayArn": arn("replay", &replay.name), "State": state,
         "EventSourceArn": source, "Description": description, "Destination": destination,
         "EventStartTime": seconds(replay.from_ms),
-        "EventEndTime": seconds(replay.until_ms), "ReplayStartTime": seconds(replay.created_ms)})
+        "EventEndTime": seconds(replay.until_ms), "ReplayStartTime": seconds(replay.created_ms)});
+    if let Some(warning) = &replay.warning {
+        all["StateReason"] = json!(warning);
+    }
+    all
 }
 
 /// Serves the replay operations.
@@ -159,6 +163,7 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
         let replay = Replay {
             stored_until_ms: Some(until_ms.max(stored_until_ms(bridge, &bus).await?)),
             moved: Vec::new(),
+            warning: None,
             bus,
             name: name.to_owned(),
             archive,
@@ -185,8 +190,10 @@ pub(super) async fn replays(bridge: &Arc<Bridge>, operation: &str, input: &Input
             Err(Error::conflict(format!("the replay `{name}` has already ended")))
         }
         "CancelReplay" => {
-            let ended =
-                bridge.configuration.end_replay(&replay.bus, name, Progress::Cancelled).await?;
+            let ended = bridge
+                .configuration
+                .end_replay(&replay.bus, name, Progress::Cancelled, None)
+                .await?;
             Ok(replay_out(bridge, &ended))
         }
         _ => Ok(replay_out(bridge, &replay)),
