@@ -3,7 +3,7 @@
 //! The queues of a group are shared by all its topics. A pass compares the passed part of such a queue with the copies at
 //! the target, so it can be interrupted and repeated at any moment. The late copies follow the newer ones in their queue.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use backend::append::AppendError;
@@ -13,7 +13,9 @@ use mirror::mark::Mark;
 use mirror::ranges;
 use mirror::rewrite::{self, Hop};
 use protocol::flows::hash;
+use protocol::mirrors::Moved;
 use protocol::name::{DEAD_LETTER_PREFIX, retry_group};
+use protocol::properties::{self, name::UNIQ_KEY};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
@@ -104,6 +106,12 @@ fn has_filtered(checkpoint: &Checkpoint) -> bool {
         || checkpoint.sequence + checkpoint.skipped != checkpoint.next.abs_diff(checkpoint.first)
 }
 
+/// A number that neither a move nor a copy changes.
+fn identity(record: &Record<'_>) -> u64 {
+    let id = properties::get(record.properties, UNIQ_KEY).unwrap_or_default();
+    hash(&[id, &record.born_timestamp.to_be_bytes(), record.body])
+}
+
 /// Completes one queue, and returns its refused messages. `consumer` is the group if the queue has its retries.
 async fn complete(
     context: &Context,
@@ -173,7 +181,7 @@ impl Pass<'_> {
         missing: &[Range<i64>],
         refused: &mut BTreeMap<String, u64>,
     ) -> worker::Result<()> {
-        let (context, mut read_until) = (self.context, 0);
+        let (context, mut read_until, mut elsewhere) = (self.context, 0, None);
         for range in missing {
             while range.start.max(read_until) < range.end {
                 let offset = range.start.max(read_until);
@@ -187,6 +195,15 @@ impl Pass<'_> {
                     let index = missing.partition_point(|range| range.end <= it.queue_offset);
                     missing.get(index).is_some_and(|range| range.contains(&it.queue_offset))
                 });
+                // A retirement marks all messages that the mirror had passed, even those that it had left out.
+                let link = self.link;
+                let is_moved = |it: &Record<'_>| Moved::of(it, &link.source.broker).is_some();
+                if elsewhere.is_none() && records.iter().any(is_moved) {
+                    elsewhere = Some(Box::pin(self.read_all_targets()).await?);
+                }
+                if let Some(copies) = &elsewhere {
+                    records.retain(|it| !is_moved(it) || !copies.contains(&identity(it)));
+                }
                 if self.slot.is_atomic && self.store(&records).await? {
                     continue;
                 }
@@ -199,6 +216,27 @@ impl Pass<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the [`identity`] of each copy in the topic. A message may have moved several times.
+    async fn read_all_targets(&self) -> worker::Result<HashSet<u64>> {
+        let (site, topics, mut all) = (&self.context.target, self.context.topics(), HashSet::new());
+        let topic = topics.values().find(|it| it.links.contains(self.link));
+        let links: Vec<&Link> = topic.map(|it| it.all_links().collect()).unwrap_or_default();
+        for link in links {
+            let mut offset = 0;
+            while let Ok(bytes) = pull(site, &link.target, offset, READ_MESSAGES)
+                .await
+                .map_err(|it| site.describe(&it))?
+            {
+                offset += 1;
+                for record in topics::decode(&bytes) {
+                    offset = offset.max(record.queue_offset + 1);
+                    all.insert(identity(&record));
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// Returns false if the target refuses the copies for good. RocketMQ gets one at a time.
@@ -215,10 +253,8 @@ impl Pass<'_> {
             originals: Some(&rename),
         };
         let generation = self.slot.checkpoint.as_ref().map_or(0, |it| it.generation);
-        let moved = self.slot.checkpoint.as_ref().map(|it| it.moved.clone()).unwrap_or_default();
-        let start = Checkpoint { generation, moved, sequence: SEQUENCE, ..Checkpoint::default() };
+        let start = Checkpoint { generation, sequence: SEQUENCE, ..Checkpoint::default() };
         let mut batch = Batch::new(route, &start);
-        batch.skip_moved(context.id());
         records.iter().for_each(|record| batch.add(record.clone()));
         let entries: Vec<_> = batch.entries().collect();
         if entries.is_empty() {

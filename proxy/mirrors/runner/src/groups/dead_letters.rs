@@ -172,7 +172,13 @@ async fn find_copies(
                 let Page::Messages(messages) = page else { break };
                 for message in messages.iter().filter(|it| (start..end).contains(&it.offset)) {
                     match (side, id(message)) {
-                        (Side::Source, id) => ids.extend(id),
+                        (Side::Source, id) => {
+                            // The late copy of a moved dead letter names its new place.
+                            let (site, queue) = (round.context.source.name(), &link.source);
+                            let here = (site, queue.broker.as_str(), queue.id);
+                            ids.insert(id_at(here, message.offset, message.born_ms));
+                            ids.extend(id);
+                        }
                         (_, Some(id)) if ids.contains(&id) => {
                             ranges::push(&mut copies, message.offset)
                         }
@@ -189,8 +195,12 @@ async fn find_copies(
 /// A number that a dead letter shares only with its copies, in either direction.
 fn id(message: &Message) -> Option<u64> {
     let (origin, offset) = message.origin.as_ref()?;
-    let numbers = [origin.queue.into(), *offset, message.born_ms].map(i64::to_be_bytes);
-    Some(hash(&[origin.site.as_bytes(), origin.broker.as_bytes(), numbers.as_flattened()]))
+    Some(id_at((&origin.site, &origin.broker, origin.queue), *offset, message.born_ms))
+}
+
+fn id_at((site, broker, queue): (&str, &str, i32), offset: i64, born_ms: i64) -> u64 {
+    let numbers = [queue.into(), offset, born_ms].map(i64::to_be_bytes);
+    hash(&[site.as_bytes(), broker.as_bytes(), numbers.as_flattened()])
 }
 
 /// Whether the mirror has passed the end of the queue to which a broker redrives. Until then, a failover needs the dead letters.
