@@ -6,16 +6,18 @@ use backend::Failed;
 use bytes::Bytes;
 use mirror::checkpoint::{Checkpoint, LastRead};
 use mirror::definition::Start;
+use protocol::fields::Fields;
 use protocol::frame::Command;
-use protocol::header::offset::{GetMinOffset, SearchOffset};
+use protocol::header::offset::{GetMaxOffset, GetMinOffset, SearchOffset};
 use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::record::{Record, at};
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::clock;
 use worker::{Queue, topics};
 
 use crate::context::{Context, Link};
-use crate::site::{Site, TIMEOUT};
+use crate::site::{Site, TIMEOUT, unusable};
 
 /// The flag that turns a pull into a long poll.
 const SUSPEND: i32 = 2;
@@ -175,7 +177,35 @@ impl<'t> Source<'t> {
         }
         let Queue { topic, broker, id } = self.queue;
         let request = GetMinOffset { topic: topic.clone(), queue_id: *id };
-        Ok(self.site.ask(broker, &request).await?.0.offset <= from)
+        if self.site.ask(broker, &request).await?.0.offset <= from {
+            return Ok(true);
+        }
+        // One move adds at most one and a half blocks. After more, the leader itself may have had these offsets.
+        Ok(until - from <= REMAPPING_BLOCK * 3 / 2 && self.has_ended_elsewhere(from).await?)
+    }
+
+    /// Whether the queue ends at `offset` or earlier on all brokers but its leader. A mapping has no empty segments, so it
+    /// does not tell whether there were messages.
+    async fn has_ended_elsewhere(&self, offset: i64) -> Result<bool, Failed> {
+        let (backend, queue) = (self.site.backend().map_err(unusable)?, self.queue);
+        let header =
+            GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
+        let mut request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);
+        request.fields = Fields::of(&header).with("ownSegments", "true");
+        let (leader, mut has_answer) = (self.site.current_broker(queue), false);
+        for broker in self.site.brokers().await?.into_iter().filter(|it| *it != leader) {
+            let end = match backend.command(&broker, request.clone()).await {
+                Ok(reply) => reply.fields.get("offset").and_then(|it| it.parse::<i64>().ok()),
+                Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => continue,
+                Err(Failed::Refused { .. }) => None,
+                Err(failed) => return Err(failed),
+            };
+            if end.is_none_or(|end| end > offset) {
+                return Ok(false);
+            }
+            has_answer = true;
+        }
+        Ok(has_answer)
     }
 
     /// New messages at old offsets are recognized by their store time. `differs` says that one is at `last.offset`.
