@@ -23,17 +23,19 @@ pub fn register(context: &Context<'_>) -> Outcome {
         queues.retain(|id, _| (0..QUEUES_MAX).contains(id));
         state.topics.made(topic).is_some()
     });
-    // The offsets are final only if they are read after the status.
+    // A retirement sees this registration, or the answer shows its move. The offsets are final only after the status.
+    let _deciding = broker.deciding.lock();
     let retirement = state.scaling.status().retirement.unwrap_or_default();
+    let is_copying = retirement.is_copying || !retirement.mirrored.is_empty();
     let (retirement, settled_ms) = (retirement.id, retirement.settled_ms);
-    let mut answer = Registered { retirement, settled_ms, ..Registered::default() };
+    let mut answer = Registered { retirement, settled_ms, is_copying, ..Registered::default() };
     for topic in change.positions.keys().filter(|_| header.with_offsets == Some(true)) {
         for group in state.offsets.groups_of(topic) {
             let offsets = state.offsets.of_topic(&group, topic);
             answer.offsets.entry(group).or_default().insert(topic.clone(), offsets);
         }
     }
-    let (id, _deciding) = (change.id.clone(), broker.deciding.lock());
+    let id = change.id.clone();
     if let Some(news) = state.mirrors.news(change) {
         if state.mirrors.get(&id).is_none() && state.mirrors.count() >= REGISTRATIONS_MAX {
             return Err(invalid(format_args!(

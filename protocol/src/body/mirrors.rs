@@ -1,4 +1,4 @@
-//! The bodies of the requests with which a mirror registers at its source. These requests are FerroMQ extensions.
+//! The records through which a mirror and the retirements at its two sites see each other. They are FerroMQ extensions.
 
 use std::collections::BTreeMap;
 
@@ -68,8 +68,44 @@ pub struct Registered {
     /// The id and the `settled_ms` of the group's retirement, or 0.
     pub retirement: i64,
     pub settled_ms: i64,
+    /// The retirement is moving messages that it has not marked for this mirror, which must not begin a queue now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copying: bool,
     /// On request, the offsets of each consumer group in the topics of the change.
     pub offsets: BTreeMap<String, ByQueue<i64>>,
+}
+
+/// The key of a [`Usage`], and that of a [`Relocation`], in the state topic of a mirror on a broker of its target.
+pub const USAGE_KEY: &str = "usage";
+pub const RELOCATION_KEY: &str = "relocation";
+
+/// The use that a mirror makes of a broker group of its target, which cannot read the mirror's definition and queue maps.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Usage {
+    pub name: String,
+    pub is_switching: bool,
+    pub has_ended: bool,
+    /// The group stores the queue maps too.
+    pub is_home: bool,
+    /// The topics that receive copies on the group, by their full names at the source.
+    pub topics: BTreeMap<String, String>,
+}
+
+/// Tells a mirror that a retirement has replaced its queues on a group. The mirror deletes the key when it no longer
+/// needs the old queues.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Relocation {
+    /// The name of the mirror, and that of the retiring group.
+    pub name: String,
+    pub broker: String,
+    /// The new id of the old queue 0, by topic.
+    pub first: BTreeMap<String, i32>,
+    /// The queue maps name the new queues.
+    pub is_mapped: bool,
+    /// The number of copies in the old queues that a switch would give to rules and flows.
+    pub unprocessed: Option<i64>,
 }
 
 impl Reader {

@@ -53,6 +53,9 @@ pub struct Retirement {
     /// When the retirement found that only the mirrors that read the group may still need it, or 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub settled_ms: i64,
+    /// The target may have messages that the group has not purged yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copying: bool,
 }
 
 /// The replacement of a topic's queues on a retiring group: its queue `n` becomes the target's queue `first + n`.

@@ -53,6 +53,19 @@ pub struct Checkpoint {
     /// The value of `sequence` when a retirement at the target last replaced the target queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_copies: Option<u64>,
+    /// Set if that retirement has left the earlier copies in their queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub former: Option<Former>,
+}
+
+/// The target queue that a retirement has replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Former {
+    pub broker: String,
+    /// The id of the present target queue, minus the id of this one.
+    pub shift: i32,
+    /// The queue has the copies of the source offsets before this one.
+    pub until: i64,
 }
 
 pub(crate) fn is_zero(count: &u32) -> bool {
@@ -124,6 +137,7 @@ impl Checkpoint {
             last: None,
             blocked: None,
             moved: Vec::new(),
+            former: self.former.clone().map(|it| Former { until: it.until.min(offset), ..it }),
             ..self.clone()
         }
     }

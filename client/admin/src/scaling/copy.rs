@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::body::scaling::{ImportCursor, ScalingChange, StoredRange};
+use protocol::body::scaling::{GroupStatus, ImportCursor, ScalingChange, StoredRange};
 use protocol::header::offset::QueryConsumerOffset;
 use protocol::header::scaling::ImportRecords;
 use protocol::properties;
@@ -37,14 +37,46 @@ impl Mover {
         body(&self.target.cluster.ask_with(&self.target.address, &request, records).await?.1)
     }
 
+    /// Moves ranges that mirrors may read. The status keeps a new mirror from finding their messages on both groups.
+    pub(super) async fn ranges(
+        &self,
+        status: &mut GroupStatus,
+        ranges: &[StoredRange],
+    ) -> Result<(), Error> {
+        if !ranges.is_empty() {
+            let readers = Readers::of(&self.source, None).await?;
+            if ranges.iter().any(|it| !readers.wait_for(it)) {
+                self.set_copying(status, true).await?;
+            }
+        }
+        if status.retirement.as_ref().is_some_and(|it| it.is_copying) {
+            for range in ranges {
+                self.range(range).await?;
+            }
+        }
+        self.set_copying(status, false).await
+    }
+
+    async fn set_copying(&self, status: &mut GroupStatus, is_copying: bool) -> Result<(), Error> {
+        if let Some(it) = status.retirement.as_mut().filter(|it| it.is_copying != is_copying) {
+            it.is_copying = is_copying;
+            *status = self.source.set_status(status.clone()).await?;
+        }
+        Ok(())
+    }
+
     /// Moves the messages of a range, and purges the source's queue up to its end. A range that a mirror has yet to
     /// copy stays.
     pub(super) async fn range(&self, range: &StoredRange) -> Result<(), Error> {
         let (queue, mut offset) = ((range.topic.as_str(), range.queue_id), range.start);
         let mut redriven = BTreeMap::new();
         let readers = Readers::of(&self.source, Some(&range.topic)).await?;
-        if readers.wait_for(range) {
-            return Ok(());
+        let mut range = range.clone();
+        if readers.wait_for(&range) {
+            range.end = self.imported_end(&range).await?;
+            if range.end == range.start {
+                return Ok(());
+            }
         }
         while offset < range.end
             && let Some(bytes) = self.source.read(queue, "*", &mut offset).await?
@@ -64,7 +96,23 @@ impl Mover {
         if offset == range.start && range.start < range.end {
             return Ok(());
         }
-        self.purge(StoredRange { end: offset.min(range.end), ..range.clone() }).await
+        self.purge(StoredRange { end: offset.min(range.end), ..range }).await
+    }
+
+    /// The end of the part of a range that an interrupted run has stored on the target. A mirror that still needs this part
+    /// is newer than that run, and waits for the purge.
+    async fn imported_end(&self, range: &StoredRange) -> Result<i64, Error> {
+        let (queue, mut offset) = ((range.topic.as_str(), range.queue_id), range.start);
+        let cursor = self.import(queue, Vec::new()).await?;
+        if cursor.offset <= range.start {
+            return Ok(range.start);
+        }
+        // The cursor may belong to an earlier topic with this name.
+        let bytes = self.source.read(queue, "*", &mut offset).await?.unwrap_or_default();
+        let is_imported = records(&bytes)?.first().is_some_and(|(it, _)| {
+            it.physical_offset < cursor.position && it.store_timestamp <= cursor.stored_ms
+        });
+        Ok(if is_imported { cursor.offset.min(range.end) } else { range.start })
     }
 
     pub(super) async fn purge(&self, range: StoredRange) -> Result<(), Error> {

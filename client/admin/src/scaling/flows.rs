@@ -22,6 +22,8 @@ pub(crate) struct Configuration {
     pub(crate) archives: BTreeMap<String, Value>,
     /// The record of each replay, by `BUS/NAME`.
     pub(super) replays: BTreeMap<String, Value>,
+    /// The records of the copies that a switch has given to rules.
+    pub(super) takeovers: BTreeMap<String, Value>,
     /// The group that stores the records, if they were read.
     pub(super) holder: Option<Group>,
     /// There are records, but their topic is being moved.
@@ -77,7 +79,7 @@ impl Configuration {
             if let ("rule", Some((bus, rule))) = (kind, name.replace('.', "|").split_once('/')) {
                 readers.extend([bus.to_owned(), format!("{bus}%{rule}")]);
             }
-            if !matches!(kind, "flow" | "mirror" | "bus" | "archive" | "replay") {
+            if !matches!(kind, "flow" | "mirror" | "bus" | "archive" | "replay" | "takeover") {
                 continue;
             }
             let malformed = |error| Error::unreadable(&holder.address, format!("{key}: {error}"));
@@ -88,6 +90,7 @@ impl Configuration {
                 "bus" => &mut all.buses,
                 "archive" => &mut all.archives,
                 "replay" => &mut all.replays,
+                "takeover" => &mut all.takeovers,
                 _ => {
                     let identity = Identity::deserialize(&record["identity"]).map_err(malformed)?;
                     let (name, holder) = (name.to_owned(), holder.clone());

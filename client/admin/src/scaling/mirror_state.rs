@@ -2,7 +2,9 @@
 //!
 //! The mirror's record stops it, and its topics on the retiring group become read-only, which also stops a proxy that
 //! has not read that record. The state then no longer changes, so each step can be repeated. The record is saved last.
+//! A mirror of another cluster has no record here. It changes its queue maps itself when it finds a [`Relocation`].
 
+use protocol::body::mirrors::{RELOCATION_KEY, Relocation, USAGE_KEY};
 use protocol::body::scaling::{GroupStatus, ScalingChange};
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::header::topic::{CreateTopic, DeleteTopic};
@@ -12,8 +14,9 @@ use serde_json::{Value, json};
 
 use super::copy::Mover;
 use super::group::Group;
+use super::mirror_queues::{self, Moves};
 use super::mirrors::{self, Mirror, Survey};
-use super::{Progress, mirror_queues};
+use super::{Progress, relocations};
 use crate::error::Error;
 
 /// One append has at most this many keys, and this many bytes unless a single value is larger.
@@ -22,7 +25,7 @@ const APPEND_BYTES: usize = 1 << 20;
 /// The key in the topic of held messages that describes the others.
 const HELD_STATE: &str = "state";
 
-/// Returns false if the move must wait. With `only_begun`, it ends a move that has begun, and begins none.
+/// Returns false while a mirror needs the queues of the group. With `only_begun`, it ends a move that has begun, and begins none.
 pub(super) async fn move_all(
     mover: &Mover,
     info: &ClusterInfo,
@@ -39,7 +42,7 @@ pub(super) async fn move_all(
         }
         survey.check_topics(groups).await?;
         if survey.mirrors.is_empty() || !(survey.obstacles.is_empty() || only_begun) {
-            return Ok(survey.obstacles.is_empty());
+            return Ok(survey.is_done());
         }
     }
     progress("moving mirrors");
@@ -47,7 +50,7 @@ pub(super) async fn move_all(
         if !mirror.is_stopped {
             mirror.save(source, info, Some(&source.name)).await?;
         }
-        put_tables(source, &mirror.id, perm::READ, true).await?;
+        put_tables(source, &mirror.id, perm::READ, mirror.home.is_some()).await?;
     }
     let all = source.dependents().await?;
     let Survey { mirrors, topics, taken, .. } = Box::pin(Survey::read(info, groups, &all)).await?;
@@ -55,11 +58,12 @@ pub(super) async fn move_all(
     // A mirror that was not stopped has just begun to use the group, and moves in the next round.
     let mut mirrors: Vec<Mirror> = mirrors.into_iter().filter(|it| it.is_stopped).collect();
     for mirror in &mut mirrors {
-        Box::pin(copy_state(mover, info, mirror)).await?;
-        if mirror.home == source.name {
-            mirror.home.clone_from(&target.name);
+        Box::pin(copy_state(mover, info, mirror, &moves)).await?;
+        let Some(home) = &mut mirror.home else { continue };
+        if *home == source.name {
+            home.clone_from(&target.name);
         }
-        let home = Group::of(&source.cluster, info, &mirror.home)?;
+        let home = Group::of(&source.cluster, info, home)?;
         for (key, (offset, mut value), map) in mirrors::maps(mirror.keys(source, info).await?)? {
             let old = map.pairs.iter().enumerate().filter(|it| it.1.1.0 == source.name);
             let (Some(plan), true) = (moves.get(&map.target), old.clone().count() > 0) else {
@@ -74,9 +78,31 @@ pub(super) async fn move_all(
     }
     mirror_queues::open(target, &moves).await?;
     for mirror in &mirrors {
-        mirror.save(source, info, None).await?;
+        Box::pin(resume(mover, info, mirror, &moves)).await?;
     }
-    mirror_queues::forget(source, status).await.map(|()| true)
+    mirror_queues::forget(source, status).await?;
+    Ok(relocations::wait(mover).await?.is_empty())
+}
+
+/// Lets a mirror continue in its new queues.
+async fn resume(
+    Mover { source, target, .. }: &Mover,
+    info: &ClusterInfo,
+    mirror: &Mirror,
+    moves: &Moves,
+) -> Result<(), Error> {
+    let is_mapped = mirror.home.is_some();
+    let leaves_copies = moves.values().any(|it| it.count > 0 && !it.with_messages);
+    if !is_mapped || leaves_copies && mirror.writes_here {
+        let first = moves.iter().map(|(topic, it)| (topic.clone(), it.first)).collect();
+        let (name, broker) = (mirror.name.clone(), source.name.clone());
+        let relocation = Relocation { name, broker, first, is_mapped, unprocessed: None };
+        relocations::announce(target, &mirror.id, &relocation).await?;
+    }
+    match is_mapped {
+        true => mirror.save(source, info, None).await,
+        false => put_tables(source, &mirror.id, 0, false).await,
+    }
 }
 
 /// Deletes the state topics that have moved, so that mirrors can use the group again.
@@ -105,12 +131,18 @@ async fn put_tables(group: &Group, id: &str, perm: i32, with_held: bool) -> Resu
 }
 
 /// Copies the keys, the held messages, and the notes of arrivals that the mirror has not applied.
-async fn copy_state(mover: &Mover, info: &ClusterInfo, mirror: &Mirror) -> Result<(), Error> {
+async fn copy_state(
+    mover: &Mover,
+    info: &ClusterInfo,
+    mirror: &Mirror,
+    moves: &Moves,
+) -> Result<(), Error> {
     let (Mover { source, target, .. }, id) = (mover, mirror.id.as_str());
-    let is_home = mirror.home == source.name;
+    let is_home = mirror.home.as_ref() == Some(&source.name);
     put_tables(target, id, perm::READ_WRITE, is_home).await?;
-    copy_keys(mover, id).await?;
-    let home = Group::of(&source.cluster, info, &mirror.home)?;
+    copy_keys(mover, mirror, moves).await?;
+    // Without the home, all notes are copied. A note that is applied again changes nothing.
+    let home = Group::of(&source.cluster, info, mirror.home.as_ref().unwrap_or(&source.name))?;
     let stored = home.get(&held_topic(id, &home.name), HELD_STATE).await?;
     let state = stored.filter(|it| !it.1.is_empty()).map(|it| serde_json::from_slice(&it.1));
     let state: Option<Value> =
@@ -133,7 +165,8 @@ async fn copy_state(mover: &Mover, info: &ClusterInfo, mirror: &Mirror) -> Resul
 }
 
 /// Copies the keys that the target lacks. A key that it has was copied earlier, and may have advanced since.
-async fn copy_keys(Mover { source, target, .. }: &Mover, id: &str) -> Result<(), Error> {
+async fn copy_keys(mover: &Mover, mirror: &Mirror, moves: &Moves) -> Result<(), Error> {
+    let (Mover { source, target, .. }, id) = (mover, mirror.id.as_str());
     let (mut all, known) = (mirrors::table(source, id).await?, mirrors::table(target, id).await?);
     // These cursors have an offset in the old queue, from which they search for copies.
     for (_, (_, value)) in all.iter_mut().filter(|it| it.0.starts_with("backfill/")) {
@@ -143,16 +176,24 @@ async fn copy_keys(Mover { source, target, .. }: &Mover, id: &str) -> Result<(),
         }
     }
     // The new queues need not have the copies that these checkpoints count.
-    for (_, (_, value)) in all.iter_mut().filter(|it| it.0.starts_with("copy/")) {
-        if let Ok(Value::Object(mut checkpoint)) = serde_json::from_slice(value)
+    for (key, (_, value)) in &mut all {
+        if let Some(topic) = mirrors::checkpoint_topic(key)
+            && let Ok(Value::Object(mut checkpoint)) = serde_json::from_slice(value)
             && let Some(sequence) = checkpoint.get("sequence").cloned()
         {
             checkpoint.insert("earlierCopies".to_owned(), sequence);
+            let plan = mirror.topics.get(topic).and_then(|it| moves.get(it));
+            let former = plan.filter(|it| it.count > 0 && !it.with_messages).map(|it| {
+                json!({"broker": source.name, "shift": it.first, "until": checkpoint.get("next")})
+            });
+            checkpoint.insert("former".to_owned(), json!(former));
             *value = Value::Object(checkpoint).to_string().into_bytes();
         }
     }
-    // An index describes the offsets of its own topic.
-    let new = all.iter().filter(|(key, _)| *key != "index" && !known.contains_key(*key));
+    // These keys describe their own topic and group.
+    let own = ["index", USAGE_KEY, RELOCATION_KEY];
+    let new =
+        all.iter().filter(|(key, _)| !own.contains(&key.as_str()) && !known.contains_key(*key));
     let mut rest = Vec::from_iter(new.map(|(key, (_, value))| (key.as_str(), value.as_slice())))
         .into_iter()
         .peekable();

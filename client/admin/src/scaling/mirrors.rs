@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::body::mirrors::{Relocation, Usage};
 use protocol::body::scaling::{Dependents, StoredRange};
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::internal::is_of_proxies;
@@ -14,6 +15,7 @@ use serde_json::{Value, json};
 use super::flows::Configuration;
 use super::group::{Group, Values};
 use super::mirror_readers::{self, Readers};
+use super::relocations;
 use super::report::{DependentKind, Handling, Rows};
 use crate::error::Error;
 use crate::mirrors::has_state;
@@ -31,6 +33,8 @@ pub(super) struct Survey {
     pub(super) taken: BTreeSet<String>,
     /// The reasons why nothing of mirrors can move now: a name, and the advice for the operator.
     pub(super) obstacles: Vec<(String, Handling, String)>,
+    /// The mirrors that have moved and still need their old queues, each with its state topic on the target.
+    pub(super) leaving: Vec<(String, Relocation)>,
 }
 
 /// A topic that receives copies.
@@ -41,15 +45,16 @@ pub(super) struct Mirrored {
     /// Nothing reads the topic here, so its messages can move with the offsets of its groups.
     pub(super) is_idle: bool,
     pub(super) ranges: Vec<StoredRange>,
-    /// Rules or flows of the mirror's source may continue here after a switch.
-    has_followers: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct Mirror {
     pub(super) name: String,
     pub(super) id: String,
-    pub(super) home: String,
+    /// The group with its queue maps; `None` if another cluster stores the mirror.
+    pub(super) home: Option<String>,
+    /// The topics that receive its copies on the retiring group, by their names at the source.
+    pub(super) topics: BTreeMap<String, String>,
     /// A retirement has stopped the mirror.
     pub(super) is_stopped: bool,
     /// Its copies are stored in this cluster.
@@ -59,14 +64,16 @@ pub(super) struct Mirror {
 /// The fields of a queue map that name queues of the target.
 #[derive(Debug, Deserialize)]
 pub(super) struct Map {
+    source: String,
     pub(super) target: String,
     pub(super) pairs: Vec<(Value, (String, i32))>,
 }
 
-const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, which cannot move; delete that \
-                       mirror, or the topic if the mirror no longer exists";
-const FOLLOWED: &str = "rules or flows that follow the source read this topic, and a switch may need its copies, which \
-                        cannot move; retire the group after a switch, or delete the mirror";
+const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, and no proxy of this release runs it; \
+                       start one there, or delete the topic if the mirror no longer exists";
+const HOMELESS: &str = "its own cluster has no FerroMQ broker, so it keeps its queue maps in this group, and they cannot \
+                        move; delete the mirror, and create it in this cluster";
+const SWITCHING: &str = "its state moves when its switch has ended";
 
 impl Survey {
     pub(super) async fn read(
@@ -81,12 +88,19 @@ impl Survey {
         for (name, record) in &stored.mirrors {
             ids.extend(Box::pin(survey.add_mirror(info, (source, target), name, record)).await?);
         }
-        // A state topic that has moved stays without the permission to write.
-        let tables = here.topic_config_table.iter();
-        for (topic, _) in tables.filter(|it| has_state(it.0) && perm::may_write(it.1.perm)) {
-            if mirror_id(topic).is_none_or(|id| !ids.contains(id)) {
+        let tables = Vec::from_iter(here.topic_config_table.iter().filter(|it| has_state(it.0)));
+        for &(topic, config) in &tables {
+            // The state topic of such a mirror is read-only while it moves, and has no permission afterwards.
+            let id = mirror_id(topic).filter(|id| !ids.contains(*id) && config.perm != 0);
+            let (Some(id), is_stopped) = (id, !perm::may_write(config.perm)) else { continue };
+            if let Some(usage) = relocations::usage(source, id).await? {
+                Box::pin(survey.add_foreign((source, target), id, usage, is_stopped)).await?;
+            } else if !is_stopped {
                 survey.obstacles.push((topic.clone(), Handling::Manual, FOREIGN.to_owned()));
             }
+        }
+        if !tables.is_empty() {
+            survey.add_relocations(&source.name, target).await?;
         }
         let offsets =
             if survey.topics.is_empty() { BTreeMap::new() } else { source.offsets().await? };
@@ -100,11 +114,66 @@ impl Survey {
             it.is_idle &= it.queues > 0 && !all.topics_in_use.contains(topic) && !is_read;
             if it.is_idle {
                 it.ranges = ranges(source, topic, it.queues, all).await?;
-            } else if is_read && it.has_followers && it.queues > 0 {
-                survey.obstacles.push((topic.clone(), Handling::Manual, FOLLOWED.to_owned()));
             }
         }
         Ok(survey)
+    }
+
+    /// Whether no mirror needs the queues of the group.
+    pub(super) fn is_done(&self) -> bool {
+        self.mirrors.is_empty() && self.obstacles.is_empty() && self.leaving.is_empty()
+    }
+
+    /// Adds a mirror that another cluster stores.
+    async fn add_foreign(
+        &mut self,
+        (source, target): (&Group, &Group),
+        id: &str,
+        usage: Usage,
+        is_stopped: bool,
+    ) -> Result<(), Error> {
+        let Usage { name, mut topics, has_ended, .. } = usage;
+        if usage.is_home {
+            self.obstacles.push((name, Handling::Manual, HOMELESS.to_owned()));
+            return Ok(());
+        }
+        if usage.is_switching && !is_stopped {
+            self.obstacles.push((name.clone(), Handling::Wait, SWITCHING.to_owned()));
+        }
+        if is_stopped {
+            // The mirror may have begun a topic since it wrote the list.
+            for key in table(source, id).await?.keys() {
+                if let Some(topic) = checkpoint_topic(key) {
+                    topics.entry(topic.to_owned()).or_insert_with(|| topic.to_owned());
+                }
+            }
+        }
+        let there = relocations::usage(target, id).await?.unwrap_or_default();
+        self.taken.extend(there.topics.into_values());
+        let id = id.to_owned();
+        self.add(Mirror { name, id, home: None, topics, is_stopped, writes_here: true }, has_ended);
+        Ok(())
+    }
+
+    fn add(&mut self, mirror: Mirror, has_ended: bool) {
+        for topic in mirror.topics.values() {
+            let new = || Mirrored { is_idle: true, ..Mirrored::default() };
+            // After a switch, consumers use the topic even if none is connected now.
+            self.topics.entry(topic.clone()).or_insert_with(new).is_idle &= !has_ended;
+        }
+        self.mirrors.push(mirror);
+    }
+
+    async fn add_relocations(&mut self, source: &str, target: &Group) -> Result<(), Error> {
+        for (id, it) in relocations::pending(target).await? {
+            if it.broker == source {
+                self.leaving.push((state_topic(&id, &target.name), it));
+            } else if self.mirrors.iter().any(|mirror| mirror.id == id) {
+                let reason = format!("it moves when it has left {}", it.broker);
+                self.obstacles.push((it.name, Handling::Wait, reason));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the id of the mirror if this cluster has its home.
@@ -122,21 +191,17 @@ impl Survey {
         }
         let (is_stopped, writes_here) = (text("moving") == source.name, is_local(record, "to"));
         let (name, id, home) = (name.to_owned(), text("id"), text("home"));
-        let mirror = Mirror { name: name.clone(), id: id.clone(), home, is_stopped, writes_here };
+        let mut must_move = is_stopped || home == source.name;
+        let (home, topics) = (Some(home), BTreeMap::new());
+        let mut mirror =
+            Mirror { name: name.clone(), id: id.clone(), home, topics, is_stopped, writes_here };
         let phase = record["phase"].as_str().unwrap_or_default();
         let has_ended = matches!(phase, "promoted" | "failedOver");
-        let mut must_move = is_stopped || mirror.home == source.name;
-        let keys = mirror.keys(source, info).await?;
-        let has_followers = keys.keys().any(|it| it == "rules" || it.starts_with("flow/"));
-        for (_, _, Map { target: topic, pairs }) in maps(keys)? {
-            let uses = |group: &Group| pairs.iter().any(|it| it.1.0 == group.name);
-            self.taken.extend(uses(target).then(|| topic.clone()));
+        for (_, _, map) in maps(mirror.keys(source, info).await?)? {
+            let uses = |group: &Group| map.pairs.iter().any(|it| it.1.0 == group.name);
+            self.taken.extend(uses(target).then(|| map.target.clone()));
             if uses(source) {
-                let new = || Mirrored { is_idle: true, ..Mirrored::default() };
-                // After a switch, consumers use the topic even if none is connected now.
-                let it = self.topics.entry(topic).or_insert_with(new);
-                it.is_idle &= !has_ended;
-                it.has_followers |= has_followers && !has_ended;
+                mirror.topics.insert(map.source, map.target);
                 must_move = true;
             }
         }
@@ -144,7 +209,7 @@ impl Survey {
             self.obstacles.push((name.clone(), Handling::Wait, reason.to_owned()));
         };
         if must_move && !is_stopped && matches!(phase, "promoting" | "failingOver") {
-            wait("its state moves when its switch has ended");
+            wait(SWITCHING);
         } else if must_move && !is_stopped && !identity["moving"].is_null() {
             wait("the retirement of another group is moving its state; finish that first");
         }
@@ -154,7 +219,9 @@ impl Survey {
                 wait("it has not registered at this group; start a proxy of this release");
             }
         }
-        self.mirrors.extend(must_move.then_some(mirror));
+        if must_move {
+            self.add(mirror, has_ended);
+        }
         Ok(Some(id))
     }
 
@@ -202,6 +269,10 @@ impl Survey {
             let how = (Handling::Move, "the mirror stops while its state moves");
             rows.add(DependentKind::Mirror, name, None, how);
         }
+        for (topic, it) in &self.leaving {
+            let reason = relocations::reason(it, topic);
+            rows.add(DependentKind::Mirror, &it.name, it.unprocessed, (Handling::Wait, &reason));
+        }
         for (topic, it) in self.topics.iter().filter(|it| !it.1.ranges.is_empty()) {
             let count = it.ranges.iter().map(|it| it.end - it.start).sum();
             let how = (Handling::Move, "copies move to new queues, with the offsets of groups");
@@ -213,10 +284,10 @@ impl Survey {
 impl Mirror {
     /// The keys on the home broker, if they can name queues of this cluster.
     pub(super) async fn keys(&self, any: &Group, info: &ClusterInfo) -> Result<Values, Error> {
-        if !self.writes_here {
+        let Some(home) = self.home.as_ref().filter(|_| self.writes_here) else {
             return Ok(Values::new());
-        }
-        table(&Group::of(&any.cluster, info, &self.home)?, &self.id).await
+        };
+        table(&Group::of(&any.cluster, info, home)?, &self.id).await
     }
 
     /// Stores the home, and the group whose retirement stops the mirror. The new revision restarts the mirror's tasks.
@@ -226,6 +297,7 @@ impl Mirror {
         info: &ClusterInfo,
         moving: Option<&str>,
     ) -> Result<(), Error> {
+        let Some(home) = &self.home else { return Ok(()) };
         let route = any.cluster.route(EVENT_RULES_TOPIC).await?;
         let readable = route.queue_datas.iter().find(|it| perm::may_read(it.perm));
         let holder = readable.ok_or_else(|| Error::no_such("topic", EVENT_RULES_TOPIC))?;
@@ -241,7 +313,7 @@ impl Mirror {
         if record["identity"]["id"] != *self.id {
             return Ok(());
         }
-        record["identity"]["home"] = json!(self.home);
+        record["identity"]["home"] = json!(home);
         record["identity"]["moving"] = json!(moving);
         record["revision"] = json!(record["revision"].as_i64().unwrap_or(0) + 1);
         let change = json!({"after": offset, "value": record}).to_string();
@@ -293,6 +365,11 @@ pub(super) async fn table(group: &Group, id: &str) -> Result<Values, Error> {
         values.extend(group.values((&topic, queue_id)).await?);
     }
     Ok(values)
+}
+
+/// The source topic of a key, if the key is that of a checkpoint.
+pub(super) fn checkpoint_topic(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("copy/")?.split_once('/')?.0)
 }
 
 /// The stored messages of a topic. Dead letters that were redriven or discarded are left out.

@@ -15,11 +15,15 @@ use super::mirror_readers::{self, Readers};
 use super::mirrors::{self, Survey};
 use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
-use super::{Progress, absent, archives, compacted, left_behind, mirror_state, static_topics};
+use super::{
+    Progress, absent, archives, compacted, followers, left_behind, mirror_state, relocations,
+    static_topics,
+};
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
+use crate::mirrors::has_state;
 
 /// Clients refresh their routes every 30 seconds, and a proxy's copy can be 20 seconds older.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(60);
@@ -142,6 +146,7 @@ impl RetirePlan {
         }
         let spread = Spread::plan(&info, std::slice::from_ref(source), target).await?;
         let stored = Configuration::read(&self.cluster, &info).await?;
+        all.unread.retain(|it| mirrors.is_done() || !followers::is_following(&stored, &it.group));
         let left_behind = left_behind::list(&info, &stored, &all, self.options.skip_unconsumed)?;
         all.unconsumed.retain(|_| !self.options.skip_unconsumed);
         rows.add_messages(&all);
@@ -187,6 +192,9 @@ impl RetirePlan {
         }
         let mirrors = mirror_state::move_all(&mover, &info, &mut status, (false, progress));
         let have_mirrors_moved = Box::pin(mirrors).await?;
+        if have_mirrors_moved {
+            Box::pin(followers::pass_copies(&mover.source, &info)).await?;
+        }
         let mut all = self.dependents(&mover.source).await?;
         if status.phase == Phase::Drained && self.grace_left_ms(&all) == 0 {
             status =
@@ -195,11 +203,16 @@ impl RetirePlan {
         }
         all.unconsumed.retain(|_| !self.options.skip_unconsumed);
         Box::pin(archives::remove_unused(&mover, &info, false)).await?;
-        if !have_mirrors_moved {
-            // These messages may be copies, which must keep their order.
-            (all.unconsumed, all.dead_letters) = Default::default();
+        if all.timers > 0 || all.released_timers.start < all.released_timers.end {
+            progress("moving delayed messages");
+            mover.timers().await?;
         }
-        Box::pin(move_messages(&mover, &info, &all, progress)).await?;
+        // Until then, the messages may be copies, which must keep their order, and which a flow may need after a switch.
+        if have_mirrors_moved {
+            let ranges = Box::pin(move_work(&mover, &info, &all, progress)).await?;
+            progress("moving dead letters and unconsumed messages");
+            Box::pin(mover.ranges(&mut status, &ranges)).await?;
+        }
         progress("checking the rest");
         let mut report = self.report().await?;
         if settle(&mover.source, &mut status, &report).await? {
@@ -244,10 +257,12 @@ impl RetirePlan {
             return Err(Error::Invalid(reason));
         }
         // A target that is lost must not prevent the cancellation of a retirement without mirrors.
-        if !Configuration::read(&self.cluster, &info).await?.mirrors.is_empty() {
+        let has_state = source.topics().await?.topic_config_table.keys().any(|it| has_state(it));
+        if has_state || !Configuration::read(&self.cluster, &info).await?.mirrors.is_empty() {
             let (_, mover, _) = self.connect().await?;
             Box::pin(mirror_state::move_all(&mover, &info, &mut status, (true, &|_: &str| ())))
                 .await?;
+            Box::pin(relocations::require_mapped(&mover)).await?;
         }
         mirror_state::reopen(&source).await?;
         Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
@@ -275,6 +290,7 @@ impl RetirePlan {
         let stored = Configuration::read(&self.cluster, &self.cluster.info().await?).await?;
         archives::exclude(&stored, &mut all)?;
         all.unread.retain(|it| it.active || !stored.is_abandoned(&it.group));
+        followers::add_unread(&stored, &source.name, &mut all);
         Ok(all)
     }
 
@@ -310,18 +326,14 @@ async fn settle(
     Ok(false)
 }
 
-/// Moves timers, flows, dead letters and unconsumed messages.
-async fn move_messages(
+/// Moves flows and archives. Returns the dead letters and the unconsumed messages that can move.
+async fn move_work(
     mover: &Mover,
     info: &ClusterInfo,
     all: &Dependents,
     progress: Progress<'_>,
-) -> Result<(), Error> {
-    let source = &mover.source;
-    if all.timers > 0 || all.released_timers.start < all.released_timers.end {
-        progress("moving delayed messages");
-        mover.timers().await?;
-    }
+) -> Result<Vec<StoredRange>, Error> {
+    let (source, mut ranges) = (&mover.source, Vec::new());
     progress("moving flows");
     let mut stored = Configuration::read(&source.cluster, info).await?;
     let is_quiet = all.status.phase >= Phase::Closed
@@ -348,7 +360,6 @@ async fn move_messages(
     if is_quiet && stored.flows.iter().all(|it| it.has_left(&source.name)) {
         Box::pin(archives::move_all(mover, &stored, all.now_ms, progress)).await?;
     }
-    progress("moving dead letters and unconsumed messages");
     let is_unread = |range: &&StoredRange| all.unread.iter().any(|it| it.topic == range.topic);
     for range in all.dead_letters.iter().filter(|it| !is_unread(it)).chain(&all.unconsumed) {
         let of_flow = |it: &&super::flows::Flow| flows::dead_letter_topic(&it.name) == range.topic;
@@ -361,7 +372,7 @@ async fn move_messages(
             let queue = format!("{}/{}/0", range.topic, source.name);
             start = start.max(flow_tasks::position(source, &topic, &key, &queue).await?);
         }
-        mover.range(&StoredRange { start, ..range.clone() }).await?;
+        ranges.push(StoredRange { start, ..range.clone() });
     }
-    Ok(())
+    Ok(ranges)
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use mirror::checkpoint::Former;
 use mirror::definition::{Definition, Side};
 use mirror::map::Retired;
 use mirror::names;
@@ -62,6 +63,14 @@ pub(crate) struct Topic {
 pub(crate) struct Link {
     pub(crate) source: Queue,
     pub(crate) target: Queue,
+}
+
+impl Link {
+    /// The queue that received the copies before a retirement at the target.
+    pub(crate) fn former(&self, former: &Former) -> Queue {
+        let (topic, id) = (self.target.topic.clone(), self.target.id - former.shift);
+        Queue { topic, broker: former.broker.clone(), id }
+    }
 }
 
 impl Topic {

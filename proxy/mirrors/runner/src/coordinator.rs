@@ -13,7 +13,8 @@ use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
 use crate::{
-    check, discovery, followers, groups, held, observer, read_only, registrar, switch, users,
+    check, discovery, followers, groups, held, observer, read_only, registrar, relocation, switch,
+    users,
 };
 
 /// The names of the coordinator's parts in the keys of problems.
@@ -39,22 +40,30 @@ pub(crate) async fn run(
     host: Arc<dyn Host>,
     flows: Arc<dyn Flows>,
 ) {
+    relocation::run(&context, || work(&context, &gauge, &seat, &*host, &*flows)).await;
+}
+
+async fn work(
+    context: &Arc<Context>,
+    gauge: &Arc<Gauge>,
+    seat: &Arc<Seat>,
+    host: &dyn Host,
+    flows: &dyn Flows,
+) {
+    // An earlier run may have been stopped by a relocation.
+    PARTS.iter().for_each(|it| context.problems.clear_task(it));
     let observing = || async {
-        let observer = Box::pin(observer::run(&context, &gauge, &seat));
-        tokio::join!(
-            observer,
-            Box::pin(registrar::run(&context)),
-            Box::pin(guard_topics(&context))
-        );
+        let observer = Box::pin(observer::run(context, gauge, seat));
+        tokio::join!(observer, Box::pin(registrar::run(context)), Box::pin(guard_topics(context)));
     };
     let following = async {
-        tokio::join!(observing(), Box::pin(follow_source(&context, &*host, &*flows)));
+        tokio::join!(observing(), Box::pin(follow_source(context, host, flows)));
     };
     match context.mirror.phase {
         Phase::Running => following.await,
         Phase::Paused => observing().await,
         Phase::Promoting | Phase::FailingOver => {
-            Box::pin(switch::run(&context, &gauge, &*host, &*flows, following)).await;
+            Box::pin(switch::run(context, gauge, host, flows, following)).await;
         }
         Phase::Promoted | Phase::FailedOver => {}
     }

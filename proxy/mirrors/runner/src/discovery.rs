@@ -15,6 +15,7 @@ use mirror::map::{self, KEY_PREFIX, Place, QueueMap, Retired, is_of_group};
 use mirror::namespace::{self, POP_SEPARATORS};
 use mirror::pattern;
 use mirror::report::ProblemKind;
+use protocol::body::mirrors::Relocation;
 use protocol::internal::EVENT_RETRY_TOPIC;
 use protocol::name::{self, DEAD_LETTER_PREFIX};
 use protocol::reply::ReplyCode;
@@ -119,6 +120,29 @@ pub(crate) async fn retire(
     retired.queues.extend(map.retired.remove(broker).into_iter().flat_map(|it| it.queues));
     map.retired.insert(broker.to_owned(), retired);
     store(context, name, Some(row.offset), &map).await
+}
+
+/// Replaces the target queues on a retiring group with those that its retirement has prepared on `broker`.
+pub(crate) async fn relocate(
+    context: &Context,
+    relocation: &Relocation,
+    broker: &str,
+) -> worker::Result<()> {
+    for (name, (offset, mut map)) in read_maps(context).await? {
+        let (before, first) = (map.clone(), relocation.first.get(&map.target).copied());
+        // The retirement knows each topic that has a checkpoint. The queues of others are mapped again.
+        map.pairs.retain(|it| first.is_some() || it.1.0 != relocation.broker);
+        for (_, place) in map.pairs.iter_mut().filter(|it| it.1.0 == relocation.broker) {
+            *place = (broker.to_owned(), first.unwrap_or(0) + place.1);
+        }
+        let (key, value) = (format!("{KEY_PREFIX}{name}"), serde_json::json!(map).to_string());
+        if map != before
+            && context.home.write(&key, Some(offset), value.as_bytes()).await?.is_none()
+        {
+            return Err(format!("the queue map of `{name}` has changed meanwhile").into());
+        }
+    }
+    load(context).await
 }
 
 /// Maps the topics with these names now, if the source has them. The names have no namespace.

@@ -133,6 +133,26 @@ impl Standby {
         Ok(found)
     }
 
+    /// Each queue of these topics with its target queue, and with the queue in which a retirement at the target has left its
+    /// earlier copies, as long as the target has that queue.
+    pub async fn targets(&self, topics: &[String]) -> Result<Vec<(Queue, Queue, Option<Queue>)>> {
+        discovery::load(&self.0).await?;
+        let (all, mut found) = (self.0.topics(), Vec::new());
+        for topic in topics.iter().filter_map(|it| all.get(it)) {
+            let links: Vec<&Link> = topic.all_links().collect();
+            for link in links {
+                let mut former = self.checkpoint(link).await?.former.map(|it| link.former(&it));
+                if former.is_some() {
+                    let route = self.0.target.route_data(&link.target.topic).await?;
+                    let holders = route.unwrap_or_default().queue_datas;
+                    former.take_if(|queue| holders.iter().all(|it| it.broker_name != queue.broker));
+                }
+                found.push((link.source.clone(), link.target.clone(), former));
+            }
+        }
+        Ok(found)
+    }
+
     /// The queues of these topics that the mirror no longer reads, as of the last loaded maps.
     pub fn ended_queues(&self, topics: &[String]) -> BTreeSet<Queue> {
         let all = self.0.topics();
@@ -270,6 +290,26 @@ pub(crate) async fn status(context: &Context) -> Result<Vec<FollowerStatus>> {
         })
     };
     Ok(rows.into_iter().filter_map(status).collect())
+}
+
+/// The number of copies in the replaced queues on a broker of the target that a switch would give to its flows.
+pub(crate) async fn unprocessed_on(context: &Context, broker: &str) -> Result<i64> {
+    let Some((target, _)) = configuration::announced(context).await? else { return Ok(0) };
+    let (checkpoints, mut count) = (checkpoints::read_all(context).await?, 0);
+    for (key, row) in context.home.scan(PREFIX).await? {
+        // The record of a flow has the same key as its positions.
+        let positions = serde_json::from_slice::<Positions>(&row.value).ok();
+        let positions = positions
+            .filter(|it| it.restarts == context.mirror.restarts && target.get(&key).is_some());
+        for (topic, holder, id, offset) in positions.into_iter().flat_map(|it| it.queues) {
+            let Some(checkpoint) = checkpoints.get(&Queue { topic, broker: holder, id }) else {
+                continue;
+            };
+            let former = checkpoint.former.as_ref().filter(|it| it.broker == broker);
+            count += former.map_or(0, |it| (it.until - offset.max(checkpoint.first)).max(0));
+        }
+    }
+    Ok(count)
 }
 
 impl fmt::Debug for dyn Flows + '_ {

@@ -103,6 +103,15 @@ pub(crate) async fn status(context: &Context) -> worker::Result<Vec<FollowerStat
     Ok(followers)
 }
 
+/// The number of copies on a broker of the target that a switch would give to its rules.
+pub(crate) async fn unprocessed_on(context: &Context, broker: &str) -> worker::Result<i64> {
+    let announced = configuration::announced(context).await?;
+    let Some((target, source)) = announced.filter(|it| it.1.is_following) else { return Ok(0) };
+    let mut all = takeover::Work::plan(context, &target, &source).await?.takeovers;
+    all.retain(|it| it.queue.rsplit_once('/').is_some_and(|it| it.0 == broker));
+    Ok(all.iter().map(|it| it.span.offsets.end - it.span.offsets.start).sum())
+}
+
 /// The last step of a switch, after the queues are fenced. It can be repeated. `has_retries` is false if some of the
 /// source's waiting messages could not be scheduled at the target.
 pub(crate) async fn switch(

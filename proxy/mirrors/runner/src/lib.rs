@@ -28,6 +28,7 @@ mod read_only;
 mod record;
 mod registrar;
 mod registration;
+mod relocation;
 mod removal;
 mod roster;
 mod runner;

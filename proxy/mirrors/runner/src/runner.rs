@@ -18,8 +18,8 @@ use crate::record::{Host, Identity, Mirror, Settings};
 use crate::site::Site;
 use crate::supervisor::{self, Shared};
 use crate::{
-    check, checkpoints, cleanup, discovery, earlier, gaps, registrar, registration, removal,
-    roster, status, switch, users,
+    check, checkpoints, cleanup, discovery, earlier, gaps, registrar, registration, relocation,
+    removal, roster, status, switch, users,
 };
 
 /// Runs mirrors. Without mirrors it sends no request.
@@ -79,7 +79,10 @@ impl Runner {
             revisions.set(current.into_iter().filter(|it| may_run(&it.1)));
             revisions.start(|Instance { context, gauge }, _| {
                 if context.mirror.phase.has_ended() {
-                    return Box::pin(registrar::end(context.clone()));
+                    let context = context.clone();
+                    return Box::pin(async move {
+                        relocation::run(&context, || registrar::end(context.clone())).await;
+                    });
                 }
                 Box::pin(supervisor::run(self.shared.clone(), context.clone(), gauge.clone()))
             });

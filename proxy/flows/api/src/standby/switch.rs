@@ -111,7 +111,7 @@ pub(super) async fn take_over(
         if let Ok(flow) = sites.flow(&pair) {
             copy = runner.snapshot(&flow, &sites.run()).await?.map(|snapshot| (flow, snapshot));
         }
-        match &copy {
+        match &mut copy {
             _ if is_done => {}
             Some((flow, snapshot)) => install(&sites, &pair, flow, snapshot, role).await?,
             None => {
@@ -161,18 +161,32 @@ pub(super) async fn leave(sites: &Sites<'_>, pair: &Pair) -> Result<()> {
         queues.push((source, runner.floor(&flow, &target).await?));
     }
     runner.store_snapshot(&flow, None).await?;
-    let snapshot = Snapshot::of_copies(&flow, sites.source_site(), queues);
-    install(sites, pair, &flow, &snapshot, Some(Role::Runs)).await
+    let mut snapshot = Snapshot::of_copies(&flow, sites.source_site(), queues);
+    install(sites, pair, &flow, &mut snapshot, Some(Role::Runs)).await
 }
 
 async fn install(
     sites: &Sites<'_>,
     pair: &Pair,
     flow: &Flow,
-    snapshot: &Snapshot,
+    snapshot: &mut Snapshot,
     role: Option<Role>,
 ) -> Result<()> {
     let runner = sites.flows.runner.in_cluster(sites.standby.target()?);
+    // A retirement at the target may have replaced queues before or after the snapshot.
+    for (source, target, former) in sites.standby.targets(&sites.inputs(&flow.plan)).await? {
+        let Some(known) = snapshot.translation(&source).cloned() else { continue };
+        let former = former.filter(|it| !flow.identity.retired.contains(&it.broker));
+        let present = match known.target() == target {
+            true => known.clone(),
+            false => runner.floor(flow, &target).await?,
+        };
+        let former = match former {
+            Some(queue) if known.target() != queue => Some(runner.floor(flow, &queue).await?),
+            same => same.map(|_| known),
+        };
+        snapshot.relocate(&source, present, former);
+    }
     sites.assign(pair, role, Some(runner.install(flow, snapshot).await?)).await?;
     if let Err(error) = runner.delete_state(flow).await {
         warn!(flow = pair.name, %error, "some topics of a flow's old state remain");

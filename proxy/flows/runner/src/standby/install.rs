@@ -125,6 +125,10 @@ async fn install_task(
             (Some((source, offset)), Some(translation)) => {
                 let (cluster, target) = (task.cluster(), translation.target());
                 work.positions = vec![cluster.position(&target, translation.offset).await?];
+                // Until the task has run, only this offset keeps a retirement from removing the queue.
+                let _ = task
+                    .commit_offset(&task.instance.source.group, translation.offset.max(0))
+                    .await;
                 work.inherited = Some(Inherited {
                     site: site.to_owned(),
                     broker: source.broker,

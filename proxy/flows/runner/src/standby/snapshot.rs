@@ -107,8 +107,7 @@ impl Snapshot {
     /// Lets a flow skip the copies before `offset` of a queue that the source's flow no longer reads. If the snapshot has
     /// a position in that queue, it counts instead.
     pub fn add_former(&mut self, queue: &Queue, offset: i64, floor: Translation) {
-        let is_known = |it: &&mut Saved| it.position().is_some_and(|it| it.0 == *queue);
-        if let Some(task) = self.tasks.iter_mut().find(is_known) {
+        if let Some(task) = self.tasks.iter_mut().find(|it| it.reads(queue)) {
             task.translation.get_or_insert(floor);
             return;
         }
@@ -122,6 +121,27 @@ impl Snapshot {
             state: Bytes::new(),
             messages: Vec::new(),
         });
+    }
+
+    /// The place at which the flow continues in the copies of a source queue.
+    pub fn translation(&self, queue: &Queue) -> Option<&Translation> {
+        self.tasks.iter().find(|it| it.reads(queue))?.translation.as_ref()
+    }
+
+    /// Replaces the translation of a source queue. The flow also continues in `former`, which has its earlier copies.
+    pub fn relocate(&mut self, queue: &Queue, present: Translation, former: Option<Translation>) {
+        let Some(task) = self.tasks.iter_mut().find(|it| it.reads(queue)) else { return };
+        task.translation = Some(present);
+        let second = former.map(|former| Saved {
+            name: String::new(),
+            stage: 0,
+            partition: None,
+            work: task.work.clone(),
+            translation: Some(former),
+            state: Bytes::new(),
+            messages: Vec::new(),
+        });
+        self.tasks.extend(second);
     }
 
     /// The position in each source queue.
@@ -165,6 +185,10 @@ impl Snapshot {
 }
 
 impl Saved {
+    fn reads(&self, queue: &Queue) -> bool {
+        self.position().is_some_and(|it| it.0 == *queue)
+    }
+
     /// The queue and the position of a task of the first stage.
     pub(super) fn position(&self) -> Option<(Queue, i64)> {
         let position = self.work.positions.first().filter(|_| self.stage == 0)?;
@@ -173,7 +197,7 @@ impl Saved {
 }
 
 impl Translation {
-    pub(super) fn target(&self) -> Queue {
+    pub fn target(&self) -> Queue {
         Queue { topic: self.topic.clone(), broker: self.broker.clone(), id: self.queue }
     }
 }

@@ -28,7 +28,7 @@ use super::source::{History, Source, Survey};
 use super::status::{Fault, Status};
 use crate::checkpoints::{self, Slot};
 use crate::context::{Context, Link};
-use crate::gaps;
+use crate::{gaps, registration};
 
 /// The pause between two sessions if nothing has failed.
 const SESSION_PAUSE: Duration = Duration::from_millis(50);
@@ -202,6 +202,21 @@ impl<'t> Task<'t> {
     }
 
     async fn first_checkpoint(self) -> Result<Checkpoint, Fault> {
+        let (site, change) = (&self.context.source, registration::description(self.context));
+        let broker = site.current_broker(&self.link.source);
+        // After the registration, a retirement moves only the messages that the mirror has passed.
+        match Box::pin(registration::send(site, &broker, change, false)).await {
+            Ok(Some(answer)) if answer.is_copying => {
+                let message = format!(
+                    "new queues wait while the retirement of the source broker `{broker}` moves messages; if that \
+                     command has ended, run `ferromq broker retire {broker}` there again"
+                );
+                return Err(Fault { kind: ProblemKind::Warning, message });
+            }
+            Err(failed @ Failed::Call(_)) => return Err(self.source_fault(failed)),
+            // The coordinator reports a refusal.
+            _ => {}
+        }
         let first = self.source.first_checkpoint().await.map_err(|it| self.source_fault(it))?;
         self.require_master().await?;
         lost::refuse_second_copy(self.context, self.link, first.next).await?;

@@ -182,14 +182,23 @@ impl Progress<'_> {
             let last_ms = checkpoint.last.map_or(0, |it| it.stored_ms);
             // A reader that is still before a truncation has not seen the messages that the source lost in it.
             let is_before = position <= checkpoint.first;
-            all.push(Takeover {
+            let mut takeover = Takeover {
                 mirror_id: self.context.id().to_owned(),
                 switch: self.context.mirror.restarts + 1,
                 span: Span { topic: topic.to_owned(), queue: link.source.text(), offsets, last_ms },
                 generation: checkpoint.generation.saturating_sub(u32::from(is_before)),
                 queue: link.target.text(),
                 targets: BTreeSet::new(),
-            });
+            };
+            let start = takeover.span.offsets.start;
+            if let Some(former) = checkpoint.former.as_ref().filter(|it| it.until > start) {
+                let mut earlier =
+                    Takeover { queue: link.former(former).text(), ..takeover.clone() };
+                (earlier.span.offsets.end, takeover.span.offsets.start) =
+                    (former.until, former.until);
+                all.push(earlier);
+            }
+            all.extend(Some(takeover).filter(|it| !it.span.offsets.is_empty()));
         }
         all
     }
