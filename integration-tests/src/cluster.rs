@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -375,6 +376,14 @@ pub fn nameserver_with(data: &Path, settings: &[(&str, &str)]) -> Result<(Proces
     Ok((process, address))
 }
 
+/// A broker preallocates two log files. With the default size, tests that run side by side would fill a disk.
+static HAS_SMALL_LOG_FILES: AtomicBool = AtomicBool::new(true);
+
+/// Lets [`broker`] keep the default size of log files, as a measurement needs.
+pub fn use_default_log_files() {
+    HAS_SMALL_LOG_FILES.store(false, Ordering::Relaxed);
+}
+
 /// Our broker alone.
 pub fn broker(
     data: &Path,
@@ -384,6 +393,9 @@ pub fn broker(
     let mut command = ferromq();
     command.args(["broker", "--namesrv", namesrv, "--set", "listenPort=0", "--set"]);
     command.arg(format!("storePathRootDir={}", data.display()));
+    if HAS_SMALL_LOG_FILES.load(Ordering::Relaxed) {
+        set(&mut command, &[("mappedFileSizeCommitLog", 64 << 20)]);
+    }
     set(&mut command, settings);
     if let Some(user) = access::user() {
         set(&mut command, &access::of_broker(&user));

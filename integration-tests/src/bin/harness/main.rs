@@ -43,6 +43,7 @@ usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the argume
 fn main() -> Result<ExitCode> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let Some((command, arguments)) = words.split_first() else { bail!(USAGE) };
+    integration_tests::cluster::use_default_log_files();
     match command.as_str() {
         "matrix" => return matrix::main(arguments),
         "power" => return power::main(arguments),
