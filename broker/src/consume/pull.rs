@@ -27,7 +27,7 @@ use crate::consume::cold::{self, meters::Turn};
 use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
 use crate::consume::long_polling::WAITING_MAX;
-use crate::consume::readable::Readable;
+use crate::consume::readable::{self, Readable};
 use crate::consume::subscribed;
 use crate::monitoring::deleted_unread::met_by_pull;
 use crate::monitoring::metrics::tiered;
@@ -390,6 +390,7 @@ impl Pull {
             let remark = format!("cannot read queue {}: {error}", self.request.queue_id);
             Refusal::new(ReplyCode::SystemError, remark)
         })?;
+        readable::cut(&mut read, self.segment_end);
         if let Some(reader) = self.reader.filter(|it| it.needs_conversion(&read.slices)) {
             match access {
                 // The conversion may take as long as a disk read, so it runs on the same threads.

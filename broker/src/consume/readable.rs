@@ -3,7 +3,7 @@
 use std::io;
 
 use protocol::record::Record;
-use store::{Access, Boundary, Filter, Limits, QueueRef, Read};
+use store::{Access, Boundary, Filter, Limits, QueueRef, Read, Status};
 
 use crate::broker::Broker;
 use crate::state::topics::Topic;
@@ -76,5 +76,23 @@ impl<'b> Readable<'b> {
             }
         }
         Ok(low)
+    }
+}
+
+/// Removes the messages from the offset `end` on. A limit on the scan does not exclude them if the queue has a gap.
+pub fn cut(read: &mut Read, end: i64) {
+    if read.entries.last().is_none_or(|last| last.queue_offset < end) {
+        return;
+    }
+    read.entries.retain(|entry| entry.queue_offset < end);
+    read.bytes = read.entries.iter().map(|entry| entry.size as usize).sum();
+    let mut room = read.bytes;
+    for slice in &mut read.slices {
+        slice.truncate(room);
+        room -= slice.len();
+    }
+    read.next_offset = end;
+    if read.entries.is_empty() {
+        read.status = Status::NoMatch;
     }
 }

@@ -20,7 +20,7 @@ use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::filter::MessageFilter;
-use crate::consume::readable::Readable;
+use crate::consume::readable::{self, Readable};
 use crate::consume::start::Starter;
 use crate::consume::subscribed;
 use crate::consume::whole_batch;
@@ -627,7 +627,7 @@ impl Pop {
             }
             let end = self.end_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next());
             let limits = Limits { messages: count, bytes: bytes.max(1), scan };
-            let read = match pop_queue.kind {
+            let mut read = match pop_queue.kind {
                 Kind::Topic => {
                     self.read(batch, pop_queue, ledger.next(), limits, &self.filter, None)?
                 }
@@ -640,6 +640,7 @@ impl Pop {
                     None,
                 )?,
             };
+            readable::cut(&mut read, end);
             match read.status {
                 Status::Found => {
                     if allowance != Allowance::Unlimited {
