@@ -125,6 +125,11 @@ pub fn stored_ms(record: &Record<'_>) -> Option<i64> {
     properties::get_number(record.properties, STORED)
 }
 
+/// The store time of a copy's message in the queue from which it was copied. It is known only after one hop.
+pub fn source_ms(record: &Record<'_>, mark: &Mark<'_>) -> Option<i64> {
+    stored_ms(record).filter(|_| mark.origin == mark.from)
+}
+
 /// Returns a hash of 48 bits.
 fn seal(from: &[u8], path: &str, origin: &[u8], subject: Subject<'_>) -> u64 {
     let (born, times) = (subject.born_ms.to_be_bytes(), subject.reconsume_times.to_be_bytes());

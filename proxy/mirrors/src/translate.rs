@@ -36,9 +36,17 @@ pub struct Progress {
     pub generation_start: i64,
     /// The mirror has skipped no message from this source offset to `copied`, so copies of foreign messages lie before it.
     pub skipped_before: i64,
+    /// The latest store time that the reader has passed, if it is known. A reader that has not noticed a new generation has
+    /// an offset of the earlier one.
+    pub newest_ms: Option<i64>,
 }
 
 impl Progress {
+    fn has_passed_copy(&self, hop: Hop, source_ms: Option<i64>) -> bool {
+        let is_newer = self.newest_ms.is_some_and(|newest_ms| source_ms > Some(newest_ms));
+        self.has_passed(hop) && !(self.generation > 0 && is_newer)
+    }
+
     /// The source no longer has the tail of an earlier generation. That tail counts as passed once the group has passed a
     /// message that replaced it; otherwise it would hold the offset back permanently.
     fn has_passed(&self, hop: Hop) -> bool {
@@ -111,7 +119,9 @@ impl<R: Reader> Translator<R> {
             };
             *offset = message.offset;
             match message.hop {
-                Some(hop) if !progress.has_passed(hop) => return Ok(Stop::Copy),
+                Some(hop) if !progress.has_passed_copy(hop, message.source_ms) => {
+                    return Ok(Stop::Copy);
+                }
                 Some(hop) => {
                     *offset += 1;
                     copies_in_a_row += 1;
@@ -214,7 +224,7 @@ impl Run {
             hop.generation == self.hop.generation
                 && hop.sequence.checked_sub(self.hop.sequence)
                     == u64::try_from(message.offset - self.offset).ok()
-                && self.progress.has_passed(hop)
+                && self.progress.has_passed_copy(hop, message.source_ms)
         })
     }
 }

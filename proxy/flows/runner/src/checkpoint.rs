@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use flow::api::Counts;
 use flow_state::Progress;
-use mirror::mark::Mark;
+use mirror::mark::{self, Mark};
+use protocol::record::Record;
 use serde::{Deserialize, Serialize};
 
 use crate::host::is_zero;
@@ -113,10 +114,15 @@ pub(crate) struct Inherited {
     pub(crate) broker: String,
     pub(crate) queue: i32,
     pub(crate) offset: i64,
+    /// The latest store time before that position. A later copy at a lower offset has replaced a message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) newest_ms: Option<i64>,
     /// The position for the messages that are not copies from that queue.
     pub(crate) own_offset: i64,
-    /// The end of this cluster's queue at the switch.
+    /// The end of this cluster's queue at the switch, and the store time of its last message.
     pub(crate) end: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) end_ms: Option<i64>,
 }
 
 /// The queues of a static topic, by the broker to which a task addresses their messages.
@@ -169,13 +175,25 @@ impl Handover {
 }
 
 impl Inherited {
-    /// Whether the message at `offset` was processed before the switch.
-    pub(crate) fn includes(&self, offset: i64, mark: Option<&Mark<'_>>) -> bool {
+    /// Whether the queue had this message at the switch. A topic that was created again has new messages at old offsets.
+    pub(crate) fn precedes_switch(&self, record: &Record<'_>) -> bool {
+        record.queue_offset < self.end && self.end_ms.is_none_or(|ms| record.store_timestamp <= ms)
+    }
+
+    /// Whether a message was processed before the switch.
+    pub(crate) fn includes(&self, record: &Record<'_>, mark: Option<&Mark<'_>>) -> bool {
         let source = (self.site.as_str(), self.broker.as_str(), self.queue);
-        match mark.map(|it| it.from).filter(|it| (it.site, it.broker, it.queue) == source) {
-            Some(from) => offset < self.end && from.offset < self.offset,
-            None => offset < self.own_offset,
-        }
+        let is_read =
+            match mark.filter(|it| (it.from.site, it.from.broker, it.from.queue) == source) {
+                Some(mark) => {
+                    let is_newer = |ms| mark::source_ms(record, mark) > Some(ms);
+                    let is_replacement =
+                        mark.from.generation > 0 && self.newest_ms.is_some_and(is_newer);
+                    mark.from.offset < self.offset && !is_replacement
+                }
+                None => record.queue_offset < self.own_offset,
+            };
+        is_read && self.precedes_switch(record)
     }
 }
 
@@ -205,6 +223,11 @@ impl Work {
 }
 
 impl Position {
+    /// The latest store time before the position.
+    pub(crate) fn newest_ms(&self) -> Option<i64> {
+        self.last.map(|(_, newest_ms)| newest_ms)
+    }
+
     /// Moves past a message.
     pub(crate) fn pass(&mut self, offset: i64, stored_ms: i64) {
         let newest_ms = self.last.map_or(stored_ms, |(_, newest_ms)| newest_ms.max(stored_ms));

@@ -252,10 +252,10 @@ impl Steps {
         });
         let inherited = self.cursor.work.inherited.as_ref();
         // The copies that a switch has left to this flow belong to the windows that they would have had at the source.
-        let is_left = mark.is_some() && inherited.is_some_and(|it| offset < it.end);
+        let is_left = mark.is_some() && inherited.is_some_and(|it| it.precedes_switch(&record));
         let stored_ms = is_left.then(|| mark::stored_ms(&record)).flatten();
         let stored_ms = stored_ms.unwrap_or(record.store_timestamp);
-        let is_skipped = inherited.is_some_and(|it| it.includes(offset, mark.as_ref()))
+        let is_skipped = inherited.is_some_and(|it| it.includes(&record, mark.as_ref()))
             || mark.is_some() && self.instance.flow.plan.options().copies == Copies::Ignore;
         match if is_skipped { Ok(None) } else { self.instance.source.event(&record, bytes) } {
             Ok(None) => {}

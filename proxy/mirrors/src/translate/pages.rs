@@ -46,6 +46,8 @@ pub struct Message {
     pub is_local: bool,
     /// Set if the message is in the target queue and was copied from the source queue.
     pub hop: Option<Hop>,
+    /// The store time at the source, if the message has a `hop` and was born there.
+    pub source_ms: Option<i64>,
 }
 
 /// The result of a read.

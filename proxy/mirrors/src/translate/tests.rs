@@ -34,6 +34,7 @@ struct Sites {
     generation: u32,
     generation_start: i64,
     skipped_before: i64,
+    newest_ms: Option<i64>,
     target_min: i64,
     now_ms: i64,
 }
@@ -66,7 +67,14 @@ impl Sites {
     fn progress(&self, committed: i64) -> Progress {
         let Self { generation, generation_start, skipped_before, .. } = *self;
         let copied = self.mirrors[0][1].0 as i64;
-        Progress { committed, copied, generation, generation_start, skipped_before }
+        Progress {
+            committed,
+            copied,
+            generation,
+            generation_start,
+            skipped_before,
+            newest_ms: self.newest_ms,
+        }
     }
 
     /// The plain model: the first target offset whose message the group has not passed at the source.
@@ -122,6 +130,7 @@ impl Reader for Counting<'_> {
                 is_scheduled: stored.id.1 == SCHEDULED,
                 is_local: stored.from.is_none(),
                 hop: stored.from.filter(|it| it.0 == 0 && side == Side::Target).map(|it| it.1),
+                source_ms: Some(stored.born_ms),
             }
         };
         let rest = queue.iter().skip(offset as usize).zip(offset..);
@@ -237,6 +246,21 @@ fn a_tail_that_the_source_has_lost_is_passed_with_the_first_message_that_replace
     sites.copy(0, 1, 20);
     let translated = [80, 90, 91, 110].map(|committed| sites.translate(0, committed).0);
     assert_eq!(translated, [80, 90, 101, 120]);
+}
+
+#[test]
+fn a_reader_that_has_not_noticed_a_new_generation_has_passed_none_of_its_messages() {
+    let mut sites = Sites::default();
+    sites.send(0, 10);
+    sites.copy(0, 1, 10);
+    sites.queues[0].clear();
+    (sites.generation, sites.generation_start, sites.mirrors[0][1].0) = (1, 0, 0);
+    sites.send(0, 20);
+    sites.copy(0, 1, 20);
+    for (newest_ms, offset) in [(8, 8), (10, 10), (18, 18)] {
+        sites.newest_ms = Some(newest_ms);
+        assert_eq!(sites.translate(0, 8).0, offset);
+    }
 }
 
 #[test]

@@ -242,8 +242,9 @@ impl Session {
                     (floor.clone(), floor.offset)
                 }
             };
+            let read = (position, self.namesake.newest_ms(&source));
             let (offset, is_own) =
-                sites.standby.translate((&source, position), from, floor.own_offset).await?;
+                sites.standby.translate(&source, read, from, floor.own_offset).await?;
             self.has_own_messages |= is_own;
             self.translations
                 .insert(source, (floor.clone(), position, Translation { offset, ..floor }));

@@ -125,13 +125,16 @@ async fn install_task(
             (Some((source, offset)), Some(translation)) => {
                 let (cluster, target) = (task.cluster(), translation.target());
                 work.positions = vec![cluster.position(&target, translation.offset).await?];
+                let end = offsets::max(&*cluster.backend()?, &target).await?;
                 work.inherited = Some(Inherited {
                     site: site.to_owned(),
                     broker: source.broker,
                     queue: source.id,
                     offset,
+                    newest_ms: saved.work.positions[0].newest_ms(),
                     own_offset: translation.own_offset,
-                    end: offsets::max(&*cluster.backend()?, &target).await?,
+                    end,
+                    end_ms: cluster.position(&target, end).await?.newest_ms(),
                 });
             }
         }

@@ -20,6 +20,7 @@ use crate::checkpoint::{Checkpoint, Handover, Work};
 use crate::feed::complete_positions;
 use crate::journal;
 use crate::log::BrokerLog;
+use crate::names;
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::topology::{Kind, Spec, Topology};
@@ -125,6 +126,12 @@ impl Namesake {
             }
         }
         Ok(snapshot)
+    }
+
+    /// The latest store time that the flow had passed in a source queue at the last [`Self::read`].
+    pub fn newest_ms(&self, queue: &Queue) -> Option<i64> {
+        let task = self.known.get(&format!("source/{}", names::queue_name(queue)))?;
+        task.work.positions.first()?.newest_ms()
     }
 
     /// The offset after the last message of a source queue.

@@ -1,6 +1,6 @@
 //! Translates a position that no consumer group holds.
 
-use mirror::translate::{Scans, Stop, Translator};
+use mirror::translate::{Progress, Scans, Stop, Translator};
 
 use super::catalog::Catalog;
 use super::reader::LinkReader;
@@ -15,13 +15,13 @@ const READS_MAX: usize = 64;
 pub(crate) async fn translate(
     context: &Context,
     link: &Link,
-    committed: i64,
+    (committed, newest_ms): (i64, Option<i64>),
     mut from: i64,
     own_offset: i64,
 ) -> worker::Result<(i64, bool)> {
     let (topics, catalog, mut scans) = (context.topics(), Catalog::default(), Scans::default());
     let round = Round::new(context, Mode::Running, &topics, &catalog);
-    let progress = round.progress(link, committed).await?;
+    let progress = Progress { newest_ms, ..round.progress(link, committed).await? };
     let mut translator = Translator::new(LinkReader { round: &round, link });
     loop {
         let (to, stop) = translator.advance(from, progress, &mut scans, READS_MAX).await?;

@@ -91,6 +91,7 @@ impl LinkReader<'_> {
                 .map(|key| hash(&[key.as_bytes(), &record.reconsume_times.to_be_bytes()])),
             is_scheduled: id == SCHEDULED_QUEUE,
             is_local: mark.is_none(),
+            source_ms: hop.and_then(|hop| mirror::mark::source_ms(record, &hop)),
             hop: hop.map(|Mark { from, sequence, .. }| Hop {
                 generation: from.generation,
                 offset: from.offset,

@@ -82,6 +82,7 @@ impl<'a> Round<'a> {
             generation,
             generation_start: first,
             skipped_before,
+            newest_ms: None,
         })
     }
 }
