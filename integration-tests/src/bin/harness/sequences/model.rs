@@ -83,12 +83,13 @@ impl Topic {
         }
     }
 
-    /// Everything that was due has arrived, so no earlier change of the queues can affect the order any more.
+    /// Everything that was due has arrived, so an earlier change of the queues can affect the order only through a retry.
     pub(crate) fn finish_check(&mut self) {
         self.checked = self.count();
         for path in &mut self.paths {
             path.rewound.clear();
-            path.ledger.promise.ordered = self.kind.sending == Sending::Ordered;
+            path.ledger.promise.ordered |=
+                self.kind.sending == Sending::Ordered && path.overdue(i64::MAX).is_empty();
         }
     }
 

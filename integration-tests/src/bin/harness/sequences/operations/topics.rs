@@ -34,8 +34,10 @@ fn choose(world: &mut World, is_eligible: fn(&Topic) -> bool) -> Result<(usize, 
 /// Runs a command that removes or hides messages, after the standby has them.
 fn remove(world: &mut World, line: &str) -> Result<Plan> {
     world.until("the mirror", checks::standby)?;
-    let plan = Plan::of(world, line)?;
-    world.run(Clients::Stopped, &format!("{line} --yes"))?;
+    let mut plan = Plan::of(world, line)?;
+    // The command makes its plan again, and would ask about a delayed message that has become due since.
+    let output = world.run(Clients::Stopped, &format!("{line} --yes"))?;
+    plan.0.extend(output.split_inclusive('\n').filter(|it| it.contains("this change will")));
     world.take_deliveries()?;
     Ok(plan)
 }
