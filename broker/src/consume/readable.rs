@@ -96,3 +96,35 @@ pub fn cut(read: &mut Read, end: i64) {
         read.status = Status::NoMatch;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use store::Entry;
+
+    use super::*;
+
+    #[test]
+    fn a_read_across_a_gap_ends_at_the_given_offset() {
+        let entry = |queue_offset| Entry { queue_offset, position: 0, size: 1, tags_code: 0 };
+        let whole = Read {
+            status: Status::Found,
+            next_offset: 9003,
+            min_offset: 0,
+            max_offset: 9003,
+            slices: vec![Bytes::from("ab"), Bytes::from("cd")].into(),
+            entries: [5000, 9000, 9001, 9002].map(entry).into(),
+            bytes: 4,
+            is_remote: false,
+            ahead: None,
+        };
+        let cases = [(100, "", 100), (6000, "a", 6000), (9002, "abc", 9002), (9500, "abcd", 9003)];
+        for (end, records, next_offset) in cases {
+            let mut read = whole.clone();
+            cut(&mut read, end);
+            assert_eq!(read.slices.concat(), records.as_bytes());
+            assert_eq!((read.entries.len(), read.next_offset), (records.len(), next_offset));
+            assert_eq!(read.status == Status::NoMatch, records.is_empty());
+        }
+    }
+}
