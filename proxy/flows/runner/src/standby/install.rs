@@ -129,13 +129,16 @@ async fn install_task(
                 let _ = task
                     .commit_offset(&task.instance.source.group, translation.offset.max(0))
                     .await;
+                let end = offsets::max(&*cluster.backend()?, &target).await?;
                 work.inherited = Some(Inherited {
                     site: site.to_owned(),
                     broker: source.broker,
                     queue: source.id,
                     offset,
+                    newest_ms: saved.work.positions[0].newest_ms(),
                     own_offset: translation.own_offset,
-                    end: offsets::max(&*cluster.backend()?, &target).await?,
+                    end,
+                    end_ms: cluster.position(&target, end).await?.newest_ms(),
                 });
             }
         }
