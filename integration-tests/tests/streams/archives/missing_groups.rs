@@ -12,7 +12,7 @@ use protocol::request::RequestCode;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::support::{Site, send_orders};
+use super::support::{PAID, Site, paid, send_orders};
 
 const COUNT: &str = "SELECT count(*) FROM topic('orders')";
 const NO_HTTP: (&str, &str) = ("httpPort", "off");
@@ -170,4 +170,30 @@ fn a_replay_and_an_export_of_an_archive_need_every_group() {
     stage.add("b");
     assert_eq!(site.replayed("again"), json!([[20, 20, 190]]));
     shell.ok(&export, "");
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn a_replay_ends_with_a_warning_if_moved_events_are_on_a_forgotten_group() {
+    let mut stage = Stage::start(tempfile::tempdir().unwrap(), &["a"]);
+    let (site, shell) = (stage.site.clone(), stage.site.shell);
+    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    for group in ["b", "c"] {
+        stage.add(group);
+        shell.ok(&format!("broker add {group} --yes"), "");
+    }
+    shell.ok(&format!("archive create audit --bus shop --days 1 --pattern {PAID}"), "");
+    send_orders(stage.brokers["a"].1, 0..10);
+    send_orders(stage.brokers["b"].1, 10..20);
+    shell.ok("broker retire b --target c --grace 0s --wait --timeout 3m --yes", "");
+    stage.kill("b");
+    site.start_replay("all", "audit", 0..remoting::clock::now_ms() + 1000);
+    assert_eq!(site.replayed("all"), paid(0..20));
+    assert!(site.get("/v1/buses/shop/replays/all")["warning"].is_null());
+
+    stage.kill("c");
+    shell.ok("broker forget c --yes", "");
+    site.start_replay("rest", "audit", 0..remoting::clock::now_ms() + 1000);
+    assert_eq!(site.replayed("rest"), paid(0..10));
+    assert!(site.get("/v1/buses/shop/replays/rest")["warning"].to_string().contains("from b to c"));
 }

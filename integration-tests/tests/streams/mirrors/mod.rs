@@ -14,6 +14,7 @@ mod leftovers;
 mod management;
 mod pops;
 mod queues;
+mod relocations;
 mod resets;
 mod retirements;
 mod rules;

@@ -1,25 +1,30 @@
 //! Retiring and adding broker groups at both sites of a mirror, and the plans of its source.
 
+use protocol::frame::Command;
+use protocol::header::pull::PullMessage;
+use protocol::header::scaling::ImportRecords;
+use protocol::request::{Request as _, RequestCode};
 use remoting::clock;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use crate::events::target::{self, FAILS, TAKES, Target};
 use crate::mirrors::harness::{Outgoing, Site, printed};
 
-const RETIRE: &str = "broker retire broker-a --target broker-b --grace 1s --yes";
+pub(super) const RETIRE: &str = "broker retire broker-a --target broker-b --grace 1s --yes";
 
-fn retire(site: &Site) {
+pub(super) fn retire(site: &Site) {
     site.ok(&format!("{RETIRE} --wait --timeout 2m"), "");
 }
 
 /// The messages of all queues, in the order of their texts.
-fn sorted(site: &Site, topic: &str) -> Vec<String> {
+pub(super) fn sorted(site: &Site, topic: &str) -> Vec<String> {
     let mut all = site.texts(topic).concat();
     all.sort();
     all
 }
 
 /// The messages that a group has yet to read.
-fn unread(site: &Site, group: &str, topic: &str) -> Vec<String> {
+pub(super) fn unread(site: &Site, group: &str, topic: &str) -> Vec<String> {
     let queues = site.read(topic).into_iter().enumerate().flat_map(|(queue, messages)| {
         let offset = site.offset(group, topic, queue).unwrap_or(0);
         messages.into_iter().filter(move |it| it.offset >= offset).map(|it| it.text())
@@ -29,7 +34,7 @@ fn unread(site: &Site, group: &str, topic: &str) -> Vec<String> {
     all
 }
 
-fn send_delayed(site: &Site, topic: &str, queue: usize) {
+pub(super) fn send_delayed(site: &Site, topic: &str, queue: usize) {
     let message = Outgoing::new("later").with("TIMER_DELIVER_MS", clock::now_ms() + 3_600_000);
     site.send_message(topic, queue, &message);
 }
@@ -38,7 +43,7 @@ fn wait_for_plan(site: &Site, line: &str, holds: impl Fn(&str) -> bool) {
     site.wait(line, || holds(&printed(&site.run(&format!("{line} --dry-run"), ""))).then_some(()));
 }
 
-fn switch_off(site: &mut Site) {
+pub(super) fn switch_off(site: &mut Site) {
     site.kill_broker(0);
     site.wait("one master", || (!site.ok("broker list", "").contains("broker-a")).then_some(()));
 }
@@ -262,4 +267,77 @@ fn the_way_back_finds_the_queues_of_a_source_that_has_lost_a_group() {
     a.wait_for("orders", 2);
     a.ok("mirror promote back --yes --ignore-clients", "");
     assert_eq!(unread(&a, "shop", "orders"), ["unread"]);
+}
+
+#[test]
+#[ignore = "needs half a minute"]
+fn an_added_topic_brings_the_dead_letters_that_a_retirement_has_moved() {
+    let (mut a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    ["orders", "refunds", "%DLQ%shop"].iter().for_each(|topic| a.create_topic(topic, 1));
+    a.create_group("shop");
+    for topic in ["refunds", "orders"] {
+        a.send_message("%DLQ%shop", 0, &Outgoing::new(topic).with("RETRY_TOPIC", topic));
+    }
+    let save = |topics: &[&str]| b.mirror("m", a.remote(), b.local(), json!({"topics": topics}));
+    save(&["orders"]);
+    b.wait_for("%DLQ%shop", 1);
+    retire(&a);
+    save(&["orders", "refunds"]);
+    b.wait_for("%DLQ%shop", 2);
+    save(&["orders", "refund*"]);
+    switch_off(&mut a);
+    a.ok("group purge-dead shop --yes", "");
+    b.ok("mirror promote m --yes", "");
+    assert_eq!(sorted(&b, "%DLQ%shop"), ["orders", "refunds"]);
+    assert!(!b.ok("group dead shop", "").contains("refunds"));
+}
+
+#[test]
+#[ignore = "needs half a minute"]
+fn a_new_mirror_waits_for_a_move_that_has_begun() {
+    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    a.create_topic("orders", 1);
+    a.fails("broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
+    a.send_all("orders", 0, ["0", "1"]);
+    // These are the steps of a command that is killed before its purge.
+    let mut masters = a.masters();
+    let status = masters[0].ask_plain(RequestCode::GetGroupStatus, Vec::new()).unwrap();
+    let mut status: Value = serde_json::from_slice(&status).unwrap();
+    status["retirement"]["isCopying"] = json!(true);
+    let change = json!({"status": status}).to_string().into_bytes();
+    masters[0].ask_plain(RequestCode::ApplyScalingChange, change).unwrap();
+    let pull = PullMessage::everything("TOOLS_CONSUMER", "orders", 0, 0, 32);
+    let records = masters[0].call(Command::request(PullMessage::CODE.to_wire(), &pull)).unwrap();
+    let retirement = status["retirement"]["id"].as_i64().unwrap();
+    let (source, topic) = ("broker-a".to_owned(), "orders".to_owned());
+    let import = ImportRecords { source, retirement, topic, queue_id: 0 };
+    let import = Command::request(ImportRecords::CODE.to_wire(), &import);
+    masters[1].call(import.with_body(records.body.to_vec())).unwrap();
+    a.send("orders", 0, "2");
+
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
+    b.wait_for("orders", 2);
+    b.wait_for_status("m", |it| it["problems"].to_string().contains("moves messages"));
+    retire(&a);
+    b.ok("mirror promote m --yes --ignore-clients", "");
+    assert_eq!(sorted(&b, "orders"), ["0", "1", "2"]);
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn the_retries_of_rules_arrive_once_after_a_retirement_and_a_promotion() {
+    let (a, b, target) = (Site::separate("a", 2, 1, &[]), Site::ours("b"), Target::start(FAILS));
+    for site in [&a, &b] {
+        let rule = json!({"name": "ship", "targets": [target.with(json!({}))]});
+        site.apply(json!({"rules": [rule]}));
+    }
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["default"]}));
+    target::put(a.proxy(), 0..70, 70);
+    b.wait_for("default", 70);
+    retire(&a);
+    let report = b.ok("mirror promote m --yes", "");
+    target.set(TAKES);
+    target.wait_for(70);
+    b.wait("the last retry", || (!b.ok("timer list", "").contains("EVENTBRIDGE")).then_some(()));
+    assert_eq!(target.count(), 70, "{report}");
 }
