@@ -164,7 +164,7 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
             let step = progress.indexes / 100 + progress.files;
             if step > told && output.is_for_people() {
                 told = step;
-                let Progress { indexes, objects, files, files_wanted, bytes } = progress;
+                let Progress { indexes, objects, files, files_wanted, bytes, .. } = progress;
                 println!(
                     "{indexes} of {objects} objects indexed, {files} of {files_wanted} log files downloaded ({} MiB)",
                     bytes >> 20
@@ -182,6 +182,11 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
     if config.name != args.broker.config(None)?.name {
         said = format!("{said}; {}", name_advice(&config.name));
     }
+    said += &format!(
+        "\nwarning: the restored log ends at {}. The object store has no record of later messages and changes of any \
+         topic, so they are lost unless a replica has them, and groups repeat the messages that they consumed later",
+        remoting::clock::rfc3339(done.newest_ms)
+    );
     if config.replicas.by_controller {
         said.push_str(
             "\ncontrollers elect this broker only if enableElectUncleanMaster=true. If another replica still has the data, do not use the restored store: start that replica first. After that, start this broker with an empty store"

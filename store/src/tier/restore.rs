@@ -53,6 +53,8 @@ pub struct Progress {
     pub files: usize,
     pub files_wanted: usize,
     pub bytes: u64,
+    /// The store time of the newest message in the object store.
+    pub newest_ms: i64,
 }
 
 /// Creates a store directory from the object store alone. It rebuilds only the log files that a start needs and those with
@@ -77,7 +79,9 @@ pub fn restore(
         &root.join(RESTORING),
         commit_log.canonicalize()?.as_os_str().as_encoded_bytes(),
     )?;
-    let mut progress = Progress { objects: manifest.entries.len(), ..Progress::default() };
+    let newest_ms = manifest.entries.iter().map(|entry| entry.newest_ms).max().unwrap_or(0);
+    let mut progress =
+        Progress { objects: manifest.entries.len(), newest_ms, ..Progress::default() };
     let ours = root.join("ferromq");
     let copies = LocalCopies::open(ours.join("remote"))?;
     let mut ends = ends::read(remote)?;

@@ -209,9 +209,12 @@ fn copy(
                 if segment_of(record) != round {
                     return Ok(());
                 }
+                let messages = source::messages(record);
+                let end = record.queue_offset.saturating_add(messages);
                 for (group, offsets) in &source.state.offsets {
-                    if offsets.get(&record.queue_id).is_none_or(|it| record.queue_offset >= *it) {
-                        *report.consumers.entry(group.clone()).or_default() += 1;
+                    if offsets.get(&record.queue_id).is_none_or(|it| end > *it) {
+                        *report.consumers.entry(group.clone()).or_default() +=
+                            messages.cast_unsigned();
                     }
                 }
                 meter.add(record.body.len() as u64);

@@ -269,7 +269,7 @@ fn messages_that_are_only_in_tiered_storage_are_restored_to_a_new_location() {
     // `store restore` finds the files of `standalone`, and the gap that it leaves in the offsets has no messages.
     let lost_disk = format!("store restore -d third --set tieredStoreFilePath={first}");
     machine.fails(1, &format!("{lost_disk} --set brokerName=x"), "DefaultCluster/broker-a");
-    machine.run(&lost_disk);
+    assert!(machine.run(&lost_disk).contains("the restored log ends at 20"));
     let _third = machine.serve("third", &tiered(first.as_str()));
     machine.publish("orders", 200..201);
     let queue = &machine.json("topic show orders")[0];

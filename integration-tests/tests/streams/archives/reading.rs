@@ -90,6 +90,22 @@ fn unusual_messages_are_archived_once_and_unchanged() {
 }
 
 #[test]
+fn an_export_counts_the_events_that_have_left_the_archive_since_the_last_one() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, site) = start(data.path(), None, &[]);
+    site.shell.ok("archive create whole --bus shop --days 9", "");
+    let export = format!("archive export whole {}", data.path().join("export").display());
+    send_orders(server.broker, 0..20);
+    assert!(!printed(&site.shell.run(&export, "")).contains("have left"));
+    send_orders(server.broker, 20..40);
+    site.shell.ok("topic purge shop --yes", "");
+    let said = printed(&site.shell.run(&export, ""));
+    let counts =
+        said.lines().filter_map(|it| it.strip_prefix("warning: up to ")?.split(' ').next());
+    assert_eq!(counts.map(|it| it.parse::<u32>().unwrap()).sum::<u32>(), 20, "{said}");
+}
+
+#[test]
 fn an_export_continues_where_it_stopped() {
     let data = tempfile::tempdir().unwrap();
     let ((server, site), folder) = (start(data.path(), None, &[]), data.path().join("export"));
@@ -197,6 +213,8 @@ fn old_events_expire_and_each_day_is_exported_to_its_folder() {
     );
     site.shell.fails("archive delete whole", "", &["drop 2000 events", "72 hours"]);
     site.shell.ok("archive update late --days 15 --yes", "");
+    let plan = printed(&site.shell.run("archive update late --days 30 --dry-run", ""));
+    assert!(plan.contains("900 events of the archive `late` become visible again"), "{plan}");
     assert_eq!(
         (site.totals("archive('late')"), site.settled("late")),
         (paid(2000..3000), json!(900))

@@ -104,7 +104,7 @@ fn a_source_broker_that_was_removed_can_be_skipped() {
 
     skip(&mut a);
     let report = b.ok("mirror promote m --yes --ignore-clients", "");
-    assert!(report.contains("`broker-b` was skipped"), "{report}");
+    assert!(report.contains("`broker-b` was skipped. Its last messages of `orders`"), "{report}");
     assert_eq!(b.texts("orders"), [vec!["first"], vec!["first", "returned"]]);
     assert_eq!(b.offset("shop", "orders", 1), Some(1));
 }

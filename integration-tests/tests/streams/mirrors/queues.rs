@@ -41,6 +41,7 @@ fn queues_beyond_the_read_queues_are_reported_and_do_not_block_a_promotion() {
     for text in [&closed("shrunk"), &closed("hidden"), "`drained` has fewer write queues"] {
         assert!(report.contains(text), "{report}");
     }
+    assert!(report.contains(&format!("{} 1 messages", closed("shrunk"))), "{report}");
     for text in [&closed("drained"), &closed("regrown"), "was skipped"] {
         assert!(!report.contains(text), "{report}");
     }

@@ -184,7 +184,15 @@ fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
     b.ok("mirror resume standby", "");
     b.apply(json!({"flows": flows}));
     wait_for_state(&b, "bill", "following");
-    b.ok("mirror promote standby --yes", "");
+    let note = "skips 2 copies of `orders`";
+    b.wait("the plan", || {
+        b.ok("mirror promote standby --dry-run", "").contains(note).then_some(())
+    });
+    let plan = b.ok("mirror delete standby --dry-run", "");
+    assert!(plan.contains("the follower `bill`"), "{plan}");
+    let report = b.ok("mirror promote standby --yes", "");
+    assert!(report.contains(note), "{report}");
+    assert!(b.status("standby")["followers"][0].is_null());
     send(&b, 4..6);
     wait_for_numbers(&b, "invoices", 4..6);
     assert_numbers(&b, "invoices", 0..6);

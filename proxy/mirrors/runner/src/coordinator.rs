@@ -13,7 +13,8 @@ use crate::flows::{self, Flows, Standby};
 use crate::gauge::Gauge;
 use crate::record::Host;
 use crate::{
-    check, discovery, followers, groups, held, observer, read_only, registrar, switch, users,
+    check, discovery, followers, groups, held, observer, read_only, registrar, stale_keys, switch,
+    users,
 };
 
 /// The names of the coordinator's parts in the keys of problems.
@@ -69,6 +70,7 @@ async fn follow_source(context: &Arc<Context>, host: &dyn Host, flows: &dyn Flow
         Box::pin(groups::run(context.clone(), stop.clone())),
         Box::pin(held::run(context.clone(), stop.clone())),
         Box::pin(users::run(context)),
+        Box::pin(stale_keys::run(context)),
         Box::pin(followers::run(context, host)),
         flows.follow(Standby(context.clone())),
     );

@@ -16,6 +16,7 @@ use worker::{ConfigStore, Queue, Result, offsets};
 use crate::checkpoints::{self, Slot};
 use crate::context::{Context, Link};
 use crate::followers::configuration;
+use crate::wording::skipped_copies;
 use crate::{discovery, groups};
 
 /// The name of the task in the keys of problems.
@@ -262,16 +263,32 @@ pub(crate) async fn status(context: &Context) -> Result<Vec<FollowerStatus>> {
         let copied = checkpoints.get(&Queue { topic, broker, id }).map_or(0, |it| it.next);
         (copied - offset).max(0).unsigned_abs()
     };
-    let status = |(key, row): (String, worker::Row)| {
-        let positions: Positions = serde_json::from_slice(&row.value).ok()?;
-        (positions.restarts == context.mirror.restarts).then(|| FollowerStatus {
+    let (topics, mut all) = (context.topics(), Vec::new());
+    for (key, row) in rows {
+        let positions = serde_json::from_slice::<Positions>(&row.value).ok();
+        let Some(Positions { queues, .. }) =
+            positions.filter(|it| it.restarts == context.mirror.restarts)
+        else {
+            continue;
+        };
+        let mut unknown = Vec::new();
+        for (topic, broker, id, _) in queues.iter().filter(|it| it.3 == i64::MAX) {
+            let removed = topics.get(topic).into_iter().flat_map(|it| &it.removed);
+            unknown.extend(removed.filter(|it| it.source.broker == *broker && it.source.id == *id));
+        }
+        let mut skipped = Vec::new();
+        for link in unknown {
+            let checkpoint = Slot::read(context, link).await?.checkpoint.unwrap_or_default();
+            skipped.push((link.source.topic.clone(), checkpoint.sequence));
+        }
+        all.push(FollowerStatus {
             kind: FollowerKind::Flow,
             name: key[PREFIX.len()..].to_owned(),
-            unprocessed: positions.queues.into_iter().map(unprocessed).sum(),
-            note: None,
-        })
-    };
-    Ok(rows.into_iter().filter_map(status).collect())
+            unprocessed: queues.into_iter().map(unprocessed).sum(),
+            note: skipped_copies(skipped),
+        });
+    }
+    Ok(all)
 }
 
 impl fmt::Debug for dyn Flows + '_ {

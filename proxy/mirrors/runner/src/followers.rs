@@ -51,7 +51,17 @@ pub(crate) async fn run(context: &Context, host: &dyn Host) {
             tokio::time::sleep(POSITIONS_PERIOD.max(2 * started.elapsed())).await;
         }
     };
-    tokio::join!(listing, tracking);
+    let checking = async {
+        let key = format!("{TASK}/unfollowed");
+        loop {
+            match Box::pin(configuration::unfollowed(context)).await {
+                Some(message) => context.problems.set(&key, ProblemKind::Warning, None, message),
+                None => context.problems.clear(&key),
+            }
+            tokio::time::sleep(POLLING).await;
+        }
+    };
+    tokio::join!(listing, tracking, checking);
 }
 
 /// Updates the target's list and definitions, and waits for the next change at the source.

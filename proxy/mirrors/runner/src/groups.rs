@@ -8,6 +8,7 @@
 mod backfill;
 mod barrier;
 mod catalog;
+mod caveats;
 mod consumers;
 mod dead_letters;
 mod follower;
@@ -47,6 +48,7 @@ use group::Group;
 use offsets::Poller;
 use placed::Placements;
 pub(crate) use position::translate;
+pub(crate) use reader::pull;
 use round::{Mode, Round, concurrently};
 use statuses::Statuses;
 pub(crate) use statuses::{status, unread_warning};

@@ -32,6 +32,7 @@ mod removal;
 mod roster;
 mod runner;
 mod site;
+mod stale_keys;
 mod status;
 mod supervisor;
 mod switch;

@@ -3,7 +3,7 @@
 //! The nameservers forget a broker that is down in the same way as one that was removed, so an operator decides.
 //! `discovery` takes the queues back if their broker returns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
@@ -11,8 +11,11 @@ use mirror::report::{Problem, ProblemKind};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 
+use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
-use crate::{discovery, gauge};
+use crate::discovery;
+use crate::gauge::{self, Gauge};
+use crate::wording::list;
 
 const REQUESTS_AT_ONCE: usize = 64;
 
@@ -46,16 +49,20 @@ pub(crate) async fn find(context: &Arc<Context>, topic: Option<&str>) -> worker:
 }
 
 /// Describes the effect of leaving these queues out.
-pub(crate) fn describe(missing: &Missing) -> Vec<Problem> {
+pub(crate) async fn describe(context: &Context, gauge: &Gauge, missing: &Missing) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (topic, links) in missing {
-        let brokers: BTreeSet<&str> = links.iter().map(|it| it.source.broker.as_str()).collect();
-        problems.extend(brokers.into_iter().map(|broker| Problem {
+        let mut brokers = BTreeMap::<&str, i64>::new();
+        for link in links {
+            let count = uncopied(context, gauge, link).await;
+            *brokers.entry(&link.source.broker).or_default() += count;
+        }
+        problems.extend(brokers.into_iter().map(|(broker, count)| Problem {
             kind: ProblemKind::Gap,
             topic: Some(topic.clone()),
             message: format!(
                 "the source no longer has the broker `{broker}` as a master; its uncopied messages of topic \
-                 `{topic}` are left out unless it returns"
+                 `{topic}`, of which {count} are known, are left out unless it returns"
             ),
             since_ms: clock::now_ms(),
         }));
@@ -64,19 +71,36 @@ pub(crate) fn describe(missing: &Missing) -> Vec<Problem> {
 }
 
 /// Returns a warning for each broker whose queues are left out.
-pub(crate) fn warnings(context: &Context) -> Vec<String> {
+pub(crate) async fn warnings(context: &Context, gauge: &Gauge) -> Vec<String> {
     let topics = context.topics();
-    let links = topics.values().flat_map(|topic| {
-        // A topic that still has queues on the broker has only shrunk there, which `discovery` reports.
-        let is_gone =
-            |it: &&Link| topic.links.iter().all(|own| own.source.broker != it.source.broker);
-        topic.removed.iter().filter(is_gone)
-    });
-    let brokers: BTreeSet<&str> = links.map(|link| link.source.broker.as_str()).collect();
-    let warning = |broker| {
+    let mut brokers = BTreeMap::<&str, (Vec<String>, i64)>::new();
+    for topic in topics.values() {
+        for link in &topic.removed {
+            // A topic that still has queues on the broker has only shrunk there, which `discovery` reports.
+            if topic.links.iter().all(|own| own.source.broker != link.source.broker) {
+                let messages = uncopied(context, gauge, link).await;
+                let (names, count) = brokers.entry(&link.source.broker).or_default();
+                *count += messages;
+                if names.last() != Some(&topic.name) {
+                    names.push(topic.name.clone());
+                }
+            }
+        }
+    }
+    let warning = |(broker, (names, count)): (&str, (Vec<String>, i64))| {
         format!(
-            "The source broker `{broker}` was skipped. Any messages that it still had were not copied."
+            "The source broker `{broker}` was skipped. Its last messages of {} were not copied: {count} that are known, \
+             and any that it stored after its last answer.",
+            list(&names)
         )
     };
     brokers.into_iter().map(warning).collect()
+}
+
+/// The number of messages between the checkpoint of a queue and its last known end.
+async fn uncopied(context: &Context, gauge: &Gauge, link: &Link) -> i64 {
+    let Ok(slot) = Box::pin(Slot::read(context, link)).await else { return 0 };
+    let checkpoint = slot.checkpoint.unwrap_or_default();
+    let end = gauge.with(|known| known.queues.get(&link.source).map_or(0, |it| it.end));
+    (end.max(checkpoint.source_end) - checkpoint.next).max(0)
 }

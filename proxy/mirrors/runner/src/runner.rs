@@ -18,8 +18,8 @@ use crate::record::{Host, Identity, Mirror, Settings};
 use crate::site::Site;
 use crate::supervisor::{self, Shared};
 use crate::{
-    check, checkpoints, cleanup, discovery, earlier, gaps, registrar, registration, removal,
-    roster, status, switch, users,
+    check, checkpoints, cleanup, discovery, earlier, gaps, groups, registrar, registration,
+    removal, roster, status, switch, users,
 };
 
 /// Runs mirrors. Without mirrors it sends no request.
@@ -140,10 +140,22 @@ impl Runner {
         Box::pin(switch::preview(&context, &gauge, &*self.shared.flows, force)).await
     }
 
+    /// Returns the warnings of a failover. The source is not asked, and nothing is stored.
+    pub async fn preview_failover(&self, mirror: &Mirror) -> SwitchReport {
+        let Instance { context, gauge } = self.instance(mirror);
+        let reading = async {
+            let stored = groups::leftovers::stored(&context).await?;
+            Ok([stored, removal::warnings(&context, &gauge).await].concat())
+        };
+        let warnings = status::limited(reading).await.unwrap_or_else(|it| vec![it.into()]);
+        SwitchReport { is_failover: true, warnings, ..SwitchReport::default() }
+    }
+
     /// Describes the source brokers that [`Self::skip_gap`] would leave out. A source that does not answer has none.
     pub async fn missing_brokers(&self, mirror: &Mirror, topic: Option<&str>) -> Vec<Problem> {
-        let missing = status::limited(removal::find(&self.instance(mirror).context, topic)).await;
-        removal::describe(&missing.unwrap_or_default())
+        let Instance { context, gauge } = self.instance(mirror);
+        let missing = status::limited(removal::find(&context, topic)).await.unwrap_or_default();
+        Box::pin(removal::describe(&context, &gauge, &missing)).await
     }
 
     /// Continues the queues that a gap or a refused message has stopped, and leaves out those whose source broker is

@@ -46,7 +46,9 @@ pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backen
     let unread = groups::unread_warning(&status.groups).filter(|_| !status.phase.has_ended());
     status.problems.extend(unread.map(|message| problem(ProblemKind::Warning, message)));
     status.followers = followers.unwrap_or_default();
-    status.followers.extend(flows.unwrap_or_default());
+    status
+        .followers
+        .extend(flows.into_iter().flatten().filter(|_| !context.mirror.phase.has_ended()));
     status.held = held.unwrap_or_default();
     status.switch = journal::current(&context.mirror, switch.ok().flatten());
     site::drop_misleading(&mut status.problems);

@@ -170,7 +170,7 @@ async fn schedule(
     report.warnings.extend(of_flows);
     report.warnings.extend(warnings);
     report.warnings.extend(groups::unread_warning(&report.groups));
-    report.warnings.extend(removal::warnings(context));
+    report.warnings.extend(Box::pin(removal::warnings(context, gauge)).await);
     Ok(SwitchStep::Done)
 }
 

@@ -1,5 +1,7 @@
 //! Lists of names in the blockers and warnings of a switch.
 
+use std::collections::BTreeSet;
+
 /// The number of names in one list.
 pub(crate) const NAMES_MAX: usize = 5;
 
@@ -10,4 +12,17 @@ pub(crate) fn list(names: &[String]) -> String {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
     }
+}
+
+/// The note of a follower that has no position in removed source queues, from the topic and the copies of each.
+pub(crate) fn skipped_copies(mut queues: Vec<(String, u64)>) -> Option<String> {
+    queues.retain(|it| it.1 > 0);
+    let count: u64 = queues.iter().map(|it| it.1).sum();
+    let topics = Vec::from_iter(BTreeSet::from_iter(queues.into_iter().map(|it| it.0)));
+    (count > 0).then(|| {
+        format!(
+            "It skips {count} copies of {} from removed queues, which the source may not have processed.",
+            list(&topics)
+        )
+    })
 }

@@ -86,8 +86,13 @@ impl State {
                 super::entry::MESSAGE_BYTES_MAX >> 20
             ));
         }
-        if let Phase::Scheduled(Scheduled { left, reason: Some(reason), .. }) = &self.phase {
+        if let Phase::Scheduled(Scheduled { left, reason: Some(reason), scheduled }) = &self.phase {
             warnings.push(format!("{left} delayed messages were not scheduled: {reason}"));
+            warnings.extend((*scheduled > 0).then(|| {
+                format!(
+                    "a switch after a restart schedules up to {scheduled} accepted messages again"
+                )
+            }));
         }
         warnings
     }
@@ -102,7 +107,11 @@ mod tests {
         let stored = r#"{"phase":{"scheduled":{"scheduled":1,"left":2,"reason":"no"}},"positions":{"t/b/0":{"next":3,"newestMs":4}},"selection":5,"horizonMs":6,"floor":7,"held":8,"retries":9,"notHeld":0,"newestMs":10,"unreadable":{"t":"denied"}}"#;
         let state: State = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&state).unwrap(), stored);
-        assert_eq!(state.warnings(), ["denied", "2 delayed messages were not scheduled: no"]);
+        let again = "a switch after a restart schedules up to 1 accepted messages again";
+        assert_eq!(
+            state.warnings(),
+            ["denied", "2 delayed messages were not scheduled: no", again]
+        );
         assert_eq!(arrivals_topic("m1"), "MIRROR_HELD_m1");
     }
 }

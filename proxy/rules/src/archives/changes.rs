@@ -77,6 +77,9 @@ pub(crate) async fn try_save(
             .losses
             .extend(loss(buses, before, &bus, (from_ms, until_ms), is_exact, &which).await?);
         effect.warnings.extend(pattern_warning(before, &after));
+        let which = " become visible again; a folder with an earlier export does not get them, so export to a new one";
+        let older = (after.oldest_ms(now_ms), from_ms);
+        effect.warnings.extend(loss(buses, before, &bus, older, is_exact, which).await?);
     }
     Ok((Trial { before, after }, effect))
 }

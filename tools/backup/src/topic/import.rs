@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin::cluster::{Cluster, Master, body};
+use protocol::attributes::QUEUE_TYPE;
 use protocol::body::scaling::{ImportCursor, RELEASED_TIMERS_TOPIC};
 use protocol::header::scaling::ImportRecords;
 use protocol::light;
@@ -12,7 +13,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
 use tokio::runtime::Runtime;
 
-use super::source::Source;
+use super::source::{Source, messages};
 use super::{TopicGroup, TopicOptions};
 use crate::error::Error;
 
@@ -45,6 +46,8 @@ pub(super) struct Importer<'a> {
     time_ms: i64,
     queues: BTreeMap<i32, Queue>,
     buffered_bytes: usize,
+    /// The messages of earlier runs that the cursors do not count, because they count a batch as one.
+    batched: i64,
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +78,7 @@ impl<'a> Importer<'a> {
         let (name, target) = (source.broker().to_owned(), master.name.clone());
         let counts = TopicGroup { source: name, target, ..TopicGroup::default() };
         let (time_ms, queues) = (source.image.time_ms, BTreeMap::new());
-        Self { counts, master, connection, options, time_ms, queues, buffered_bytes: 0 }
+        Self { counts, master, connection, options, time_ms, queues, buffered_bytes: 0, batched: 0 }
     }
 
     /// Asks the master for the cursors of earlier runs. Without the topic, it can have only that of delayed messages.
@@ -85,17 +88,30 @@ impl<'a> Importer<'a> {
                 self.send(queue_id, Vec::new())?;
             self.queues.insert(queue_id, Queue { next, stored, ..Queue::default() });
         }
-        Ok(())
+        let has_batches =
+            source.config.attributes.get(QUEUE_TYPE).is_some_and(|it| it == "BatchCQ");
+        if !has_batches || self.stored().0 == 0 {
+            return Ok(());
+        }
+        source.each_message(&mut |record| {
+            if self.queues.get(&record.queue_id).is_some_and(|it| record.queue_offset < it.next) {
+                self.batched += messages(record) - 1;
+            }
+            Ok(())
+        })
     }
 
     /// The numbers of messages and of delayed messages that the master has stored.
     pub(super) fn stored(&self) -> (i64, i64) {
         let delayed = self.queues.get(&DELAYED).map_or(0, |queue| queue.stored);
-        (self.queues.values().map(|queue| queue.stored).sum::<i64>() - delayed, delayed)
+        (
+            self.queues.values().map(|queue| queue.stored).sum::<i64>() - delayed + self.batched,
+            delayed,
+        )
     }
 
     pub(super) fn add_message(&mut self, record: &Record<'_>) -> Result<(), Error> {
-        self.counts.messages += 1;
+        self.counts.messages += messages(record).cast_unsigned();
         self.counts.bytes += record.body.len() as u64;
         self.add(record.queue_id, record)
     }
@@ -107,7 +123,7 @@ impl<'a> Importer<'a> {
 
     fn add(&mut self, queue_id: i32, record: &Record<'_>) -> Result<(), Error> {
         if record.queue_offset < self.queues.entry(queue_id).or_default().next {
-            self.counts.stored_before += 1;
+            self.counts.stored_before += messages(record).cast_unsigned();
             return Ok(());
         }
         if self.options.dry_run {

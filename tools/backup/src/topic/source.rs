@@ -140,7 +140,8 @@ impl<'a> Source<'a> {
         record.topic == self.config.topic_name
             && sys_flag::enters_queue(record.sys_flag)
             && queue.is_some_and(|it| position(record) >= it.since.max(self.found.deleted_at))
-            && record.queue_offset >= self.state.first_offset(record.queue_id)
+            && record.queue_offset.saturating_add(messages(record))
+                > self.state.first_offset(record.queue_id)
     }
 
     /// Reads the newest message of each key that is not deleted. Tiered storage has no message that counts.
@@ -242,6 +243,13 @@ impl Found {
         }
         queue.next = end;
     }
+}
+
+/// The number of messages in a record, which is a whole batch in a topic with `queue.type=BatchCQ`.
+pub(super) fn messages(record: &Record<'_>) -> i64 {
+    let is_batch = record.sys_flag & sys_flag::INNER_BATCH != 0;
+    let number = is_batch.then(|| properties::get_number(record.properties, property::INNER_NUM));
+    number.flatten().unwrap_or(1_i64).max(1)
 }
 
 fn is_for(topic: &str, record: &Record<'_>) -> bool {

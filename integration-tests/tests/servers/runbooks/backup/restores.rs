@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::process::Stdio;
 
 use integration_tests::cluster::{self, Process, wait_until};
+use integration_tests::records::store_batch;
+use integration_tests::wire::Wire;
 use serde_json::Value;
 
 use super::{Machine, SMALL_FILES, files, moment};
@@ -227,4 +229,17 @@ fn a_queue_of_a_static_topic_that_has_moved_keeps_its_order() {
         "{report}"
     );
     assert_eq!(machine.queues("copy"), machine.queues("orders"));
+}
+
+#[test]
+fn a_repeated_restore_counts_the_messages_of_a_batch_that_is_one_record() {
+    let mut machine = Machine::new();
+    let old = machine.serve("old", &[SMALL_FILES]);
+    store_batch(&mut Wire::connect(old.broker).unwrap(), "batches").unwrap();
+    machine.run("backup create backups");
+    let restore = "backup restore backups --topic batches --as copy";
+    assert!(machine.says(restore).contains("restored 3 messages"));
+    let report = machine.says(restore);
+    assert!(report.contains("has stored 3 of them") && !report.contains("other"), "{report}");
+    assert_eq!(machine.run("sub copy --since start --no-follow"), "a\nb\nc\n");
 }

@@ -20,6 +20,8 @@ use crate::service::Mirrors;
 
 const TIMEOUT_SECONDS_DEFAULT: u32 = 300;
 const TIMEOUT_SECONDS_MAX: u32 = 86_400;
+/// The number of followers that the plan of a deletion names.
+const FOLLOWERS_MAX: usize = 20;
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -130,7 +132,17 @@ async fn losses(mirrors: &Mirrors, name: &str, record: &Record) -> Vec<String> {
         losses.push("the positions that `ferromq mirror restart` needs on the way back".to_owned());
     }
     if let Ok(mirror) = record.mirror() {
-        let held = mirrors.runner.status(&mirror).await.held.messages;
+        let status = mirrors.runner.status(&mirror).await;
+        losses.extend(status.followers.iter().take(FOLLOWERS_MAX).map(|it| {
+            format!(
+                "the positions and the state that a switch would give to the follower `{}`, which then skips {} copies \
+                 that the source has not processed",
+                it.name, it.unprocessed
+            )
+        }));
+        let more = status.followers.len().saturating_sub(FOLLOWERS_MAX);
+        losses.extend((more > 0).then(|| format!("those of {more} more followers")));
+        let held = status.held.messages;
         losses.extend((held > 0).then(|| {
             format!("{held} delayed message{} that it holds", if held == 1 { "" } else { "s" })
         }));
@@ -185,7 +197,16 @@ pub(super) async fn promote(
 }
 
 pub(super) async fn failover(mirrors: Arc<Mirrors>, call: Call) -> Result<Json<Mirror>> {
-    change(&mirrors, &call, |record| switched(record, Action::Failover, 0, false)).await
+    let failed_over = |record| switched(record, Action::Failover, 0, false);
+    let Json(mut answer) = change(&mirrors, &call, failed_over).await?;
+    // Only a dry run has a status. A switch that has begun keeps its own report.
+    if let Some(status) = &mut answer.status
+        && matches!(status.phase, Phase::Running | Phase::Paused)
+    {
+        let mirror = mirrors.store.get(call.param("mirror"))?.mirror()?;
+        status.switch = Some(mirrors.runner.preview_failover(&mirror).await);
+    }
+    Ok(Json(answer))
 }
 
 pub(super) async fn restart(mirrors: Arc<Mirrors>, call: Call) -> Result<Json<Mirror>> {

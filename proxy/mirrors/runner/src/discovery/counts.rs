@@ -35,18 +35,24 @@ pub(super) async fn warning(context: &Context, found: &Found, map: &QueueMap) ->
         has_fewer_writes |= write < read;
     }
     let mut warnings = Vec::new();
+    places.sort_unstable();
+    places.dedup();
+    let mut found = Vec::new();
     for place in &places {
-        let verb = match has_uncopied(context, map, place).await {
-            Ok(false) => continue,
-            Ok(true) => "has",
-            Err(_) => "may have",
+        let count = uncopied(context, map, place).await.ok();
+        found.extend((count != Some(0)).then_some((place, count)));
+    }
+    if let [((broker, id), count), rest @ ..] = &found[..] {
+        let verb = count.map_or_else(|| "may have".to_owned(), |it| format!("has {it}"));
+        let more: i64 = rest.iter().filter_map(|it| it.1).sum();
+        let rest = match rest.len() {
+            0 => String::new(),
+            queues => format!(", and {queues} more such queues have {more}"),
         };
-        let (broker, id) = place;
         warnings.push(format!(
             "the queue {id} of `{topic}` on the source broker `{broker}` {verb} messages that are not copied, because \
-             it is beyond the topic's read queues; raise `readQueueNums` there"
+             it is beyond the topic's read queues{rest}; raise `readQueueNums` there"
         ));
-        break;
     }
     // The target keeps its queues while the mirror runs, so a completed shrink matters only for the switch.
     if has_fewer_writes || (is_shrunk && context.mirror.phase == Phase::Promoting) {
@@ -58,7 +64,7 @@ pub(super) async fn warning(context: &Context, found: &Found, map: &QueueMap) ->
     (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
-async fn has_uncopied(context: &Context, map: &QueueMap, place: &Place) -> worker::Result<bool> {
+async fn uncopied(context: &Context, map: &QueueMap, place: &Place) -> worker::Result<i64> {
     let site = &context.source;
     let describe = |failed: Failed| site.describe(&failed);
     let queue = |topic: &str, (broker, id): &Place| Queue {
@@ -69,14 +75,14 @@ async fn has_uncopied(context: &Context, map: &QueueMap, place: &Place) -> worke
     let source = queue(&map.source, place);
     let end = gauge::end(site, &source).await.map_err(describe)?;
     if end <= 0 {
-        return Ok(false);
+        return Ok(0);
     }
+    let mut next = 0;
     if let Some((_, target)) = map.pairs.iter().find(|pair| pair.0 == *place) {
         let link = Link { source, target: queue(&map.target, target) };
-        if Slot::read(context, &link).await?.checkpoint.is_some_and(|it| it.next >= end) {
-            return Ok(false);
-        }
+        next = Slot::read(context, &link).await?.checkpoint.map_or(0, |it| it.next);
     }
     let request = GetMinOffset { topic: map.source.clone(), queue_id: place.1 };
-    Ok(site.ask(&place.0, &request).await.map_err(describe)?.0.offset < end)
+    let first = site.ask(&place.0, &request).await.map_err(describe)?.0.offset;
+    Ok((end - first.max(next)).max(0))
 }

@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use worker::{ConfigStore, PutError};
 
-use super::cache::{ANY_TOPIC, Described, NAMES};
+use super::cache::{ANY_TOPIC, Cached, Described, NAMES};
 use crate::context::Context;
 use crate::site::{Site, unless_denied};
 
@@ -40,6 +40,25 @@ pub(crate) async fn of_target(context: &Context) -> worker::Result<Option<Arc<Co
     }
     let outcome = unless_denied(context.configurations.target.read(&context.target).await);
     Ok(outcome.map_err(|it| context.target.describe(&it))?.flatten())
+}
+
+/// Names the rules and flows of the source whose namesakes cannot follow, because the target hides its records.
+pub(super) async fn unfollowed(context: &Context) -> Option<String> {
+    if context.source.namespace().or_else(|| context.target.namespace()).is_some() {
+        return None;
+    }
+    let target = unless_denied(context.configurations.target.read(&context.target).await);
+    target.ok()?.is_none().then_some(())?;
+    let records = Cached::default().read(&context.source).await.ok()??;
+    let source = describe(context, &records).0;
+    let names: Vec<String> = source.rules.keys().chain(&source.flows).cloned().collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "the mirror's user may not read the rules and flows of the target, so namesakes of {} there also process \
+             the copies; allow `Pub`, `Sub` and `Get` for `Topic:EVENTBRIDGE*` and `Group:EVENTBRIDGE*`",
+            crate::wording::list(&names)
+        )
+    })
 }
 
 /// Returns the target's records with its list of the source's rules and flows, if it has one.

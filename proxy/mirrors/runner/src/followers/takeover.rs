@@ -14,7 +14,7 @@ use super::configuration::{bus_topic, change, get};
 use super::positions::{Positions, retry_group};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link, Topics};
-use crate::wording::list;
+use crate::wording::{list, skipped_copies};
 use crate::{checkpoints, discovery};
 
 /// The work that a switch would pass to the target now.
@@ -98,6 +98,8 @@ impl Work {
         let note = (!missing.is_empty()).then(|| {
             format!("The waiting retries of {} stay at the source, because the rule has no such target here.", list(&missing))
         });
+        let notes: Vec<String> = note.into_iter().chain(progress.skipped(theirs)).collect();
+        let note = (!notes.is_empty()).then(|| notes.join(" "));
         self.statuses.push(FollowerStatus {
             kind: FollowerKind::Rule,
             name: path.to_owned(),
@@ -166,6 +168,16 @@ impl Work {
 }
 
 impl Progress<'_> {
+    /// Describes the copies of the removed queues in which a reader of the rule has no position.
+    fn skipped(&self, rule: &SourceRule) -> Option<String> {
+        let is_unknown = |link: &&Link| {
+            rule.readers.values().any(|group| self.positions.offset(group, &link.source).is_none())
+        };
+        let links = self.topics.get(&rule.topic)?.removed.iter().filter(is_unknown);
+        let checkpoints = links.filter_map(|link| self.checkpoints.get(&link.source));
+        skipped_copies(checkpoints.map(|it| (rule.topic.clone(), it.sequence)).collect())
+    }
+
     /// The copies of a topic that a reader at the source has not passed, without their targets.
     fn unprocessed(&self, group: &str, topic: &str) -> Vec<Takeover> {
         let mut all = Vec::new();

@@ -9,6 +9,7 @@ use std::ops::Range;
 use backend::append::AppendError;
 use mirror::batch::{Batch, Route};
 use mirror::checkpoint::Checkpoint;
+use mirror::definition::Definition;
 use mirror::mark::Mark;
 use mirror::ranges;
 use mirror::rewrite::{self, Hop};
@@ -46,6 +47,9 @@ struct Cursor {
     target: i64,
     /// By the original topic.
     refused: BTreeMap<String, u64>,
+    /// The generation, and the patterns of the included and the excluded topics, from which `selection` is computed.
+    generation: u32,
+    patterns: [Vec<String>; 2],
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +66,8 @@ struct Pass<'a> {
     /// The stored cursor, and its offset in the table.
     cursor: Cursor,
     offset: Option<i64>,
+    /// The definition of an earlier comparison, and the offset up to which its topics are complete.
+    earlier: Option<(Definition, i64)>,
 }
 
 impl Backfill {
@@ -118,9 +124,10 @@ async fn complete(
     let key = format!("{KEY_PREFIX}{}/{}", link.source.topic, link.source.text());
     let row = slot.table.read(&key).await?;
     let stored = row.as_ref().and_then(|it| serde_json::from_slice::<Cursor>(&it.value).ok());
-    let cursor = stored.filter(|it| it.selection == selection && it.next <= checkpoint.next);
-    let cursor =
-        cursor.unwrap_or_else(|| Cursor { selection, next: checkpoint.first, ..Cursor::default() });
+    let stored = stored.filter(|it| it.next <= checkpoint.next);
+    let generation = checkpoint.generation;
+    let start = Cursor { next: checkpoint.first, ..Cursor::default() };
+    let cursor = stored.clone().filter(|it| it.selection == selection).unwrap_or(start);
     let copies = checkpoint.sequence.saturating_sub(cursor.sequence);
     let is_whole = checkpoint.generation == 0 && copies == checkpoint.next.abs_diff(cursor.next);
     if !writes || is_whole || cursor.next == checkpoint.next {
@@ -131,20 +138,45 @@ async fn complete(
         let offset = committed(&context.source, group, &link.source).await;
         first = first.max(offset.map_err(|it| context.source.describe(&it))?.unwrap_or(0));
     }
-    let mut pass = Pass { context, link, slot, key, cursor, offset: row.map(|it| it.offset) };
-    let (copied, target) = pass.read_target(&checkpoint).await?;
-    let (mut refused, passed) = (pass.cursor.refused.clone(), first..checkpoint.next);
+    // The copies that have expired at the target cannot be found there. The last comparison covers those before it.
+    let last = stored.filter(|it| it.generation == generation);
+    let last = last.or_else(|| (generation == 0).then(|| cursor.clone()));
+    let earlier = last.as_ref().map(|Cursor { patterns, next, .. }| {
+        let [topics, exclude_topics] = patterns.clone();
+        (Definition { topics, exclude_topics, ..definition.clone() }, *next)
+    });
+    let offset = row.map(|it| it.offset);
+    let mut pass = Pass { context, link, slot, key, cursor, offset, earlier };
+    let (mut copied, target, oldest) = pass.read_target(&checkpoint).await?;
+    let mut refused = pass.cursor.refused.clone();
+    if let Some(last) = last {
+        // The later copies that have expired take at least as many offsets.
+        let expired = oldest.saturating_sub(last.sequence).cast_signed();
+        copied.extend((expired > 0).then(|| last.next..last.next + expired));
+        refused.clone_from(&last.refused);
+        refused.retain(|it, _| rename(context, &link.source, it).is_some());
+        // The appends of late copies store this cursor again, so that an interrupted pass begins in the same way.
+        pass.cursor = last;
+    }
+    copied.sort_by_key(|range| range.start);
+    let passed = first..checkpoint.next;
     pass.copy(&ranges::without(&[passed], &copied), &mut refused).await?;
     let Checkpoint { next, sequence, .. } = checkpoint;
-    let cursor = Cursor { selection, next, sequence, target, refused };
+    let patterns = [definition.topics.clone(), definition.exclude_topics.clone()];
+    let cursor = Cursor { selection, next, sequence, target, refused, generation, patterns };
     let value = serde_json::to_vec(&cursor).map_err(|error| error.to_string())?;
     let written = pass.slot.table.write(&pass.key, pass.offset, &value).await?;
     written.map(|_| cursor.refused).ok_or_else(|| "another proxy compares the same queue".into())
 }
 
 impl Pass<'_> {
-    /// Returns the source offsets that have a copy behind the cursor, and the target offset for the next cursor.
-    async fn read_target(&self, checkpoint: &Checkpoint) -> worker::Result<(Vec<Range<i64>>, i64)> {
+    /// Returns the source offsets that have a copy behind the cursor, the target offset for the next cursor, and the
+    /// lowest sequence number that is not known to have expired.
+    async fn read_target(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> worker::Result<(Vec<Range<i64>>, i64, u64)> {
+        let mut oldest = checkpoint.sequence;
         let (site, source) = (&self.context.target, &self.link.source);
         let own = (self.context.source.name(), &*source.broker, source.id, checkpoint.generation);
         let (mut copied, mut offset, mut later) = (Vec::new(), self.cursor.target, None);
@@ -154,8 +186,11 @@ impl Pass<'_> {
             let before = offset;
             for record in topics::decode(&records) {
                 offset = record.queue_offset + 1;
-                let place = Mark::of(&record).map(|mark| mark.from);
-                match place.filter(|it| (it.site, it.broker, it.queue, it.generation) == own) {
+                let mark = Mark::of(&record).filter(|Mark { from, .. }| {
+                    (from.site, from.broker, from.queue, from.generation) == own
+                });
+                oldest = oldest.min(mark.map_or(oldest, |it| it.sequence));
+                match mark.map(|it| it.from) {
                     Some(it) if it.offset < checkpoint.next => ranges::push(&mut copied, it.offset),
                     Some(_) => later = later.or(Some(record.queue_offset)),
                     None => {}
@@ -163,8 +198,15 @@ impl Pass<'_> {
             }
             offset = offset.max(before + 1);
         }
-        copied.sort_by_key(|range| range.start);
-        Ok((copied, later.unwrap_or(offset)))
+        Ok((copied, later.unwrap_or(offset), oldest))
+    }
+
+    /// Whether the last comparison has dealt with a message.
+    fn was_compared(&self, record: &Record<'_>) -> bool {
+        let Some((definition, next)) = &self.earlier else { return false };
+        let topic = rewrite::original_topic(record).unwrap_or(record.topic);
+        let name = self.context.source.short_name(topic).unwrap_or_else(|| topic.to_owned());
+        record.queue_offset < *next && definition.has_topic(&name)
     }
 
     /// Copies the messages of mirrored topics at these source offsets.
@@ -186,6 +228,7 @@ impl Pass<'_> {
                 records.retain(|it| {
                     let index = missing.partition_point(|range| range.end <= it.queue_offset);
                     missing.get(index).is_some_and(|range| range.contains(&it.queue_offset))
+                        && !self.was_compared(it)
                 });
                 if self.slot.is_atomic && self.store(&records).await? {
                     continue;

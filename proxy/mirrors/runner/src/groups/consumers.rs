@@ -71,18 +71,30 @@ async fn pops(site: &Site, queues: Vec<&Queue>, group: &str) -> bool {
     concurrently(asks).await.contains(&true)
 }
 
-/// Returns the number of a group's broadcasting consumers at the source, and the mirrored topics that they read.
+/// The broadcasting consumers of a group that read mirrored topics at the source.
+pub(super) enum Broadcasting {
+    /// Their number, and these topics.
+    Consumers(usize, Vec<String>),
+    None,
+    /// The source shows no consumers of the group, of either kind.
+    Hidden,
+}
+
 pub(super) async fn broadcasting(
     context: &Context,
     brokers: &BTreeSet<&str>,
     group: &str,
-) -> Result<Option<(usize, Vec<String>)>, Failed> {
-    let found = connections(&context.source, brokers.clone(), group).await?;
-    Ok(found.filter(|it| it.message_model == MessageModel::Broadcasting).and_then(|found| {
-        let names = found.subscription_table.keys().filter_map(|it| context.source.short_name(it));
-        let topics: Vec<_> = names.filter(|it| context.definition().has_topic(it)).collect();
-        (!topics.is_empty()).then_some((found.connection_set.len(), topics))
-    }))
+) -> Result<Broadcasting, Failed> {
+    let (found, is_hidden) = connections(&context.source, brokers.clone(), group).await?;
+    let Some(found) = found.filter(|it| it.message_model == MessageModel::Broadcasting) else {
+        return Ok(if is_hidden { Broadcasting::Hidden } else { Broadcasting::None });
+    };
+    let names = found.subscription_table.keys().filter_map(|it| context.source.short_name(it));
+    let topics: Vec<_> = names.filter(|it| context.definition().has_topic(it)).collect();
+    Ok(match topics.is_empty() {
+        true => Broadcasting::None,
+        false => Broadcasting::Consumers(found.connection_set.len(), topics),
+    })
 }
 
 /// Returns the consumers that commit offsets at the broker, which broadcasting consumers do not.
@@ -91,21 +103,23 @@ async fn members(
     brokers: BTreeSet<&str>,
     group: &str,
 ) -> Result<Option<ConsumerConnection>, Failed> {
-    let found = connections(site, brokers, group).await?;
+    let (found, _) = connections(site, brokers, group).await?;
     Ok(found.filter(|it| it.message_model != MessageModel::Broadcasting))
 }
 
-/// Consumers connect to all brokers of their topics, so one response is enough.
+/// Consumers connect to all brokers of their topics, so one response is enough. Also returns whether all brokers refuse.
 async fn connections(
     site: &Site,
     brokers: BTreeSet<&str>,
     group: &str,
-) -> Result<Option<ConsumerConnection>, Failed> {
+) -> Result<(Option<ConsumerConnection>, bool), Failed> {
     let request = GetConsumerConnectionList { consumer_group: site.full_name(group) };
     let asks: Vec<_> = brokers.into_iter().map(|broker| site.ask(broker, &request)).collect();
-    let (mut lists, mut failure) = (Vec::new(), None);
+    let (mut lists, mut failure, mut is_hidden) = (Vec::new(), None, !asks.is_empty());
     for outcome in join_all(asks).await {
-        match unless_denied(outcome) {
+        let outcome = unless_denied(outcome);
+        is_hidden &= matches!(outcome, Ok(None));
+        match outcome {
             Ok(Some((_, reply))) => lists.push(site::read(&reply)?),
             Err(failed) if !failed.has_code(ReplyCode::ConsumerNotOnline) => failure = Some(failed),
             _ => lists.push(ConsumerConnection::default()),
@@ -113,6 +127,6 @@ async fn connections(
     }
     match failure {
         Some(failed) if lists.is_empty() => Err(failed),
-        _ => Ok(ConsumerConnection::merge(lists)),
+        _ => Ok((ConsumerConnection::merge(lists), is_hidden)),
     }
 }

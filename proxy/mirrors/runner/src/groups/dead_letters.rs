@@ -1,6 +1,6 @@
 //! Purges the dead letters at the target that were redriven or purged at the source, so that they are not pending twice.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use backend::Failed;
@@ -29,11 +29,14 @@ const READ_MESSAGES: i64 = 256;
 const RANGES_MAX: usize = 1000;
 
 type Ranges = Vec<Range<i64>>;
+type Ids = BTreeMap<i64, Option<u64>>;
 
 #[derive(Debug, Default)]
 pub(super) struct DeadLetters {
     /// The settled source offsets that the target has followed, with the generation of their queue.
     followed: HashMap<Queue, (u32, Ranges)>,
+    /// The ids of the pending dead letters in each target queue by their offsets, so that each is read once.
+    listed: HashMap<Queue, Ids>,
 }
 
 impl DeadLetters {
@@ -107,7 +110,8 @@ impl DeadLetters {
             if !purges {
                 return Ok([early, 0]);
             }
-            let copies = find_copies(round, (link, &holder), &new, &listed).await?;
+            let known = self.listed.entry(holder.target.clone()).or_default();
+            let copies = find_copies(round, (link, &holder), &new, &listed, known).await?;
             if !copies.is_empty() {
                 let is_purged = has_redriven_copies(round, group, &link.source.broker).await?
                     && purge(target, group, &holder.target, &copies)
@@ -153,37 +157,58 @@ async fn pending(site: &Site, group: &str, queue: &Queue) -> Result<Option<Range
     Ok(Some(of_queue.map(|(_, offsets)| offsets).collect()))
 }
 
-/// Returns the `listed` offsets at the target whose messages are at the `settled` offsets of the source.
+/// Returns the `listed` offsets at the target whose messages are at the `settled` offsets of the source. `known` has the ids
+/// that earlier calls have read at the target.
 async fn find_copies(
     round: &Round<'_>,
     (link, holder): (&Link, &Link),
     settled: &[Range<i64>],
     listed: &[Range<i64>],
+    known: &mut Ids,
 ) -> Result<Ranges, String> {
-    let (mut ids, mut copies) = (HashSet::new(), Vec::new());
+    let (mut read, mut copies) = (Vec::new(), Vec::new());
+    known.retain(|offset, _| {
+        let index = listed.partition_point(|range| range.end <= *offset);
+        listed.get(index).is_some_and(|range| range.contains(offset))
+    });
     if listed.is_empty() {
         return Ok(copies);
     }
-    for (side, link, all) in [(Side::Source, link, settled), (Side::Target, holder, listed)] {
-        let mut reader = LinkReader { round, link };
-        for &Range { mut start, end } in all {
-            while start < end {
-                let page = reader.read(side, start, READ_MESSAGES.min(end - start)).await?;
-                let Page::Messages(messages) = page else { break };
-                for message in messages.iter().filter(|it| (start..end).contains(&it.offset)) {
-                    match (side, id(message)) {
-                        (Side::Source, id) => ids.extend(id),
-                        (_, Some(id)) if ids.contains(&id) => {
-                            ranges::push(&mut copies, message.offset)
-                        }
-                        _ => {}
-                    }
-                }
-                start = messages.last().map_or(end, |last| last.offset.max(start) + 1);
-            }
-        }
+    // If the last one is unchanged, the queue was neither truncated nor created again.
+    if let Some((&offset, &id)) = known.last_key_value()
+        && ids(round, Side::Target, holder, &one(offset..offset + 1)).await?.get(&offset)
+            != Some(&id)
+    {
+        known.clear();
+    }
+    known.keys().for_each(|offset| ranges::push(&mut read, *offset));
+    let unread = ranges::without(listed, &read);
+    known.append(&mut ids(round, Side::Target, holder, &unread).await?);
+    let settled = ids(round, Side::Source, link, settled).await?;
+    let settled: HashSet<u64> = settled.into_values().flatten().collect();
+    for (offset, _) in known.iter().filter(|it| it.1.is_some_and(|id| settled.contains(&id))) {
+        ranges::push(&mut copies, *offset);
     }
     Ok(copies)
+}
+
+async fn ids(
+    round: &Round<'_>,
+    side: Side,
+    link: &Link,
+    offsets: &[Range<i64>],
+) -> Result<Ids, String> {
+    let (mut reader, mut ids) = (LinkReader { round, link }, Ids::new());
+    for &Range { mut start, end } in offsets {
+        while start < end {
+            let page = reader.read(side, start, READ_MESSAGES.min(end - start)).await?;
+            let Page::Messages(messages) = page else { break };
+            let wanted = messages.iter().filter(|it| (start..end).contains(&it.offset));
+            ids.extend(wanted.map(|it| (it.offset, id(it))));
+            start = messages.last().map_or(end, |last| last.offset.max(start) + 1);
+        }
+    }
+    Ok(ids)
 }
 
 /// A number that a dead letter shares only with its copies, in either direction.

@@ -14,9 +14,9 @@ use super::catalog::Catalog;
 use super::dead_letters::DeadLetters;
 use super::notes::Count;
 use super::round::{Mode, Round};
-use super::untranslated;
-use crate::checkpoints;
+use super::{caveats, untranslated};
 use crate::context::Context;
+use crate::{checkpoints, stale_keys};
 
 const KEY: &str = "leftovers";
 /// The pause between two passes over the retries and dead letters.
@@ -43,7 +43,7 @@ struct Survey {
     /// Whether the last pass has left late copies to be made.
     is_backfill_pending: bool,
     /// The warnings of `untranslated`, and the time at which they are renewed.
-    untranslated: Vec<String>,
+    untranslated: untranslated::Found,
     count_ms: i64,
 }
 
@@ -77,10 +77,28 @@ pub(super) async fn run(context: &Context) {
 
 /// Returns the warnings for the plan of a promotion. It changes nothing.
 pub(crate) async fn preview(context: &Context, limit: Duration) -> Vec<String> {
-    match tokio::time::timeout(limit, Box::pin(Survey::default().pass(context, false))).await {
-        Ok(leftovers) => [leftovers.warnings, leftovers.failures].concat(),
-        Err(_) => load(context).await.unwrap_or_default().warnings,
-    }
+    let surveying = async {
+        match tokio::time::timeout(limit, Box::pin(Survey::default().pass(context, false))).await {
+            Ok(leftovers) => [leftovers.warnings, leftovers.failures].concat(),
+            Err(_) => load(context).await.unwrap_or_default().warnings,
+        }
+    };
+    let (surveyed, further) = tokio::join!(surveying, Box::pin(further(context, false)));
+    [surveyed, further].concat()
+}
+
+/// Returns the warnings for the plan of a failover. It does not ask the source.
+pub(crate) async fn stored(context: &Context) -> worker::Result<Vec<String>> {
+    Ok([load(context).await?.warnings, Box::pin(further(context, true)).await].concat())
+}
+
+/// The warnings that no pass collects.
+async fn further(context: &Context, is_failover: bool) -> Vec<String> {
+    let mut warnings = caveats::warnings(context, is_failover).await.unwrap_or_else(|error| {
+        vec![format!("Cannot find out what the switch can lose or repeat: {error}.")]
+    });
+    warnings.extend(stale_keys::warnings(context, !is_failover).await);
+    warnings
 }
 
 /// Completes the retries and dead letters after the queues are fenced, and adds to the report what is left.
@@ -94,6 +112,8 @@ pub(crate) async fn finish(context: &Context, report: &mut SwitchReport) {
     };
     report.uncopied_messages += leftovers.uncopied;
     report.warnings.extend(leftovers.warnings.into_iter().chain(leftovers.failures));
+    let further = Box::pin(further(context, report.is_failover)).await;
+    report.warnings.extend(further);
 }
 
 async fn load(context: &Context) -> worker::Result<Leftovers> {
@@ -133,7 +153,8 @@ impl Survey {
             }
         }
         let warnings = &mut leftovers.warnings;
-        warnings.extend(self.untranslated.iter().cloned());
+        warnings.extend(self.untranslated.without_offsets(context).await);
+        warnings.extend(self.untranslated.warnings.iter().cloned());
         let more = warnings.len().saturating_sub(WARNINGS_MAX);
         warnings.truncate(WARNINGS_MAX);
         warnings

@@ -102,7 +102,7 @@ impl LinkReader<'_> {
 }
 
 /// Returns the records of the first messages at or after `offset`, or else the end of the queue.
-pub(super) async fn pull(
+pub(crate) async fn pull(
     site: &Site,
     queue: &Queue,
     mut offset: i64,

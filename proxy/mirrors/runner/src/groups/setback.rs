@@ -20,7 +20,7 @@ use super::offsets::Offsets;
 use super::round::{Round, concurrently};
 use crate::site::unless_denied;
 
-const KEY_PREFIX: &str = "popped/";
+pub(super) const KEY_PREFIX: &str = "popped/";
 /// `popSafety` is expected to cover a first back-off up to this length, which is that of the default policy.
 const SHORT_BACK_OFF_MS: i64 = 10_000;
 

@@ -12,29 +12,65 @@ use protocol::light;
 use protocol::request::RequestCode;
 use remoting::pool::successful;
 
+use super::consumers::Broadcasting;
 use super::notes::{Count, counted};
 use super::round::{Round, concurrently};
 use super::{catalog, consumers};
 use crate::context::Context;
 use crate::site::{self, TIMEOUT, unless_denied};
+use crate::wording::list;
 
 /// The delayed messages of one broker are counted in this many pages of this size at most.
 const TIMER_PAGES: (usize, i32) = (16, 1000);
 /// The number of topics that a broker is asked about singly.
 const TIMER_TOPICS_MAX: usize = 64;
 
-/// Returns one sentence for each group or kind of message that a switch leaves behind.
-pub(super) async fn warnings(round: &Round<'_>) -> Result<Vec<String>, Failed> {
+#[derive(Debug, Default)]
+pub(super) struct Found {
+    /// One sentence for each group or kind of message that a switch leaves behind.
+    pub(super) warnings: Vec<String>,
+    /// The groups without a known offset at the source. Nothing else shows a broadcasting consumer that is stopped.
+    idle: Vec<String>,
+}
+
+impl Found {
+    /// Names the idle groups, except those whose offsets the mirror has found since.
+    pub(super) async fn without_offsets(&mut self, context: &Context) -> Option<String> {
+        if !self.idle.is_empty() {
+            let statuses = super::status(context).await.unwrap_or_default().into_iter();
+            let known: BTreeSet<_> =
+                statuses.filter(|it| it.is_notable()).map(|it| it.group).collect();
+            self.idle.retain(|group| !known.contains(group));
+        }
+        (!self.idle.is_empty()).then(|| {
+            format!(
+                "The groups {} have no offsets at the source. If they have broadcasting consumers, delete the offset \
+                 files of these and choose their start at the target, or they miss or repeat messages.",
+                list(&self.idle)
+            )
+        })
+    }
+}
+
+pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
     let (context, links) = (round.context, round.topics.values().flat_map(|it| &it.links));
     let names: BTreeSet<_> = links.map(|it| context.source.current_broker(&it.source)).collect();
     let brokers: BTreeSet<&str> = names.iter().map(String::as_str).collect();
     let mut warnings = Vec::from_iter(delayed(round, &brokers).await?);
-    warnings.extend(light_queues(context, &brokers).await?);
+    let (mut with_offsets, mut idle, mut hidden) = (BTreeSet::new(), Vec::new(), Vec::new());
+    warnings.extend(light_queues(context, &brokers, &mut with_offsets).await?);
     let groups = catalog::all_names(context, &brokers).await?;
     let asks: Vec<_> =
         groups.iter().map(|it| consumers::broadcasting(context, &brokers, it)).collect();
     for (group, outcome) in groups.iter().zip(concurrently(asks).await) {
-        let Some((count, topics)) = outcome? else { continue };
+        let (count, topics) = match outcome? {
+            Broadcasting::Consumers(count, topics) => (count, topics),
+            outcome => {
+                hidden.extend(matches!(outcome, Broadcasting::Hidden).then(|| group.clone()));
+                idle.extend((!with_offsets.contains(group)).then(|| group.clone()));
+                continue;
+            }
+        };
         warnings.push(format!(
             "The group `{group}` has {} of `{}`, whose own offsets are not translated. Delete their offset files and \
              choose their start at the target, or they miss or repeat messages.",
@@ -42,10 +78,22 @@ pub(super) async fn warnings(round: &Round<'_>) -> Result<Vec<String>, Failed> {
             topics.join("`, `")
         ));
     }
-    Ok(warnings)
+    warnings.extend((!hidden.is_empty()).then(|| {
+        format!(
+            "The source does not show the consumers of the groups {}. Messages that they still consume there are \
+             repeated at the target.",
+            list(&hidden)
+        )
+    }));
+    Ok(Found { warnings, idle })
 }
 
-async fn light_queues(context: &Context, brokers: &BTreeSet<&str>) -> Result<Vec<String>, Failed> {
+/// Describes the positions in light queues, and adds the groups that have any offset to `with_offsets`.
+async fn light_queues(
+    context: &Context,
+    brokers: &BTreeSet<&str>,
+    with_offsets: &mut BTreeSet<String>,
+) -> Result<Vec<String>, Failed> {
     let (site, definition) = (&context.source, context.definition());
     // The number of queues of each group, and the sum of its offsets.
     let mut groups = BTreeMap::<String, (i64, i64)>::new();
@@ -54,10 +102,11 @@ async fn light_queues(context: &Context, brokers: &BTreeSet<&str>) -> Result<Vec
         let reply = unless_denied(site.call(broker, command, TIMEOUT).await.and_then(successful))?;
         let Some(reply) = reply else { continue };
         for (key, offsets) in site::read::<ConsumerOffsetFile>(&reply)?.offset_table {
-            let Some((queue, group)) = key.rsplit_once('@').filter(|it| light::is_light(it.0))
-            else {
+            let Some((queue, group)) = key.rsplit_once('@') else { continue };
+            with_offsets.extend(site.short_name(group));
+            if !light::is_light(queue) {
                 continue;
-            };
+            }
             // A light queue does not name its topics, so it may belong to a mirrored one.
             let is_mirrored = light::lite_topic(queue).is_none_or(|(parent, _)| {
                 site.short_name(parent).is_some_and(|it| definition.has_topic(&it))

@@ -16,7 +16,7 @@ use crate::flows::{Flows, Standby};
 use crate::gauge::Gauge;
 use crate::lag::Positions;
 use crate::wording::{NAMES_MAX, list};
-use crate::{discovery, followers, groups, held};
+use crate::{discovery, followers, groups, held, removal};
 
 /// The time that the tasks get to reach the ends that a round has read.
 const CATCH_UP: Duration = Duration::from_millis(400);
@@ -93,9 +93,8 @@ pub(crate) async fn preview(
         drain.read_goals().await?;
         let mut blockers = drain.blockers().await?;
         blockers.extend(flows.blockers(Standby(context.clone()), force).await?);
-        if !force {
-            blockers.extend(transactions::open(context, &mut drain.warnings).await?);
-        }
+        blockers.extend(drain.transactions().await?);
+        drain.warnings.extend(removal::warnings(context, gauge).await);
         worker::Result::<_>::Ok(blockers)
     };
     let (outcome, leftovers) = tokio::join!(
@@ -121,8 +120,8 @@ impl<'a> Drain<'a> {
         self.read_goals().await?;
         tokio::time::sleep(CATCH_UP).await;
         let mut blockers = self.blockers().await?;
-        if blockers.is_empty() && !self.force {
-            blockers.extend(transactions::open(context, &mut self.warnings).await?);
+        if blockers.is_empty() {
+            blockers = self.transactions().await?;
         }
         if blockers.is_empty() {
             let mut left_out = discovery::once(context).await?;
@@ -147,6 +146,27 @@ impl<'a> Drain<'a> {
             blockers.extend(Box::pin(self.stopper.round(context)).await?);
         }
         Ok(blockers)
+    }
+
+    /// Returns the open transactions. With `force`, they and the consumers at the source become warnings.
+    async fn transactions(&mut self) -> worker::Result<Vec<String>> {
+        let open = transactions::open(self.context, &mut self.warnings).await;
+        if !self.force {
+            return open;
+        }
+        let open = open.unwrap_or_else(|error| vec![format!("their number is unknown: {error}")]);
+        let describe =
+            |it| format!("Transactions that are committed after the switch are not copied: {it}.");
+        self.warnings.extend(open.into_iter().map(describe));
+        let consumers = groups::active_at_source(self.context).await.unwrap_or_default();
+        self.warnings.extend((!consumers.is_empty()).then(|| {
+            format!(
+                "Consumers of {} are still connected to the source. The messages that they consume there from now on \
+                 are repeated at the target.",
+                list(&consumers)
+            )
+        }));
+        Ok(Vec::new())
     }
 
     async fn read_goals(&mut self) -> worker::Result<()> {

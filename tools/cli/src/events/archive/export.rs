@@ -78,6 +78,13 @@ pub(super) fn run(server: &Server, name: &str, dir: &Path) -> Result<()> {
             done <= end,
             "queue {id} of the broker `{broker}` is shorter than its exported part; export to a new folder"
         );
+        if done > 0 && done < start {
+            notice(&format!(
+                "warning: up to {} of queue {id} of the broker `{broker}` have left the archive since the last export, \
+                 and are missing from the folder",
+                counted(&json!(start - done), "event")
+            ));
+        }
         export.queue(&broker, id, start.max(done)..end)?;
     }
     warn(&status);

@@ -107,7 +107,8 @@ pub(super) fn mirror(server: &Server, response: &Value, all: bool, limit: usize)
         followers(server, status.followers, limit)?;
         let Some(switch) = &status.switch else { return Ok(()) };
         say("")?;
-        report(server, switch, limit)
+        report(server, switch, limit)?;
+        followers(server, switch.followers.clone(), limit)
     })
 }
 

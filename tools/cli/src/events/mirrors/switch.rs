@@ -41,18 +41,18 @@ pub(super) fn restart(server: &Server, name: &str) -> Result<()> {
         return server.out.tell(&response, || say(&format!("the mirror `{name}` already runs")));
     }
     let Outline { from, to, .. } = mirror.outline();
-    let (from, to) = (from.site, to.site);
+    let (from, to, status) = (from.site, to.site, mirror.status.unwrap_or_default());
+    let scheduled = status.switch.map_or(0, |it| it.scheduled_messages);
     let mut plan = vec![
         format!(
             "copy from {from} to {to} again, including the messages that the switch left at {from}"
         ),
         format!("move the offsets at {to} forward for the groups that have no consumers there"),
         format!(
-            "delayed messages that the switch has scheduled at {to} are stored there a second time when {from} delivers them"
+            "the {scheduled} delayed messages that the switch has scheduled at {to} are stored there a second time when {from} delivers them"
         ),
     ];
-    let problems = mirror.status.unwrap_or_default().problems;
-    plan.extend(problems.iter().map(|problem| format!("warning: {}", problem.message)));
+    plan.extend(status.problems.iter().map(|problem| format!("warning: {}", problem.message)));
     let action = format!("restart the mirror `{name}`");
     let effect = format!("{action} and discard the report of its switch");
     let restarted = send(server, &request, DryRun { action, details: plan }, &effect)?;
@@ -133,7 +133,9 @@ fn plan(mirror: Mirror, goal: Phase) -> Vec<String> {
     let problems = status.problems.iter().take(ROWS_DEFAULT);
     lines.extend(problems.map(|it| format!("{}: {}", show::severity(it), it.message)));
     lines.extend(show::notes(&status.groups, ROWS_DEFAULT));
-    if let Some(report) = status.switch.filter(|_| goal == Phase::Promoted) {
+    let noted = status.followers.iter().filter_map(|it| Some((&it.name, it.note.as_ref()?)));
+    lines.extend(noted.take(ROWS_DEFAULT).map(|(name, it)| format!("warning: `{name}`: {it}")));
+    if let Some(report) = status.switch.filter(|it| it.is_failover != (goal == Phase::Promoted)) {
         lines.extend(report.blockers.iter().map(|it| format!("blocked by: {it}")));
         lines.extend(report.warnings.iter().map(|it| format!("warning: {it}")));
     }
