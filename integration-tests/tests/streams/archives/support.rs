@@ -88,8 +88,9 @@ impl Site {
     pub(super) fn start_replay(&self, name: &str, archive: &str, times: Range<i64>) {
         self.shell.ok(&format!("topic create {name}"), "");
         let pattern = json!({"ebreplay": [name]});
-        self.shell
-            .ok(&format!("rule create {name} -b shop --topic {name} --pattern {pattern}"), "");
+        let create = format!("rule create {name} -b shop --topic {name} --pattern {pattern}");
+        // The proxy's route can still have a group that has just left.
+        wait_until("the rule", || self.shell.run(&create, "").status.success());
         let [since, until] = [times.start, times.end].map(remoting::clock::rfc3339);
         self.shell.ok(
             &format!("event replay {name} --archive {archive} --since {since} --until {until}"),

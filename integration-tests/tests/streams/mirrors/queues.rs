@@ -139,9 +139,11 @@ fn a_remapped_static_queue_without_messages_has_a_gap_only_if_they_were_not_copi
     send("empty");
     b.wait_for("empty", 4);
     b.ok("mirror pause m", "");
+    let mut sent = 4;
     a.wait("the pause", || {
         send("purged");
-        (a.texts("purged").concat().len() >= b.texts("purged").concat().len() + 8).then_some(())
+        sent += 4;
+        (sent >= b.texts("purged").concat().len() + 8).then_some(())
     });
     a.ok("topic purge purged --yes", "");
     a.ok("admin remappingStaticTopic -b broker-b -t purged", "");
