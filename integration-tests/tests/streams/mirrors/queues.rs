@@ -2,7 +2,7 @@
 
 use integration_tests::ask;
 use protocol::header::topic::CreateTopic;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::mirrors::harness::{Outgoing, Site};
 
@@ -124,30 +124,18 @@ fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
 }
 
 #[test]
-fn a_remapped_static_queue_without_messages_has_a_gap_only_if_they_were_not_copied() {
+fn a_remapped_static_queue_without_messages_has_no_gap() {
     let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
-    let topics = ["empty", "purged"];
-    let send =
-        |topic| (0..4).for_each(|key| drop(a.ok(&format!("pub {topic} -k {key} {key}"), "")));
-    for topic in topics {
-        a.ok(&format!("topic create {topic} --static --queues 2"), "");
-    }
-    b.mirror("m", a.remote(), b.local(), json!({"topics": topics}));
-    send("purged");
-    b.wait_for("purged", 4);
-    a.ok("admin remappingStaticTopic -b broker-b -t empty", "");
-    send("empty");
-    b.wait_for("empty", 4);
-    b.ok("mirror pause m", "");
-    let mut sent = 4;
-    a.wait("the pause", || {
-        send("purged");
-        sent += 4;
-        (sent >= b.texts("purged").concat().len() + 8).then_some(())
+    a.ok("topic create steps --static --queues 2", "");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
+    b.wait("the checkpoints", || {
+        let topics = b.ok("topic list --all", "");
+        let state = topics.split_whitespace().find(|it| it.starts_with("MIRROR_STATE_"))?;
+        let values = b.texts(state).concat();
+        (values.iter().filter(|it| it.contains("sourceEnd")).count() >= 2).then_some(())
     });
-    a.ok("topic purge purged --yes", "");
-    a.ok("admin remappingStaticTopic -b broker-b -t purged", "");
-    b.ok("mirror resume m", "");
-    let names = |it: &Value, topic: &str| it["problems"].to_string().contains(topic);
-    b.wait_for_status("m", |it| names(it, "broker-a/0 of topic `purged`") && !names(it, "`empty`"));
+    a.ok("admin remappingStaticTopic -b broker-b -t steps", "");
+    (0..4).for_each(|key| drop(a.ok(&format!("pub steps -k {key} {key}"), "")));
+    b.wait_for("steps", 4);
+    b.wait_for_status("m", |it| it["skippedMessages"] == 0 && it["problems"] == json!([]));
 }

@@ -224,8 +224,8 @@ impl Control {
         let mut queues = queues_of(&self.backend, &topic).await?;
         // The reader of a part that cannot be reached now finds its start itself.
         for part in &replay.moved {
-            let route = self.backend.refresh_route(&part.topic).await;
-            if route.is_some_and(|it| it.holder(&part.holder).is_some()) {
+            let config = worker::topics::config(&self.backend, &part.holder, &part.topic).await;
+            if config.is_ok_and(|it| it.is_some()) {
                 queues.extend(crate::archives::brokers::queues_of_part(part));
             }
         }
