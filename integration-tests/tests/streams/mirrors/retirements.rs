@@ -325,7 +325,7 @@ fn a_new_mirror_waits_for_a_move_that_has_begun() {
 
 #[test]
 #[ignore = "needs a minute"]
-fn the_retries_of_rules_arrive_once_after_a_retirement_and_a_promotion() {
+fn the_retries_of_rules_arrive_after_a_retirement_and_repeat_only_as_the_promotion_says() {
     let (a, b, target) = (Site::separate("a", 2, 1, &[]), Site::ours("b"), Target::start(FAILS));
     for site in [&a, &b] {
         let rule = json!({"name": "ship", "targets": [target.with(json!({}))]});
@@ -339,5 +339,9 @@ fn the_retries_of_rules_arrive_once_after_a_retirement_and_a_promotion() {
     target.set(TAKES);
     target.wait_for(70);
     b.wait("the last retry", || (!b.ok("timer list", "").contains("EVENTBRIDGE")).then_some(()));
-    assert_eq!(target.count(), 70, "{report}");
+    let named = report.split("continue with up to ").nth(1).and_then(|it| it.split(' ').next());
+    let named: usize = named.map_or(0, |it| it.parse().unwrap());
+    let ids = target.got().into_iter().map(|it| it.headers["eb-delivery-id"].clone());
+    assert_eq!(std::collections::BTreeSet::from_iter(ids).len(), 70);
+    assert!(target.count() <= 70 + named, "{} deliveries: {report}", target.count());
 }

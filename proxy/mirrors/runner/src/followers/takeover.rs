@@ -139,6 +139,16 @@ impl Work {
                 list(&behind)
             ));
         }
+        let retries =
+            self.takeovers.iter().map(|it| &it.span).filter(|it| it.topic == EVENT_RETRY_TOPIC);
+        let due: i64 = retries.map(|it| it.offsets.end - it.offsets.start).sum();
+        if due > 0 && !is_failover {
+            warnings.push(format!(
+                "The rules {} continue with up to {due} due retries. Those that the source was attempting when it stopped \
+                 repeat with the same delivery id, or as new messages in topics and buses.",
+                list(&Vec::from_iter(self.rules.iter().cloned()))
+            ));
+        }
         warnings
     }
 
