@@ -19,6 +19,8 @@ pub(crate) struct Topic {
     pub(crate) checked: u64,
     /// The messages up to this number were sent before the mirror got its present direction.
     pub(crate) before_mirror: u64,
+    /// The messages up to this number were sent before the last removal of messages or queues.
+    pub(crate) before_removal: u64,
     pub(crate) open_transactions: Vec<Transaction>,
     pub(crate) paths: Vec<Path>,
 }
@@ -59,7 +61,15 @@ impl Topic {
     pub(crate) fn new(kind: &'static Kind) -> Self {
         let paths = kind.readers.iter().map(|(name, reader)| Path::new(kind, name, *reader));
         let (stamps, open_transactions, paths) = (Vec::new(), Vec::new(), paths.collect());
-        Self { kind, stamps, checked: 0, before_mirror: 0, open_transactions, paths }
+        Self {
+            kind,
+            stamps,
+            checked: 0,
+            before_mirror: 0,
+            before_removal: 0,
+            open_transactions,
+            paths,
+        }
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -108,6 +118,7 @@ impl Topic {
     /// The selected readers may lose the messages that are in the topic's queues now.
     pub(crate) fn allow_removal(&mut self, now_ms: i64, is_selected: impl Fn(&Path) -> bool) {
         let checked = self.checked;
+        self.before_removal = self.count();
         for path in self.paths.iter_mut().filter(|path| is_selected(path)) {
             let (reader, waiting) = (path.reader, &path.waiting);
             path.ledger.excuse(|number, due_ms| match reader {

@@ -5,6 +5,7 @@ use rand::Rng as _;
 
 use super::plan::Plan;
 use crate::sequences::client::WRITABLE;
+use crate::sequences::kinds::Reader;
 use crate::sequences::setup;
 use crate::sequences::world::{Clients, MIRRORS, World};
 
@@ -21,6 +22,10 @@ pub(super) fn promote(world: &mut World) -> Result<()> {
             topic.allow_repeats();
         }
         for path in &mut topic.paths {
+            // A rule's last position in a queue can disappear with the queue, before the mirror has read it.
+            if path.reader == Reader::Rule && report.says(path.name, "repeat") {
+                path.before_failover = path.before_failover.max(topic.before_removal);
+            }
             if ["reset", "ahead"].iter().any(|text| report.says(path.name, text)) {
                 let rewound = &path.rewound;
                 path.ledger.excuse(|number, _| rewound.contains(&number));
