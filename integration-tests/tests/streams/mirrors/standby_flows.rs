@@ -170,6 +170,33 @@ fn a_flow_skips_the_copies_of_a_retired_source_broker() {
 }
 
 #[test]
+fn a_flow_reads_a_topic_that_is_created_again_before_and_after_a_switch() {
+    let (mut a, b) = (Site::ours("a"), Site::ours("b"));
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&a, 2, &flows);
+    deploy(&b, 2, &flows);
+    mirror("standby", &a, &b);
+    send(&a, 0..6);
+    assert_numbers(&b, "invoices", 0..6);
+    wait_for_copy(&b, "bill", 0);
+    a.ok("flow pause bill", "");
+    wait_for_state(&a, "bill", "paused");
+    let recreate = |site: &Site| {
+        site.ok("topic delete orders --yes", "");
+        site.create_topic("orders", 2);
+    };
+    recreate(&a);
+    send(&a, 6..8);
+    b.wait_for("orders", 8);
+    a.kill();
+    b.ok("mirror failover standby --yes", "");
+    wait_for_numbers(&b, "invoices", 6..8);
+    recreate(&b);
+    send(&b, 8..10);
+    wait_for_numbers(&b, "invoices", 8..10);
+}
+
+#[test]
 fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
     let (a, b) = (Site::ours("a"), Site::ours("b"));
     let flows = [flow("bill", ("orders", "invoices"), json!([]))];
