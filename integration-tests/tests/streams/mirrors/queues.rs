@@ -41,6 +41,7 @@ fn queues_beyond_the_read_queues_are_reported_and_do_not_block_a_promotion() {
     for text in [&closed("shrunk"), &closed("hidden"), "`drained` has fewer write queues"] {
         assert!(report.contains(text), "{report}");
     }
+    assert!(report.contains(&format!("{} 1 messages", closed("shrunk"))), "{report}");
     for text in [&closed("drained"), &closed("regrown"), "was skipped"] {
         assert!(!report.contains(text), "{report}");
     }
@@ -119,5 +120,22 @@ fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
     a.ok("admin remappingStaticTopic -b broker-b -t steps", "");
     send();
     b.wait_for("steps", 8);
+    b.wait_for_status("m", |it| it["skippedMessages"] == 0 && it["problems"] == json!([]));
+}
+
+#[test]
+fn a_remapped_static_queue_without_messages_has_no_gap() {
+    let (a, b) = (Site::separate("a", 2, 0, &[]), Site::ours("b"));
+    a.ok("topic create steps --static --queues 2", "");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
+    b.wait("the checkpoints", || {
+        let topics = b.ok("topic list --all", "");
+        let state = topics.split_whitespace().find(|it| it.starts_with("MIRROR_STATE_"))?;
+        let values = b.texts(state).concat();
+        (values.iter().filter(|it| it.contains("sourceEnd")).count() >= 2).then_some(())
+    });
+    a.ok("admin remappingStaticTopic -b broker-b -t steps", "");
+    (0..4).for_each(|key| drop(a.ok(&format!("pub steps -k {key} {key}"), "")));
+    b.wait_for("steps", 4);
     b.wait_for_status("m", |it| it["skippedMessages"] == 0 && it["problems"] == json!([]));
 }

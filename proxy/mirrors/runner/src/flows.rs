@@ -16,6 +16,7 @@ use worker::{ConfigStore, Queue, Result, offsets};
 use crate::checkpoints::{self, Slot};
 use crate::context::{Context, Link};
 use crate::followers::configuration;
+use crate::wording::skipped_copies;
 use crate::{discovery, groups};
 
 /// The name of the task in the keys of problems.
@@ -128,6 +129,26 @@ impl Standby {
                 let Queue { topic, broker, id } = &link.source;
                 let last = stored.iter().find(|it| (&it.0, &it.1, &it.2) == (topic, broker, id));
                 found.push(row(link, last.map_or(i64::MAX, |it| it.3)));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Each queue of these topics with its target queue, and with the queue in which a retirement at the target has left its
+    /// earlier copies, as long as the target has that queue.
+    pub async fn targets(&self, topics: &[String]) -> Result<Vec<(Queue, Queue, Option<Queue>)>> {
+        discovery::load(&self.0).await?;
+        let (all, mut found) = (self.0.topics(), Vec::new());
+        for topic in topics.iter().filter_map(|it| all.get(it)) {
+            let links: Vec<&Link> = topic.all_links().collect();
+            for link in links {
+                let mut former = self.checkpoint(link).await?.former.map(|it| link.former(&it));
+                if former.is_some() {
+                    let route = self.0.target.route_data(&link.target.topic).await?;
+                    let holders = route.unwrap_or_default().queue_datas;
+                    former.take_if(|queue| holders.iter().all(|it| it.broker_name != queue.broker));
+                }
+                found.push((link.source.clone(), link.target.clone(), former));
             }
         }
         Ok(found)
@@ -262,16 +283,52 @@ pub(crate) async fn status(context: &Context) -> Result<Vec<FollowerStatus>> {
         let copied = checkpoints.get(&Queue { topic, broker, id }).map_or(0, |it| it.next);
         (copied - offset).max(0).unsigned_abs()
     };
-    let status = |(key, row): (String, worker::Row)| {
-        let positions: Positions = serde_json::from_slice(&row.value).ok()?;
-        (positions.restarts == context.mirror.restarts).then(|| FollowerStatus {
+    let (topics, mut all) = (context.topics(), Vec::new());
+    for (key, row) in rows {
+        let positions = serde_json::from_slice::<Positions>(&row.value).ok();
+        let Some(Positions { queues, .. }) =
+            positions.filter(|it| it.restarts == context.mirror.restarts)
+        else {
+            continue;
+        };
+        let mut unknown = Vec::new();
+        for (topic, broker, id, _) in queues.iter().filter(|it| it.3 == i64::MAX) {
+            let removed = topics.get(topic).into_iter().flat_map(|it| &it.removed);
+            unknown.extend(removed.filter(|it| it.source.broker == *broker && it.source.id == *id));
+        }
+        let mut skipped = Vec::new();
+        for link in unknown {
+            let checkpoint = Slot::read(context, link).await?.checkpoint.unwrap_or_default();
+            skipped.push((link.source.topic.clone(), checkpoint.sequence));
+        }
+        all.push(FollowerStatus {
             kind: FollowerKind::Flow,
             name: key[PREFIX.len()..].to_owned(),
-            unprocessed: positions.queues.into_iter().map(unprocessed).sum(),
-            note: None,
-        })
-    };
-    Ok(rows.into_iter().filter_map(status).collect())
+            unprocessed: queues.into_iter().map(unprocessed).sum(),
+            note: skipped_copies(skipped),
+        });
+    }
+    Ok(all)
+}
+
+/// The number of copies in the replaced queues on a broker of the target that a switch would give to its flows.
+pub(crate) async fn unprocessed_on(context: &Context, broker: &str) -> Result<i64> {
+    let Some((target, _)) = configuration::announced(context).await? else { return Ok(0) };
+    let (checkpoints, mut count) = (checkpoints::read_all(context).await?, 0);
+    for (key, row) in context.home.scan(PREFIX).await? {
+        // The record of a flow has the same key as its positions.
+        let positions = serde_json::from_slice::<Positions>(&row.value).ok();
+        let positions = positions
+            .filter(|it| it.restarts == context.mirror.restarts && target.get(&key).is_some());
+        for (topic, holder, id, offset) in positions.into_iter().flat_map(|it| it.queues) {
+            let Some(checkpoint) = checkpoints.get(&Queue { topic, broker: holder, id }) else {
+                continue;
+            };
+            let former = checkpoint.former.as_ref().filter(|it| it.broker == broker);
+            count += former.map_or(0, |it| (it.until - offset.max(checkpoint.first)).max(0));
+        }
+    }
+    Ok(count)
 }
 
 impl fmt::Debug for dyn Flows + '_ {

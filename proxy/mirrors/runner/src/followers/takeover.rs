@@ -14,7 +14,7 @@ use super::configuration::{bus_topic, change, get};
 use super::positions::{Positions, retry_group};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link, Topics};
-use crate::wording::list;
+use crate::wording::{list, skipped_copies};
 use crate::{checkpoints, discovery};
 
 /// The work that a switch would pass to the target now.
@@ -98,6 +98,8 @@ impl Work {
         let note = (!missing.is_empty()).then(|| {
             format!("The waiting retries of {} stay at the source, because the rule has no such target here.", list(&missing))
         });
+        let notes: Vec<String> = note.into_iter().chain(progress.skipped(theirs)).collect();
+        let note = (!notes.is_empty()).then(|| notes.join(" "));
         self.statuses.push(FollowerStatus {
             kind: FollowerKind::Rule,
             name: path.to_owned(),
@@ -166,6 +168,16 @@ impl Work {
 }
 
 impl Progress<'_> {
+    /// Describes the copies of the removed queues in which a reader of the rule has no position.
+    fn skipped(&self, rule: &SourceRule) -> Option<String> {
+        let is_unknown = |link: &&Link| {
+            rule.readers.values().any(|group| self.positions.offset(group, &link.source).is_none())
+        };
+        let links = self.topics.get(&rule.topic)?.removed.iter().filter(is_unknown);
+        let checkpoints = links.filter_map(|link| self.checkpoints.get(&link.source));
+        skipped_copies(checkpoints.map(|it| (rule.topic.clone(), it.sequence)).collect())
+    }
+
     /// The copies of a topic that a reader at the source has not passed, without their targets.
     fn unprocessed(&self, group: &str, topic: &str) -> Vec<Takeover> {
         let mut all = Vec::new();
@@ -182,14 +194,23 @@ impl Progress<'_> {
             let last_ms = checkpoint.last.map_or(0, |it| it.stored_ms);
             // A reader that is still before a truncation has not seen the messages that the source lost in it.
             let is_before = position <= checkpoint.first;
-            all.push(Takeover {
+            let mut takeover = Takeover {
                 mirror_id: self.context.id().to_owned(),
                 switch: self.context.mirror.restarts + 1,
                 span: Span { topic: topic.to_owned(), queue: link.source.text(), offsets, last_ms },
                 generation: checkpoint.generation.saturating_sub(u32::from(is_before)),
                 queue: link.target.text(),
                 targets: BTreeSet::new(),
-            });
+            };
+            let start = takeover.span.offsets.start;
+            if let Some(former) = checkpoint.former.as_ref().filter(|it| it.until > start) {
+                let mut earlier =
+                    Takeover { queue: link.former(former).text(), ..takeover.clone() };
+                (earlier.span.offsets.end, takeover.span.offsets.start) =
+                    (former.until, former.until);
+                all.push(earlier);
+            }
+            all.extend(Some(takeover).filter(|it| !it.span.offsets.is_empty()));
         }
         all
     }

@@ -3,17 +3,20 @@
 //! The queues of a group are shared by all its topics. A pass compares the passed part of such a queue with the copies at
 //! the target, so it can be interrupted and repeated at any moment. The late copies follow the newer ones in their queue.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use backend::append::AppendError;
 use mirror::batch::{Batch, Route};
 use mirror::checkpoint::Checkpoint;
+use mirror::definition::Definition;
 use mirror::mark::Mark;
 use mirror::ranges;
 use mirror::rewrite::{self, Hop};
 use protocol::flows::hash;
+use protocol::mirrors::Moved;
 use protocol::name::{DEAD_LETTER_PREFIX, retry_group};
+use protocol::properties::{self, name::UNIQ_KEY};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use serde::{Deserialize, Serialize};
@@ -46,6 +49,9 @@ struct Cursor {
     target: i64,
     /// By the original topic.
     refused: BTreeMap<String, u64>,
+    /// The generation, and the patterns of the included and the excluded topics, from which `selection` is computed.
+    generation: u32,
+    patterns: [Vec<String>; 2],
 }
 
 #[derive(Debug, Default)]
@@ -62,6 +68,8 @@ struct Pass<'a> {
     /// The stored cursor, and its offset in the table.
     cursor: Cursor,
     offset: Option<i64>,
+    /// The definition of an earlier comparison, and the offset up to which its topics are complete.
+    earlier: Option<(Definition, i64)>,
 }
 
 impl Backfill {
@@ -104,6 +112,12 @@ fn has_filtered(checkpoint: &Checkpoint) -> bool {
         || checkpoint.sequence + checkpoint.skipped != checkpoint.next.abs_diff(checkpoint.first)
 }
 
+/// A number that neither a move nor a copy changes.
+fn identity(record: &Record<'_>) -> u64 {
+    let id = properties::get(record.properties, UNIQ_KEY).unwrap_or_default();
+    hash(&[id, &record.born_timestamp.to_be_bytes(), record.body])
+}
+
 /// Completes one queue, and returns its refused messages. `consumer` is the group if the queue has its retries.
 async fn complete(
     context: &Context,
@@ -118,9 +132,10 @@ async fn complete(
     let key = format!("{KEY_PREFIX}{}/{}", link.source.topic, link.source.text());
     let row = slot.table.read(&key).await?;
     let stored = row.as_ref().and_then(|it| serde_json::from_slice::<Cursor>(&it.value).ok());
-    let cursor = stored.filter(|it| it.selection == selection && it.next <= checkpoint.next);
-    let cursor =
-        cursor.unwrap_or_else(|| Cursor { selection, next: checkpoint.first, ..Cursor::default() });
+    let stored = stored.filter(|it| it.next <= checkpoint.next);
+    let generation = checkpoint.generation;
+    let start = Cursor { next: checkpoint.first, ..Cursor::default() };
+    let cursor = stored.clone().filter(|it| it.selection == selection).unwrap_or(start);
     let copies = checkpoint.sequence.saturating_sub(cursor.sequence);
     let is_whole = checkpoint.generation == 0 && copies == checkpoint.next.abs_diff(cursor.next);
     if !writes || is_whole || cursor.next == checkpoint.next {
@@ -131,20 +146,45 @@ async fn complete(
         let offset = committed(&context.source, group, &link.source).await;
         first = first.max(offset.map_err(|it| context.source.describe(&it))?.unwrap_or(0));
     }
-    let mut pass = Pass { context, link, slot, key, cursor, offset: row.map(|it| it.offset) };
-    let (copied, target) = pass.read_target(&checkpoint).await?;
-    let (mut refused, passed) = (pass.cursor.refused.clone(), first..checkpoint.next);
+    // The copies that have expired at the target cannot be found there. The last comparison covers those before it.
+    let last = stored.filter(|it| it.generation == generation);
+    let last = last.or_else(|| (generation == 0).then(|| cursor.clone()));
+    let earlier = last.as_ref().map(|Cursor { patterns, next, .. }| {
+        let [topics, exclude_topics] = patterns.clone();
+        (Definition { topics, exclude_topics, ..definition.clone() }, *next)
+    });
+    let offset = row.map(|it| it.offset);
+    let mut pass = Pass { context, link, slot, key, cursor, offset, earlier };
+    let (mut copied, target, oldest) = pass.read_target(&checkpoint).await?;
+    let mut refused = pass.cursor.refused.clone();
+    if let Some(last) = last {
+        // The later copies that have expired take at least as many offsets.
+        let expired = oldest.saturating_sub(last.sequence).cast_signed();
+        copied.extend((expired > 0).then(|| last.next..last.next + expired));
+        refused.clone_from(&last.refused);
+        refused.retain(|it, _| rename(context, &link.source, it).is_some());
+        // The appends of late copies store this cursor again, so that an interrupted pass begins in the same way.
+        pass.cursor = last;
+    }
+    copied.sort_by_key(|range| range.start);
+    let passed = first..checkpoint.next;
     pass.copy(&ranges::without(&[passed], &copied), &mut refused).await?;
     let Checkpoint { next, sequence, .. } = checkpoint;
-    let cursor = Cursor { selection, next, sequence, target, refused };
+    let patterns = [definition.topics.clone(), definition.exclude_topics.clone()];
+    let cursor = Cursor { selection, next, sequence, target, refused, generation, patterns };
     let value = serde_json::to_vec(&cursor).map_err(|error| error.to_string())?;
     let written = pass.slot.table.write(&pass.key, pass.offset, &value).await?;
     written.map(|_| cursor.refused).ok_or_else(|| "another proxy compares the same queue".into())
 }
 
 impl Pass<'_> {
-    /// Returns the source offsets that have a copy behind the cursor, and the target offset for the next cursor.
-    async fn read_target(&self, checkpoint: &Checkpoint) -> worker::Result<(Vec<Range<i64>>, i64)> {
+    /// Returns the source offsets that have a copy behind the cursor, the target offset for the next cursor, and the
+    /// lowest sequence number that is not known to have expired.
+    async fn read_target(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> worker::Result<(Vec<Range<i64>>, i64, u64)> {
+        let mut oldest = checkpoint.sequence;
         let (site, source) = (&self.context.target, &self.link.source);
         let own = (self.context.source.name(), &*source.broker, source.id, checkpoint.generation);
         let (mut copied, mut offset, mut later) = (Vec::new(), self.cursor.target, None);
@@ -154,8 +194,11 @@ impl Pass<'_> {
             let before = offset;
             for record in topics::decode(&records) {
                 offset = record.queue_offset + 1;
-                let place = Mark::of(&record).map(|mark| mark.from);
-                match place.filter(|it| (it.site, it.broker, it.queue, it.generation) == own) {
+                let mark = Mark::of(&record).filter(|Mark { from, .. }| {
+                    (from.site, from.broker, from.queue, from.generation) == own
+                });
+                oldest = oldest.min(mark.map_or(oldest, |it| it.sequence));
+                match mark.map(|it| it.from) {
                     Some(it) if it.offset < checkpoint.next => ranges::push(&mut copied, it.offset),
                     Some(_) => later = later.or(Some(record.queue_offset)),
                     None => {}
@@ -163,8 +206,15 @@ impl Pass<'_> {
             }
             offset = offset.max(before + 1);
         }
-        copied.sort_by_key(|range| range.start);
-        Ok((copied, later.unwrap_or(offset)))
+        Ok((copied, later.unwrap_or(offset), oldest))
+    }
+
+    /// Whether the last comparison has dealt with a message.
+    fn was_compared(&self, record: &Record<'_>) -> bool {
+        let Some((definition, next)) = &self.earlier else { return false };
+        let topic = rewrite::original_topic(record).unwrap_or(record.topic);
+        let name = self.context.source.short_name(topic).unwrap_or_else(|| topic.to_owned());
+        record.queue_offset < *next && definition.has_topic(&name)
     }
 
     /// Copies the messages of mirrored topics at these source offsets.
@@ -173,7 +223,7 @@ impl Pass<'_> {
         missing: &[Range<i64>],
         refused: &mut BTreeMap<String, u64>,
     ) -> worker::Result<()> {
-        let (context, mut read_until) = (self.context, 0);
+        let (context, mut read_until, mut elsewhere) = (self.context, 0, None);
         for range in missing {
             while range.start.max(read_until) < range.end {
                 let offset = range.start.max(read_until);
@@ -186,7 +236,17 @@ impl Pass<'_> {
                 records.retain(|it| {
                     let index = missing.partition_point(|range| range.end <= it.queue_offset);
                     missing.get(index).is_some_and(|range| range.contains(&it.queue_offset))
+                        && !self.was_compared(it)
                 });
+                // A retirement marks all messages that the mirror had passed, even those that it had left out.
+                let link = self.link;
+                let is_moved = |it: &Record<'_>| Moved::of(it, &link.source.broker).is_some();
+                if elsewhere.is_none() && records.iter().any(is_moved) {
+                    elsewhere = Some(Box::pin(self.read_all_targets()).await?);
+                }
+                if let Some(copies) = &elsewhere {
+                    records.retain(|it| !is_moved(it) || !copies.contains(&identity(it)));
+                }
                 if self.slot.is_atomic && self.store(&records).await? {
                     continue;
                 }
@@ -199,6 +259,27 @@ impl Pass<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the [`identity`] of each copy in the topic. A message may have moved several times.
+    async fn read_all_targets(&self) -> worker::Result<HashSet<u64>> {
+        let (site, topics, mut all) = (&self.context.target, self.context.topics(), HashSet::new());
+        let topic = topics.values().find(|it| it.links.contains(self.link));
+        let links: Vec<&Link> = topic.map(|it| it.all_links().collect()).unwrap_or_default();
+        for link in links {
+            let mut offset = 0;
+            while let Ok(bytes) = pull(site, &link.target, offset, READ_MESSAGES)
+                .await
+                .map_err(|it| site.describe(&it))?
+            {
+                offset += 1;
+                for record in topics::decode(&bytes) {
+                    offset = offset.max(record.queue_offset + 1);
+                    all.insert(identity(&record));
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// Returns false if the target refuses the copies for good. RocketMQ gets one at a time.
@@ -215,10 +296,8 @@ impl Pass<'_> {
             originals: Some(&rename),
         };
         let generation = self.slot.checkpoint.as_ref().map_or(0, |it| it.generation);
-        let moved = self.slot.checkpoint.as_ref().map(|it| it.moved.clone()).unwrap_or_default();
-        let start = Checkpoint { generation, moved, sequence: SEQUENCE, ..Checkpoint::default() };
+        let start = Checkpoint { generation, sequence: SEQUENCE, ..Checkpoint::default() };
         let mut batch = Batch::new(route, &start);
-        batch.skip_moved(context.id());
         records.iter().for_each(|record| batch.add(record.clone()));
         let entries: Vec<_> = batch.entries().collect();
         if entries.is_empty() {
