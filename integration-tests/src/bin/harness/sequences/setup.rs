@@ -58,6 +58,8 @@ fn definitions(
             let flow = json!({
                 "name": name,
                 "source": {"type": "rocketmq", "config": {"topic": topic, "start": "earliest"}},
+                // A purge can leave a gap. The checks find any message that is skipped without such a reason.
+                "onGap": "skip",
                 "partitions": 1,
                 // Windows wait for both times.
                 "time": {"lateness": "1s", "idle": "1s"},
