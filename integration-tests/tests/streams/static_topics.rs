@@ -48,8 +48,8 @@ fn assert_arrived(site: &Site, topics: &[&str], first: u64, end: u64) {
 const TARGETS: [&str; 3] = ["copied", "unique", "ruled"];
 
 /// A stateless flow, a stateful flow and a rule, each from the static topic `in` to another static topic.
-fn start(brokers: usize, proxies: usize) -> Site {
-    let site = Site::separate("a", brokers, proxies, &[]);
+fn start(name: &str, brokers: usize, proxies: usize) -> Site {
+    let site = Site::separate(name, brokers, proxies, &[]);
     for topic in ["in"].iter().chain(&TARGETS) {
         site.ok(&format!("topic create {topic} --static --queues 4"), "");
     }
@@ -92,7 +92,7 @@ fn under_load(site: &Site, first: u64, lines: &[String]) -> u64 {
 #[test]
 #[ignore = "needs a minute"]
 fn flows_and_rules_keep_order_and_count_while_queues_move_on_and_back() {
-    let mut site = start(3, 2);
+    let mut site = start("a", 3, 2);
     publish(&site, 0);
     assert_arrived(&site, &TARGETS, 0, 1);
     let mut moves = Vec::new();
@@ -113,7 +113,7 @@ fn flows_and_rules_keep_order_and_count_while_queues_move_on_and_back() {
 #[test]
 #[ignore = "needs a minute"]
 fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
-    let mut site = start(2, 1);
+    let mut site = start("a", 2, 1);
     publish(&site, 0);
     assert_arrived(&site, &TARGETS, 0, 1);
     let retire = "broker retire broker-a --grace 1s --skip-unconsumed --wait --yes";
@@ -128,6 +128,32 @@ fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
     for topic in &TARGETS[..2] {
         assert!(numbers(&site, topic).values().all(|it| it.is_sorted_by(|a, b| a + KEYS == *b)));
     }
+}
+
+#[test]
+#[ignore = "needs a minute"]
+fn a_standby_takes_over_flows_and_rules_whose_queues_have_moved_at_both_sites() {
+    let (a, b) = (start("a", 2, 1), start("b", 2, 1));
+    let move_all = |site: &Site, from: &str, to: &str| {
+        site.ok(&format!("topic move in --from broker-{from} --to broker-{to} --yes"), "");
+    };
+    move_all(&a, "a", "b");
+    move_all(&b, "b", "a");
+    b.mirror("standby", a.remote(), b.local(), json!({"topics": ["*"]}));
+    for (round, from, to) in [(0, "a", "b"), (1, "b", "a"), (2, "a", "b")] {
+        publish(&a, round);
+        move_all(&b, from, to);
+        assert_arrived(&b, &["in"], 0, round + 1);
+    }
+    assert_arrived(&b, &TARGETS, 0, 3);
+    a.ok("rule pause r --bus b", "");
+    a.ok("flow pause copy", "");
+    a.ok("flow pause unique", "");
+    publish(&a, 3);
+    b.ok("mirror promote standby --yes", "");
+    publish(&b, 4);
+    assert_arrived(&b, &["in"], 0, 5);
+    assert_arrived(&b, &TARGETS, 0, 5);
 }
 
 #[test]

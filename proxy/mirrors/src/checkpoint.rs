@@ -56,6 +56,12 @@ pub struct Checkpoint {
     /// Set if that retirement has left the earlier copies in their queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Former>,
+    /// How often the checkpoint has followed its target queue, of a static topic, to another broker.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub handovers: u32,
+    /// Set in the value that stays on the earlier broker, which then no longer changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handed_to: Option<String>,
 }
 
 /// The target queue that a retirement has replaced.

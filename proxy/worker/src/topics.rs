@@ -174,6 +174,14 @@ pub async fn named_queues(
     Ok(origins.iter().map(queue).collect())
 }
 
+/// The name that [`named_queues`] gives to a queue, whichever broker group `queue` names.
+pub async fn name_of(backend: &Backend, queue: &Queue) -> Result<Queue, Failed> {
+    let route = backend.route(&queue.topic).await?.filter(|it| !it.leaders.is_empty());
+    let Some(route) = route else { return Ok(queue.clone()) };
+    let all = named_queues(backend, &queue.topic, &route).await?;
+    Ok(all.into_iter().find(|it| it.id == queue.id).unwrap_or_else(|| queue.clone()))
+}
+
 fn is_denied(failed: &Failed) -> bool {
     failed.has_code(ReplyCode::NoPermission) || failed.has_code(ReplyCode::RequestCodeNotSupported)
 }

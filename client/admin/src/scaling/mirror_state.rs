@@ -190,6 +190,17 @@ async fn copy_keys(mover: &Mover, mirror: &Mirror, moves: &Moves) -> Result<(), 
             *value = Value::Object(checkpoint).to_string().into_bytes();
         }
     }
+    // A checkpoint can return to a group from which it has followed a queue of a static topic.
+    for (key, (offset, old)) in known.iter().filter(|it| mirrors::checkpoint_topic(it.0).is_some())
+    {
+        let rank = |value: &[u8]| {
+            let checkpoint: Value = serde_json::from_slice(value).unwrap_or_default();
+            (checkpoint["handovers"].as_u64(), checkpoint["handedTo"].is_null())
+        };
+        if let Some((_, value)) = all.get(key).filter(|it| rank(&it.1) > rank(old)) {
+            target.put(&state_topic(id, &target.name), Some(*offset), &[(key, value)]).await?;
+        }
+    }
     // These keys describe their own topic and group.
     let own = ["index", USAGE_KEY, RELOCATION_KEY];
     let new =

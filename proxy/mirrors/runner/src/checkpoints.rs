@@ -40,11 +40,30 @@ impl Slot {
         }
         let own = Self::read_from(context.target_table(&target.broker), key, true).await?;
         if own.checkpoint.is_some() || Arc::ptr_eq(&own.table, &context.home) {
-            return Ok(own);
+            return Box::pin(own.follow(context)).await;
         }
         // The target may have been a RocketMQ broker when the copy began.
         let earlier = Self::read_from(context.home.clone(), own.key.clone(), false).await?;
-        Ok(if earlier.checkpoint.is_some() { earlier } else { own })
+        let is_here = earlier.checkpoint.as_ref().is_some_and(|it| it.handed_to.is_none());
+        Ok(if is_here { earlier } else { own })
+    }
+
+    /// Returns the slot to which this one was handed over, and completes a handover that was interrupted.
+    async fn follow(mut self, context: &Context) -> worker::Result<Self> {
+        while let Some(broker) = self.checkpoint.as_mut().and_then(|it| it.handed_to.take()) {
+            // A retirement can copy the value to the broker that it names.
+            if broker == self.table.stored.broker {
+                break;
+            }
+            let (table, handed) =
+                (context.target_table(&broker), self.checkpoint.unwrap_or_default());
+            self = Self::read_from(table, self.key, true).await?;
+            while self.checkpoint.as_ref().is_none_or(|it| it.handovers < handed.handovers) {
+                self.table.write(&self.key, self.offset, &handed.encode()).await?;
+                self = Self::read_from(self.table, self.key, true).await?;
+            }
+        }
+        Ok(self)
     }
 
     async fn read_from(table: Arc<Table>, key: String, is_atomic: bool) -> worker::Result<Self> {
@@ -82,10 +101,35 @@ pub(crate) async fn read_all(context: &Context) -> worker::Result<HashMap<Queue,
     for (key, row) in try_join_all(scans).await?.into_iter().flatten() {
         if let Some((topic, broker, id)) = checkpoint::parse_key(&key) {
             let source = Queue { topic: topic.to_owned(), broker: broker.to_owned(), id };
-            all.insert(source, Checkpoint::decode(&row.value)?);
+            let found = Checkpoint::decode(&row.value)?;
+            let rank = |it: &Checkpoint| (it.handovers, it.handed_to.is_none());
+            if all.get(&source).is_none_or(|known| rank(known) <= rank(&found)) {
+                all.insert(source, found);
+            }
         }
     }
     Ok(all)
+}
+
+/// Moves a checkpoint to the broker that has its target queue now, because both are written in one append. Returns whether
+/// the checkpoint is there.
+pub(crate) async fn hand_over(
+    context: &Context,
+    link: &Link,
+    broker: &str,
+) -> worker::Result<bool> {
+    for _ in 0..ATTEMPTS_MAX {
+        let slot = Slot::read(context, link).await?;
+        let Some(current) = slot.checkpoint.filter(|_| slot.is_atomic) else { return Ok(false) };
+        let is_there = slot.table.stored.broker == broker;
+        if is_there || !stores_copies(context, broker).await? {
+            return Ok(is_there);
+        }
+        let (handovers, handed_to) = (current.handovers + 1, Some(broker.to_owned()));
+        let handed = Checkpoint { handovers, handed_to, ..current };
+        slot.table.write(&slot.key, slot.offset, &handed.encode()).await?;
+    }
+    Err(contended(link).into())
 }
 
 /// Ends the copying of a queue until the next restart, and returns its final checkpoint. The source is not asked.

@@ -333,13 +333,17 @@ impl Discovery {
         let closed = counts::closed(&found, &map);
         map.removed.extend(closed.into_iter().filter(|place| !removed.contains(place)));
         let unmapped = map.unmapped(&readable, found.is_static());
-        let unused = target::prepare(context, &self.target, &found, &map, unmapped.len()).await;
+        let unused = target::prepare(context, &self.target, &found, &mut map, unmapped.len()).await;
         let unused = unused.map_err(|message| failure(ProblemKind::Target, message))?;
         if !unmapped.is_empty() || map != before {
-            let pairs = match offset.is_none() && self.target.lists(&map.target) {
+            let mut pairs = match offset.is_none() && self.target.lists(&map.target) {
                 true => Box::pin(moves::pair(context, full, unmapped, unused)).await,
                 false => unmapped.into_iter().zip(unused).collect(),
             };
+            if found.is_static() {
+                let named = Box::pin(moves::name_sources(context, full, &mut pairs)).await;
+                named.map_err(|message| failure(ProblemKind::Source, message))?;
+            }
             map.pairs.extend(pairs);
             let stored = store(context, name, offset, &map).await;
             stored.map_err(|message| failure(ProblemKind::Target, message))?;

@@ -284,6 +284,13 @@ impl Site {
         }
     }
 
+    /// The name under which the rules and flows of this site know a queue.
+    pub(crate) async fn name_of(&self, queue: worker::Queue) -> worker::Result<worker::Queue> {
+        let named = Box::pin(worker::topics::name_of(&*self.backend()?, &queue)).await;
+        // The user of a mirror need not have the permission to read the settings of a topic.
+        Ok(unless_denied(named).map_err(|it| self.describe(&it))?.unwrap_or(queue))
+    }
+
     /// Adds the name of the site to an error.
     pub(crate) fn describe(&self, failed: &Failed) -> worker::Error {
         self.describe_credentials(failed)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::properties::{self, name};
-use worker::{Queue, offsets};
+use worker::{Queue, offsets, topics};
 
 use super::snapshot::{SHUFFLE, Saved, Snapshot, Translation};
 use crate::batch::Batch;
@@ -37,6 +37,7 @@ pub(crate) fn identity(flow: &Flow, snapshot: &Snapshot) -> Identity {
 
 /// The lowest translation of a position in `queue`, which is a source queue of the flow in this cluster.
 pub(crate) async fn floor(instance: &Arc<Instance>, queue: &Queue) -> worker::Result<Translation> {
+    let queue = &Box::pin(topics::name_of(&instance.shared.brokers.backend, queue)).await?;
     let mut topology = Topology::discover(instance).await;
     topology.add_source(queue.clone(), None);
     let mut specs = topology.tasks(&instance.flow).into_iter();

@@ -16,6 +16,39 @@ use crate::{gauge, registration};
 
 const PULLS_AT_ONCE: usize = 16;
 
+/// Lets the map name the brokers that have the queues of a static topic at the target now.
+pub(super) async fn follow_target(
+    context: &Context,
+    found: &Found,
+    map: &mut QueueMap,
+) -> worker::Result<()> {
+    let leaders = found.readable();
+    for (source, target) in &mut map.pairs {
+        let Some(leader) = leaders.iter().find(|it| it.1 == target.1 && it.0 != target.0) else {
+            continue;
+        };
+        let link = Link { source: queue(&map.source, source), target: queue(&map.target, target) };
+        if checkpoints::hand_over(context, &link, &leader.0).await? {
+            target.clone_from(leader);
+        }
+    }
+    Ok(())
+}
+
+/// Gives new source queues of a static topic the names under which rules and flows know them.
+pub(super) async fn name_sources(
+    context: &Context,
+    topic: &str,
+    pairs: &mut [(Place, Place)],
+) -> worker::Result<()> {
+    for (source, _) in pairs {
+        let name = context.source.name_of(queue(topic, source)).await?.broker;
+        context.source.set_leader((topic, source.1), &name, &source.0);
+        source.0 = name;
+    }
+    Ok(())
+}
+
 /// Returns the queues that the mirror must read.
 pub(super) async fn follow(
     context: &Context,

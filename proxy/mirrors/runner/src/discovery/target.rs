@@ -11,6 +11,7 @@ use protocol::header::topic::{CreateTopic, GetTopicConfig};
 use protocol::{flows, perm};
 
 use super::catalog::{Catalog, Found};
+use super::moves;
 use crate::context::Context;
 use crate::site::{self, Site, unless_denied};
 
@@ -19,17 +20,20 @@ pub(super) async fn prepare(
     context: &Context,
     catalog: &Catalog,
     source: &Found,
-    map: &QueueMap,
+    map: &mut QueueMap,
     more: usize,
 ) -> worker::Result<Vec<Place>> {
-    let (site, topic) = (&context.target, &map.target);
+    let (site, topic) = (&context.target, &map.target.clone());
     let mut found = catalog.find(site, topic).await.map_err(|failed| site.describe(&failed))?;
     if found.is_none() && catalog.has_tables() {
         // A request to create a topic would change one that a user has just created.
         found = catalog.find_route(site, topic).await.unwrap_or_default();
     }
     let found = found.unwrap_or_default();
-    let unused = map.unused(&found.writable());
+    if found.is_static() {
+        Box::pin(moves::follow_target(context, &found, map)).await?;
+    }
+    let (unused, map) = (map.unused(&found.writable()), &*map);
     // The topic may have been deleted at the target, or may have lost queues.
     let mut missing = map.target_layout();
     missing.retain(|broker, count| {

@@ -152,7 +152,15 @@ impl Work {
         for (number, takeover) in self.takeovers.iter().enumerate() {
             let key =
                 format!("{}/{}.{}.{number}", standby::TAKEOVER, context.id(), takeover.switch);
-            let replace = |stored: &mut Takeover| stored.clone_from(takeover);
+            let mut takeover = takeover.clone();
+            if let Some((broker, Ok(id))) =
+                takeover.queue.rsplit_once('/').map(|it| (it.0, it.1.parse()))
+            {
+                let queue =
+                    Queue { topic: takeover.span.topic.clone(), broker: broker.to_owned(), id };
+                takeover.queue = context.target.name_of(queue).await?.text();
+            }
+            let replace = |stored: &mut Takeover| stored.clone_from(&takeover);
             change(target, &key, &replace).await.map_err(describe)?;
         }
         for (path, claim) in &self.claims {
