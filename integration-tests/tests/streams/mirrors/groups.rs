@@ -152,7 +152,8 @@ fn a_group_that_pops_from_rocketmq_is_set_back_and_receives_its_retries() {
     b.mirror("m", a.remote(), b.local(), json!({"topics": [TOPIC], "popSafety": "1s"}));
     b.wait_for_offset("popping", TOPIC, 0, 2);
     a.kill();
-    b.ok("mirror failover m --yes", "");
+    let report = b.ok("mirror failover m --yes", "");
+    assert!(report.contains("`popping` pops `orders` from Apache RocketMQ"), "{report}");
     let mut received: Vec<_> = std::iter::from_fn(|| pop(&b, "popping", 60_000, false)).collect();
     received.sort();
     assert_eq!(received, ["0", "2", "3", "4"]);

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::apply::files::Files;
 use super::change;
 use super::print::{counted, labelled, say, text};
-use super::server::{JSON, Server, encoded, read};
+use super::server::{DryRun, JSON, Server, encoded, read};
 use crate::progress::Progress;
 use crate::terminal::notice;
 
@@ -128,8 +128,12 @@ pub(super) fn run(MirrorArgs { server, command }: &MirrorArgs) -> Result<()> {
             let mut losses = losses_of_deletion(server, name)?;
             // The checkpoints come with a long explanation, which reads best at the end.
             losses.reverse();
-            server.confirm(&format!("delete {}", losses.join(" and ")))?;
             let action = format!("delete the mirror `{name}`");
+            if server.is_dry_run() {
+                let details = losses.iter().map(|it| format!("delete {it}")).collect();
+                return Err(DryRun { action, details }.into());
+            }
+            server.confirm(&format!("delete {}", losses.join(" and ")))?;
             change::warn(&change::send(server, "DELETE", &mirror_path(name), "", &action)?);
             let line = format!("deleted the mirror `{name}`");
             server.out.tell(&json!({ "deleted": name }), || say(&line))
