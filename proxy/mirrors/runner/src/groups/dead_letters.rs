@@ -184,9 +184,14 @@ async fn find_copies(
     known.keys().for_each(|offset| ranges::push(&mut read, *offset));
     let unread = ranges::without(listed, &read);
     known.append(&mut ids(round, Side::Target, holder, &unread).await?);
-    let settled = ids(round, Side::Source, link, settled).await?;
-    let settled: HashSet<u64> = settled.into_values().flatten().collect();
-    for (offset, _) in known.iter().filter(|it| it.1.is_some_and(|id| settled.contains(&id))) {
+    // The late copy of a moved dead letter names its new place.
+    let here = (round.context.source.name(), link.source.broker.as_str(), link.source.id);
+    let mut wanted = HashSet::new();
+    let mut add = |it: &Message| {
+        wanted.extend(id(it).into_iter().chain([id_at(here, it.offset, it.born_ms)]))
+    };
+    each_message(round, Side::Source, link, settled, &mut add).await?;
+    for (offset, _) in known.iter().filter(|it| it.1.is_some_and(|id| wanted.contains(&id))) {
         ranges::push(&mut copies, *offset);
     }
     Ok(copies)
@@ -198,24 +203,39 @@ async fn ids(
     link: &Link,
     offsets: &[Range<i64>],
 ) -> Result<Ids, String> {
-    let (mut reader, mut ids) = (LinkReader { round, link }, Ids::new());
+    let mut ids = Ids::new();
+    each_message(round, side, link, offsets, &mut |it| ids.extend([(it.offset, id(it))])).await?;
+    Ok(ids)
+}
+
+async fn each_message(
+    round: &Round<'_>,
+    side: Side,
+    link: &Link,
+    offsets: &[Range<i64>],
+    each: &mut (dyn FnMut(&Message) + Send),
+) -> Result<(), String> {
+    let mut reader = LinkReader { round, link };
     for &Range { mut start, end } in offsets {
         while start < end {
             let page = reader.read(side, start, READ_MESSAGES.min(end - start)).await?;
             let Page::Messages(messages) = page else { break };
-            let wanted = messages.iter().filter(|it| (start..end).contains(&it.offset));
-            ids.extend(wanted.map(|it| (it.offset, id(it))));
+            messages.iter().filter(|it| (start..end).contains(&it.offset)).for_each(&mut *each);
             start = messages.last().map_or(end, |last| last.offset.max(start) + 1);
         }
     }
-    Ok(ids)
+    Ok(())
 }
 
 /// A number that a dead letter shares only with its copies, in either direction.
 fn id(message: &Message) -> Option<u64> {
     let (origin, offset) = message.origin.as_ref()?;
-    let numbers = [origin.queue.into(), *offset, message.born_ms].map(i64::to_be_bytes);
-    Some(hash(&[origin.site.as_bytes(), origin.broker.as_bytes(), numbers.as_flattened()]))
+    Some(id_at((&origin.site, &origin.broker, origin.queue), *offset, message.born_ms))
+}
+
+fn id_at((site, broker, queue): (&str, &str, i32), offset: i64, born_ms: i64) -> u64 {
+    let numbers = [queue.into(), offset, born_ms].map(i64::to_be_bytes);
+    hash(&[site.as_bytes(), broker.as_bytes(), numbers.as_flattened()])
 }
 
 /// Whether the mirror has passed the end of the queue to which a broker redrives. Until then, a failover needs the dead letters.
