@@ -55,10 +55,11 @@ pub(super) fn is_not_standby(topic: &Topic) -> Result<(), Refusal> {
 
 /// Refuses new messages on a retiring broker group. Retries, rules and flows can still finish their work.
 pub(super) fn is_open_for(broker: &Broker, topic: &str) -> Result<(), Refusal> {
-    if broker.state.scaling.phase() < Phase::Closed
-        || [name::RETRY_PREFIX, name::DEAD_LETTER_PREFIX, "EVENTBRIDGE_"]
-            .iter()
-            .any(|prefix| topic.starts_with(prefix))
+    let phase = broker.state.scaling.phase();
+    if phase < Phase::Closed
+        || [name::RETRY_PREFIX, name::DEAD_LETTER_PREFIX].iter().any(|it| topic.starts_with(it))
+        // A proxy with an old route also sends the retries and dead letters of other groups' events.
+        || topic.starts_with("EVENTBRIDGE_") && phase < Phase::Retired
         || flows::is_of_flows(topic)
         || mirrors::is_of_mirrors(topic)
         // The queues of a static topic are moved, and this broker forwards their messages.

@@ -222,6 +222,12 @@ impl RetirePlan {
             tokio::time::sleep(CONFIRMATION_PAUSE).await;
             report = self.report().await?;
         }
+        if report.dependents.is_empty() && status.phase != Phase::Retired {
+            // A rule can store a retry until the group is retired.
+            status =
+                mover.source.set_status(GroupStatus { phase: Phase::Retired, ..status }).await?;
+            report = self.report().await?;
+        }
         report.ready = report.dependents.is_empty();
         if report.ready {
             self.admin.forget_segments(&self.broker).await?;
