@@ -46,11 +46,46 @@ pub(super) fn add_unread(stored: &Configuration, broker: &str, all: &mut Depende
     }
 }
 
+/// Keeps the messages whose rules and flows have offsets only on other groups. They are about to find the queues, and would
+/// process a moved message on both groups.
+pub(super) async fn add_late_readers(
+    info: &ClusterInfo,
+    source: &Group,
+    stored: &Configuration,
+    all: &mut Dependents,
+) -> Result<(), Error> {
+    let is_reader = |group: &&String| {
+        let is_of_rule = group.starts_with("EVENTBRIDGE%") && !group.contains("%%");
+        is_of_rule && !stored.is_abandoned(group)
+            || shown_flow(stored, group).is_some_and(|it| !follows(it))
+    };
+    for peer in Group::peers(info, &source.name)? {
+        if all.unconsumed.is_empty() {
+            break;
+        }
+        for (topic, groups) in Group::of(&source.cluster, info, &peer)?.offsets().await? {
+            let Some(group) = groups.keys().find(is_reader).cloned() else { continue };
+            let ranges = all.unconsumed.extract_if(.., |it| it.topic == topic);
+            let messages: i64 = ranges.map(|it| it.end - it.start).sum();
+            all.unread.extend((messages > 0).then_some(Unread {
+                group,
+                topic,
+                messages,
+                active: false,
+            }));
+        }
+    }
+    Ok(())
+}
+
 /// Whether a consumer group shows the positions of a flow that follows the source of a mirror.
 pub(super) fn is_following(stored: &Configuration, group: &str) -> bool {
-    let shows =
-        |it: &&Flow| flows::fit(format!("FLOW_GROUP_{}", it.name), GROUP_BYTES_MAX) == group;
-    stored.flows.iter().find(shows).is_some_and(follows)
+    shown_flow(stored, group).is_some_and(follows)
+}
+
+fn shown_flow<'a>(stored: &'a Configuration, group: &str) -> Option<&'a Flow> {
+    let name = |flow: &Flow| flows::fit(format!("FLOW_GROUP_{}", flow.name), GROUP_BYTES_MAX);
+    stored.flows.iter().find(|it| name(it) == group)
 }
 
 fn follows(flow: &Flow) -> bool {

@@ -293,8 +293,10 @@ impl RetirePlan {
 
     async fn dependents(&self, source: &Group) -> Result<Dependents, Error> {
         let mut all = source.dependents().await?;
-        let stored = Configuration::read(&self.cluster, &self.cluster.info().await?).await?;
+        let info = self.cluster.info().await?;
+        let stored = Configuration::read(&self.cluster, &info).await?;
         archives::exclude(&stored, &mut all)?;
+        Box::pin(followers::add_late_readers(&info, source, &stored, &mut all)).await?;
         all.unread.retain(|it| it.active || !stored.is_abandoned(&it.group));
         followers::add_unread(&stored, &source.name, &mut all);
         Ok(all)
