@@ -27,6 +27,7 @@ pub(super) async fn warnings(context: &Context, is_failover: bool) -> worker::Re
     }));
     let groups = super::status(context).await?.into_iter().filter(GroupStatus::is_notable);
     let groups: Vec<String> = groups.map(|it| it.group).collect();
+    warnings.extend(removed(context, &groups));
     warnings.extend((is_failover && !groups.is_empty()).then(|| {
         format!(
             "The groups {} repeat the messages that they consumed after their offsets were last copied. Dead letters \
@@ -58,6 +59,21 @@ async fn invisible(context: &Context) -> worker::Result<Vec<String>> {
     warnings.truncate(GROUPS_MAX);
     warnings.extend((more > 0).then(|| format!("The same applies to {more} more groups.")));
     Ok(warnings)
+}
+
+/// The mirror cannot read the offsets in a queue that the source has removed.
+fn removed(context: &Context, groups: &[String]) -> Option<String> {
+    let all = context.topics();
+    let topics = all.values().filter(|it| !it.removed.is_empty());
+    let topics: Vec<String> = topics.map(|it| it.name.clone()).collect();
+    (!topics.is_empty() && !groups.is_empty()).then(|| {
+        format!(
+            "The source has removed queues of {}, whose copies stay readable at the target. The groups {} continue there \
+             from their last copied offsets, and repeat the messages that they consumed just before the removal.",
+            list(&topics),
+            list(groups)
+        )
+    })
 }
 
 async fn replaced(context: &Context) -> worker::Result<Option<String>> {

@@ -6,6 +6,7 @@ use remoting::clock;
 
 use super::plan::Plan;
 use crate::sequences::checks;
+use crate::sequences::kinds::Reader;
 use crate::sequences::model::Topic;
 use crate::sequences::world::{Clients, World};
 
@@ -84,6 +85,12 @@ pub(super) fn outage(world: &mut World) -> Result<()> {
             expected.dedup();
             checks::same(&format!("SQL on {topic} without {group}"), &found, &expected)?;
         }
+    }
+    // A rule repeats the events that it had not committed, even if their retries wait and move to the other site.
+    for topic in &mut world.topics {
+        let count = topic.count();
+        let rules = topic.paths.iter_mut().filter(|path| path.reader == Reader::Rule);
+        rules.for_each(|path| path.before_failover = count);
     }
     // The kill can lose the record of a pop, so that its retry comes early.
     for path in world.topics.iter_mut().flat_map(|topic| &mut topic.paths) {

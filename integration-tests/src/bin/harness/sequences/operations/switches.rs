@@ -26,6 +26,9 @@ pub(super) fn promote(world: &mut World) -> Result<()> {
             if path.reader == Reader::Rule && report.says(path.name, "repeat") {
                 path.before_failover = path.before_failover.max(topic.before_removal);
             }
+            if path.is_group() && report.says(topic.kind.name, "before the removal") {
+                path.repeatable.extend(1..=topic.before_removal);
+            }
             if ["reset", "ahead"].iter().any(|text| report.says(path.name, text)) {
                 let rewound = &path.rewound;
                 path.ledger.excuse(|number, _| rewound.contains(&number));
