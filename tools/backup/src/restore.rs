@@ -271,10 +271,7 @@ impl RestorePlan<'_> {
         let config =
             store::Config { maintenance: false, tier: None, ..self.destination.store.clone() };
         let store = Store::open(config).map_err(io::Error::other)?;
-        let has_messages = |topic: &str, queue_id| {
-            store.find_queue(topic, queue_id).is_some_and(|queue| store.max_offset(queue) > 0)
-        };
-        for offset in review.queue_ends(&self.image, offsets.ok_or_else(malformed)?, has_messages) {
+        for offset in review.queue_ends(&self.image, offsets.ok_or_else(malformed)?) {
             store.continue_queue(&offset).map_err(io::Error::other)?;
         }
         let end = store.appended_position();

@@ -148,12 +148,7 @@ impl Review {
     }
 
     /// The offsets at which queues continue. `listed` are those of the base, which may be older or newer than the image.
-    pub(crate) fn queue_ends(
-        &self,
-        image: &Image<'_>,
-        mut listed: Vec<QueueEnd>,
-        has_messages: impl Fn(&str, i32) -> bool,
-    ) -> Vec<QueueEnd> {
+    pub(crate) fn queue_ends(&self, image: &Image<'_>, mut listed: Vec<QueueEnd>) -> Vec<QueueEnd> {
         let base = &image.base;
         // A topic that was deleted after the base starts again at offset 0.
         listed.retain(|it| {
@@ -163,12 +158,13 @@ impl Review {
         if base.time_ms <= image.time_ms {
             return listed;
         }
-        // The list lacks a topic that was deleted before the base. Its empty queues continue after all known offsets.
+        // The list lacks a topic that was deleted before the base, and a gap that a later message follows. A queue
+        // therefore continues after all known offsets, or its consumers would skip the next messages.
         let topics = self.state.tables.topics.iter();
         for (name, topic) in topics.filter(|it| it.1.config.is_some() && it.1.mapping.is_none()) {
             let preserved = self.topics.get(name).into_iter().flat_map(|it| &it.preserved_ends);
             let known = topic.offsets.values().flatten().chain(&topic.purged).chain(preserved);
-            for (&queue_id, &end) in known.filter(|it| *it.1 > 0 && !has_messages(name, *it.0)) {
+            for (&queue_id, &end) in known.filter(|it| (1..1 << 60).contains(it.1)) {
                 listed.push(QueueEnd { topic: name.as_str().into(), queue_id, end });
             }
         }
