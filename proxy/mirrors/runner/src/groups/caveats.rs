@@ -25,7 +25,8 @@ pub(super) async fn warnings(context: &Context, is_failover: bool) -> worker::Re
             context.source.name()
         )
     }));
-    let groups = super::status(context).await?.into_iter().filter(GroupStatus::is_notable);
+    let groups =
+        super::statuses::status(context).await?.into_iter().filter(GroupStatus::is_notable);
     let groups: Vec<String> = groups.map(|it| it.group).collect();
     warnings.extend(removed(context, &groups));
     warnings.extend((is_failover && !groups.is_empty()).then(|| {

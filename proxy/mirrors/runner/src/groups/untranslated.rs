@@ -37,7 +37,7 @@ impl Found {
     /// Names the idle groups, except those whose offsets the mirror has found since.
     pub(super) async fn without_offsets(&mut self, context: &Context) -> Option<String> {
         if !self.idle.is_empty() {
-            let statuses = super::status(context).await.unwrap_or_default().into_iter();
+            let statuses = super::statuses::status(context).await.unwrap_or_default().into_iter();
             let known: BTreeSet<_> =
                 statuses.filter(|it| it.is_notable()).map(|it| it.group).collect();
             self.idle.retain(|group| !known.contains(group));
