@@ -35,9 +35,9 @@ fn choose(world: &mut World, is_eligible: fn(&Topic) -> bool) -> Result<(usize, 
 fn remove(world: &mut World, line: &str) -> Result<Plan> {
     world.until("the mirror", checks::standby)?;
     let mut plan = Plan::of(world, line)?;
-    // The command makes its plan again, and would ask about a delayed message that has become due since.
+    // A delayed message can become due at any time. The command names it in its own plan, or after the change.
     let output = world.run(Clients::Stopped, &format!("{line} --yes"))?;
-    plan.0.extend(output.split_inclusive('\n').filter(|it| it.contains("this change will")));
+    plan.0.extend(output.split_inclusive('\n').filter(|it| it.starts_with("warning:")));
     world.take_deliveries()?;
     Ok(plan)
 }
