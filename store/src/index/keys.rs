@@ -11,6 +11,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use protocol::properties::{self, KEY_SEPARATOR, name};
 use protocol::record::{JavaHash, Record};
@@ -25,7 +26,10 @@ const PART_BITS: u32 = 4;
 /// The size of the write buffer for a key file.
 const WRITE_BYTES: usize = 64 << 10;
 /// A query examines at most this many candidate positions for each requested message.
-pub(crate) const CANDIDATES_PER_MESSAGE: usize = 16;
+const CANDIDATES_PER_MESSAGE: usize = 16;
+
+/// The records that a query by key has found, and the log position before which there may be more.
+pub(crate) type KeyPage = (Vec<Bytes>, Option<u64>);
 
 /// One indexed key of one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -380,6 +384,11 @@ pub(crate) fn tag_key(prefix: JavaHash, tags: &[u8]) -> JavaHash {
 }
 
 impl KeyQuery<'_> {
+    /// The most index entries that the query examines in the local log, or in one object.
+    pub(crate) fn candidates_max(&self) -> usize {
+        self.max.saturating_mul(CANDIDATES_PER_MESSAGE).min(1 << 16)
+    }
+
     /// Whether the record matches the topic, time range and key. This check is needed because hashes collide.
     pub(crate) fn is_answered_by(&self, record: &Record<'_>) -> bool {
         let in_time = (self.begin_ms..=self.end_ms).contains(&record.store_timestamp);

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 use protocol::record::{Record, key_prefix};
 
-use crate::index::keys::{CANDIDATES_PER_MESSAGE, KeyKind, KeyQuery, mix, seconds, tag_key};
+use crate::index::keys::{KeyKind, KeyPage, KeyQuery, mix, seconds, tag_key};
 use crate::read::types::Access;
 use crate::shared::{Core, Store};
 
@@ -27,7 +27,7 @@ impl Store {
 }
 
 impl Core {
-    fn query(&self, query: &KeyQuery<'_>, before: u64) -> io::Result<(Vec<Bytes>, Option<u64>)> {
+    fn query(&self, query: &KeyQuery<'_>, before: u64) -> io::Result<KeyPage> {
         let (prefix, key) = (key_prefix(query.topic), query.key.as_bytes());
         let hash = match query.kind {
             KeyKind::Tags => tag_key(prefix, key),
@@ -35,10 +35,11 @@ impl Core {
         };
         let hash = mix(hash.for_index());
         let (from, to) = (seconds(query.begin_ms), seconds(query.end_ms));
-        let candidates = query.max.saturating_mul(CANDIDATES_PER_MESSAGE).min(1 << 16);
+        let candidates = query.candidates_max();
         let mut found = Vec::new();
-        let min_position = self.segments.min_position();
         let positions = self.keys.find(hash, (from, to), before, candidates)?;
+        // Retention deletes log files before their keys, so no key from this position on was missing above.
+        let min_position = self.segments.min_position();
         for &position in &positions {
             if found.len() >= query.max {
                 break;
@@ -53,9 +54,12 @@ impl Core {
                 found.push(bytes);
             }
         }
+        let mut stopped_at = None;
         if self.tier.is_some() && found.len() < query.max {
-            let max = query.max - found.len();
-            found.extend(self.remote_query(query, hash, before.min(min_position), max)?);
+            let (max, older) = (query.max - found.len(), before.min(min_position));
+            let (records, rest) = self.remote_query(query, hash, older, max)?;
+            found.extend(records);
+            stopped_at = rest;
         }
         let last = found.last().filter(|_| found.len() >= query.max);
         let last = last.and_then(|bytes| Record::decode(bytes).ok());
@@ -63,7 +67,7 @@ impl Core {
         let last_examined = positions.last().copied();
         let last_examined =
             last_examined.filter(|it| positions.len() >= candidates && *it >= min_position);
-        Ok((found, last_found.max(last_examined)))
+        Ok((found, last_found.max(last_examined).max(stopped_at)))
     }
 
     /// Whether the message is still in its queue, which is false if its topic was deleted later.

@@ -1,13 +1,13 @@
 //! Finding messages in the object store by time, by key, and by their position in the log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, BinaryHeap};
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::record::Record;
 
-use crate::index::keys::{CANDIDATES_PER_MESSAGE, KeyItem, KeyQuery};
+use crate::index::keys::{KeyItem, KeyPage, KeyQuery};
 use crate::log::segment::store_timestamp;
 use crate::queue::{Queue, QueueRef, Unit};
 use crate::read::types::Boundary;
@@ -211,15 +211,16 @@ impl Core {
         Ok(time.map(|time| (cached.offset.max(from), time)))
     }
 
-    /// Up to `max` messages with the key that start before the log position `before`, newest first.
+    /// Up to `max` messages with the key that start before the log position `before`, newest first. If the search has
+    /// examined too many other messages, it also returns the position at which it stopped.
     pub(crate) fn remote_query(
         &self,
         query: &KeyQuery<'_>,
         hash: u32,
         before: u64,
         max: usize,
-    ) -> io::Result<Vec<Bytes>> {
-        let Some(tier) = self.readable_tier() else { return Ok(Vec::new()) };
+    ) -> io::Result<KeyPage> {
+        let Some(tier) = self.readable_tier() else { return Ok(KeyPage::default()) };
         let entries: Vec<Entry> = {
             let catalog = tier.catalog.read();
             let queues = catalog.queues().filter(|(topic, ..)| ***topic == *query.topic);
@@ -234,59 +235,81 @@ impl Core {
         let _timed = (!entries.is_empty()).then(|| self.timed(tier, Search::ByKey, query.topic));
         let mut found = Vec::new();
         for entries in entries.chunks(PARALLEL_REQUESTS) {
-            let search = |entry: &Entry| self.query_object(tier, entry, query, hash, before, max);
-            found.extend(run_parallel(entries, search)?.into_iter().flatten());
-            if found.len() >= max {
-                break;
+            let search = |entry: &Entry| query_object(tier, entry, query, hash, before, max);
+            for (records, stopped_at) in run_parallel(entries, search)? {
+                found.extend(records);
+                if found.len() >= max || stopped_at.is_some() {
+                    found.truncate(max);
+                    return Ok((found, stopped_at));
+                }
             }
         }
-        found.truncate(max);
-        Ok(found)
+        Ok((found, None))
     }
+}
 
-    fn query_object(
-        &self,
-        tier: &Tier,
-        entry: &Entry,
-        query: &KeyQuery<'_>,
-        hash: u32,
-        before: u64,
-        max: usize,
-    ) -> io::Result<Vec<Bytes>> {
-        let index = tier.cached_index(entry)?;
-        if index.first_ms > query.end_ms {
-            return Ok(Vec::new());
-        }
-        let mut keys = Table::keys(tier, entry, &index);
-        let first = keys.first_key(KeyItem::new(hash, 0, query.begin_ms))?;
-        let last = KeyItem::new(hash, u64::MAX, query.end_ms);
-        let mut starts = Vec::new();
-        for number in first..keys.items {
-            let item = keys.key(number)?;
-            if item > last {
-                break;
-            }
-            starts.push(item.position);
-        }
-        // The entries are sorted by time and then by position, so duplicates are adjacent and the newest come last.
-        starts.dedup();
-        let mut found = Vec::new();
-        let mut candidates = max.saturating_mul(CANDIDATES_PER_MESSAGE);
-        for at in starts.into_iter().rev() {
-            let bytes = tier.record_at(entry, &index, at)?;
-            let Ok((record, _)) = Record::decode(&bytes) else { continue };
-            if record.physical_offset.cast_unsigned() >= before {
-                continue;
-            }
-            if candidates == 0 {
-                break;
-            }
-            candidates -= 1;
-            if query.is_answered_by(&record) && tier.is_kept(&record) {
-                found.push((record.physical_offset, bytes.clone()));
-            }
-        }
-        found.sort_by_key(|(position, _)| std::cmp::Reverse(*position));
-        Ok(found.into_iter().map(|(_, bytes)| bytes).take(max).collect())
+/// [`Core::remote_query`] for one object.
+fn query_object(
+    tier: &Tier,
+    entry: &Entry,
+    query: &KeyQuery<'_>,
+    hash: u32,
+    before: u64,
+    max: usize,
+) -> io::Result<KeyPage> {
+    let index = tier.cached_index(entry)?;
+    if index.first_ms > query.end_ms {
+        return Ok(KeyPage::default());
     }
+    let mut keys = Table::keys(tier, entry, &index);
+    let first = keys.first_key(KeyItem::new(hash, 0, query.begin_ms))?;
+    let last = KeyItem::new(hash, u64::MAX, query.end_ms);
+    let mut starts = Vec::new();
+    for number in first..keys.items {
+        let item = keys.key(number)?;
+        if item > last {
+            break;
+        }
+        starts.push(item.position);
+    }
+    starts.sort_unstable();
+    starts.dedup();
+    let read = |at: u64| -> io::Result<(u64, Bytes)> {
+        let bytes = tier.record_at(entry, &index, at)?;
+        let position = Record::decode(&bytes).map_or(0, |(record, _)| record.physical_offset);
+        Ok((position.cast_unsigned(), bytes))
+    };
+    // An object is sorted by queue, so only the records of one run are in log order. The runs are merged from their ends.
+    let run_of = |at: u64| index.runs.partition_point(|run| u64::from(run.start) <= at);
+    let mut heads = BinaryHeap::new();
+    for run in starts.chunk_by(|a, b| run_of(*a) == run_of(*b)) {
+        let (mut low, mut high, mut head) = (0, run.len(), None);
+        // Most runs lie before the position as a whole, so the search looks at the last record first.
+        let mut middle = high - 1;
+        while low < high {
+            let record = read(run[middle])?;
+            if record.0 < before {
+                (low, head) = (middle + 1, Some((record, &run[..middle])));
+            } else {
+                high = middle;
+            }
+            middle = low + (high - low) / 2;
+        }
+        heads.extend(head);
+    }
+    let (mut found, mut candidates) = (Vec::new(), query.candidates_max());
+    while let Some(((position, bytes), older)) = heads.pop() {
+        let is_wanted = |record: &Record<'_>| query.is_answered_by(record) && tier.is_kept(record);
+        if Record::decode(&bytes).is_ok_and(|(record, _)| is_wanted(&record)) {
+            found.push(bytes);
+        }
+        candidates = candidates.saturating_sub(1);
+        if found.len() >= max || candidates == 0 {
+            return Ok((found, Some(position)));
+        }
+        if let Some((at, older)) = older.split_last() {
+            heads.push((read(*at)?, older));
+        }
+    }
+    Ok((found, None))
 }

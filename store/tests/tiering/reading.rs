@@ -249,3 +249,37 @@ fn a_reader_of_one_queue_pays_for_its_neighbours_once() {
     let (_, bytes) = cost(&store, || read = consume(&store, &ends[..1]));
     assert!(bytes <= read + (8 << 20), "{bytes} for {read}");
 }
+
+#[test]
+fn pages_of_a_key_miss_no_message_of_any_queue() {
+    let (dir, remote) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = open_with(dir.path(), settings(remote.path()));
+    let mut random = StdRng::seed_from_u64(5);
+    let mut sent = Vec::new();
+    for number in 0..3000 {
+        // Both keys have the same hash, and all messages the same second.
+        let key = if number % 400 < 300 && random.random() { "Aa" } else { "BB" };
+        let (body, keys) = (format!("{number:0100}"), format!("KEYS\x01{key}\x02"));
+        let queue = store.queue("plums", random.random_range(0..4)).unwrap();
+        let mut batch = store::Batch::new();
+        store.push(&mut batch, queue, &message(body.as_bytes(), &[keys.as_bytes()])).unwrap();
+        store.append(&mut batch, NOW).unwrap();
+        sent.extend((key == "Aa").then_some(body));
+    }
+    upload(&store);
+    assert!(delete_local(&store) > 1);
+    sent.reverse();
+    for max in [1, 3, 64] {
+        let (topic, key, kind) = ("plums", "Aa", KeyKind::Any);
+        let query = KeyQuery { topic, key, kind, begin_ms: 0, end_ms: i64::MAX, max };
+        let (mut found, mut next) = (Vec::new(), Some(u64::MAX));
+        while let Some(before) = next {
+            let (page, rest) = store.query_before(&query, before).unwrap();
+            let page = page.iter().map(|bytes| Record::decode(bytes).unwrap().0);
+            let page = page.filter(|it| Some(it.physical_offset.cast_unsigned()) >= rest);
+            found.extend(page.map(|it| String::from_utf8(it.body.to_vec()).unwrap()));
+            next = rest;
+        }
+        assert!(found == sent, "pages of {max}: {} of {}", found.len(), sent.len());
+    }
+}
