@@ -48,7 +48,7 @@ use group::Group;
 use offsets::Poller;
 use placed::Placements;
 pub(crate) use position::translate;
-pub(crate) use reader::pull;
+pub(crate) use reader::read_queue;
 use round::{Mode, Round, concurrently};
 use statuses::Statuses;
 pub(crate) use statuses::{status, unread_warning};

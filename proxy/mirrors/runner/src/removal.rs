@@ -4,6 +4,7 @@
 //! `discovery` takes the queues back if their broker returns.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
@@ -52,17 +53,17 @@ pub(crate) async fn find(context: &Arc<Context>, topic: Option<&str>) -> worker:
 pub(crate) async fn describe(context: &Context, gauge: &Gauge, missing: &Missing) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (topic, links) in missing {
-        let mut brokers = BTreeMap::<&str, i64>::new();
+        let mut brokers = BTreeMap::<&str, Uncopied>::new();
         for link in links {
             let count = uncopied(context, gauge, link).await;
-            *brokers.entry(&link.source.broker).or_default() += count;
+            brokers.entry(&link.source.broker).or_default().add(count);
         }
         problems.extend(brokers.into_iter().map(|(broker, count)| Problem {
             kind: ProblemKind::Gap,
             topic: Some(topic.clone()),
             message: format!(
                 "the source no longer has the broker `{broker}` as a master; its uncopied messages of topic \
-                 `{topic}`, of which {count} are known, are left out unless it returns"
+                 `{topic}` are left out unless it returns: {count}"
             ),
             since_ms: clock::now_ms(),
         }));
@@ -73,24 +74,24 @@ pub(crate) async fn describe(context: &Context, gauge: &Gauge, missing: &Missing
 /// Returns a warning for each broker whose queues are left out.
 pub(crate) async fn warnings(context: &Context, gauge: &Gauge) -> Vec<String> {
     let topics = context.topics();
-    let mut brokers = BTreeMap::<&str, (Vec<String>, i64)>::new();
+    let mut brokers = BTreeMap::<&str, (Vec<String>, Uncopied)>::new();
     for topic in topics.values() {
         for link in &topic.removed {
             // A topic that still has queues on the broker has only shrunk there, which `discovery` reports.
             if topic.links.iter().all(|own| own.source.broker != link.source.broker) {
                 let messages = uncopied(context, gauge, link).await;
                 let (names, count) = brokers.entry(&link.source.broker).or_default();
-                *count += messages;
+                count.add(messages);
                 if names.last() != Some(&topic.name) {
                     names.push(topic.name.clone());
                 }
             }
         }
     }
-    let warning = |(broker, (names, count)): (&str, (Vec<String>, i64))| {
+    let warning = |(broker, (names, count)): (&str, (Vec<String>, Uncopied))| {
         format!(
-            "The source broker `{broker}` was skipped. Its last messages of {} were not copied: {count} that are known, \
-             and any that it stored after its last answer.",
+            "The source broker `{broker}` was skipped. Its last messages of {} were not copied: {count}, and any \
+             that it stored after its last answer.",
             list(&names)
         )
     };
@@ -98,9 +99,51 @@ pub(crate) async fn warnings(context: &Context, gauge: &Gauge) -> Vec<String> {
 }
 
 /// The number of messages between the checkpoint of a queue and its last known end.
-async fn uncopied(context: &Context, gauge: &Gauge, link: &Link) -> i64 {
-    let Ok(slot) = Box::pin(Slot::read(context, link)).await else { return 0 };
-    let checkpoint = slot.checkpoint.unwrap_or_default();
+async fn uncopied(context: &Context, gauge: &Gauge, link: &Link) -> worker::Result<i64> {
+    let checkpoint = Box::pin(Slot::read(context, link)).await?.checkpoint.unwrap_or_default();
     let end = gauge.with(|known| known.queues.get(&link.source).map_or(0, |it| it.end));
-    (end.max(checkpoint.source_end) - checkpoint.next).max(0)
+    Ok((end.max(checkpoint.source_end) - checkpoint.next).max(0))
+}
+
+/// The sum of [`uncopied`] over several queues.
+#[derive(Debug, Default)]
+struct Uncopied {
+    known: i64,
+    /// The reason why a queue is missing from the sum.
+    failure: Option<worker::Error>,
+}
+
+impl Uncopied {
+    fn add(&mut self, count: worker::Result<i64>) {
+        match count {
+            Ok(count) => self.known += count,
+            Err(error) => self.failure = Some(error),
+        }
+    }
+}
+
+impl fmt::Display for Uncopied {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} that are known", self.known)?;
+        match &self.failure {
+            Some(error) => write!(out, ", those of queues that cannot be counted ({error})"),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_says_that_a_queue_could_not_be_counted() {
+        let mut sum = Uncopied::default();
+        sum.add(Ok(2));
+        assert_eq!(sum.to_string(), "2 that are known");
+        sum.add(Err("no answer".into()));
+        sum.add(Ok(3));
+        let expected = "5 that are known, those of queues that cannot be counted (no answer)";
+        assert_eq!(sum.to_string(), expected);
+    }
 }

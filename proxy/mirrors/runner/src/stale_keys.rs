@@ -9,14 +9,15 @@ use backend::Failed;
 use futures_util::{StreamExt as _, stream};
 use mirror::map::is_of_group;
 use mirror::mark::Mark;
+use protocol::attributes::CLEANUP_POLICY;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use remoting::clock;
-use worker::{Queue, topics};
+use worker::Queue;
 
 use crate::checkpoints;
 use crate::context::{Context, Topic};
-use crate::groups::pull;
+use crate::groups::read_queue;
 use crate::site::{Site, unless_denied};
 use crate::wording::{NAMES_MAX, list};
 
@@ -29,7 +30,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 100;
 /// A promotion that needs longer for the comparison reports the last one.
 const SWITCH_TIME: Duration = Duration::from_secs(4);
-const READ_MESSAGES: i64 = 1024;
 const TOPICS_AT_ONCE: usize = 16;
 /// The memory for the keys of one topic, and that of one key besides its text.
 const KEYS_BYTES_MAX: usize = 64 << 20;
@@ -65,8 +65,15 @@ pub(crate) async fn warnings(context: &Context, with_source: bool) -> Vec<String
              expired at the source since the last comparison."
         ));
     }
-    let stored = load(context).await.unwrap_or_default().into_iter();
-    warnings.extend(stored.filter(|it| topics.contains_key(&it.0)).map(|it| it.1));
+    match load(context).await {
+        Ok(stored) => {
+            warnings.extend(stored.into_iter().filter(|it| topics.contains_key(&it.0)).map(|it| it.1));
+        }
+        Err(error) => warnings.push(format!(
+            "The last comparison of compacted topics cannot be read ({error}). The target may have keys that the \
+             source has deleted."
+        )),
+    }
     warnings
 }
 
@@ -121,7 +128,7 @@ async fn is_compacted(context: &Context, topic: &Topic) -> worker::Result<bool> 
         config => config.map_err(|it| context.target.describe(&it))?,
     };
     Ok(config
-        .is_some_and(|it| it.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION")))
+        .is_some_and(|it| it.attributes.get(CLEANUP_POLICY).is_some_and(|it| it == "COMPACTION")))
 }
 
 /// The target is read first, so that a key which is copied meanwhile does not count.
@@ -170,15 +177,9 @@ async fn read(
     queue: &Queue,
     see: &mut (dyn FnMut(&str, &Record<'_>) + Send),
 ) -> worker::Result<bool> {
-    let mut offset = 0;
-    loop {
-        let pulled = unless_denied(pull(site, queue, offset, READ_MESSAGES).await);
-        let Some(pulled) = pulled.map_err(|it| site.describe(&it))? else { return Ok(false) };
-        let Ok(records) = pulled else { return Ok(true) };
-        offset += 1;
-        for record in topics::decode(&records) {
-            offset = offset.max(record.queue_offset + 1);
-            see(properties::get_str(record.properties, name::KEYS).unwrap_or_default(), &record);
-        }
-    }
+    let mut see = |record: &Record<'_>| {
+        see(properties::get_str(record.properties, name::KEYS).unwrap_or_default(), record);
+    };
+    let outcome = unless_denied(read_queue(site, queue, &mut see).await);
+    Ok(outcome.map_err(|it| site.describe(&it))?.is_some())
 }

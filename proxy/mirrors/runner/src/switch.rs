@@ -140,8 +140,12 @@ async fn set_groups(
     // A promotion has this warning from its last discovery.
     report.warnings.extend(discovery::unmatched(context).filter(|_| report.is_failover));
     if report.is_failover {
-        let lost = Box::pin(lost_copies::warnings(context)).await.unwrap_or_default();
-        report.warnings.extend(lost.into_values());
+        match Box::pin(lost_copies::warnings(context)).await {
+            Ok(lost) => report.warnings.extend(lost.into_values()),
+            Err(error) => report.warnings.push(format!(
+                "The target's topics could not be checked for deleted copies: {error}."
+            )),
+        }
     }
     report.groups.sort_by_key(|group| group.note.is_none());
     report.groups.truncate(GROUPS_MAX);

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use worker::{Commit, Output, Queue, topics};
 
 use super::offsets::committed;
-use super::reader::pull;
+use super::reader::{pull, read_queue};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
 use crate::copy::{rename, send_run};
@@ -266,18 +266,11 @@ impl Pass<'_> {
         let (site, topics, mut all) = (&self.context.target, self.context.topics(), HashSet::new());
         let topic = topics.values().find(|it| it.links.contains(self.link));
         let links: Vec<&Link> = topic.map(|it| it.all_links().collect()).unwrap_or_default();
+        let mut add = |record: &Record<'_>| {
+            all.insert(identity(record));
+        };
         for link in links {
-            let mut offset = 0;
-            while let Ok(bytes) = pull(site, &link.target, offset, READ_MESSAGES)
-                .await
-                .map_err(|it| site.describe(&it))?
-            {
-                offset += 1;
-                for record in topics::decode(&bytes) {
-                    offset = offset.max(record.queue_offset + 1);
-                    all.insert(identity(&record));
-                }
-            }
+            read_queue(site, &link.target, &mut add).await.map_err(|it| site.describe(&it))?;
         }
         Ok(all)
     }

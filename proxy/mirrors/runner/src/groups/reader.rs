@@ -20,6 +20,9 @@ use super::round::Round;
 use crate::context::Link;
 use crate::site::{Site, TIMEOUT};
 
+/// The size of a page in [`read_queue`].
+const READ_MESSAGES: i64 = 1024;
+
 pub(super) struct LinkReader<'a> {
     pub(super) round: &'a Round<'a>,
     pub(super) link: &'a Link,
@@ -101,8 +104,25 @@ impl LinkReader<'_> {
     }
 }
 
+/// Passes each message of a queue to `see`.
+pub(crate) async fn read_queue(
+    site: &Site,
+    queue: &Queue,
+    see: &mut (dyn FnMut(&Record<'_>) + Send),
+) -> Result<(), Failed> {
+    let mut offset = 0;
+    while let Ok(records) = pull(site, queue, offset, READ_MESSAGES).await? {
+        offset += 1;
+        for record in topics::decode(&records) {
+            offset = offset.max(record.queue_offset + 1);
+            see(&record);
+        }
+    }
+    Ok(())
+}
+
 /// Returns the records of the first messages at or after `offset`, or else the end of the queue.
-pub(crate) async fn pull(
+pub(super) async fn pull(
     site: &Site,
     queue: &Queue,
     mut offset: i64,

@@ -158,14 +158,16 @@ impl<'a> Drain<'a> {
         let describe =
             |it| format!("Transactions that are committed after the switch are not copied: {it}.");
         self.warnings.extend(open.into_iter().map(describe));
-        let consumers = groups::active_at_source(self.context).await.unwrap_or_default();
-        self.warnings.extend((!consumers.is_empty()).then(|| {
-            format!(
-                "Consumers of {} are still connected to the source. The messages that they consume there from now on \
-                 are repeated at the target.",
-                list(&consumers)
-            )
-        }));
+        let consumers = match groups::active_at_source(self.context).await {
+            Ok(groups) if groups.is_empty() => return Ok(Vec::new()),
+            Ok(groups) => {
+                format!("Consumers of {} are still connected to the source", list(&groups))
+            }
+            Err(error) => format!("Consumers may still be connected to the source ({error})"),
+        };
+        self.warnings.push(format!(
+            "{consumers}. The messages that they consume there from now on are repeated at the target."
+        ));
         Ok(Vec::new())
     }
 
