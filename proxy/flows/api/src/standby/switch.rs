@@ -5,7 +5,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use mirror_runner::Standby;
 use protocol::flows::dead_letter_topic;
 use tracing::warn;
-use worker::Result;
+use worker::{Result, topics};
 
 use super::FLOWS_AT_ONCE;
 use super::pair::{Pair, Sites};
@@ -172,11 +172,14 @@ async fn install(
     snapshot: &mut Snapshot,
     role: Option<Role>,
 ) -> Result<()> {
-    let runner = sites.flows.runner.in_cluster(sites.standby.target()?);
+    let backend = sites.standby.target()?;
+    let runner = sites.flows.runner.in_cluster(backend.clone());
     // A retirement at the target may have replaced queues before or after the snapshot.
     for (source, target, former) in sites.standby.targets(&sites.inputs(&flow.plan)).await? {
         let Some(known) = snapshot.translation(&source).cloned() else { continue };
         let former = former.filter(|it| !flow.identity.retired.contains(&it.broker));
+        // A translation names a queue of a static topic after its first broker group, and the mirror may name a later one.
+        let target = Box::pin(topics::name_of(&backend, &target)).await?;
         let present = match known.target() == target {
             true => known.clone(),
             false => runner.floor(flow, &target).await?,

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::properties::{self, name};
+use protocol::reply::ReplyCode;
+use tracing::warn;
 use worker::{Queue, offsets, topics};
 
 use super::snapshot::{SHUFFLE, Saved, Snapshot, Translation};
@@ -126,10 +128,7 @@ async fn install_task(
             (Some((source, offset)), Some(translation)) => {
                 let (cluster, target) = (task.cluster(), translation.target());
                 work.positions = vec![cluster.position(&target, translation.offset).await?];
-                // Until the task has run, only this offset keeps a retirement from removing the queue.
-                let _ = task
-                    .commit_offset(&task.instance.source.group, translation.offset.max(0))
-                    .await;
+                show_position(task, translation.offset.max(0)).await?;
                 let end = offsets::max(&*cluster.backend()?, &target).await?;
                 work.inherited = Some(Inherited {
                     site: site.to_owned(),
@@ -145,6 +144,19 @@ async fn install_task(
         }
     }
     Ok(store.commit(task, Batch { work, state, drafts }).await?)
+}
+
+/// Until the task has run, only the offset of its group keeps a retirement from removing the queue. A deleted topic needs
+/// no offset, and a missing permission must not block a failover.
+async fn show_position(task: &Task, offset: i64) -> worker::Result<()> {
+    let group = &task.instance.source.group;
+    let Err(failed) = task.commit_offset(group, offset).await else { return Ok(()) };
+    if task.cluster().is_denied(&failed) {
+        warn!(group, %failed, "cannot commit the offset at which a flow continues");
+    } else if !failed.has_code(ReplyCode::TopicNotExist) {
+        return Err(format!("cannot commit an offset of the group `{group}`: {failed}").into());
+    }
+    Ok(())
 }
 
 /// Moves a reader of the outbox past the messages that an earlier switch has given to another site.
