@@ -182,7 +182,8 @@ impl Rows {
                     (Handling::Move, &Vec::from_iter(kinds).join(", ")),
                 );
             } else {
-                let detail = "it moves when it has no open transaction, unless the target has a topic with this name";
+                let detail = "it moves when it has no open transaction, unless the target has a topic with this name; \
+                              its consumers may receive some values again";
                 self.add(DependentKind::CompactedTopic, topic, None, (Handling::Move, detail));
             }
         }

@@ -144,8 +144,8 @@ pub(crate) async fn test(source: &Site, broker: &str) -> worker::Result<String> 
 
 fn refusal(source: &Site, failed: &Failed) -> String {
     format!(
-        "the site `{}` does not register the mirror ({failed}), so a retirement or a purge there does not wait for it; \
-         the mirror's user needs Sub for the topics and for the group `{}`",
+        "the site `{}` does not register the mirror ({failed}), so a retirement or a purge there does not wait for it, \
+         and it copies the messages that a retirement moves a second time; the mirror's user needs Sub for the topics and for the group `{}`",
         source.name(),
         source.reader_group()
     )
