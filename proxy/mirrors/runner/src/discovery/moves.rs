@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use backend::Failed;
 use futures_util::future::join_all;
 use mirror::map::{Place, QueueMap};
 use mirror::mark::Mark;
 use protocol::attributes::CLEANUP_POLICY;
+use protocol::reply::ReplyCode;
 use worker::{Queue, topics};
 
 use super::catalog::Found;
@@ -71,7 +73,10 @@ pub(super) async fn follow(
     let brokers: BTreeSet<String> =
         readable.iter().filter(is_doubtful).map(|it| it.0.clone()).collect();
     for broker in brokers {
-        let settled_ms = match open.contains_key(&broker) && !map.retired.contains_key(&broker) {
+        // A retired group looks open if it was switched off while the catalog was read.
+        let was_retired = map.retired.contains_key(&broker)
+            || context.topics().values().any(|it| it.retirements.contains_key(&broker));
+        let settled_ms = match open.contains_key(&broker) && !was_retired {
             true => 0,
             false => settled_ms(context, &broker, map).await?,
         };
@@ -93,10 +98,19 @@ pub(super) async fn follow(
 
 /// Returns 0 unless a retirement has settled the group. A group that refuses the mirror never waits for it.
 async fn settled_ms(context: &Context, broker: &str, map: &QueueMap) -> worker::Result<i64> {
-    match registration::exchange(&context.source, broker, registration::unchanged(context)).await {
-        Ok(answer) => Ok(answer.map_or(0, |it| it.settled_ms)),
-        // The group may have been switched off a moment ago.
-        Err(_) => Ok(map.retired.get(broker).map_or(0, |it| it.settled_ms)),
+    let source = &context.source;
+    let failed =
+        match registration::exchange(source, broker, registration::unchanged(context)).await {
+            Ok(answer) => return Ok(answer.map_or(0, |it| it.settled_ms)),
+            Err(failed) => failed,
+        };
+    let is_refusal =
+        matches!(failed, Failed::Refused { .. }) && !failed.has_code(ReplyCode::BrokerNotExist);
+    // The group may have been switched off a moment ago. A promotion would wait for its queues if they were mapped now.
+    match map.retired.get(broker) {
+        Some(retired) => Ok(retired.settled_ms),
+        None if is_refusal => Ok(0),
+        None => Err(source.describe(&failed)),
     }
 }
 
