@@ -104,7 +104,9 @@ fn a_source_broker_that_was_removed_can_be_skipped() {
 
     skip(&mut a);
     let report = b.ok("mirror promote m --yes --ignore-clients", "");
-    assert!(report.contains("`broker-b` was skipped. Its last messages of `orders`"), "{report}");
+    // The warning also names the retry topic of the group.
+    let warning = report.lines().find(|it| it.contains("`broker-b` was skipped"));
+    assert!(warning.is_some_and(|it| it.contains("`orders` were not copied")), "{report}");
     assert_eq!(b.texts("orders"), [vec!["first"], vec!["first", "returned"]]);
     assert_eq!(b.offset("shop", "orders", 1), Some(1));
 }
