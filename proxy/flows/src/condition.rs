@@ -1,10 +1,11 @@
 //! The filter of a `filter` step, of a target's `when`, and of a window's `until`.
 
-use events::event::Event;
 use events::filter::{Filter, FilterError, Language};
 use events::matcher::Matcher;
 
+use crate::error::Failure;
 use crate::field::{Checked, Field};
+use crate::path::View;
 
 const LANGUAGES: [(&str, Language); 4] = [
     ("pattern", Language::Pattern),
@@ -48,10 +49,10 @@ impl Condition {
         }
     }
 
-    pub(crate) fn matches(&self, event: &Event) -> bool {
-        match self {
-            Self::Pattern(matcher) => !matcher.matches(event).is_empty(),
-            Self::Expression(filter) => filter.matches(event),
-        }
+    pub(crate) fn matches(&self, view: &View<'_>) -> Result<bool, Failure> {
+        Ok(match self {
+            Self::Pattern(matcher) => !matcher.matches(view.event).is_empty(),
+            Self::Expression(filter) => filter.matches(view.event),
+        })
     }
 }

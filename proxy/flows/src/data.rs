@@ -47,3 +47,13 @@ pub(crate) fn replaced(event: &Event, value: Found<'_>) -> Event {
 pub(crate) fn derived_id(id: &str, index: usize) -> String {
     format!("{id}-{}", index + 1)
 }
+
+/// Whether an event stands for the deletion of its key in a compacted topic, which is a message with a key and no body.
+pub(crate) fn is_deletion(event: &Event) -> bool {
+    event.data.as_ref().is_none_or(|data| data.is_empty()) && message_key(event).is_some()
+}
+
+/// The key of the message that has carried an event.
+pub(crate) fn message_key(event: &Event) -> Option<&str> {
+    event.attribute("keys")
+}

@@ -272,11 +272,12 @@ impl Stage {
         outputs: &mut Outputs,
     ) -> Result<Option<usize>, Failure> {
         let targets = self.plan.targets().iter().enumerate();
-        let matched = targets.clone().fold(0_u32, |bits, (index, target)| {
-            let matches =
-                matches!(&target.when, When::Matches(condition) if condition.matches(event));
-            bits | u32::from(matches) << index
-        });
+        let (view, mut matched) = (View::new(event), 0_u32);
+        for (index, target) in targets.clone() {
+            if let When::Matches(condition) = &target.when {
+                matched |= u32::from(condition.matches(&view)?) << index;
+            }
+        }
         let mut last_unedited = None;
         for (index, target) in targets {
             let is_selected = match target.when {

@@ -122,7 +122,7 @@ impl Step {
         services: &impl Services,
     ) -> Result<Outcome, Failure> {
         Ok(match &self.action {
-            Action::Filter(condition) if condition.matches(event) => Outcome::Keep,
+            Action::Filter(condition) if condition.matches(&View::new(event))? => Outcome::Keep,
             Action::Filter(_) => Outcome::Drop,
             Action::Edits(edits) => Outcome::Replace(edits.apply(event)?),
             Action::Map(expression) => {

@@ -102,7 +102,7 @@ impl StatefulStep for Window {
         let original = keeps_event.then(|| payload::encode_event(view.event, stamp));
         let sample = Sample {
             id: &view.event.id,
-            closes: self.until.as_ref().is_some_and(|until| until.matches(view.event)),
+            closes: self.until.as_ref().map_or(Ok(false), |until| until.matches(view))?,
             values: json.iter().map(Option::as_deref).collect(),
             original: original.as_deref(),
         };
