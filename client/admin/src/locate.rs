@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use protocol::body::{MessageQueue, TopicRouteData};
 use protocol::fields::Fields;
 use protocol::header::query::{QueryMessage, ViewMessage};
+use protocol::header::send::ReadKey;
 use protocol::properties::name as property;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -105,6 +106,23 @@ impl Admin {
         let found = answers.into_iter().flatten().flatten();
         let newest = found.max_by_key(|it| (it.message.topic == topic, it.message.store_timestamp));
         newest.ok_or_else(|| error.unwrap_or_else(missing))
+    }
+
+    /// Reads the newest message of a key in a compacted topic.
+    pub async fn locate_value(&self, topic: &str, key: &str) -> Result<Located, Error> {
+        let route = self.cluster.route(topic).await.map_err(Error::without_route_remark)?;
+        let request = ReadKey { broker_name: None, topic: topic.to_owned(), key: key.to_owned() };
+        for broker in brokers_of(&route) {
+            let asked = self.cluster.ask(&broker.address, &request).await;
+            let (_, reply) =
+                asked.map_err(|it| it.with_upgrade_advice("read the value of a key"))?;
+            let found =
+                decode_some(&reply.body).map_err(|it| Error::unreadable(&broker.address, it))?;
+            if let Some(message) = found.into_iter().next() {
+                return Ok(Located { broker, message });
+            }
+        }
+        Err(Error::NotFound(format!("the topic `{topic}` has no value for the key `{key}`")))
     }
 }
 

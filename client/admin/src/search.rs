@@ -18,6 +18,8 @@ use crate::query::{MessageQuery, broker_at};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector<'a> {
     Key(&'a str),
+    /// The newest message of a key in a compacted topic.
+    Value(&'a str),
     /// A unique id, an offset id or a position.
     Id(&'a str),
     /// The messages from this offset on, on each broker that has a queue with this number.
@@ -65,6 +67,7 @@ impl Admin {
             Selector::Key(key) => {
                 cluster.find(&MessageQuery { max, ..MessageQuery::new(topic, key) }).await?
             }
+            Selector::Value(key) => vec![self.locate_value(topic, key).await?.message],
             Selector::Id(id) => vec![self.locate_message(topic, id).await?.message],
             Selector::Offset { queue, offset } => {
                 read_from(cluster, topic, queue, offset, max).await?

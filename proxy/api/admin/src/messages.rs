@@ -40,6 +40,8 @@ fn message_routes(state: Arc<State>) -> Table {
     routes.get("/v1/topics/{topic}/messages/{id}", "Show a message", message_permission(), browse::show);
     routes.get("/v1/topics/{topic}/messages/{id}/body", "Download the body of a message", message_permission(), browse::body);
     routes.get("/v1/topics/{topic}/messages/{id}/trace", "Trace a message through groups, rules and flows", message_permission(), trace::trace);
+    routes.get("/v1/topics/{topic}/keys/{key}", "Show the newest message of a key in a compacted topic", read(), browse::value)
+        .id("getKeyValue");
     routes.get("/v1/topics/{topic}/tail", "Follow the new messages of a topic", read(), tail::tail);
     routes.get("/v1/topics/{topic}/export", "Export the messages of a topic", read(), browse::export);
     routes.get("/v1/archives/{archive}/messages", "Search the messages of an archive, newest first", archives::permission(), archives::search)

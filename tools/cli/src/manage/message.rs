@@ -36,6 +36,16 @@ impl Args {
 enum Command {
     /// Find messages by key, id or offset
     Find(Find),
+    /// Show the current value of a key in a compacted topic
+    Value {
+        /// Compacted topic to read
+        #[arg(add = ArgValueCompleter::new(complete::topics))]
+        topic: String,
+        /// Key of the value
+        key: String,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Show which groups have consumed a message
     Track {
         /// Topic of the message
@@ -90,6 +100,9 @@ pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
         Command::Find(args) => {
             Ok(args.common.run(out, async |admin| find(admin, &args).await).await?)
         }
+        Command::Value { topic, key, common } => Ok(common
+            .run(out, async |admin| show(admin, &topic, Selector::Value(&key), 1).await)
+            .await?),
         Command::Track { topic, id, common } => {
             Ok(common.run(out, async |admin| track(admin, &topic, &id).await).await?)
         }
@@ -104,7 +117,16 @@ async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
             Selector::Offset { queue: args.queue, offset: offset.unwrap_or_default() }
         }
     };
-    let found = admin.find_messages(&args.topic, selector, args.limit).await?;
+    show(admin, &args.topic, selector, args.limit).await
+}
+
+async fn show(
+    admin: &Admin,
+    topic: &str,
+    selector: Selector<'_>,
+    limit: i32,
+) -> Result<Output, Failure> {
+    let found = admin.find_messages(topic, selector, limit).await?;
     Ok(Output::table("stored queue offset id tag keys body | properties", &found))
 }
 

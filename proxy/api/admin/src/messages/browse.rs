@@ -130,6 +130,16 @@ fn page_of_one(located: Option<&Located>, filter: &Filter, view: &View) -> Messa
 
 pub(crate) async fn show(state: Arc<State>, call: Call) -> Result<Json<Message>> {
     let located = state.message(&call).await?;
+    whole(&state, &call, located).await
+}
+
+pub(crate) async fn value(state: Arc<State>, call: Call) -> Result<Json<Message>> {
+    let located =
+        state.context.admin()?.locate_value(call.param("topic"), call.param("key")).await?;
+    whole(&state, &call, located).await
+}
+
+async fn whole(state: &State, call: &Call, located: Located) -> Result<Json<Message>> {
     let view = View::WHOLE.decoding(state.formats(call.param("topic"), &call.caller).await);
     let shown = spawn_blocking(move || view.of_located(&located)).await;
     shown.map(Json).map_err(|error| Error::unavailable(error.to_string()))
