@@ -308,6 +308,9 @@ pub struct Failure {
     /// Whether the event was too large to be stored whole. A redrive cannot process such a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
+    /// Whether the sliding windows that were still open have counted the event. A redrive leaves such a dead letter.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub partly_counted: bool,
 }
 
 impl Failure {
@@ -357,6 +360,10 @@ pub struct FlowLosses {
 #[schemars(!default)]
 pub struct FlowRedrive {
     pub redriven: u64,
+    /// The number of dead letters that the redrive has stored again. Steps after a stateful one can add more.
+    pub failed: u64,
+    /// The number of those that are late for their stateful step.
+    pub late: u64,
     /// In a dry run, the data that the redriven events would overwrite.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<String>,

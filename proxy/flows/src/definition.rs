@@ -20,8 +20,17 @@ const NAME_BYTES_MAX: usize = 64;
 pub struct Definition {
     /// A copy of the field `name`.
     pub name: String,
+    /// The aggregates that were added to windows with state, in the order of their addition. It is stored beside the
+    /// definition, because it gives each aggregate its place in the state.
+    pub added: Vec<AddedField>,
     root: Node,
 }
+
+/// The number of a stateful step, counted from 0 among these steps, and the name of one of its `fields`.
+pub type AddedField = (usize, String);
+
+/// The kinds of steps that begin a stage.
+pub const STATEFUL_KINDS: [&str; 4] = ["dedupe", "window", "join", "state"];
 
 impl Definition {
     pub fn from_node(root: Node) -> Result<Self, DefinitionError> {
@@ -38,7 +47,7 @@ impl Definition {
                  names"
             )));
         }
-        Ok(Self { name, root })
+        Ok(Self { name, added: Vec::new(), root })
     }
 
     /// Reads JSON without rounding its numbers.
@@ -52,6 +61,27 @@ impl Definition {
 
     pub fn node(&self) -> &Node {
         &self.root
+    }
+
+    /// This definition as the successor of `old`, with the aggregates that only this one has.
+    pub fn succeeding(&self, old: &Self) -> Self {
+        let mut added = old.added.clone();
+        for (step, (new, old)) in self.aggregates().into_iter().zip(old.aggregates()).enumerate() {
+            let names = new.into_iter().filter(|name| !old.contains(name));
+            added.extend(names.map(|name| (step, name.to_owned())));
+        }
+        Self { added, ..self.clone() }
+    }
+
+    /// The names in the `fields` of each stateful step.
+    fn aggregates(&self) -> Vec<Vec<&str>> {
+        let steps = Field::root(&self.root).optional("steps", Field::items).ok().flatten();
+        let stateful = steps.into_iter().flatten().filter_map(|step| {
+            let settings = STATEFUL_KINDS.iter().find_map(|kind| step.get(kind))?;
+            let fields = settings.optional("fields", Field::entries).ok().flatten();
+            Some(fields.into_iter().flatten().map(|(name, _)| name).collect())
+        });
+        stateful.collect()
     }
 
     /// Creates the error for a field such as `targets[0].config.url`. If the field does not exist, the error has the

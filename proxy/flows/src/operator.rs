@@ -6,30 +6,74 @@ use events::event::Event;
 use flow_state::Stamp;
 
 use crate::error::Failure;
+use crate::output::{Cause, Outputs};
 use crate::path::View;
 
-/// A compiled `dedupe`, `window` or `state` step.
+/// A compiled `dedupe`, `join`, `window` or `state` step.
 pub(crate) trait StatefulStep: Debug + Send + Sync {
     /// A hash of the settings that give stored state its meaning. It is the same in every release.
     fn fingerprint(&self) -> u64;
 
-    /// Whether the step runs JavaScript.
-    fn uses_functions(&self) -> bool;
+    /// Whether the step can continue with the state of a step that had this fingerprint.
+    fn continues(&self, fingerprint: u64) -> bool {
+        fingerprint == self.fingerprint()
+    }
+
+    fn facts(&self) -> Facts;
+
+    /// The parts that an event has in the step, or `None` if the step ignores it.
+    fn select(&self, _event: &View<'_>) -> Result<Option<Selection>, Failure> {
+        Ok(Some(Selection::default()))
+    }
 
     /// Whether an event is too late for this step. It then becomes a dead letter instead of a shuffle record.
     fn is_late(&self, stamp: &Stamp) -> bool;
 
-    /// Computes the key and the payload of the shuffle record for an event. This runs in the stage before the step.
-    /// With `keeps_event`, the payload contains the whole event even if the step uses only a part of it.
+    /// Appends the shuffle records of an event. This runs in the stage before the step.
     fn shuffle(
         &self,
         event: &View<'_>,
+        selection: Selection,
         stamp: &Stamp,
-        keeps_event: bool,
-    ) -> Result<(Vec<u8>, Vec<u8>), Failure>;
+        outputs: &mut Outputs,
+    ) -> Result<(), Failure>;
 
     /// Creates the empty state of one task. `flow` is the name of the flow, and `step` counts from 1.
     fn start(&self, flow: &str, step: usize) -> Result<Box<dyn Operator>, Failure>;
+}
+
+/// The properties of a stateful step that concern the flow around it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Facts {
+    /// Whether the step runs JavaScript.
+    pub(crate) uses_functions: bool,
+    /// Whether the step has timers, although its definition leaves `order` at the default.
+    pub(crate) lacks_order: bool,
+    pub(crate) is_total: bool,
+    pub(crate) has_table: bool,
+    /// How far the times in a result can be before the watermark that causes it.
+    pub(crate) reach_ms: i64,
+    pub(crate) retention: Option<Retention>,
+}
+
+/// How long a step keeps something of each event.
+#[derive(Debug, Clone, Copy)]
+pub struct Retention {
+    pub period_ms: i64,
+    /// The state for each event, besides the event itself if that is kept.
+    pub bytes: u64,
+    pub keeps_events: bool,
+}
+
+/// The way in which a stateful step uses an event.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Selection {
+    pub(crate) is_left: bool,
+    pub(crate) is_right: bool,
+    /// Whether the store time replaces a missing event time.
+    pub(crate) is_time_optional: bool,
+    /// Whether the payload should contain the whole event even if the step uses only a part of it.
+    pub(crate) keeps_event: bool,
 }
 
 /// A result of a stateful step.
@@ -37,8 +81,8 @@ pub(crate) trait StatefulStep: Debug + Send + Sync {
 pub enum Emitted {
     /// An event for the following steps. Its id is deterministic.
     Event { event: Event, stamp: Stamp },
-    /// A dead letter. The state of the key is unchanged.
-    Failed { event: Event, failure: Failure, stamp: Stamp, late: bool },
+    /// A dead letter.
+    Failed { event: Event, failure: Failure, stamp: Stamp, cause: Cause },
 }
 
 /// The state of one stateful step in one task.
@@ -74,6 +118,9 @@ pub trait Operator {
 
     /// The memory that the state uses.
     fn state_bytes(&self) -> usize;
+
+    /// The part of [`Self::state_bytes`] for events that wait for the watermark.
+    fn waiting_bytes(&self) -> usize;
 
     /// Describes at most `count` keys that begin with `prefix`, each as a JSON object.
     fn keys(&self, prefix: &str, count: usize) -> Vec<String>;

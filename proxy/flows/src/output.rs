@@ -1,6 +1,7 @@
 //! The inputs and outputs of a stage.
 
 use events::event::Event;
+use flow_state::Stamp;
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each event")]
@@ -40,6 +41,12 @@ pub enum Output {
 
 pub type Outputs = Vec<Output>;
 
+impl Output {
+    pub(crate) fn shuffle(key: Vec<u8>, stamp: &Stamp, payload: Vec<u8>) -> Self {
+        Self::Shuffle { key, time_ms: stamp.time_ms, payload }
+    }
+}
+
 /// An event that a step could not process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dead {
@@ -65,6 +72,8 @@ pub enum Cause {
     Error,
     /// The event time is before the watermark.
     Late,
+    /// Some of the sliding windows of the event have closed. The others count it.
+    PartlyLate,
     /// The event time is more than an hour after the store time.
     Future,
 }

@@ -3,11 +3,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use events::event::Event;
+use events::rule::Start;
+
 use crate::definition::{DEFINITION_BYTES_MAX, Definition};
 use crate::error::DefinitionError;
 use crate::field::{Checked, Field};
+use crate::operator::{Facts, Retention};
 use crate::options::Options;
 use crate::outline::Outline;
+use crate::path::View;
 use crate::source::Source;
 use crate::steps::{Action, Step};
 use crate::target::{self, Target};
@@ -96,6 +101,52 @@ impl Plan {
         self.steps().iter().filter_map(Step::stateful).map(|step| step.fingerprint()).collect()
     }
 
+    /// Whether the flow can continue with the state of a flow that had these fingerprints.
+    pub fn continues(&self, fingerprints: &[u64]) -> bool {
+        let mut steps = self.steps().iter().filter_map(Step::stateful).zip(fingerprints);
+        fingerprints.len() == self.0.stateful.len() && steps.all(|(step, it)| step.continues(*it))
+    }
+
+    /// The settings that are valid, but probably give other results than the user expects.
+    pub fn warnings(&self) -> Vec<String> {
+        let (source, mut warnings) = (self.source(), Vec::new());
+        let misses_rows = source.outside.is_none() && source.start != Start::Earliest;
+        for (step, facts) in self.facts() {
+            if facts.lacks_order {
+                warnings.push(format!(
+                    "step {step} has timers but no `order`, so it sees a backlog out of order, and a timer can fire \
+                     although the event that clears it has arrived; set `order: time`, or `order: arrival` to keep this"
+                ));
+            }
+            if facts.has_table && misses_rows {
+                warnings.push(format!(
+                    "the table of step {step} lacks the rows that were stored before the flow's start; set \
+                     `start: earliest` in the source"
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// The steps whose state grows with the rate of events, each with its number.
+    pub fn retentions(&self) -> Vec<(usize, Retention)> {
+        self.facts().filter_map(|(step, facts)| Some((step, facts.retention?))).collect()
+    }
+
+    /// How far the times in the flow's results can be before its watermark.
+    pub fn reach_ms(&self) -> i64 {
+        self.facts().map(|(_, facts)| facts.reach_ms).sum()
+    }
+
+    /// The time that an event of the source has at `time.path`.
+    pub fn event_time(&self, event: &Event) -> Option<i64> {
+        self.time()?.read(&View::new(event)).ok()?
+    }
+
+    fn facts(&self) -> impl Iterator<Item = (usize, Facts)> {
+        (1..).zip(self.steps()).filter_map(|(number, it)| Some((number, it.stateful()?.facts())))
+    }
+
     /// The kind of each step, such as `filter`.
     pub fn step_kinds(&self) -> Vec<&'static str> {
         self.steps().iter().map(|step| step.kind).collect()
@@ -109,7 +160,7 @@ impl Plan {
     pub fn uses_functions(&self) -> bool {
         self.steps().iter().any(|step| match &step.action {
             Action::Js(_) => true,
-            Action::Stateful(step) => step.uses_functions(),
+            Action::Stateful(step) => step.facts().uses_functions,
             _ => false,
         })
     }
@@ -167,7 +218,15 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     let time = flow.optional("time", EventTime::compile)?.flatten();
     let (mut steps, mut stateful, mut outline) = (Vec::new(), Vec::new(), Outline::default());
     for field in flow.optional("steps", |steps| steps.items_up_to(STEPS_MAX))?.unwrap_or_default() {
-        let step = Step::compile(&field)?;
+        let added = definition.added.iter().filter(|(step, _)| *step == stateful.len());
+        let step = Step::compile(&field, &added.map(|(_, name)| &**name).collect::<Vec<_>>())?;
+        let is_total = |step: &Step| step.stateful().is_some_and(|it| it.facts().is_total);
+        if step.kind == "window" && steps.iter().any(is_total) {
+            return Err(field.error(
+                "a window cannot follow a running total, because each result of the total replaces the one before; \
+                 aggregate the original events in a second flow",
+            ));
+        }
         if step.stateful().is_some() {
             stateful.push(steps.len());
         }

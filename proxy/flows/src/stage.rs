@@ -7,6 +7,7 @@ use events::event::Event;
 use flow_state::{FUTURE_MS_MAX, Stamp};
 
 use crate::budget::{Budget, MESSAGE_OVERHEAD_BYTES, size_of_event};
+use crate::dropped::Dropped;
 use crate::error::Failure;
 use crate::operator::{Emitted, Operator, StatefulStep};
 use crate::output::{Cause, Dead, Input, Output, Outputs};
@@ -16,9 +17,9 @@ use crate::plan::Plan;
 use crate::services::Services;
 use crate::steps::{Outcome, Scratch};
 use crate::target::When;
-use crate::time;
 use crate::trace::Trace;
 use crate::turn::Turn;
+use crate::{stateful, time};
 
 /// The length of a dead letter's reason, which may quote data.
 const REASON_CHARS_MAX: usize = 1000;
@@ -31,6 +32,7 @@ pub struct Stage {
     scratch: Vec<Scratch>,
     operator: Option<Box<dyn Operator>>,
     pause: Pause,
+    dropped: Dropped,
     turn: Turn,
     /// The number of events that have reached each step, and last the targets, since [`Self::take_entered`].
     entered: Vec<u64>,
@@ -46,6 +48,8 @@ struct Run {
     input_time_ms: Option<i64>,
     /// The newest valid event time that reached the end of the stage.
     newest_ms: Option<i64>,
+    /// Whether the input is an early result of a window, on its way to another window.
+    is_early_result: bool,
     budget: Budget,
 }
 
@@ -63,6 +67,7 @@ impl Plan {
             operator: head.map(|step| step.start(self.name(), steps.start)).transpose()?,
             steps,
             pause: Pause::default(),
+            dropped: Dropped::default(),
             turn: Turn::default(),
             entered: vec![0; self.steps().len() + 1],
             trace: None,
@@ -71,8 +76,8 @@ impl Plan {
 }
 
 impl Stage {
-    /// Appends the outputs of one input. For an event that is on its way to a stateful step, the result is the newest
-    /// event time in it, even if a filter drops it.
+    /// Appends the outputs of one input. For an event that is on its way to a stateful step, the result is the event
+    /// time that its queue has reached. That time is never after the store time, because the clock of a producer can be fast.
     pub async fn process(
         &mut self,
         input: Input<'_>,
@@ -92,8 +97,14 @@ impl Stage {
                     self.read_input_time(&event, stored_ms, first_step, &mut run);
                 }
                 self.run(event, first_step, &mut run, services, outputs).await;
-                let is_valid = |time_ms: &i64| !is_future(*time_ms, run.stored_ms);
-                run.newest_ms.or_else(|| run.input_time_ms.filter(is_valid))
+                if run.stored_ms.is_none() {
+                    return run.newest_ms.or(run.input_time_ms);
+                }
+                if run.newest_ms.is_some() {
+                    self.dropped = Dropped::default();
+                }
+                let of_dropped = || Some(self.dropped.observe(run.input_time_ms?, stored_ms));
+                run.newest_ms.or_else(of_dropped).map(|time_ms| time_ms.min(stored_ms))
             }
             Input::Shuffle { key, time_ms, payload } => {
                 let mut emitted = Vec::new();
@@ -167,9 +178,8 @@ impl Stage {
                     self.run(event, self.steps.start, &mut Run::new(stamp), services, outputs)
                         .await;
                 }
-                Emitted::Failed { event, failure, stamp, late } => {
-                    let (index, cause) =
-                        (self.steps.start - 1, if late { Cause::Late } else { Cause::Error });
+                Emitted::Failed { event, failure, stamp, cause } => {
+                    let index = self.steps.start - 1;
                     outputs.push(self.dead(event, index, index, (failure, cause), &stamp));
                 }
             }
@@ -185,6 +195,8 @@ impl Stage {
         outputs: &mut Outputs,
     ) {
         let first_output = outputs.len();
+        let next_kind = self.plan.steps().get(self.steps.end).map(|step| step.kind);
+        run.is_early_result = next_kind == Some("window") && stateful::is_early_result(&input);
         // The input, once a step has replaced it.
         let mut original = None;
         // The events that wait for their turn, the next one last.
@@ -254,15 +266,14 @@ impl Stage {
         run: &mut Run,
         outputs: &mut Outputs,
     ) -> Result<Option<usize>, Rejection> {
-        if let Some(step) = self.plan.steps().get(self.steps.end).and_then(|step| step.stateful()) {
-            outputs.push(self.shuffle(step, event, run)?);
-            return Ok(None);
-        }
         let first_output = outputs.len();
-        self.route(event, &mut run.budget, outputs).map_err(|failure| {
-            outputs.truncate(first_output);
-            error(failure)
-        })
+        let outcome = match self.plan.steps().get(self.steps.end).and_then(|step| step.stateful()) {
+            // The final result of the same window follows, and includes the early one.
+            Some(_) if run.is_early_result => Ok(None),
+            Some(step) => self.shuffle(step, event, run, outputs).map(|()| None),
+            None => self.route(event, &mut run.budget, outputs).map_err(error),
+        };
+        outcome.inspect_err(|_| outputs.truncate(first_output))
     }
 
     fn route(
@@ -312,13 +323,19 @@ impl Stage {
         step: &dyn StatefulStep,
         event: &Event,
         run: &mut Run,
-    ) -> Result<Output, Rejection> {
-        let (view, mut stamp) = (View::new(event), run.stamp);
+        outputs: &mut Outputs,
+    ) -> Result<(), Rejection> {
+        let (view, mut stamp, mut has_time) = (View::new(event), run.stamp, true);
+        let Some(mut selection) = step.select(&view).map_err(error)? else { return Ok(()) };
         if let (Some(time), Some(stored_ms)) = (self.plan.time(), run.stored_ms) {
             // Steps such as `parse` and `split` may have revealed the time, and `map` may have removed it.
             stamp.time_ms = match (time.read(&view), run.input_time_ms) {
                 (Ok(Some(time_ms)), _) | (_, Some(time_ms)) => time_ms,
                 (Err(failure), None) => return Err(error(failure)),
+                (Ok(None), None) if selection.is_time_optional => {
+                    has_time = false;
+                    stamp.time_ms
+                }
                 (Ok(None), None) => {
                     let path = time.path.text();
                     return Err(error(Failure::new(format!("the event has no time at `{path}`"))));
@@ -340,11 +357,17 @@ impl Stage {
             );
             return Err((Failure::new(reason), Cause::Late));
         }
-        run.newest_ms = run.newest_ms.max(Some(stamp.time_ms));
-        let keeps_event = self.pause.keeps(|| size_of_event(event));
-        let (key, payload) = step.shuffle(&view, &stamp, keeps_event).map_err(error)?;
-        run.budget.output(MESSAGE_OVERHEAD_BYTES + key.len() + payload.len()).map_err(error)?;
-        Ok(Output::Shuffle { key, time_ms: stamp.time_ms, payload })
+        run.newest_ms = run.newest_ms.max(has_time.then_some(stamp.time_ms));
+        selection.keeps_event = self.pause.keeps(|| size_of_event(event));
+        let first_output = outputs.len();
+        step.shuffle(&view, selection, &stamp, outputs).map_err(error)?;
+        for output in &outputs[first_output..] {
+            if let Output::Shuffle { key, payload, .. } = output {
+                let bytes = MESSAGE_OVERHEAD_BYTES + key.len() + payload.len();
+                run.budget.output(bytes).map_err(error)?;
+            }
+        }
+        Ok(())
     }
 
     fn dead(
@@ -383,6 +406,7 @@ impl Run {
             stored_ms: None,
             input_time_ms: None,
             newest_ms: None,
+            is_early_result: false,
             budget: Budget::default(),
         }
     }

@@ -15,6 +15,7 @@ use flow_js::{Function, Kind, Limits, Script};
 use json::node::Value;
 
 pub(crate) use edits::Edits;
+pub(crate) use enrichment::{Enrichment, Fetched};
 
 use crate::budget::Budget;
 use crate::condition::Condition;
@@ -32,9 +33,9 @@ use lookup::Lookup;
 use parse::Parse;
 use split::Split;
 
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
     "filter", "edits", "map", "set", "parse", "split", "lookup", "call", "js", "dedupe", "window",
-    "state",
+    "join", "state",
 ];
 
 #[derive(Debug)]
@@ -75,7 +76,8 @@ pub(crate) enum Outcome {
 }
 
 impl Step {
-    pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
+    /// `added` names the aggregates that were added to the step while it had state, in that order.
+    pub(crate) fn compile(field: &Field<'_>, added: &[&str]) -> Checked<Self> {
         let entries = field.entries()?;
         let [(key, value)] = &entries[..] else {
             return Err(field.error(
@@ -102,7 +104,7 @@ impl Step {
                 Script::compile(value.text()?, Kind::Map, Limits::default())
                     .map_err(|error| value.error_in_text(error.line, error.message))?,
             ),
-            _ => Action::Stateful(stateful::compile(kind, value)?),
+            _ => Action::Stateful(stateful::compile(kind, value, added)?),
         };
         Ok(Self { kind, action })
     }

@@ -31,6 +31,8 @@ pub const TEMPLATES: &[Template] = templates! {
     "function": "Transforms messages with JavaScript.",
     "dedupe": "Drops messages whose key has already been seen.",
     "window": "Computes a count and a sum for each key and minute.",
+    "totals": "Keeps a running count and sum for each key.",
+    "join": "Adds the payment to each order, and finds unpaid orders.",
     "import": "Copies a topic from another RocketMQ cluster.",
     "cdc": "Publishes the new and changed rows of a database table.",
 };

@@ -130,7 +130,10 @@ impl Catalog {
     ) -> Option<Arc<Entry>> {
         let parsed = self.store.parse::<Record>(name, &stored);
         let record = parsed.inspect_err(|it| warn!(error = it.message, "ignoring a flow")).ok()?;
-        let same_definition = known.filter(|known| known.record.definition == record.definition);
+        let same_definition = known.filter(|known| {
+            known.record.definition == record.definition
+                && known.record.added_fields == record.added_fields
+        });
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
             Some(flow) => Ok(flow.plan.clone()),
             None => self.compile(&record).await,
@@ -146,7 +149,7 @@ impl Catalog {
     }
 
     async fn compile(&self, record: &Record) -> Result<Plan> {
-        self.compiler.compile(&Definition::from_json(&record.definition).map_err(invalid)?).await
+        self.compiler.compile(&record.parse()?).await
     }
 }
 

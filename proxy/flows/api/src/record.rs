@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use api::Result;
-use flow::Plan;
+use flow::{AddedField, Definition, Plan};
 use flow_runner::Identity;
 use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::problem::no_flow;
+use crate::problem::{invalid, no_flow};
 use crate::role::Roles;
 
 /// The key prefix of the records of flows.
@@ -25,6 +25,9 @@ pub(crate) struct Record {
     /// The definition as JSON text.
     pub(crate) definition: String,
     pub(crate) layout: StateLayout,
+    /// See [`Definition::added`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) added_fields: Vec<AddedField>,
     pub(crate) paused: bool,
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -53,12 +56,23 @@ impl StateLayout {
         Self { fingerprints, partitions }
     }
 
+    /// Whether a plan can continue with state of this layout.
+    pub(crate) fn suits(&self, plan: &Plan) -> bool {
+        plan.continues(&self.fingerprints) && self.partitions == Self::of(plan).partitions
+    }
+
     pub(crate) fn has_state(&self) -> bool {
         !self.fingerprints.is_empty()
     }
 }
 
 impl Record {
+    pub(crate) fn parse(&self) -> Result<Definition> {
+        let mut definition = Definition::from_json(&self.definition).map_err(invalid)?;
+        definition.added.clone_from(&self.added_fields);
+        Ok(definition)
+    }
+
     /// This record with the next revision.
     pub(crate) fn next(&self) -> Self {
         Self { revision: self.revision + 1, modified_ms: remoting::clock::now_ms(), ..self.clone() }

@@ -1,5 +1,8 @@
 //! The exchange between the loop of a task and the code that processes its messages.
 
+use std::collections::HashSet;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use connector::Chunk;
 use remoting::clock;
@@ -21,6 +24,8 @@ pub(crate) struct Job {
     pub(crate) chunks: Vec<Chunk>,
     /// The answer to [`Outcome::probe`].
     pub(crate) ends: Option<Vec<QueueEnd>>,
+    /// The answer to [`Outcome::census`].
+    pub(crate) census: Option<Arc<Census>>,
     /// Whether no more input will come.
     pub(crate) is_last: bool,
 }
@@ -33,6 +38,26 @@ pub(crate) struct QueueEnd {
     pub(crate) at_ms: i64,
 }
 
+/// The state of a flow's source some time after a task has computed a watermark.
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    pub(crate) queues: Vec<String>,
+    /// The highest watermark that the flows which write the source allow, once the queues are read to their `ends`.
+    pub(crate) limit_ms: i64,
+    /// Empty if no flow writes the source.
+    pub(crate) ends: Vec<i64>,
+    /// The name of a flow that writes the source and does not catch up.
+    pub(crate) awaited: Option<String>,
+}
+
+impl Census {
+    /// Whether the source has a queue besides these.
+    pub(crate) fn has_other_than(&self, known: &[String]) -> bool {
+        let known: HashSet<&String> = known.iter().collect();
+        !self.queues.iter().all(|queue| known.contains(queue))
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) batch: Option<Batch>,
@@ -42,6 +67,10 @@ pub(crate) struct Outcome {
     pub(crate) wake_ms: Option<i64>,
     /// The source queues whose ends the processor wants to know.
     pub(crate) probe: Option<Vec<String>>,
+    /// A watermark that the processor wants to have confirmed.
+    pub(crate) census: Option<i64>,
+    /// The indexes of the inputs that should wait, because their events would only fill the state.
+    pub(crate) ahead: Vec<usize>,
     /// Whether the batch must be committed before the next job begins.
     pub(crate) is_barrier: bool,
     /// The number of a source's chunks that are committed when this batch and all earlier ones are.

@@ -3,19 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::{Failed, PullResult};
 use connector::{CompiledTarget, Context, Finding};
 use events::rule::Target;
-use flow::Plan;
 use flow::api::Check;
+use flow::{Plan, Retention};
 use futures_util::future::join_all;
+use remoting::clock;
 use worker::Error::Invalid;
-use worker::Queue;
+use worker::{Queue, offsets, topics};
 
-use crate::host::Identity;
+use crate::host::{Identity, is_inside};
 use crate::outside::{INSPECTION_TIMEOUT, Outside, limited};
-use crate::shared::{Shared, is_inside};
+use crate::shared::Shared;
 use crate::source::Source;
 use crate::topology::refusal_of_stock;
+
+/// The period whose messages give the rate of a source, and the shortest one if the topic is younger.
+const RATE_PERIOD_MS: i64 = 3_600_000;
+const RATE_PERIOD_MS_MIN: i64 = 1000;
 
 /// Tests the brokers, the source, the lookup topics and the targets of a plan. A draft has no identity.
 pub(crate) async fn check(
@@ -37,6 +43,23 @@ pub(crate) async fn check(
     for name in plan.calls().iter().filter_map(|call| call.connection) {
         let connection = context.services.connection(name);
         add(format!("connection `{name}`"), connection.map(|_| "exists".into()).map_err(Invalid));
+    }
+    let warning = |subject: &str, detail| Check {
+        warning: true,
+        ..of_outcome(subject.to_owned(), Ok(detail))
+    };
+    checks.extend(plan.warnings().into_iter().map(|detail| warning("steps", detail)));
+    if let Some((bytes, detail)) = estimate_state(&source, plan).await {
+        let limit = plan.options().state_bytes_max.min(shared.settings.state_bytes_max);
+        let detail = format!("{detail}; the limit in each proxy is {} MiB", limit >> 20);
+        let fix =
+            "raise `stateBytesMax` and `flowStateBytesMax`, shorten the period, or add proxies";
+        let is_over = bytes > limit;
+        checks.push(Check {
+            warning: is_over,
+            fix: is_over.then(|| fix.to_owned()),
+            ..warning("state", detail)
+        });
     }
     let targets: Vec<_> =
         plan.targets().iter().map(|it| check_target(shared, context, plan, &it.target)).collect();
@@ -111,6 +134,41 @@ async fn check_source(source: &Source, name: &str) -> worker::Result<String> {
         })?;
     }
     Ok(format!("{} queues can be read", queues.len()))
+}
+
+/// Estimates the state of the steps that remember each event for a time. Returns its size and a description.
+async fn estimate_state(source: &Source, plan: &Plan) -> Option<(u64, String)> {
+    let (retentions, mut events, mut bytes) = (plan.retentions(), 0.0, 0.0);
+    for name in plan.source().names.iter().filter(|_| !retentions.is_empty()) {
+        for queue in source.queues(name).await.ok()? {
+            let (rate, size) = rate_of(source, &queue).await.ok()?;
+            (events, bytes) = (events + rate, bytes + rate * size);
+        }
+    }
+    let of_step = |(_, it): &(usize, Retention)| {
+        let per_second = events * it.bytes as f64 + if it.keeps_events { bytes } else { 0.0 };
+        per_second * it.period_ms as f64 / 1000.0
+    };
+    let total = retentions.iter().map(of_step).sum::<f64>() as u64;
+    let detail = format!(
+        "up to about {} MiB for `dedupe` and `join`, at the source's recent rate of {events:.1} messages a second",
+        total.div_ceil(1 << 20)
+    );
+    (events > 0.0).then_some((total, detail))
+}
+
+/// The recent messages of a queue per second, and the average size of the first ones.
+async fn rate_of(source: &Source, queue: &Queue) -> Result<(f64, f64), Failed> {
+    let (backend, now_ms) = (source.cluster.backend()?, clock::now_ms());
+    let first = offsets::at_time(&backend, queue, now_ms - RATE_PERIOD_MS).await?;
+    let pulled = source.cluster.pull(queue, first, 32, None, Duration::ZERO).await?;
+    let PullResult::Found { records, .. } = pulled else { return Ok((0.0, 0.0)) };
+    let sizes: Vec<usize> = topics::decode(&records).map(|it| it.body.len()).collect();
+    let first_ms = topics::decode(&records).next().map_or(now_ms, |it| it.store_timestamp);
+    let count =
+        offsets::count(&backend, queue, first..offsets::max(&backend, queue).await?).await?;
+    let seconds = (now_ms - first_ms).max(RATE_PERIOD_MS_MIN) as f64 / 1000.0;
+    Ok((count as f64 / seconds, sizes.iter().sum::<usize>() as f64 / sizes.len().max(1) as f64))
 }
 
 async fn check_lookup(shared: &Shared, topic: &str) -> worker::Result<String> {

@@ -78,6 +78,12 @@ pub(crate) struct Work {
     /// The tasks of the previous stage.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) senders: Vec<Sender>,
+    /// The watermark at which the state has its next work. Flows that read the results wait for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) deadline_ms: Option<i64>,
+    /// By the id of a flow that reads a target, the newest event that a task of a stateless flow has written for it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) written: BTreeMap<String, Newest>,
     pub(crate) state_bytes: u64,
     /// The cost of loading the state records, in bytes. It decides when a snapshot is due.
     pub(crate) state_cost: u64,
@@ -95,6 +101,15 @@ pub(crate) struct Work {
     pub(crate) handover: Option<Handover>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inherited: Option<Inherited>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Newest {
+    /// The highest event time, as the reader finds it.
+    pub(crate) time_ms: i64,
+    /// The time at which the last event was written.
+    pub(crate) at_ms: i64,
 }
 
 /// A promotion has given the task's work to another site. The task does not run until the flow's state is replaced.

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::PullResult;
-use flow::api::DeadLetter;
+use flow::api::{Counts, DeadLetter, FlowRedrive};
 use worker::{Error, offsets, topics};
 
 use crate::journal::Halt;
+use crate::log::BrokerLog;
 use crate::shared::Instance;
 use crate::store::Task;
-use crate::topology::{Spec, Topology};
+use crate::topology::{Kind, Spec, Topology};
 use crate::{draft, names, task};
 
 /// The size limit of the dead letters that a listing reads from one broker.
@@ -25,6 +26,8 @@ struct Pending {
     task: Task,
     offsets: std::ops::Range<i64>,
     letters: u64,
+    /// The counts of the earlier redrives.
+    counts: Counts,
 }
 
 pub(crate) async fn list(
@@ -32,7 +35,7 @@ pub(crate) async fn list(
     count: usize,
 ) -> Result<(Vec<DeadLetter>, u64), Error> {
     let (mut letters, mut total) = (Vec::new(), 0);
-    for Pending { task, mut offsets, letters: pending } in pending(instance).await? {
+    for Pending { task, mut offsets, letters: pending, .. } in pending(instance).await? {
         total += pending;
         let (queue, wanted, mut bytes) = (&task.spec.inputs[0], letters.len() + count, 0);
         while !offsets.is_empty() && letters.len() < wanted && bytes < LISTED_BYTES_MAX {
@@ -54,14 +57,21 @@ pub(crate) async fn list(
     Ok((letters, total))
 }
 
-/// Processes the current dead letters again, and returns their number. Those that fail again become new dead letters.
-pub(crate) async fn redrive(instance: &Arc<Instance>) -> Result<u64, Error> {
-    let mut total = 0;
-    for Pending { task, letters, .. } in pending(instance).await? {
+/// Processes the current dead letters again. Those that fail again become new dead letters.
+pub(crate) async fn redrive(instance: &Arc<Instance>) -> Result<FlowRedrive, Error> {
+    let mut total = FlowRedrive::default();
+    if instance.flow.plan.stages() > 1 {
+        let watermarks = Box::pin(watermarks(instance)).await?;
+        instance.watermarks.get_or_init(|| watermarks);
+    }
+    for Pending { task, letters, counts, .. } in pending(instance).await? {
         let outcome = tokio::time::timeout(REDRIVE_TIMEOUT, Box::pin(task::run_once(&task))).await;
         let reason = match outcome {
             Ok(Ok(())) => {
-                total += letters;
+                let counts = task.stored().await?.unwrap_or_default().work.counts.since(counts);
+                total.redriven += letters;
+                total.failed += counts.dead;
+                total.late += counts.late;
                 continue;
             }
             Ok(Err(Halt::Wait(reason))) => reason,
@@ -73,6 +83,19 @@ pub(crate) async fn redrive(instance: &Arc<Instance>) -> Result<u64, Error> {
         )));
     }
     Ok(total)
+}
+
+/// The highest watermark of each stateful step. A redrive can then report an event as late, instead of sending it to a
+/// task that rejects it after the redrive has ended.
+async fn watermarks(instance: &Arc<Instance>) -> Result<Vec<i64>, Error> {
+    let mut watermarks = vec![i64::MIN; instance.flow.plan.stages() - 1];
+    for spec in Topology::discover(instance).await.tasks(&instance.flow) {
+        let Kind::Keyed { stage, .. } = spec.kind else { continue };
+        let work = BrokerLog::checkpoint(instance, &spec).await?.unwrap_or_default().work;
+        let watermark_ms = work.progress.unwrap_or_default().watermark_ms;
+        watermarks[stage - 1] = watermarks[stage - 1].max(watermark_ms);
+    }
+    Ok(watermarks)
 }
 
 async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
@@ -98,7 +121,7 @@ async fn pending(instance: &Arc<Instance>) -> Result<Vec<Pending>, Error> {
         let start = redriven.max(offsets::min(&brokers.backend, &queue).await?);
         let letters = offsets::count(&brokers.backend, &queue, start..end).await?.unsigned_abs();
         if letters > 0 {
-            found.push(Pending { task, offsets: start..end, letters });
+            found.push(Pending { task, offsets: start..end, letters, counts: stored.work.counts });
         }
     }
     Ok(found)

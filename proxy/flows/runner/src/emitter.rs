@@ -1,5 +1,6 @@
 //! Converts the outputs of a stage to messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use connector::{CompiledTarget, Delivery, SinkError};
@@ -7,9 +8,12 @@ use events::event::Event;
 use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
 use protocol::properties::{self, name};
+use remoting::clock;
 
+use crate::checkpoint::Newest;
 use crate::draft::{self, Choice, Destination, Draft, Origin};
-use crate::shared::{Instance, is_built_in, is_inside};
+use crate::host::{Flow, is_inside};
+use crate::shared::{Instance, is_built_in};
 use crate::tally::Tally;
 use crate::{names, parcel, shuffle};
 
@@ -31,6 +35,10 @@ pub(crate) struct Emitter {
     pub(crate) bytes: usize,
     /// The place of the current source message at the site where it was born, if it is a mirror's copy.
     pub(crate) birthplace: Option<Origin>,
+    /// The flows that need the event times of the output, each with the index of the target that it reads.
+    pub(crate) readers: Vec<(usize, Arc<Flow>)>,
+    /// By the id of such a flow, the highest time since the last [`Self::record_written`].
+    newest: BTreeMap<String, i64>,
 }
 
 #[derive(Debug)]
@@ -68,6 +76,8 @@ impl Emitter {
             subjects: Vec::new(),
             bytes: 0,
             birthplace: None,
+            readers: Vec::new(),
+            newest: BTreeMap::new(),
         })
     }
 
@@ -138,6 +148,12 @@ impl Emitter {
         let name = &self.instance.flow.plan.targets()[index].target.name;
         match built {
             Ok(draft) => {
+                for (_, reader) in self.readers.iter().filter(|(target, _)| *target == index) {
+                    let Some(time_ms) = reader.plan.event_time(event) else { continue };
+                    let newest_ms =
+                        self.newest.entry(reader.identity.id.clone()).or_insert(time_ms);
+                    *newest_ms = time_ms.max(*newest_ms);
+                }
                 let is_inside = self.targets[index].is_some();
                 self.counts.written += u64::from(is_inside);
                 self.push(draft, if is_inside { Subject::Written(index) } else { Subject::Other });
@@ -180,6 +196,19 @@ impl Emitter {
         Ok(())
     }
 
+    /// Adds the event times of the output since the last call to those of a checkpoint.
+    pub(crate) fn record_written(&mut self, written: &mut BTreeMap<String, Newest>) {
+        if self.newest.is_empty() {
+            return;
+        }
+        let at_ms = clock::now_ms();
+        written.retain(|id, _| self.readers.iter().any(|(_, reader)| reader.identity.id == *id));
+        for (id, time_ms) in std::mem::take(&mut self.newest) {
+            let before_ms = written.get(&id).map_or(i64::MIN, |it| it.time_ms);
+            written.insert(id, Newest { time_ms: time_ms.min(at_ms).max(before_ms), at_ms });
+        }
+    }
+
     /// Returns the messages since the last call.
     pub(crate) fn finish(&mut self) -> Vec<Draft> {
         let targets = self.instance.flow.plan.targets();
@@ -199,7 +228,7 @@ impl Emitter {
     fn dead(&mut self, dead: Dead, origin: Option<Origin>) -> worker::Result<()> {
         let cause = match dead.cause {
             Cause::Error => "error",
-            Cause::Late => "late",
+            Cause::Late | Cause::PartlyLate => "late",
             Cause::Future => "future",
         };
         let Dead { step, line, resume, .. } = dead;
@@ -209,6 +238,7 @@ impl Emitter {
             resume,
             outline: (resume > 0).then(|| self.instance.flow.plan.outline().to_text()),
             cause: cause.to_owned(),
+            partly_counted: dead.cause == Cause::PartlyLate,
             ..Failure::of(dead.kind, dead.reason)
         };
         self.dead_letter(&dead.event, failure, dead.position.or(origin))
@@ -241,7 +271,15 @@ impl Emitter {
             let message = shared.host.bus_message(&bus, event).await?;
             (message.topic, message.key, message.entry)
         } else {
-            let message = connector::topic_message(target, &shared.context, &delivery)?;
+            let mut message = connector::topic_message(target, &shared.context, &delivery)?;
+            // A compacted topic then keeps the newest result of each running total.
+            if event.kind == flow_state::TOTAL_TYPE
+                && !target.target.config.contains_key("keys")
+                && let Some(key) = event.attribute("partitionkey")
+            {
+                properties::remove(&mut message.entry.properties, name::KEYS);
+                properties::append(&mut message.entry.properties, name::KEYS, key.as_bytes());
+            }
             (message.topic, message.group, message.entry)
         };
         if [

@@ -6,7 +6,7 @@ use std::time::Duration;
 use connector::Reading;
 use flow::OnGap;
 use flow_state::Lead;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
 use remoting::clock;
@@ -14,8 +14,9 @@ use tokio::sync::watch;
 use worker::offsets;
 
 use crate::ahead;
-use crate::batch::{BATCH_BYTES, Batch, Job, Outcome, QueueEnd};
-use crate::checkpoint::{OLDEST, Position, Work};
+use crate::batch::{BATCH_BYTES, Batch, Census, Job, Outcome, QueueEnd};
+use crate::census::Rounds;
+use crate::checkpoint::Work;
 use crate::draft::{Destination, Draft};
 use crate::input::{Input, Pulled};
 use crate::journal::Halt;
@@ -24,7 +25,7 @@ use crate::meter::{BROKER_PAUSE_MAX, Retry};
 use crate::names;
 use crate::partition::Partition;
 use crate::shared::Instance;
-use crate::store::Task;
+use crate::store::{Task, complete_positions};
 use crate::topology::{Kind, Spec};
 
 /// How often a task that holds its input back checks whether it may continue.
@@ -39,17 +40,28 @@ pub(crate) struct Feed<'t> {
     inputs: SelectAll<BoxStream<'static, Pulled>>,
     /// The input of a task that reads an outside source. It has no other.
     partition: Option<Partition>,
-    probes: FuturesUnordered<futures_util::future::BoxFuture<'static, Vec<QueueEnd>>>,
+    probes: FuturesUnordered<BoxFuture<'static, Vec<QueueEnd>>>,
+    rounds: Arc<Rounds>,
+    /// The census in progress, with the watermark that it should confirm.
+    census: FuturesUnordered<BoxFuture<'static, (Arc<Census>, i64)>>,
+    /// The indexes of the inputs that must wait for the others.
+    ahead: watch::Sender<Vec<usize>>,
     has_more: bool,
     wake_ms: Option<i64>,
     lead: Lead,
     /// Shows the reason while the state is too large.
     state_limit: Retry,
+    /// Shows the reason while another flow holds the watermark back.
+    writer: Retry,
 }
 
 impl<'t> Feed<'t> {
     /// Opens the task's inputs, and adds the positions that `work` lacks.
-    pub(crate) async fn open(task: &'t Task, work: &mut Work) -> worker::Result<Self> {
+    pub(crate) async fn open(
+        task: &'t Task,
+        rounds: Arc<Rounds>,
+        work: &mut Work,
+    ) -> worker::Result<Self> {
         complete_positions(task, work).await?;
         let (plan, kind) = (&task.instance.flow.plan, &task.spec.kind);
         let queues = match kind {
@@ -61,7 +73,7 @@ impl<'t> Feed<'t> {
         let partition = open_partition(task, work)?;
         let reads_ahead = matches!(kind, Kind::Deliver { target }
             if task.instance.compile_target(*target).is_ok_and(|it| it.target.batch.is_some()));
-        let current = work.positions.iter().enumerate();
+        let (current, ahead) = (work.positions.iter().enumerate(), watch::Sender::default());
         let current = current.filter(|(_, it)| partition.is_none() && !task.is_retired(it));
         let inputs = current.filter_map(|(index, position)| {
             let input = Input {
@@ -74,7 +86,11 @@ impl<'t> Feed<'t> {
                 creates: queues.map(|queues| (task.instance.shared.brokers.clone(), queues)),
             };
             let pulls = input.read(index, &task.meter);
-            Some(if reads_ahead { read_ahead(pulls) } else { pulls })
+            Some(match kind {
+                Kind::Keyed { .. } => unless_ahead(pulls, index, ahead.subscribe()),
+                _ if reads_ahead => read_ahead(pulls),
+                _ => pulls,
+            })
         });
         let inputs = stream::select_all(inputs);
         Ok(Self {
@@ -82,9 +98,13 @@ impl<'t> Feed<'t> {
             inputs,
             partition,
             probes: FuturesUnordered::new(),
+            rounds,
+            census: FuturesUnordered::new(),
+            ahead,
             has_more: true,
             wake_ms: None,
-            lead: Lead::default(),
+            lead: task.spec.lead(task.instance.state_bytes_max()),
+            writer: task.meter.retry(BROKER_PAUSE_MAX),
             state_limit: task.meter.retry(BROKER_PAUSE_MAX),
         })
     }
@@ -95,6 +115,11 @@ impl<'t> Feed<'t> {
         if let Some(queues) = outcome.probe {
             self.probes.push(probe(self.task.instance.clone(), queues).boxed());
         }
+        if let Some(watermark_ms) = outcome.census {
+            let (rounds, instance) = (self.rounds.clone(), self.task.instance.clone());
+            self.census.push(async move { (rounds.take(&instance).await, watermark_ms) }.boxed());
+        }
+        self.ahead.send_if_modified(|known| std::mem::replace(known, outcome.ahead) != *known);
         let batch = outcome.batch?;
         if let (Kind::Source { .. }, Some(progress)) = (&self.task.spec.kind, batch.work.progress) {
             let shuffled =
@@ -122,6 +147,11 @@ impl<'t> Feed<'t> {
     pub(crate) async fn next(&mut self) -> Job {
         let mut job = Job::default();
         if self.has_more {
+            // A source task can have pulled much more than its lead.
+            while matches!(self.task.spec.kind, Kind::Source { .. }) && !self.may_read().await {
+                tokio::time::sleep(HOLD_PERIOD).await;
+            }
+            job.census = self.census.next().now_or_never().flatten().map(|it| self.counted(it));
             job.is_last = match &self.partition {
                 Some(partition) => partition.end.is_some(),
                 None => self.inputs.is_empty(),
@@ -139,6 +169,7 @@ impl<'t> Feed<'t> {
             tokio::select! {
                 biased;
                 Some(ends) = self.probes.next() => job.ends = Some(ends),
+                Some(census) = self.census.next() => job.census = Some(self.counted(census)),
                 chunks = next_chunks(&mut self.partition), if may_read && is_outside => {
                     let first = chunks.iter().find(|chunk| !chunk.events.is_empty());
                     if let Some(chunk) = first {
@@ -155,6 +186,22 @@ impl<'t> Feed<'t> {
             }
             return job;
         }
+    }
+
+    /// Acts on the findings of a census that the processor cannot act on.
+    fn counted(&mut self, (census, watermark_ms): (Arc<Census>, i64)) -> Arc<Census> {
+        if matches!(&self.task.spec.kind, Kind::Keyed { senders, .. } if census.has_other_than(senders))
+        {
+            self.task.instance.new_queues.notify_one();
+        }
+        match census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms) {
+            Some(name) => drop(self.writer.failed(format!(
+                "windows and timers wait for the flow `{name}`, which writes the source and has unprocessed messages; \
+                 let that flow catch up, or delete it"
+            ))),
+            None => self.writer.succeeded(),
+        }
+        census
     }
 
     /// Adds the pulls that are ready. Looking for them also starts the next pulls, which then run during the job.
@@ -182,13 +229,9 @@ impl<'t> Feed<'t> {
                 !self.lead.must_wait(watermarks.into_iter().min().unwrap_or(i64::MAX))
             }
             Kind::Keyed { .. } => {
-                let limit = instance
-                    .flow
-                    .plan
-                    .options()
-                    .state_bytes_max
-                    .min(instance.shared.settings.state_bytes_max);
-                if instance.meter.state_bytes() <= limit {
+                let (limit, bytes) = (instance.state_bytes_max(), instance.meter.state_bytes());
+                // Only further input can release the events that wait for the watermark, so they have room of their own.
+                if bytes <= limit + instance.meter.waiting_bytes().min(limit) {
                     self.state_limit.succeeded();
                     return true;
                 }
@@ -228,6 +271,23 @@ async fn next_chunks(partition: &mut Option<Partition>) -> Vec<connector::Chunk>
     }
 }
 
+/// Holds a pull back while its input is ahead of the others.
+fn unless_ahead(
+    pulls: BoxStream<'static, Pulled>,
+    index: usize,
+    ahead: watch::Receiver<Vec<usize>>,
+) -> BoxStream<'static, Pulled> {
+    let next = move |(mut pulls, mut ahead): (
+        BoxStream<'static, Pulled>,
+        watch::Receiver<Vec<usize>>,
+    )| async move {
+        let pulled = pulls.next().await?;
+        ahead.wait_for(|inputs| !inputs.contains(&index)).await.ok()?;
+        Some((pulled, (pulls, ahead)))
+    };
+    stream::unfold((pulls, ahead), next).boxed()
+}
+
 fn read_ahead(mut pulls: BoxStream<'static, Pulled>) -> BoxStream<'static, Pulled> {
     ahead::read(AHEAD_BYTES_MAX, move |buffer| async move {
         while let Some(pulled) = pulls.next().await {
@@ -235,38 +295,6 @@ fn read_ahead(mut pulls: BoxStream<'static, Pulled>) -> BoxStream<'static, Pulle
             buffer.push(pulled, bytes).await;
         }
     })
-}
-
-/// Gives `work` a position for each input of the task, and applies the flow's resets to it.
-pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> worker::Result<()> {
-    let (identity, is_source) =
-        (&task.instance.flow.identity, matches!(task.spec.kind, Kind::Source { .. }));
-    if is_source && work.position_resets != identity.position_resets {
-        work.positions.clear();
-        (work.partition, work.inherited) = (None, None);
-    }
-    work.handover.take_if(|it| it.state_resets != identity.state_resets);
-    if is_source && work.state_resets != identity.state_resets {
-        work.progress = None;
-    }
-    (work.position_resets, work.state_resets) = (identity.position_resets, identity.state_resets);
-    for queue in &task.spec.inputs {
-        let name = names::queue_name(queue);
-        if work.positions.iter().any(|position| position.queue == name) {
-            continue;
-        }
-        let position = match is_source {
-            true if task.spec.partition.is_some() => {
-                Position { queue: name, offset: 0, last: None }
-            }
-            true => Box::pin(task.instance.source.start(identity, queue))
-                .await
-                .map_err(|failed| format!("cannot read the queue `{name}`: {failed}"))?,
-            false => Position { queue: name, offset: OLDEST, last: None },
-        };
-        work.positions.push(position);
-    }
-    Ok(())
 }
 
 /// Returns the watermark of a source task that has unread messages, or `i64::MAX` if it has none.
@@ -289,15 +317,16 @@ async fn lagging_watermark(instance: &Arc<Instance>, peer: &Spec) -> i64 {
 
 /// Asks for the ends of source queues.
 async fn probe(instance: Arc<Instance>, queues: Vec<String>) -> Vec<QueueEnd> {
-    let (Ok(backend), at_ms) = (instance.source.cluster.backend(), clock::now_ms()) else {
-        return Vec::new();
-    };
+    let Ok(backend) = instance.source.cluster.backend() else { return Vec::new() };
     let (backend, instance) = (&backend, &instance);
     let ask = |queue: String| async move {
         let parsed = names::parse_queue(&queue)?;
-        let offset = match instance.outside {
-            Some(_) => partition_end(instance, parsed).await?,
-            None => offsets::max(backend, &parsed).await.ok()?,
+        let (at_ms, offset) = match instance.outside {
+            Some(_) => (clock::now_ms(), partition_end(instance, parsed).await?),
+            None => {
+                let at_ms = instance.clocks.now_ms(backend, &parsed.broker).await;
+                (at_ms, offsets::max(backend, &parsed).await.ok()?)
+            }
         };
         Some(QueueEnd { queue, offset, at_ms })
     };

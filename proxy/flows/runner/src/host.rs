@@ -28,6 +28,11 @@ impl Flow {
         let source = self.plan.source();
         source.nameserver.is_none() && source.outside.is_none()
     }
+
+    /// Whether the flow has a watermark that follows the times in its events.
+    pub(crate) fn has_event_time(&self) -> bool {
+        self.plan.stages() > 1 && self.plan.options().has_time_path
+    }
 }
 
 /// The part of a flow that says where its positions and its state are stored. It is saved with the definition, and only
@@ -81,6 +86,11 @@ impl Identity {
             None => (&self.id, self.position_resets),
         }
     }
+}
+
+/// Whether a target is a topic or a bus of this cluster, so that a commit can include its messages.
+pub fn is_inside(target: &Target) -> bool {
+    target.kind == "bus" || target.kind == "rocketmq" && !target.config.contains_key("nameserver")
 }
 
 pub(crate) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {

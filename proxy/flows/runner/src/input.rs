@@ -201,6 +201,11 @@ impl Backlog {
         self.0.is_empty()
     }
 
+    /// The index of the input from which the last message came.
+    pub(crate) fn input(&self) -> Option<usize> {
+        self.0.front().map(|pulled| pulled.input)
+    }
+
     /// Returns the bytes of the next message and moves the position past it. [`record`] decodes the bytes.
     pub(crate) fn next(&mut self, work: &mut Work) -> Option<Bytes> {
         loop {

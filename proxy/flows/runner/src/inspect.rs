@@ -126,8 +126,7 @@ pub(crate) async fn state_keys(
         });
         let found: Vec<String> = listing.await??;
         let kinds = plan.step_kinds().into_iter().zip(1..);
-        let step =
-            kinds.filter(|(kind, _)| ["dedupe", "window", "state"].contains(kind)).nth(stage - 1);
+        let step = kinds.filter(|(kind, _)| flow::STATEFUL_KINDS.contains(kind)).nth(stage - 1);
         keys.extend(
             found.into_iter().take(wanted).map(|key| (step.map_or(0, |(_, number)| number), key)),
         );

@@ -2,18 +2,19 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use backend::{Failed, PullResult};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use parking_lot::{Mutex, RwLock};
 use protocol::properties::{self, name};
+use remoting::clock;
 use remoting::process::Shutdown;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::sync::DropGuard;
-use worker::{Queue, topics};
+use worker::{Queue, offsets, topics};
 
 use crate::source::{self, Cluster};
 
@@ -45,6 +46,10 @@ pub(crate) enum State {
 pub(crate) struct Values {
     pub(crate) by_key: HashMap<String, Bytes>,
     bytes: usize,
+    /// The offset of the next message of each queue.
+    next: HashMap<Queue, i64>,
+    /// The values include all messages that were stored before this moment.
+    pub(crate) current_at: Option<Instant>,
 }
 
 impl Tables {
@@ -81,51 +86,69 @@ async fn load_and_follow(
     cluster: &Cluster,
     state: &watch::Sender<State>,
 ) -> worker::Result<()> {
-    let backend = cluster.backend().map_err(|failed| failed.to_string())?;
+    let values = Arc::<RwLock<Values>>::default();
+    let queues = catch_up(topic, cluster, &values).await?;
+    state.send_replace(State::Ready(values.clone()));
+    try_join_all(queues.iter().map(|queue| read(cluster, queue, None, &values))).await?;
+    Ok(())
+}
+
+/// Applies the messages that the topic has now, and returns its queues.
+pub(crate) async fn catch_up(
+    topic: &str,
+    cluster: &Cluster,
+    values: &RwLock<Values>,
+) -> worker::Result<Vec<Queue>> {
+    let (started, backend) = (clock::instant(), &cluster.backend().map_err(|it| it.to_string())?);
     let route = backend.route(topic).await.map_err(|failed| failed.to_string())?;
     let queues = topics::queues(topic, &*route.ok_or("the topic does not exist")?);
     if queues.is_empty() {
         return Err("the topic has no readable queue".into());
     }
-    let values = Arc::<RwLock<Values>>::default();
-    let loading = queues.iter().map(|queue| read(cluster, queue, 0, Duration::ZERO, &values));
-    let offsets = try_join_all(loading).await?;
-    state.send_replace(State::Ready(values.clone()));
-    let positions = queues.iter().zip(offsets);
-    try_join_all(positions.map(|(queue, offset)| read(cluster, queue, offset, POLLING, &values)))
-        .await?;
-    Ok(())
+    let reading = queues.iter().map(|queue| async move {
+        let end = offsets::max(backend, queue).await.map_err(|failed| failed.to_string())?;
+        read(cluster, queue, Some(end), values).await
+    });
+    try_join_all(reading.collect::<Vec<_>>()).await?;
+    let mut values = values.write();
+    values.current_at = values.current_at.max(Some(started));
+    Ok(queues)
 }
 
-/// Applies the messages of a queue. Without `polling`, it returns the offset of the end when it reaches the end.
+/// Applies the messages of a queue up to `end`, or for ever. Several readers of one queue can run at the same time.
 async fn read(
     cluster: &Cluster,
     queue: &Queue,
-    mut offset: i64,
-    polling: Duration,
+    end: Option<i64>,
     values: &RwLock<Values>,
-) -> worker::Result<i64> {
+) -> worker::Result<()> {
+    let polling = if end.is_some() { Duration::ZERO } else { POLLING };
     loop {
+        let offset = values.read().next.get(queue).copied().unwrap_or(0);
+        if end.is_some_and(|end| offset >= end) {
+            return Ok(());
+        }
         let pulled = cluster.pull(queue, offset, 1024, None, polling).await;
-        offset = match pulled.map_err(|failed: Failed| failed.to_string())? {
-            PullResult::Found { records, next_offset } => {
-                values.write().apply(&records)?;
-                next_offset
-            }
-            PullResult::Nothing { next_offset } if next_offset <= offset && polling.is_zero() => {
-                return Ok(offset);
+        let (records, next_offset) = match pulled.map_err(|failed: Failed| failed.to_string())? {
+            PullResult::Found { records, next_offset } => (records, next_offset),
+            PullResult::Nothing { next_offset } if next_offset <= offset && end.is_some() => {
+                return Ok(());
             }
             PullResult::Moved { next_offset } if next_offset <= offset => {
                 return Err("the topic was truncated".into());
             }
-            PullResult::Nothing { next_offset } | PullResult::Moved { next_offset } => next_offset,
+            PullResult::Nothing { next_offset } | PullResult::Moved { next_offset } => {
+                (Bytes::new(), next_offset)
+            }
         };
+        values.write().apply(queue, &records, next_offset)?;
     }
 }
 
 impl Values {
-    fn apply(&mut self, records: &Bytes) -> worker::Result<()> {
-        for record in topics::decode(records) {
+    fn apply(&mut self, queue: &Queue, records: &Bytes, next_offset: i64) -> worker::Result<()> {
+        let first = self.next.get(queue).copied().unwrap_or(0);
+        for record in topics::decode(records).filter(|record| record.queue_offset >= first) {
             let Some(key) = properties::get_str(record.properties, name::KEYS) else { continue };
             if let Some(old) = self.by_key.remove(key) {
                 self.bytes -= key.len() + old.len() + ENTRY_OVERHEAD;
@@ -137,6 +160,7 @@ impl Values {
                 self.by_key.insert(key.to_owned(), Bytes::copy_from_slice(&body));
             }
         }
+        self.next.insert(queue.clone(), first.max(next_offset));
         if self.bytes > TABLE_BYTES_MAX {
             let limit = TABLE_BYTES_MAX >> 20;
             return Err(format!(

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use flow::Operator;
 use flow::api::Counts;
 use parking_lot::Mutex;
 use remoting::clock;
@@ -26,6 +27,8 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct FlowMeter {
     counts: Mutex<Counts>,
     state_bytes: AtomicU64,
+    /// The part of the state for events that wait for the watermark.
+    waiting_bytes: AtomicU64,
     /// The number of reasons why tasks are missing, such as a source topic that does not exist.
     problems: AtomicUsize,
     tasks: Mutex<Vec<Weak<TaskMeter>>>,
@@ -53,6 +56,7 @@ pub(crate) struct TaskMeter {
     pub(crate) reasons: watch::Sender<BTreeMap<u64, String>>,
     next_retry: AtomicU64,
     state_bytes: AtomicU64,
+    waiting_bytes: AtomicU64,
     /// The store time of the last input, and the time at which the task began to wait for more.
     input: Mutex<(Option<i64>, Option<i64>)>,
 }
@@ -74,6 +78,10 @@ impl FlowMeter {
 
     pub(crate) fn state_bytes(&self) -> u64 {
         self.state_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> u64 {
+        self.waiting_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_problems(&self, count: usize) {
@@ -114,6 +122,7 @@ impl TaskMeter {
             reasons: watch::Sender::default(),
             next_retry: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
+            waiting_bytes: AtomicU64::new(0),
             input: Mutex::default(),
         })
     }
@@ -127,9 +136,17 @@ impl TaskMeter {
         self.reasons.borrow().values().next().cloned()
     }
 
-    pub(crate) fn set_state_bytes(&self, bytes: u64) {
-        let before = self.state_bytes.swap(bytes, Ordering::Relaxed);
-        self.flow.state_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    pub(crate) fn set_state(&self, state: Option<&dyn Operator>) {
+        let (bytes, waiting) = state.map_or((0, 0), |it| (it.state_bytes(), it.waiting_bytes()));
+        for (own, total, bytes) in [
+            (&self.state_bytes, &self.flow.state_bytes, bytes as u64),
+            (&self.waiting_bytes, &self.flow.waiting_bytes, waiting as u64),
+        ] {
+            total.fetch_add(
+                bytes.wrapping_sub(own.swap(bytes, Ordering::Relaxed)),
+                Ordering::Relaxed,
+            );
+        }
     }
 
     /// Records that the task works on a message with this store time.
@@ -158,7 +175,7 @@ impl TaskMeter {
 
 impl Drop for TaskMeter {
     fn drop(&mut self) {
-        self.set_state_bytes(0);
+        self.set_state(None);
     }
 }
 

@@ -9,7 +9,7 @@ use connector::{Context, RequestPreview, SourceConnector};
 use events::event::Event;
 use events::rule::Connection;
 use events::rule::Start;
-use flow::api::{Check, DeadLetter};
+use flow::api::{Check, DeadLetter, FlowRedrive};
 use flow::{Evaluation, Plan};
 use parking_lot::Mutex;
 use protocol::header::group::DeleteSubscriptionGroup;
@@ -21,6 +21,7 @@ use worker::{Error, Members, Queue, Stop, Supervisor};
 
 use crate::brokers::Brokers;
 use crate::host::{Flow, Host, Identity, Settings};
+use crate::links::Links;
 use crate::log::BrokerLog;
 use crate::lookup::Tables;
 use crate::meter::FlowMeter;
@@ -64,6 +65,7 @@ impl Runner {
             brokers: Arc::new(Brokers::new(context.backend.clone())),
             threads: Threads::new(settings.threads),
             tables: Tables::default(),
+            links: Mutex::default(),
             context,
             host,
             settings,
@@ -84,6 +86,7 @@ impl Runner {
         };
         let current = flows.iter().map(&mut meter).collect();
         *meters = current;
+        *self.shared.links.lock() = Arc::new(Links::new(&flows, &*self.shared.host));
         self.flows.send_replace(flows);
     }
 
@@ -341,8 +344,8 @@ impl Runner {
         Box::pin(dead_letters::list(&self.instance(flow), count)).await
     }
 
-    /// Gives each dead letter to the step or the target that has failed, and returns their number.
-    pub async fn redrive(&self, flow: &Flow) -> Result<u64, Error> {
+    /// Gives each dead letter to the step or the target that has failed.
+    pub async fn redrive(&self, flow: &Flow) -> Result<FlowRedrive, Error> {
         Box::pin(dead_letters::redrive(&self.instance(flow))).await
     }
 

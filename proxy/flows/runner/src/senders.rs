@@ -4,11 +4,12 @@
 //! source task has reported that offset, the queue is read to its end. A source task that is frozen or dead therefore holds
 //! the watermark back as soon as its queue has a new message, and an idle flow causes no writes.
 
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use flow_state::{Progress, Watermarks};
 
-use crate::batch::QueueEnd;
+use crate::batch::{Census, QueueEnd};
 use crate::checkpoint::Sender;
 use crate::names;
 
@@ -39,6 +40,8 @@ struct Known {
     name: String,
     offset: i64,
     reported_ms: i64,
+    /// The index of the shuffle queue in which the sender has reported.
+    input: Option<usize>,
 }
 
 impl Senders {
@@ -63,17 +66,17 @@ impl Senders {
         };
         for name in current.iter() {
             let progress = Progress::default();
-            senders.report(Sender { name: name.clone(), offset: -1, progress }, now_ms);
+            senders.report(Sender { name: name.clone(), offset: -1, progress }, None, now_ms);
         }
         for sender in stored {
-            senders.report(sender.clone(), now_ms);
+            senders.report(sender.clone(), None, now_ms);
         }
         senders
     }
 
-    pub(crate) fn report(&mut self, sender: Sender, now_ms: i64) {
+    pub(crate) fn report(&mut self, sender: Sender, input: Option<usize>, now_ms: i64) {
         let found = self.known.iter().position(|known| known.name == sender.name);
-        let known = Known { name: sender.name, offset: sender.offset, reported_ms: now_ms };
+        let known = Known { name: sender.name, offset: sender.offset, reported_ms: now_ms, input };
         self.watermarks.update(found.unwrap_or(self.known.len()), sender.progress);
         match found {
             Some(index) => self.known[index] = known,
@@ -84,6 +87,29 @@ impl Senders {
 
     pub(crate) fn advance(&mut self) -> i64 {
         self.watermarks.advance()
+    }
+
+    /// Whether the census found a queue for which there is no sender.
+    pub(crate) fn lack_queue_of(&self, census: &Census) -> bool {
+        census.has_other_than(&self.current)
+    }
+
+    /// Whether all events before the ends of a census have been received.
+    pub(crate) fn have_reached(&self, census: &Census) -> bool {
+        let offsets: HashMap<_, _> = self.known.iter().map(|it| (&it.name, it.offset)).collect();
+        census.queues.iter().zip(&census.ends).all(|(queue, end)| offsets.get(queue) >= Some(end))
+    }
+
+    /// The shuffle queues in which no sender holds the watermark back.
+    pub(crate) fn inputs_ahead(&self) -> Vec<usize> {
+        let lowest_ms = self.watermarks.of_inputs().min();
+        let (mut ahead, mut behind) = (BTreeSet::new(), BTreeSet::new());
+        for (known, watermark_ms) in self.known.iter().zip(self.watermarks.of_inputs()) {
+            if Some(watermark_ms) > lowest_ms { &mut ahead } else { &mut behind }
+                .insert(known.input);
+        }
+        // A sender that has not reported yet can be in any queue.
+        ahead.difference(&behind).flatten().copied().filter(|_| !behind.contains(&None)).collect()
     }
 
     pub(crate) fn to_store(&self) -> Vec<Sender> {
@@ -126,9 +152,10 @@ impl Senders {
     /// Ends a round of requests. Queues whose brokers have not answered are missing in `ends`.
     pub(crate) fn probed(&mut self, ends: &[QueueEnd]) {
         self.is_probing = false;
+        let latest_ms = ends.iter().map(|end| end.at_ms).max().unwrap_or(self.probed_ms);
         for (index, known) in self.known.iter().enumerate() {
             let end = ends.iter().find(|end| end.queue == known.name && end.offset <= known.offset);
-            let removed_ms = self.is_removed(&known.name).then_some(self.probed_ms);
+            let removed_ms = self.is_removed(&known.name).then_some(latest_ms);
             if let Some(at_ms) = end.map(|end| end.at_ms).or(removed_ms) {
                 let mut progress = self.watermarks.inputs()[index];
                 progress.drained(at_ms);
@@ -158,9 +185,10 @@ mod tests {
         let mut senders =
             Senders::new(names.clone().into(), vec!["t".into()], &[], 5000, i64::MIN, 0);
         let progress = Progress { watermark_ms: 700, stored_ms: 1000, drained_ms: 1000 };
-        senders.report(Sender { name: names[0].clone(), offset: 4, progress }, 1000);
+        senders.report(Sender { name: names[0].clone(), offset: 4, progress }, None, 1000);
         senders.report(
             Sender { name: names[1].clone(), offset: 0, progress: Progress::default() },
+            None,
             1000,
         );
         for (ends, expected) in [(&[4, 1][..], i64::MIN), (&[4], i64::MIN), (&[4, 0], 3700)] {

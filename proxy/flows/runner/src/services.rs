@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use connector::{Call, SinkError};
@@ -11,7 +11,7 @@ use flow::{Request, Response};
 use remoting::clock;
 use tokio::runtime::Handle;
 
-use crate::lookup::{State, Table};
+use crate::lookup::{self, State, Table};
 use crate::meter::{PAUSE_MAX, TaskMeter};
 use crate::shared::Shared;
 
@@ -21,12 +21,20 @@ pub(crate) struct Services {
     runtime: Handle,
     meter: Arc<TaskMeter>,
     tables: RefCell<HashMap<String, Arc<Table>>>,
+    /// A lookup must see the values that were stored before this moment.
+    required_at: Instant,
 }
 
 impl Services {
     /// Call this on the proxy's runtime.
     pub(crate) fn new(shared: Arc<Shared>, meter: Arc<TaskMeter>) -> Self {
-        Self { shared, runtime: Handle::current(), meter, tables: RefCell::default() }
+        let (runtime, required_at) = (Handle::current(), clock::instant());
+        Self { shared, runtime, meter, tables: RefCell::default(), required_at }
+    }
+
+    /// Makes the following lookups see all values that are stored now.
+    pub(crate) fn require_current_tables(&mut self) {
+        self.required_at = clock::instant();
     }
 
     fn table(&self, topic: &str) -> Arc<Table> {
@@ -65,9 +73,27 @@ impl flow::Services for Services {
     async fn lookup(&self, topic: &str, key: &str) -> Result<Option<Bytes>, String> {
         let (mut state, mut retry) = (self.table(topic).state.clone(), self.meter.retry(PAUSE_MAX));
         loop {
-            match &*state.borrow_and_update() {
-                State::Ready(values) => return Ok(values.read().by_key.get(key).cloned()),
-                State::Unavailable(reason) => drop(retry.failed(reason.clone())),
+            let current = state.borrow_and_update().clone();
+            match current {
+                State::Ready(values) if values.read().current_at >= Some(self.required_at) => {
+                    return Ok(values.read().by_key.get(key).cloned());
+                }
+                State::Ready(values) => {
+                    let (name, cluster) = (topic.to_owned(), self.shared.local.clone());
+                    let reading = async move {
+                        let outcome = lookup::catch_up(&name, &cluster, &values).await;
+                        outcome.map_err(|failed| {
+                            format!("cannot read the lookup topic `{name}`: {failed}")
+                        })
+                    };
+                    match self.runtime.spawn(reading).await {
+                        Ok(Ok(_)) => {}
+                        Ok(Err(reason)) => retry.failed(reason).await,
+                        Err(stopped) => retry.failed(stopped.to_string()).await,
+                    }
+                    continue;
+                }
+                State::Unavailable(reason) => drop(retry.failed(reason)),
                 State::Loading => {}
             }
             if state.changed().await.is_err() {

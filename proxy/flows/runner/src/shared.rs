@@ -1,7 +1,7 @@
 //! The resources that the tasks of a proxy share, and those that the tasks of one flow share.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use connector::{CompiledTarget, Context};
 use events::event::Event;
@@ -10,11 +10,14 @@ use flow::OnError;
 use flow::api::Failure;
 use parking_lot::Mutex;
 use protocol::properties::{self, name};
+use tokio::sync::Notify;
 use worker::{Error, Queue};
 
 use crate::brokers::Brokers;
+use crate::clocks::Clocks;
 use crate::draft::{self, Destination, Draft, Origin};
 use crate::host::{Flow, Host, Settings};
+use crate::links::Links;
 use crate::lookup::Tables;
 use crate::meter::FlowMeter;
 use crate::names;
@@ -31,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) brokers: Arc<Brokers>,
     pub(crate) threads: Threads,
     pub(crate) tables: Tables,
+    pub(crate) links: Mutex<Arc<Links>>,
 }
 
 /// Identifies an event within a task: the log offset and the queue offset of its message, and the number of bytes that
@@ -50,6 +54,11 @@ pub(crate) struct Instance {
     queue_names: Mutex<HashMap<u32, String>>,
     /// The events for which a function could not be interrupted, each with the name of its task.
     pub(crate) stuck: Mutex<Vec<(String, Place)>>,
+    /// Tells the supervisor that the source has a queue for which there is no task.
+    pub(crate) new_queues: Notify,
+    pub(crate) clocks: Clocks,
+    /// In a redrive, the watermark of each stateful step.
+    pub(crate) watermarks: OnceLock<Vec<i64>>,
 }
 
 impl Instance {
@@ -65,7 +74,15 @@ impl Instance {
             meter,
             queue_names: Mutex::default(),
             stuck: Mutex::default(),
+            new_queues: Notify::new(),
+            clocks: Clocks::default(),
+            watermarks: OnceLock::new(),
         })
+    }
+
+    /// The limit of the flow's state in this proxy.
+    pub(crate) fn state_bytes_max(&self) -> u64 {
+        self.flow.plan.options().state_bytes_max.min(self.shared.settings.state_bytes_max)
     }
 
     /// The retired broker groups of the source's cluster. Another cluster may have groups with the same names.
@@ -121,11 +138,6 @@ impl Instance {
             Error::Invalid(format!("the target `{}` is invalid: {reason}", target.name))
         })
     }
-}
-
-/// Whether a target is a topic or a bus of this cluster, so that a commit can include its messages.
-pub fn is_inside(target: &Target) -> bool {
-    target.kind == "bus" || target.kind == "rocketmq" && !target.config.contains_key("nameserver")
 }
 
 /// Whether a target has one of the types that all releases know.

@@ -10,10 +10,9 @@ use remoting::clock;
 use worker::offsets;
 
 use crate::checkpoint::{Bookmark, Layout, Position};
-use crate::feed::complete_positions;
 use crate::report::Status;
 use crate::shared::Instance;
-use crate::store::Task;
+use crate::store::{Task, complete_positions};
 use crate::tally::Tally;
 use crate::topology::{Kind, Spec, Topology};
 use crate::{leftovers, names};

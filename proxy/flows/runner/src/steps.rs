@@ -22,6 +22,7 @@ use crate::batch::{BATCH_BYTES, Batch, Cursor, Job, Outcome};
 use crate::checkpoint::{Sender, Work};
 use crate::emitter::Emitter;
 use crate::journal::{self, StateWrite};
+use crate::keyed::Keyed;
 use crate::meter::TaskMeter;
 use crate::senders::Senders;
 use crate::services::Services;
@@ -35,7 +36,7 @@ use crate::{draft, input, names, wire};
 const TURN: Duration = Duration::from_millis(2);
 /// After this time, a job ends so that its output can be committed.
 const JOB_TIME: Duration = Duration::from_millis(100);
-/// A task tells all partitions of the next stage its progress at most once in this period.
+/// A task tells all partitions of the next stage its progress at most once in this period, unless its batch is full.
 const REPORT_PERIOD_MS: i64 = 200;
 /// Loading a state record costs one request, so a smaller record counts as this many bytes.
 const RECORD_COST_MIN: u64 = 8 << 10;
@@ -83,6 +84,10 @@ pub(crate) struct Steps {
     /// The unprocessed chunks of an outside source, and the number of the processed ones.
     chunks: VecDeque<Chunk>,
     chunks_done: u64,
+    /// The size of the output at which a job ends.
+    batch_bytes: usize,
+    /// Whether other flows write the source, so that the order within a queue does not show which events are late.
+    is_mixed: bool,
 }
 
 enum Role {
@@ -90,14 +95,6 @@ enum Role {
     Source(u32),
     Keyed(Box<Keyed>),
     Redrive,
-}
-
-struct Keyed {
-    senders: Senders,
-    /// The watermark to which the stage is advancing, and the last one that it has reached.
-    target_ms: i64,
-    reached_ms: i64,
-    is_advancing: bool,
 }
 
 struct Reporter {
@@ -130,12 +127,7 @@ impl Steps {
                     now_ms,
                 );
                 senders.retired = instance.retired_sources().to_vec();
-                let keyed = Keyed {
-                    senders,
-                    target_ms,
-                    reached_ms: i64::MIN,
-                    is_advancing: target_ms > i64::MIN,
-                };
+                let keyed = Keyed::new(senders, target_ms, *stage);
                 (Role::Keyed(Box::new(keyed)), *stage, Some(partition.to_string()))
             }
             Kind::Source { .. } => {
@@ -144,7 +136,7 @@ impl Steps {
             _ => (Role::Redrive, 0, None),
         };
         let mut stage = restore(&instance, number, &state)?;
-        meter.set_state_bytes(stage.state().map_or(0, |state| state.state_bytes() as u64));
+        meter.set_state(stage.state().map(|state| &*state));
         let reporter = name.filter(|_| number + 1 < plan.stages());
         let stuck = instance.stuck.lock().clone();
         let stuck = stuck.into_iter().filter(|it| it.0 == spec.name).map(|it| it.1).collect();
@@ -153,6 +145,8 @@ impl Steps {
             stuck,
             chunks: VecDeque::new(),
             chunks_done: 0,
+            batch_bytes: BATCH_BYTES.min(spec.lead(instance.state_bytes_max()).bytes_max as usize),
+            is_mixed: false,
             emitter: Emitter::new(instance.clone(), queue.id.unsigned_abs(), work.tally.clone())?,
             reporter: reporter.map(|name| Reporter { name, last: None, sent_ms: 0 }),
             instance,
@@ -173,10 +167,14 @@ impl Steps {
         if let Some(reason) = self.failure.take() {
             return Err(reason);
         }
+        if !job.pulls.is_empty() || !job.chunks.is_empty() {
+            self.received();
+        }
         self.cursor.backlog.extend(job.pulls);
         self.chunks.extend(job.chunks);
-        if let (Role::Keyed(keyed), Some(ends)) = (&mut self.role, &job.ends) {
-            keyed.senders.probed(ends);
+        if let Role::Keyed(keyed) = &mut self.role {
+            job.ends.inspect(|ends| keyed.senders.probed(ends));
+            job.census.into_iter().for_each(|census| keyed.counted(census));
         }
         let started = clock::instant();
         self.turn_started = started;
@@ -190,8 +188,7 @@ impl Steps {
         if let Role::Keyed(keyed) = &mut self.role
             && !keyed.is_advancing
         {
-            keyed.target_ms = keyed.senders.advance();
-            keyed.is_advancing = keyed.target_ms > keyed.reached_ms;
+            keyed.aim();
             if keyed.is_advancing {
                 self.step().await?;
             }
@@ -199,8 +196,27 @@ impl Steps {
         Ok(self.finish(job.is_last))
     }
 
+    /// Prepares for new input, which may depend on anything that has happened before it was read.
+    fn received(&mut self) {
+        self.services.require_current_tables();
+        if let Role::Source(_) = self.role {
+            let (flow, links) = (&self.instance.flow, self.instance.shared.links.lock().clone());
+            self.is_mixed = flow.has_event_time() && !links.writers(flow).is_empty();
+            self.emitter.readers = links.readers(flow).to_vec();
+        }
+    }
+
     /// Does one piece of work. Returns false if there is none.
     async fn step(&mut self) -> worker::Result<bool> {
+        if let (Role::Keyed(keyed), Some(state)) = (&mut self.role, self.stage.state())
+            && let Some(deadline_ms) = state.next_deadline()
+        {
+            keyed.is_advancing |= deadline_ms <= keyed.target_ms;
+            self.meter.set_state(Some(state));
+            if self.instance.meter.state_bytes() > self.instance.state_bytes_max() / 4 * 3 {
+                keyed.make_room(deadline_ms);
+            }
+        }
         if let Role::Keyed(keyed) = &mut self.role
             && keyed.is_advancing
         {
@@ -292,7 +308,7 @@ impl Steps {
         if self.stuck.contains(&place) {
             self.emitter.dead_letter(&event, stuck_failure(), Some((queue, offset)))?;
         } else {
-            let late_before_ms = progress.watermark_ms;
+            let late_before_ms = if self.is_mixed { i64::MIN } else { progress.watermark_ms };
             let input =
                 Input::Event { event, stored_ms, first_step: 0, late_before_ms, queue, offset };
             if let Some(time_ms) = self.process(input, place).await {
@@ -324,7 +340,7 @@ impl Steps {
                 }
                 Item::Report(sender) => {
                     if let Role::Keyed(keyed) = &mut self.role {
-                        keyed.senders.report(sender, clock::now_ms());
+                        keyed.senders.report(sender, self.cursor.backlog.input(), clock::now_ms());
                     }
                 }
             }
@@ -355,8 +371,8 @@ impl Steps {
         let is_result = [flow_state::TIMER_TYPE, flow_state::FAILED_WINDOW_TYPE]
             .contains(&event.kind.as_str())
             && matches!(failure.kind.as_str(), "state" | "window");
-        if failure.truncated || failure.target.is_some() || is_result {
-            // The event is incomplete or is not an input, or its target has been removed, so it stays a dead letter.
+        if failure.truncated || failure.partly_counted || failure.target.is_some() || is_result {
+            // The event is incomplete, counted or not an input, or its target has been removed, so it stays a dead letter.
             return self.emitter.dead_letter(&event, failure, origin);
         }
         if let Some(topic) = failure.topic {
@@ -375,8 +391,9 @@ impl Steps {
         }
         let ((queue, offset), stored_ms) =
             (origin.unwrap_or((u32::MAX, record.queue_offset)), clock::now_ms());
-        let input =
-            Input::Event { event, stored_ms, first_step, late_before_ms: i64::MIN, queue, offset };
+        let watermark_ms = instance.watermarks.get().and_then(|of_steps| of_steps.get(number));
+        let late_before_ms = watermark_ms.copied().unwrap_or(i64::MIN);
+        let input = Input::Event { event, stored_ms, first_step, late_before_ms, queue, offset };
         self.stage.process(input, &self.services, &mut self.outputs).await;
         self.emitter.emit(number, &mut self.outputs, origin).await
     }
@@ -392,7 +409,7 @@ impl Steps {
     }
 
     fn is_full(&mut self) -> bool {
-        self.emitter.bytes + self.changes_bytes() >= BATCH_BYTES
+        self.emitter.bytes + self.changes_bytes() >= self.batch_bytes
     }
 
     fn changes_bytes(&mut self) -> usize {
@@ -401,8 +418,8 @@ impl Steps {
 
     fn finish(&mut self, is_last: bool) -> Outcome {
         let now_ms = clock::now_ms();
-        let report_ms = self.report(now_ms);
         let is_full = self.is_full();
+        let report_ms = self.report(now_ms, is_full);
         let drafts = self.emitter.finish();
         self.cursor.is_dirty |= self.changes_bytes() > 0;
         // An outside source may send nothing more until the events that it has sent are committed.
@@ -413,26 +430,25 @@ impl Steps {
         let mut outcome = self.cursor.outcome(batch);
         outcome.has_more |= self.failure.is_some() || !self.chunks.is_empty();
         outcome.chunks = (!self.cursor.is_dirty).then_some(self.chunks_done);
-        let mut probe_ms = None;
+        let mut request_ms = None;
         if let (Role::Keyed(keyed), Some(state)) = (&mut self.role, self.stage.state()) {
-            self.meter.set_state_bytes(state.state_bytes() as u64);
+            self.meter.set_state(Some(state));
             outcome.has_more |= keyed.is_advancing;
-            let needed_ms =
-                state.next_deadline().map(|at_ms| at_ms.saturating_sub(keyed.target_ms));
-            // Only the first stateful stage has source queues. The later stages follow its watermark.
-            if self.number == 1 && (needed_ms.is_some() || self.reporter.is_some()) {
-                probe_ms = keyed.senders.probe_at(needed_ms.filter(|_| self.reporter.is_none()));
-            }
-            if probe_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
-                outcome.probe = Some(keyed.senders.probe(now_ms));
+            let deadline_ms = state.next_deadline();
+            request_ms =
+                keyed.request((deadline_ms, self.reporter.is_none()), now_ms, &mut outcome);
+            let is_half_full =
+                self.instance.meter.state_bytes() > self.instance.state_bytes_max() / 2;
+            if is_half_full && deadline_ms.is_some() {
+                outcome.ahead = keyed.senders.inputs_ahead();
             }
         }
-        outcome.wake_ms = [outcome.wake_ms, report_ms, probe_ms].into_iter().flatten().min();
+        outcome.wake_ms = [outcome.wake_ms, report_ms, request_ms].into_iter().flatten().min();
         outcome
     }
 
     /// Adds this task's progress to the shuffle messages. Returns the time at which the other partitions should get it.
-    fn report(&mut self, now_ms: i64) -> Option<i64> {
+    fn report(&mut self, now_ms: i64, is_full: bool) -> Option<i64> {
         let (reporter, work) = (self.reporter.as_mut()?, &mut self.cursor.work);
         let records = std::mem::take(&mut self.emitter.shuffle.records);
         let (offset, progress) = match &self.role {
@@ -445,7 +461,7 @@ impl Steps {
         };
         let sender = Sender { name: reporter.name.clone(), offset, progress };
         let is_new = reporter.last.as_ref() != Some(&sender);
-        let to_all = is_new && (now_ms - reporter.sent_ms).abs() >= REPORT_PERIOD_MS;
+        let to_all = is_new && (is_full || (now_ms - reporter.sent_ms).abs() >= REPORT_PERIOD_MS);
         self.emitter.shuffle.report(self.number + 1, &sender, to_all);
         if to_all {
             (reporter.last, reporter.sent_ms) = (Some(sender), now_ms);
@@ -458,12 +474,13 @@ impl Steps {
         work.counts += std::mem::take(&mut self.emitter.counts);
         self.emitter.tally.add_entered(self.stage.take_entered());
         work.tally.clone_from(&self.emitter.tally);
+        self.emitter.record_written(&mut work.written);
         let (Role::Keyed(keyed), Some(state)) = (&self.role, self.stage.state()) else {
             return self.cursor.flush(StateWrite::Changes(Bytes::new()), drafts);
         };
         work.progress = Some(Progress::of_stage(keyed.target_ms));
         work.senders = keyed.senders.to_store();
-        work.state_bytes = state.state_bytes() as u64;
+        (work.state_bytes, work.deadline_ms) = (state.state_bytes() as u64, state.next_deadline());
         let (changes, mut bytes) = (state.take_changes(), Vec::new());
         if !changes.is_empty() {
             wire::put(&mut bytes, &changes);

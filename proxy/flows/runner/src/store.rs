@@ -9,7 +9,7 @@ use flow::api::{Counts, Failure};
 use worker::offsets;
 
 use crate::batch::Batch;
-use crate::checkpoint::{Checkpoint, Position, Work};
+use crate::checkpoint::{Checkpoint, OLDEST, Position, Work};
 use crate::delivery::Deliverer;
 use crate::draft::{self, Choice, Destination, Draft, Envelope, Origin};
 use crate::journal::{self, Halt, Journal, StateWrite};
@@ -224,6 +224,39 @@ impl Store {
             Self::Group { .. } => Ok(()),
         }
     }
+}
+
+/// Gives `work` a position for each input of the task, and applies the flow's resets to it.
+pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> worker::Result<()> {
+    let (identity, is_source) =
+        (&task.instance.flow.identity, matches!(task.spec.kind, Kind::Source { .. }));
+    if is_source && work.position_resets != identity.position_resets {
+        work.positions.clear();
+        work.written.clear();
+        (work.partition, work.inherited) = (None, None);
+    }
+    work.handover.take_if(|it| it.state_resets != identity.state_resets);
+    if is_source && work.state_resets != identity.state_resets {
+        work.progress = None;
+    }
+    (work.position_resets, work.state_resets) = (identity.position_resets, identity.state_resets);
+    for queue in &task.spec.inputs {
+        let name = names::queue_name(queue);
+        if work.positions.iter().any(|position| position.queue == name) {
+            continue;
+        }
+        let position = match is_source {
+            true if task.spec.partition.is_some() => {
+                Position { queue: name, offset: 0, last: None }
+            }
+            true => Box::pin(task.instance.source.start(identity, queue))
+                .await
+                .map_err(|failed| format!("cannot read the queue `{name}`: {failed}"))?,
+            false => Position { queue: name, offset: OLDEST, last: None },
+        };
+        work.positions.push(position);
+    }
+    Ok(())
 }
 
 /// Messages for one topic, each with its key, and their origins.

@@ -8,6 +8,7 @@ use remoting::process::Shutdown;
 use tracing::warn;
 use worker::{Members, SharedTask, Stop, Supervisor};
 
+use crate::census::Rounds;
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::task;
@@ -22,6 +23,7 @@ const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Shutdown) {
     let subject = format!("the flow `{}`", instance.flow.plan.name());
     let mut supervisor = Supervisor::new(subject, Stop::Cancel);
+    let rounds = Arc::<Rounds>::default();
     let supervising = async {
         let (mut topology, mut specs, mut discover_at) =
             (Topology::default(), Vec::new(), clock::instant());
@@ -42,9 +44,18 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
                     clock::instant() + if is_calm { DISCOVERY_PERIOD } else { PROBLEM_PERIOD };
             }
             supervisor.assign(&members, specs.iter().map(|spec| shared_task(&instance, spec)));
-            supervisor
-                .start(|spec, stop| Box::pin(task::run(Task::new(&instance, spec.clone()), stop)));
-            supervisor.wait(tokio::time::sleep_until(discover_at.into())).await;
+            supervisor.start(|spec, stop| {
+                Box::pin(task::run(Task::new(&instance, spec.clone()), rounds.clone(), stop))
+            });
+            let pause = async {
+                if tokio::time::timeout_at(discover_at.into(), instance.new_queues.notified())
+                    .await
+                    .is_ok()
+                {
+                    discover_at = clock::instant();
+                }
+            };
+            supervisor.wait(pause).await;
         }
     };
     stop.run_until_cancelled(supervising).await;

@@ -1,5 +1,6 @@
 //! The loop of a task: take over, read, process and commit. After any failure, the task starts again from its last commit.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use remoting::process::Shutdown;
 use tokio::sync::{Mutex, watch};
 
 use crate::batch::Batch;
+use crate::census::Rounds;
 use crate::feed::Feed;
 use crate::journal::{Halt, StateWrite};
 use crate::meter::{BROKER_PAUSE_MAX, PAUSE_MAX, Retry};
@@ -34,6 +36,7 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// One ownership of a task.
 struct Session<'t> {
     task: &'t Task,
+    rounds: Arc<Rounds>,
     store: Mutex<Store>,
     /// The committed offset in the first input.
     committed: watch::Sender<Option<i64>>,
@@ -44,7 +47,7 @@ struct Session<'t> {
 }
 
 /// Runs a task until `stop` is cancelled.
-pub(crate) async fn run(task: Task, stop: Shutdown) {
+pub(crate) async fn run(task: Task, rounds: Arc<Rounds>, stop: Shutdown) {
     task.instance.meter.register(&task.meter);
     let running = async {
         let (mut retry, mut had_checkpoint) = (task.meter.retry(BROKER_PAUSE_MAX), false);
@@ -57,7 +60,7 @@ pub(crate) async fn run(task: Task, stop: Shutdown) {
                 stop.run_until_cancelled(tokio::time::sleep(DELETED_PAUSE)).await;
                 continue;
             }
-            let halt = match Box::pin(Session::open(&task)).await {
+            let halt = match Box::pin(Session::open(&task, rounds.clone())).await {
                 Ok(session) => {
                     retry.succeeded();
                     had_checkpoint = task.spec.has_checkpoint;
@@ -85,14 +88,15 @@ pub(crate) async fn run(task: Task, stop: Shutdown) {
 
 /// Runs a task whose input ends, without retries.
 pub(crate) async fn run_once(task: &Task) -> Result<(), Halt> {
-    Session::open(task).await?.attempt(&Shutdown::new()).await
+    Session::open(task, Arc::default()).await?.attempt(&Shutdown::new()).await
 }
 
 impl<'t> Session<'t> {
-    async fn open(task: &'t Task) -> Result<Self, Halt> {
+    async fn open(task: &'t Task, rounds: Arc<Rounds>) -> Result<Self, Halt> {
         let (store, retry) = (Store::open(task).await?.into(), task.meter.retry(PAUSE_MAX).into());
         Ok(Self {
             task,
+            rounds,
             store,
             committed: watch::Sender::default(),
             copied: parking_lot::Mutex::default(),
@@ -179,7 +183,7 @@ impl<'t> Session<'t> {
         let mut store = self.store.lock().await;
         let (stored, state) = store.resume().await?;
         let mut work = stored.clone();
-        let feed = Feed::open(self.task, &mut work).await?;
+        let feed = Feed::open(self.task, self.rounds.clone(), &mut work).await?;
         if work != stored {
             let state = StateWrite::Changes(Bytes::new());
             store

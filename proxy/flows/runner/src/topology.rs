@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use flow_state::Lead;
 use futures_util::future::join_all;
 use remoting::clock;
 use worker::Queue;
 
 use crate::brokers::Survey;
-use crate::host::Flow;
+use crate::host::{Flow, is_inside};
 use crate::meter::Listing;
-use crate::shared::{Instance, is_inside};
+use crate::shared::Instance;
 use crate::{home, names};
 
 /// How long requests reuse the partitions that an outside source has listed. A supervisor asks more often.
@@ -71,6 +72,12 @@ impl Spec {
             }
             _ => format!("{}/{}", flow.identity.id, self.name),
         }
+    }
+
+    /// The limit on the events that the task sends ahead of the other source tasks.
+    pub(crate) fn lead(&self, state_bytes_max: u64) -> Lead {
+        let peers = if let Kind::Source { peers } = &self.kind { peers.len() } else { 0 };
+        Lead::new(if peers > 1 { state_bytes_max } else { u64::MAX }, peers)
     }
 
     /// The tag of the messages that the task reads from an outbox.
@@ -320,8 +327,18 @@ impl Topology {
     }
 }
 
+/// Asks the nameservers for the routes of a flow's source, which are otherwise cached.
+pub(crate) async fn refresh_routes(instance: &Instance) {
+    let Ok(backend) = instance.source.cluster.backend() else { return };
+    for name in &instance.flow.plan.source().names {
+        if let Some(topic) = instance.source.topic(name) {
+            backend.refresh_route(&topic).await;
+        }
+    }
+}
+
 /// Returns the partitions of a flow's outside source, and asks the source unless a recent answer is known.
-async fn list_partitions(instance: &Instance, age_max: Duration) -> Listing {
+pub(crate) async fn list_partitions(instance: &Instance, age_max: Duration) -> Listing {
     let (revision, resets) = (instance.flow.revision, instance.flow.identity.position_resets);
     let known = instance.meter.partitions.lock().clone().filter(|it| it.resets == resets);
     let outside = instance.outside.clone().unwrap_or_else(|| Err("".into()));
@@ -359,7 +376,7 @@ pub(crate) fn refusal_of_stock(plan: &flow::Plan, broker: &str) -> Option<String
 
 pub(crate) fn needs_append(broker: &str) -> String {
     format!(
-        "`dedupe`, `window` and `state` need the conditional group append, which the broker `{broker}` lacks; \
+        "`dedupe`, `window`, `join` and `state` need the conditional group append, which the broker `{broker}` lacks; \
          run a current release of FerroMQ on it"
     )
 }

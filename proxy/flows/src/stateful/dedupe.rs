@@ -1,13 +1,14 @@
 //! The definition of the step `dedupe`.
 
-use flow_state::{Origin, Stamp, payload};
+use flow_state::{ID_BYTES_MAX, Origin, Stamp, payload};
 
 use super::settings::{self, Key};
 use super::task::Task;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
-use crate::operator::{Operator, StatefulStep};
+use crate::operator::{Facts, Operator, Retention, Selection, StatefulStep};
+use crate::output::{Output, Outputs};
 use crate::path::{Path, View};
 
 const DEFAULT_TTL_MS: i64 = 3_600_000;
@@ -37,8 +38,10 @@ impl StatefulStep for Dedupe {
         settings::fingerprint(&format!("dedupe {}", self.key.fingerprint))
     }
 
-    fn uses_functions(&self) -> bool {
-        false
+    fn facts(&self) -> Facts {
+        let (period_ms, bytes) = (self.rule.ttl_ms, ID_BYTES_MAX);
+        let retention = Some(Retention { period_ms, bytes, keeps_events: false });
+        Facts { retention, ..Facts::default() }
     }
 
     fn is_late(&self, stamp: &Stamp) -> bool {
@@ -48,10 +51,13 @@ impl StatefulStep for Dedupe {
     fn shuffle(
         &self,
         view: &View<'_>,
+        _: Selection,
         stamp: &Stamp,
-        _: bool,
-    ) -> Result<(Vec<u8>, Vec<u8>), Failure> {
-        Ok((self.key.identity_of(view)?, payload::encode_event(view.event, stamp)))
+        outputs: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let key = self.key.identity_of(view)?;
+        outputs.push(Output::shuffle(key, stamp, payload::encode_event(view.event, stamp)));
+        Ok(())
     }
 
     fn start(&self, flow: &str, step: usize) -> Result<Box<dyn Operator>, Failure> {

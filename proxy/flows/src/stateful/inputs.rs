@@ -7,6 +7,7 @@ use flow_state::payload::Sample;
 use json::quoted;
 
 use super::settings::{self, Key};
+use crate::condition::Condition;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
@@ -23,7 +24,9 @@ struct Input {
     /// The name of the first field or column that uses the value.
     name: String,
     expression: Expression,
-    fingerprint: u64,
+    /// The value of other events is absent.
+    when: Option<Condition>,
+    fingerprint: (u64, Option<u64>),
 }
 
 impl Inputs {
@@ -31,26 +34,47 @@ impl Inputs {
         Self { key, values: Vec::new() }
     }
 
-    /// Adds a value and returns its index.
-    pub(super) fn add(&mut self, name: &str, field: &Field<'_>) -> Checked<usize> {
-        let (expression, fingerprint) =
-            (settings::value(field)?, settings::fingerprint_of(field.node));
-        self.values.push(Input { name: name.to_owned(), expression, fingerprint });
+    /// Adds a value and returns its index. Without a field, the value is a constant.
+    pub(super) fn add(
+        &mut self,
+        name: &str,
+        field: Option<&Field<'_>>,
+        when: Option<&Field<'_>>,
+    ) -> Checked<usize> {
+        let constant = || Ok(Expression::Constant("true".to_owned()));
+        self.values.push(Input {
+            name: name.to_owned(),
+            expression: field.map_or_else(constant, settings::value)?,
+            when: when.map(Condition::compile).transpose()?,
+            fingerprint: fingerprint(field, when),
+        });
         Ok(self.values.len() - 1)
     }
 
     /// Like [`Self::add`], but reuses an equal value, so that several aggregates of one path send it once.
-    pub(super) fn share(&mut self, name: &str, field: &Field<'_>) -> Checked<usize> {
-        let fingerprint = settings::fingerprint_of(field.node);
+    pub(super) fn share(
+        &mut self,
+        name: &str,
+        field: Option<&Field<'_>>,
+        when: Option<&Field<'_>>,
+    ) -> Checked<usize> {
+        let fingerprint = fingerprint(field, when);
         let index = self.values.iter().position(|input| input.fingerprint == fingerprint);
-        index.map_or_else(|| self.add(name, field), Ok)
+        index.map_or_else(|| self.add(name, field, when), Ok)
     }
 
+    /// With `is_row`, an absent value is a failure, because a row of a table has all its columns.
     pub(super) fn evaluate<'a, 'e: 'a>(
         &'a self,
         view: &View<'e>,
+        is_row: bool,
     ) -> Result<Vec<Option<Found<'a>>>, Failure> {
-        self.values.iter().map(|input| input.expression.evaluate(view)).collect()
+        let value = |input: &'a Input| match &input.when {
+            Some(when) if !when.matches(view)? => Ok(None),
+            _ if is_row => input.expression.require(view).map(Some),
+            _ => input.expression.evaluate(view),
+        };
+        self.values.iter().map(value).collect()
     }
 
     /// Puts the key and the values of a sample back at their paths, for a dead letter. A value that has no simple path
@@ -71,6 +95,11 @@ impl Inputs {
         }
         event.data = Some(nest(&data, 0).into());
     }
+}
+
+fn fingerprint(field: Option<&Field<'_>>, when: Option<&Field<'_>>) -> (u64, Option<u64>) {
+    let of = |field: &Field<'_>| settings::fingerprint_of(field.node);
+    (field.map_or(0, of), when.map(of))
 }
 
 /// Builds the JSON that has each value at its path. The paths agree in their first `depth` keys.

@@ -55,6 +55,11 @@ pub(super) fn period_ms(field: &Field<'_>) -> Checked<i64> {
     }
 }
 
+/// Fails if a step has one of these settings.
+pub(super) fn refuse(step: &Field<'_>, keys: &[&str], reason: &str) -> Checked<()> {
+    keys.iter().find_map(|key| step.get(key)).map_or(Ok(()), |found| Err(found.error(reason)))
+}
+
 /// Whether a step has `order: time`.
 pub(super) fn is_ordered(step: &Field<'_>) -> Checked<bool> {
     let order = step.optional("order", |it| it.choice(&[("arrival", false), ("time", true)]))?;

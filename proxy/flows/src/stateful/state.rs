@@ -8,7 +8,8 @@ use super::settings::{self, Key};
 use super::task::Task;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::operator::{Operator, StatefulStep};
+use crate::operator::{Facts, Operator, Selection, StatefulStep};
+use crate::output::{Output, Outputs};
 use crate::path::View;
 
 #[derive(Debug)]
@@ -16,6 +17,7 @@ pub(super) struct State {
     key: Key,
     rule: flow_state::State,
     script: Script,
+    lacks_order: bool,
 }
 
 impl State {
@@ -27,7 +29,8 @@ impl State {
         let js = field.required("js")?;
         let script = Script::compile(js.text()?, Kind::State, Limits::default())
             .map_err(|error| js.error_in_text(error.line, error.message))?;
-        Ok(Self { key, rule, script })
+        let lacks_order = field.get("order").is_none() && js.text()?.contains("onTimer");
+        Ok(Self { key, rule, script, lacks_order })
     }
 }
 
@@ -36,8 +39,8 @@ impl StatefulStep for State {
         settings::fingerprint(&format!("state {}", self.key.fingerprint))
     }
 
-    fn uses_functions(&self) -> bool {
-        true
+    fn facts(&self) -> Facts {
+        Facts { uses_functions: true, lacks_order: self.lacks_order, ..Facts::default() }
     }
 
     fn is_late(&self, stamp: &Stamp) -> bool {
@@ -47,10 +50,13 @@ impl StatefulStep for State {
     fn shuffle(
         &self,
         view: &View<'_>,
+        _: Selection,
         stamp: &Stamp,
-        _: bool,
-    ) -> Result<(Vec<u8>, Vec<u8>), Failure> {
-        Ok((self.key.identity_of(view)?, payload::encode_event(view.event, stamp)))
+        outputs: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let key = self.key.identity_of(view)?;
+        outputs.push(Output::shuffle(key, stamp, payload::encode_event(view.event, stamp)));
+        Ok(())
     }
 
     fn start(&self, flow: &str, step: usize) -> Result<Box<dyn Operator>, Failure> {

@@ -7,6 +7,8 @@ use flow_state::{Error, Output, Stamp};
 use super::inputs::Inputs;
 use crate::error::Failure;
 use crate::operator::{Emitted, Operator};
+use crate::output::Cause;
+use crate::steps::{Enrichment, Fetched};
 use crate::time;
 
 /// The attributes of a dead letter whose original attributes did not travel through the shuffle.
@@ -18,25 +20,44 @@ pub(super) struct Task {
     task: flow_state::Task,
     /// The values in the payloads of a window. The payloads of other steps are whole events.
     inputs: Option<Inputs>,
+    /// The place of the partner in the results of a join.
+    enrichment: Option<Enrichment>,
 }
 
 impl Task {
     pub(super) fn new(task: flow_state::Task, inputs: Option<Inputs>) -> Self {
-        Self { task, inputs }
+        Self { task, inputs, enrichment: None }
     }
 
-    fn convert(&self, output: Output) -> Emitted {
+    pub(super) fn of_join(task: flow_state::Task, enrichment: Enrichment) -> Self {
+        Self { task, inputs: None, enrichment: Some(enrichment) }
+    }
+
+    fn convert(&self, output: Output) -> Option<Emitted> {
         let (event, stamp, error) = match output {
-            Output::Event { event, stamp } => return Emitted::Event { event, stamp },
+            Output::Event { event, stamp } => return Some(Emitted::Event { event, stamp }),
+            Output::Joined { event, partner, stamp } => {
+                let missing = || Fetched::Missing("the event has no partner".to_owned());
+                let partner = partner.map_or_else(missing, |data| Fetched::Value(data.into()));
+                match self.enrichment.as_ref()?.apply(&event, partner) {
+                    Ok(result) => return result.map(|event| Emitted::Event { event, stamp }),
+                    Err(failure) => (event, stamp, Error::Invalid(failure.reason)),
+                }
+            }
             Output::Failed { event, stamp, error } => (event, stamp, error),
             Output::Rejected { key, payload, error } => match self.event_of(&key, &payload) {
                 Ok((event, stamp)) => (event, stamp, error),
                 Err(_) => (unreadable(payload), Stamp::UNKNOWN, error),
             },
         };
-        let late = matches!(error, Error::Late { .. });
+        let cause = match error {
+            Error::Late { .. } => Cause::Late,
+            Error::PartlyLate { .. } => Cause::PartlyLate,
+            _ => Cause::Error,
+        };
         let line = if let Error::Code { line, .. } = error { line } else { None };
-        Emitted::Failed { event, failure: Failure { reason: error.to_string(), line }, stamp, late }
+        let failure = Failure { reason: error.to_string(), line };
+        Some(Emitted::Failed { event, failure, stamp, cause })
     }
 
     fn event_of(&self, key: &str, payload: &[u8]) -> Result<(Event, Stamp), Error> {
@@ -68,13 +89,13 @@ impl Operator for Task {
     fn process(&mut self, key: &[u8], _: i64, payload: &[u8], _: i64, emitted: &mut Vec<Emitted>) {
         let mut outputs = Vec::new();
         self.task.process(key, payload, &mut outputs);
-        emitted.extend(outputs.into_iter().map(|output| self.convert(output)));
+        emitted.extend(outputs.into_iter().filter_map(|output| self.convert(output)));
     }
 
     fn advance(&mut self, watermark_ms: i64, _: i64, emitted: &mut Vec<Emitted>) -> bool {
         let mut outputs = Vec::new();
         let has_more = self.task.advance(watermark_ms, &mut outputs);
-        emitted.extend(outputs.into_iter().map(|output| self.convert(output)));
+        emitted.extend(outputs.into_iter().filter_map(|output| self.convert(output)));
         has_more
     }
 
@@ -107,6 +128,10 @@ impl Operator for Task {
 
     fn state_bytes(&self) -> usize {
         self.task.state_bytes()
+    }
+
+    fn waiting_bytes(&self) -> usize {
+        self.task.waiting_bytes()
     }
 
     fn keys(&self, prefix: &str, count: usize) -> Vec<String> {

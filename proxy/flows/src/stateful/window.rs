@@ -1,40 +1,31 @@
 //! The definition of the step `window`.
 
+use events::event::{DataForm, Event};
 use flow_state::payload::{self, Sample};
 use flow_state::{
-    Aggregate, Content, FAILED_WINDOW_TYPE, FIELDS_MAX, Function, Grid, Origin, RESERVED_FIELDS,
-    Select, Session, Shape, Stamp,
+    Content, FAILED_WINDOW_TYPE, Function, Origin, RESERVED_FIELDS, RESULT_TYPE, Select, Shape,
+    Stamp,
 };
-use jiff::tz::TimeZone;
+use json::node::{Node, Value};
+use json::scan;
 use sqlite::{Database, ErrorKind, Limits, Query};
 
+use super::aggregates::{self, named};
+use super::change::Change;
 use super::inputs::Inputs;
-use super::settings::{self, Key, period_ms};
+use super::settings::{self, Key, period_ms, refuse};
+use super::shape::{self, Length};
 use super::task::Task;
 use crate::condition::Condition;
 use crate::error::Failure;
-use crate::field::{Checked, Field, listed};
-use crate::operator::{Operator, StatefulStep};
+use crate::field::{Checked, Field};
+use crate::operator::{Facts, Operator, Selection, StatefulStep};
+use crate::output::{Output, Outputs};
 use crate::path::{Found, View};
 
-/// The sliding windows that contain one event.
-const OVERLAP_MAX: i64 = 3600;
-const COUNT_MAX: u64 = 1_000_000_000;
-const SETTINGS: [&str; 11] = [
-    "key", "size", "every", "timeZone", "gap", "until", "count", "emit", "fields", "columns",
-    "select",
-];
-const FUNCTIONS: [(&str, Function); 10] = [
-    ("count", Function::Count),
-    ("sum", Function::Sum),
-    ("min", Function::Min),
-    ("max", Function::Max),
-    ("avg", Function::Avg),
-    ("first", Function::First),
-    ("last", Function::Last),
-    ("collect", Function::Collect),
-    ("distinct", Function::Distinct),
-    ("countDistinct", Function::CountDistinct),
+const SETTINGS: [&str; 14] = [
+    "key", "size", "every", "offset", "timeZone", "gap", "until", "count", "ttl", "changes",
+    "emit", "fields", "columns", "select",
 ];
 
 #[derive(Debug)]
@@ -43,40 +34,149 @@ pub(super) struct Window {
     inputs: Inputs,
     until: Option<Condition>,
     query: Option<Query>,
-    fingerprint: u64,
+    /// Whether the events are changes of a database table.
+    has_changes: bool,
+    reach_ms: i64,
+    /// The first fingerprint of the step, and one more for each aggregate that was added since.
+    fingerprints: Vec<u64>,
 }
 
 impl Window {
-    pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
+    pub(super) fn compile(field: &Field<'_>, added: &[&str]) -> Checked<Self> {
         field.only(&SETTINGS)?;
         let mut inputs = Inputs::new(field.optional("key", Key::compile)?);
-        let shape = shape(field)?;
-        let until = field.optional("until", Condition::compile)?;
+        let (shape, emit_ms) = (shape::compile(field)?, field.optional("emit", period_ms)?);
+        let is_total = matches!(shape, Shape::Total { .. });
+        let has_changes = field.optional("changes", Field::boolean)?.unwrap_or(false);
+        if has_changes {
+            refuse(
+                field,
+                &["ttl"],
+                "cannot be combined with `changes`, because old rows still count",
+            )?;
+        }
+        let refusal = |function| match function {
+            Function::Min
+            | Function::Max
+            | Function::First
+            | Function::Last
+            | Function::Collect
+                if has_changes =>
+            {
+                Some("cannot subtract a row, so it cannot be combined with `changes`")
+            }
+            Function::Collect | Function::Distinct | Function::Percentile(_)
+                if is_total && emit_ms.is_none() =>
+            {
+                Some("reads all values for each result; in a running total, set `emit`")
+            }
+            _ => None,
+        };
         let (content, query) = match (field.get("fields"), field.get("select")) {
             (Some(_), Some(select)) => return Err(select.error("cannot be combined with `fields`")),
+            (None, Some(select)) if is_total => {
+                return Err(
+                    select.error("needs `size`, `gap` or `count`; a running total has `fields`")
+                );
+            }
             (None, Some(select)) => {
                 let query = compile_query(&field.required("columns")?, &select, &mut inputs)?;
-                (Content::Rows { has_key: inputs.key.is_some() }, Some(query))
+                (Content::Rows, Some(query))
             }
             (Some(fields), None) => {
                 refuse(field, &["columns"], "requires `select` instead of `fields`")?;
-                (Content::Fields(aggregates(&fields, &mut inputs)?), None)
+                (Content::Fields(aggregates::compile(&fields, added, &mut inputs, refusal)?), None)
             }
             (None, None) => return Err(field.error("needs `fields`, or `columns` and `select`")),
         };
-        let rule =
-            flow_state::Window { shape, emit_ms: field.optional("emit", period_ms)?, content };
-        Ok(Self { rule, inputs, until, query, fingerprint: fingerprint(field)? })
+        let length = |key| field.optional(key, Length::compile).map(|it| it.map_or(0, Length::ms));
+        Ok(Self {
+            rule: flow_state::Window {
+                shape,
+                emit_ms,
+                content,
+                has_added_fields: !added.is_empty(),
+            },
+            inputs,
+            until: field.optional("until", Condition::compile)?,
+            query,
+            has_changes,
+            reach_ms: length("size")?.max(length("gap")?),
+            fingerprints: fingerprints(field, added, has_changes)?,
+        })
+    }
+
+    fn key(&self, view: &View<'_>) -> Result<Vec<u8>, Failure> {
+        self.inputs.key.as_ref().map_or_else(|| Ok(b"null".into()), |key| key.of(view))
+    }
+
+    /// Completes a sample with the values of an event or a row, and encodes it.
+    fn payload(
+        &self,
+        view: &View<'_>,
+        sample: Sample<'_>,
+        stamp: &Stamp,
+    ) -> Result<Vec<u8>, Failure> {
+        let found = self.inputs.evaluate(view, self.has_changes)?;
+        let json: Vec<_> = found.iter().map(|found| found.as_ref().map(Found::json)).collect();
+        let values = json.iter().map(Option::as_deref).collect();
+        let sample = Sample { id: &view.event.id, values, ..sample };
+        self.rule.check(&sample).map_err(Failure::new)?;
+        Ok(sample.encode(stamp))
+    }
+
+    /// Subtracts the old row of a change, and adds the new one.
+    fn shuffle_change(
+        &self,
+        view: &View<'_>,
+        stamp: &Stamp,
+        outputs: &mut Outputs,
+    ) -> Result<(), Failure> {
+        let Change { had_row, old, new } = Change::read(view)?;
+        // Conditions read the data of the event, so each row gets an event of its own.
+        let record = |row: &str, subtracts: bool, next_key: Option<&[u8]>| {
+            let event = crate::data::replaced(view.event, Found::Json(row.into()));
+            let view = View::with_json(&event, row);
+            let key = self.key(&view)?;
+            let sample =
+                Sample { subtracts, is_quiet: next_key == Some(&key), ..Sample::default() };
+            Ok::<_, Failure>((self.payload(&view, sample, stamp)?, key))
+        };
+        let added = new.map(|row| record(row, false, None)).transpose()?;
+        let subtracted = had_row.then(|| {
+            let row = old.ok_or_else(|| Failure::new("the change has no old row"))?;
+            record(row, true, added.as_ref().map(|(_, key)| &**key))
+        });
+        let subtracted = subtracted.transpose().map_err(|failure| {
+            Failure::new(format!(
+                "the old row cannot be subtracted: {failure}; the database must send whole old rows, as PostgreSQL \
+                 does with `REPLICA IDENTITY FULL`"
+            ))
+        })?;
+        let records = subtracted.into_iter().chain(added);
+        outputs.extend(records.map(|(payload, key)| Output::shuffle(key, stamp, payload)));
+        Ok(())
     }
 }
 
 impl StatefulStep for Window {
     fn fingerprint(&self) -> u64 {
-        self.fingerprint
+        self.fingerprints.last().copied().unwrap_or_default()
     }
 
-    fn uses_functions(&self) -> bool {
-        false
+    fn continues(&self, fingerprint: u64) -> bool {
+        self.fingerprints.contains(&fingerprint)
+    }
+
+    fn facts(&self) -> Facts {
+        let is_total = matches!(self.rule.shape, Shape::Total { .. });
+        Facts { is_total, reach_ms: self.reach_ms, ..Facts::default() }
+    }
+
+    fn select(&self, view: &View<'_>) -> Result<Option<Selection>, Failure> {
+        // Debezium sends a message without a body after each deletion.
+        let is_ignored = self.has_changes && crate::data::is_deletion(view.event);
+        Ok((!is_ignored).then(Selection::default))
     }
 
     fn is_late(&self, stamp: &Stamp) -> bool {
@@ -86,28 +186,27 @@ impl StatefulStep for Window {
     fn shuffle(
         &self,
         view: &View<'_>,
+        selection: Selection,
         stamp: &Stamp,
-        keeps_event: bool,
-    ) -> Result<(Vec<u8>, Vec<u8>), Failure> {
+        outputs: &mut Outputs,
+    ) -> Result<(), Failure> {
         if view.event.kind == FAILED_WINDOW_TYPE {
             return Err(Failure::new(
                 "the event describes a window that failed, and cannot be added to a window; reset the flow to \
                  compute that window again",
             ));
         }
-        let key =
-            self.inputs.key.as_ref().map_or_else(|| Ok(b"null".into()), |key| key.of(view))?;
-        let found = self.inputs.evaluate(view)?;
-        let json: Vec<_> = found.iter().map(|found| found.as_ref().map(Found::json)).collect();
-        let original = keeps_event.then(|| payload::encode_event(view.event, stamp));
-        let sample = Sample {
-            id: &view.event.id,
-            closes: self.until.as_ref().map_or(Ok(false), |until| until.matches(view))?,
-            values: json.iter().map(Option::as_deref).collect(),
-            original: original.as_deref(),
-        };
-        self.rule.check(&sample).map_err(Failure::new)?;
-        Ok((key, sample.encode(stamp)))
+        if self.has_changes {
+            return self.shuffle_change(view, stamp, outputs);
+        }
+        let key = self.key(view)?;
+        let is_kept =
+            selection.keeps_event || self.rule.has_closed(stamp.time_ms, stamp.watermark_ms);
+        let original = is_kept.then(|| payload::encode_event(view.event, stamp));
+        let closes = self.until.as_ref().map_or(Ok(false), |until| until.matches(view))?;
+        let sample = Sample { closes, original: original.as_deref(), ..Sample::default() };
+        outputs.push(Output::shuffle(key, stamp, self.payload(view, sample, stamp)?));
+        Ok(())
     }
 
     fn start(&self, flow: &str, step: usize) -> Result<Box<dyn Operator>, Failure> {
@@ -117,6 +216,12 @@ impl StatefulStep for Window {
         let task = flow_state::Task::window(origin, self.rule.clone(), select);
         Ok(Box::new(Task::new(task, Some(self.inputs.clone()))))
     }
+}
+
+/// Whether an event is a result of a window that is still open.
+pub(crate) fn is_early_result(event: &Event) -> bool {
+    let is_early = |json| scan::members(json).any(|it| it.has_key("final") && it.value == "false");
+    event.kind == RESULT_TYPE && matches!(event.data_form(), DataForm::Json(json) if is_early(json))
 }
 
 #[derive(Debug)]
@@ -130,86 +235,10 @@ impl Select for Sql {
     }
 }
 
-fn shape(field: &Field<'_>) -> Checked<Shape> {
-    let size_ms = field.optional("size", period_ms)?;
-    let gap_ms = field.optional("gap", period_ms)?;
-    let count = field.optional("count", |count| count.integer(1..=COUNT_MAX))?;
-    if gap_ms.is_none() {
-        let reason = "requires a `gap`, which closes the window if the closing event never arrives";
-        refuse(field, &["until"], reason)?;
-    }
-    if gap_ms.is_some() || count.is_some() {
-        refuse(field, &["every", "timeZone"], "cannot be combined with `gap` or `count`")?;
-        return Ok(Shape::Session(Session { gap_ms, size_ms, count }));
-    }
-    let size_ms = size_ms.ok_or_else(|| field.error("needs `size`, `gap` or `count`"))?;
-    let every_ms = field.optional("every", |every| match period_ms(every)? {
-        every_ms if every_ms > size_ms => Err(every.error("must not be longer than `size`")),
-        every_ms if size_ms > every_ms * OVERLAP_MAX => {
-            Err(every.error(format!("must be at least 1/{OVERLAP_MAX} of `size`")))
-        }
-        every_ms => Ok(every_ms),
-    })?;
-    let zone = field.optional("timeZone", |zone| {
-        TimeZone::get(zone.text()?)
-            .map_err(|_| zone.error("must be the name of a time zone, such as `Europe/Berlin`"))
-    })?;
-    Ok(Shape::Aligned(Grid::new(size_ms, every_ms.unwrap_or(size_ms), zone)))
-}
-
-fn refuse(field: &Field<'_>, keys: &[&str], reason: &str) -> Checked<()> {
-    keys.iter().find_map(|key| field.get(key)).map_or(Ok(()), |found| Err(found.error(reason)))
-}
-
-/// The entries of `fields` or `columns`.
-fn named<'a>(field: &Field<'a>) -> Checked<Vec<(&'a str, Field<'a>)>> {
-    let entries = field.entries()?;
-    if !(1..=FIELDS_MAX).contains(&entries.len()) {
-        let count = entries.len();
-        return Err(field.error(format!("has {count} entries, but must have 1 to {FIELDS_MAX}")));
-    }
-    Ok(entries)
-}
-
-/// Reads `fields`. They are sorted by name, so that stored state stays valid when the user reorders them.
-fn aggregates(fields: &Field<'_>, inputs: &mut Inputs) -> Checked<Vec<Aggregate>> {
-    let mut entries: Vec<_> = named(fields)?.into_iter().enumerate().collect();
-    entries.sort_by_key(|(_, (name, _))| *name);
-    let mut aggregates = Vec::new();
-    for (position, (name, field)) in entries {
-        if RESERVED_FIELDS.contains(&name) {
-            return Err(field.error(format!("every result has a field `{name}`; use another name")));
-        }
-        let (function, input) = if field.node.as_str() == Some("count") {
-            (Function::Count, None)
-        } else {
-            let (function, value) = function_call(&field)?;
-            (function, Some(inputs.share(name, &value)?))
-        };
-        aggregates.push(Aggregate { name: name.to_owned(), function, input, position });
-    }
-    Ok(aggregates)
-}
-
-fn function_call<'a>(field: &Field<'a>) -> Checked<(Function, Field<'a>)> {
-    let call = match field.entries().as_deref() {
-        Ok([(name, value)]) => {
-            FUNCTIONS.iter().find(|(it, _)| it == name).map(|(_, it)| (*it, value.clone()))
-        }
-        _ => None,
-    };
-    call.ok_or_else(|| {
-        field.error(format!(
-            "must be `count`, or one aggregate with a path, such as `{{sum: $.data.total}}`; the aggregates are {}",
-            listed(&FUNCTIONS.map(|(name, _)| name))
-        ))
-    })
-}
-
 fn compile_query(columns: &Field<'_>, select: &Field<'_>, inputs: &mut Inputs) -> Checked<Query> {
     let mut names = Vec::new();
     for (name, column) in named(columns)? {
-        inputs.add(name, &column)?;
+        inputs.add(name, Some(&column), None)?;
         names.push(name.to_owned());
     }
     let query = Query::compile(select.text()?, &names, Limits::default()).map_err(|error| {
@@ -227,19 +256,33 @@ fn compile_query(columns: &Field<'_>, select: &Field<'_>, inputs: &mut Inputs) -
     }
 }
 
-/// `emit` and `select` are not part of the fingerprint, because they can change while a window is open.
-fn fingerprint(field: &Field<'_>) -> Checked<u64> {
+/// `emit`, `ttl` and `select` are not part of a fingerprint, because they can change while a window is open.
+fn fingerprints(field: &Field<'_>, added: &[&str], has_changes: bool) -> Checked<Vec<u64>> {
     let mut description = String::from("window");
     for setting in ["size", "every", "gap"] {
-        description += &format!(" {}", field.optional(setting, period_ms)?.unwrap_or(0));
+        let length = field.optional(setting, Length::compile)?.unwrap_or(Length::Fixed(0));
+        description += &format!(" {}", length.text());
     }
     for setting in ["key", "timeZone", "until", "count", "fields", "columns"] {
-        description +=
-            &format!(" {}", field.get(setting).map_or(0, |it| settings::fingerprint_of(it.node)));
+        let mut node: Option<Node> = field.get(setting).map(|it| it.node.clone());
+        if let ("fields", Some(Node { value: Value::Map(entries), .. })) = (setting, &mut node) {
+            entries.retain(|(name, _)| !added.contains(&name.as_str()));
+        }
+        description += &format!(" {}", node.as_ref().map_or(0, settings::fingerprint_of));
     }
     // The order of columns is the order of values in stored rows.
     for (name, _) in field.optional("columns", Field::entries)?.unwrap_or_default() {
         description += &format!(" {name}");
     }
-    Ok(settings::fingerprint(&description))
+    if let Some(offset_ms @ 1..) = field.optional("offset", Field::duration_ms)? {
+        description += &format!(" offset {offset_ms}");
+    }
+    description += if has_changes { " changes" } else { "" };
+    let mut fingerprints = vec![settings::fingerprint(&description)];
+    for name in added {
+        let Some(aggregate) = field.get("fields").and_then(|it| it.get(name)) else { break };
+        description += &format!(" {name} {}", settings::fingerprint_of(aggregate.node));
+        fingerprints.push(settings::fingerprint(&description));
+    }
+    Ok(fingerprints)
 }

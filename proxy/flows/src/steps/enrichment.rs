@@ -1,4 +1,4 @@
-//! The part that `lookup` and `call` share: where the fetched value goes, and what happens if there is none.
+//! The part that `lookup`, `call` and `join` share: where the fetched value goes, and what happens if there is none.
 
 use bytes::Bytes;
 use events::event::Event;
@@ -11,14 +11,14 @@ use crate::path::View;
 
 /// The result of a lookup or a call.
 #[derive(Debug, Clone)]
-pub(super) enum Fetched {
+pub(crate) enum Fetched {
     Value(Bytes),
     /// There is no value, for the given reason.
     Missing(String),
 }
 
-#[derive(Debug)]
-pub(super) struct Enrichment {
+#[derive(Debug, Clone)]
+pub(crate) struct Enrichment {
     into: Location,
     on_missing: OnMissing,
     /// The JSON that replaces a missing value.
@@ -33,9 +33,9 @@ enum OnMissing {
 }
 
 impl Enrichment {
-    pub(super) const FIELDS: [&str; 3] = ["into", "onMissing", "default"];
+    pub(crate) const FIELDS: [&str; 3] = ["into", "onMissing", "default"];
 
-    pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
+    pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
         let choices =
             [("keep", OnMissing::Keep), ("drop", OnMissing::Drop), ("fail", OnMissing::Fail)];
         let on_missing = field.optional("onMissing", |it| it.choice(&choices))?;
@@ -51,7 +51,7 @@ impl Enrichment {
     }
 
     /// Returns `None` if the event is dropped.
-    pub(super) fn apply(&self, event: &Event, fetched: Fetched) -> Result<Option<Event>, Failure> {
+    pub(crate) fn apply(&self, event: &Event, fetched: Fetched) -> Result<Option<Event>, Failure> {
         let store = |json: &str| self.into.store(&View::new(event), json).map(Some);
         match (fetched, &self.default, self.on_missing) {
             (Fetched::Value(bytes), ..) => {

@@ -19,7 +19,9 @@ pub struct Origin {
 pub enum Output {
     /// An event for the following steps.
     Event { event: Event, stamp: Stamp },
-    /// A shuffle record that was not applied. The state of its key is unchanged.
+    /// A left event of a join with the data of its partner, if it has one.
+    Joined { event: Event, partner: Option<Vec<u8>>, stamp: Stamp },
+    /// A shuffle record that was not applied. The state of its key is unchanged, except after [`Error::PartlyLate`].
     Rejected { key: String, payload: Vec<u8>, error: Error },
     /// A window without a result, or a timer that failed. The event describes it.
     Failed { event: Event, stamp: Stamp, error: Error },
@@ -50,6 +52,12 @@ impl Context<'_> {
     pub(crate) fn emit(&mut self, event: Event, stamp: Stamp) {
         self.work += event.data.as_ref().map_or(0, |data| data.len());
         self.outputs.push(Output::Event { event, stamp });
+    }
+
+    pub(crate) fn join(&mut self, event: Event, partner: Option<Vec<u8>>, stamp: Stamp) {
+        self.work += event.data.as_ref().map_or(0, |data| data.len());
+        self.work += partner.as_ref().map_or(0, Vec::len);
+        self.outputs.push(Output::Joined { event, partner, stamp });
     }
 
     pub(crate) fn fail(&mut self, event: Event, stamp: Stamp, error: Error) {

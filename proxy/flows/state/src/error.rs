@@ -12,6 +12,13 @@ pub enum Error {
     )]
     Late { time_ms: i64, watermark_ms: i64 },
     #[error(
+        "the event is late for some of its windows, and is counted in the others: its time is {}, and the watermark \
+         has reached {}; increase `time.lateness` or `time.idle` to count such events in all windows",
+        time::format(*.time_ms),
+        time::format(*.watermark_ms)
+    )]
+    PartlyLate { time_ms: i64, watermark_ms: i64 },
+    #[error(
         "the state of the key would have {bytes} bytes, and the limit is {limit}; keep less data, or use a key \
          with more distinct values"
     )]

@@ -6,14 +6,14 @@ use crate::stamp::Stamp;
 
 /// The length of a key, as JSON.
 pub const KEY_BYTES_MAX: usize = 1024;
-/// The data that one key may hold in one window, or in a `state` step.
+/// The data that one key may hold in a `state` step.
 pub const KEY_STATE_BYTES_MAX: usize = 1 << 20;
 
 /// Waiting events and timers, ordered by the watermark at which they are due. They sort before all other entries.
 const AGENDA: u8 = 0;
-/// One small entry for each key and slot. A slot is a pane of a window, or the time of an event in `dedupe`.
+/// One small entry for each key and slot. A slot is a pane of a window, or a side of a join.
 pub(crate) const HEADS: u8 = 1;
-/// Collected values, rows and the state of functions, which are written only when they change.
+/// Collected values, rows, the ids of `dedupe` and the state of functions, which are written only when they change.
 const ITEMS: u8 = 2;
 
 /// The kinds of agenda entries, in the order in which entries with the same due time are processed.
@@ -23,6 +23,7 @@ pub(crate) enum Due {
     Event = 0,
     /// The end of a window, or a timer of a function.
     Timer = 1,
+    /// An early result of a window, or the further results of an event in a join.
     EarlyResult = 2,
     Expiry = 3,
 }
@@ -55,6 +56,10 @@ pub(crate) fn read_agenda(entry: &[u8]) -> Option<(i64, Due, &[u8])> {
     Some((due_ms, *kinds.get(usize::from(reader.byte().ok()?))?, reader.0))
 }
 
+pub(crate) fn is_waiting_event(entry: &[u8]) -> bool {
+    matches!(read_agenda(entry), Some((_, Due::Event, _)))
+}
+
 /// The prefix of all heads of a key. A key is JSON text, so it contains no zero byte.
 pub(crate) fn heads(key: &str) -> Vec<u8> {
     [&[HEADS][..], key.as_bytes(), &[0]].concat()
@@ -67,6 +72,11 @@ pub(crate) fn head(key: &str, slot: i64) -> Vec<u8> {
 /// The slot of a head, which is the end of its entry's key.
 pub(crate) fn slot(head: &[u8]) -> Result<i64, Error> {
     Reader(&head[head.len().saturating_sub(8)..]).sortable()
+}
+
+/// The prefix of all items of a key.
+pub(crate) fn items(key: &str) -> Vec<u8> {
+    [&[ITEMS][..], key.as_bytes(), &[0]].concat()
 }
 
 /// The key of an item. With a shorter `list` or `name` it is the prefix of several items.

@@ -64,6 +64,10 @@ impl Number {
         }
     }
 
+    pub(crate) fn times(&self, factor: i64) -> Self {
+        Self { mantissa: &self.mantissa * factor, scale: self.scale }
+    }
+
     /// Divides by a count above zero. It rounds half away from zero and drops trailing zeros.
     pub(crate) fn average(&self, count: u64) -> Self {
         let mut scale = self.scale + AVERAGE_PLACES;

@@ -10,13 +10,19 @@ const VERSION: u8 = 1;
 /// The flags of a sample.
 const CLOSES: u8 = 1;
 const HAS_ORIGINAL: u8 = 2;
+const SUBTRACTS: u8 = 4;
+const IS_QUIET: u8 = 8;
 
 /// The part of an event that a window uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sample<'a> {
     pub id: &'a str,
     /// Whether the event matches `until`.
     pub closes: bool,
+    /// Whether the values are those of the old row of a change, which leave a running total.
+    pub subtracts: bool,
+    /// Whether the new row of the same change follows with the same key, so that this sample has no result.
+    pub is_quiet: bool,
     /// The window's inputs as JSON. An absent value is `None`.
     pub values: Vec<Option<&'a str>>,
     /// The whole event from [`encode_event`], for a dead letter. Most samples do not have it.
@@ -29,7 +35,9 @@ impl<'a> Sample<'a> {
         let mut payload = header(stamp, self.id.len() + bytes);
         payload.bytes(self.id.as_bytes());
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        payload.push(flag(self.closes, CLOSES) | flag(self.original.is_some(), HAS_ORIGINAL));
+        let of_change = flag(self.subtracts, SUBTRACTS) | flag(self.is_quiet, IS_QUIET);
+        let flags = flag(self.closes, CLOSES) | flag(self.original.is_some(), HAS_ORIGINAL);
+        payload.push(flags | of_change);
         if let Some(original) = self.original {
             payload.bytes(original);
         }
@@ -46,11 +54,12 @@ impl<'a> Sample<'a> {
         while !reader.0.is_empty() {
             values.push(reader.optional_text()?);
         }
-        Ok(Self { id, closes: flags & CLOSES != 0, values, original })
+        let [closes, subtracts, is_quiet] = [CLOSES, SUBTRACTS, IS_QUIET].map(|it| flags & it != 0);
+        Ok(Self { id, closes, subtracts, is_quiet, values, original })
     }
 }
 
-/// Encodes a whole event, for `dedupe` and `state`.
+/// Encodes a whole event, for `dedupe`, `state` and `join`.
 pub fn encode_event(event: &Event, stamp: &Stamp) -> Vec<u8> {
     let mut payload = header(stamp, 256 + event.data.as_ref().map_or(0, |data| data.len()));
     for text in [&event.id, &event.source, &event.kind] {

@@ -2,8 +2,9 @@
 
 use crate::codec::{self, Reader, Writer};
 use crate::context::{Context, Origin, Output};
-use crate::dedupe::Dedupe;
+use crate::dedupe::{Dedupe, Seen};
 use crate::error::Error;
+use crate::join::Join;
 use crate::layout::{self, Due, Order};
 use crate::stamp::Stamp;
 use crate::state::{Handler, State};
@@ -11,8 +12,9 @@ use crate::store::Store;
 use crate::window::{Select, Window};
 use crate::{payload, time};
 
-/// The format of changes and snapshots.
-const VERSION: u8 = 1;
+/// The formats of changes and snapshots. A step writes the second one if older releases would misread its entries.
+const FIRST_VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// An upper limit for the header of a record.
 const HEADER_BYTES: usize = 21;
 /// The bytes that one call of [`Task::advance`] reads or produces before it returns.
@@ -34,7 +36,8 @@ pub struct Task {
 #[derive(Debug)]
 enum Step {
     Window(Box<Window>, Option<Box<dyn Select>>),
-    Dedupe(Dedupe),
+    Dedupe(Dedupe, Seen),
+    Join(Join),
     State(State, Box<dyn Handler>),
 }
 
@@ -45,7 +48,11 @@ impl Task {
     }
 
     pub fn dedupe(origin: Origin, dedupe: Dedupe) -> Self {
-        Self::new(origin, Step::Dedupe(dedupe))
+        Self::new(origin, Step::Dedupe(dedupe, Seen::default()))
+    }
+
+    pub fn join(origin: Origin, join: Join) -> Self {
+        Self::new(origin, Step::Join(join))
     }
 
     pub fn state(origin: Origin, state: State, handler: Box<dyn Handler>) -> Self {
@@ -91,7 +98,15 @@ impl Task {
 
     /// The memory that the state uses.
     pub fn state_bytes(&self) -> usize {
-        self.store.bytes()
+        match &self.step {
+            Step::Dedupe(_, seen) => self.store.bytes() + seen.bytes(&self.store),
+            _ => self.store.bytes(),
+        }
+    }
+
+    /// The part of [`Self::state_bytes`] for events that wait for the watermark.
+    pub fn waiting_bytes(&self) -> usize {
+        self.store.waiting_bytes()
     }
 
     /// An upper limit for the size of the next result of [`Self::take_changes`].
@@ -129,7 +144,13 @@ impl Task {
             return Ok(());
         }
         let mut reader = Reader(record);
-        reader.version(VERSION)?;
+        let version = reader.byte()?;
+        if !(FIRST_VERSION..=VERSION).contains(&version) {
+            return Err(Error::Version(version));
+        }
+        if let Step::Dedupe(_, seen) = &mut self.step {
+            *seen = Seen::default();
+        }
         self.watermark_ms = self.watermark_ms.max(reader.signed()?);
         self.sequence = self.sequence.max(reader.unsigned()?);
         self.store.replay(reader)
@@ -141,7 +162,9 @@ impl Task {
         json::escape(prefix, &mut quoted);
         let is_distinct = !quoted.starts_with(prefix);
         let mut described = Vec::new();
-        for prefix in is_distinct.then_some(&*quoted).into_iter().chain([prefix]) {
+        let prefixes: Vec<&str> =
+            is_distinct.then_some(&*quoted).into_iter().chain([prefix]).collect();
+        for prefix in &prefixes {
             let prefix = [&[layout::HEADS], prefix.as_bytes()].concat();
             let mut next = prefix.clone();
             while described.len() < count
@@ -153,13 +176,18 @@ impl Task {
                 next = [&[layout::HEADS], key.as_bytes(), &[1]].concat();
             }
         }
+        if let Step::Dedupe(dedupe, _) = &self.step {
+            let count = count - described.len();
+            described.extend(dedupe.keys(&self.store, self.watermark_ms, &prefixes, count));
+        }
         described
     }
 
     fn describe(&self, key: &str) -> String {
         let members = match &self.step {
             Step::Window(window, _) => window.describe(&self.store, key),
-            Step::Dedupe(_) => Dedupe::describe(&self.store, key),
+            Step::Dedupe(..) => Dedupe::describe(&self.store, key),
+            Step::Join(join) => join.describe(&self.store, key),
             Step::State(..) => State::describe(&self.store, key),
         };
         let members = members.unwrap_or_else(|_| r#""damaged":true"#.to_owned());
@@ -167,7 +195,11 @@ impl Task {
     }
 
     fn write_header(&self, record: &mut Vec<u8>) {
-        record.push(VERSION);
+        record.push(match &self.step {
+            Step::Window(window, _) if !window.has_added_fields => FIRST_VERSION,
+            Step::State(..) => FIRST_VERSION,
+            _ => VERSION,
+        });
         record.signed(self.watermark_ms);
         record.unsigned(self.sequence);
     }
@@ -184,21 +216,33 @@ impl Task {
         }
         time::check(stamp.time_ms)?;
         let (time_ms, watermark_ms) = (stamp.time_ms, self.watermark_ms.max(stamp.watermark_ms));
-        let (is_late, is_ordered) = match &self.step {
-            Step::Window(window, _) => (window.is_late(time_ms, watermark_ms), window.is_ordered()),
-            Step::Dedupe(dedupe) => (dedupe.is_late(time_ms, watermark_ms), dedupe.ordered),
-            Step::State(state, _) => (state.is_late(time_ms, watermark_ms), state.ordered),
+        let due_ms = time_ms.max(watermark_ms.min(time::MAX_MS)) + 1;
+        let if_ordered = |is_ordered: bool| is_ordered.then_some(due_ms);
+        let mut is_partly_late = false;
+        let (is_late, awaited_ms) = match &self.step {
+            Step::Window(window, _) => {
+                // Such an event waits until the windows that it has missed are closed in this task too.
+                is_partly_late = window.has_closed(time_ms, watermark_ms);
+                let is_ordered = is_partly_late || window.is_ordered();
+                (window.is_late(time_ms, watermark_ms), if_ordered(is_ordered))
+            }
+            Step::Dedupe(it, _) => (it.is_late(time_ms, watermark_ms), if_ordered(it.ordered)),
+            Step::State(it, _) => (it.is_late(time_ms, watermark_ms), if_ordered(it.ordered)),
+            Step::Join(it) => (it.is_late(time_ms, watermark_ms), it.waits_for(time_ms, due_ms, payload)?),
         };
         if is_late {
             return Err(Error::Late { time_ms, watermark_ms });
         }
         self.sequence += 1;
         let order = layout::order(&stamp, self.sequence);
-        let due_ms = time_ms.max(watermark_ms.min(time::MAX_MS)) + 1;
-        if is_ordered {
+        if let Some(due_ms) = awaited_ms {
             let value = [key.as_bytes(), &[0], payload].concat();
             self.store.put(&layout::waiting_event(due_ms, &order), &value);
-            return Ok(());
+            return if is_partly_late {
+                Err(Error::PartlyLate { time_ms, watermark_ms })
+            } else {
+                Ok(())
+            };
         }
         let (store, origin) = (&mut self.store, &self.origin);
         let mut context = Context { store, outputs, origin, key, due_ms, work: 0 };
@@ -225,7 +269,8 @@ impl Task {
                 }
             }
             (_, Step::Window(window, select)) => window.fire(select, context, kind, body)?,
-            (_, Step::Dedupe(_)) => Dedupe::expire(context, body)?,
+            (_, Step::Dedupe(dedupe, seen)) => dedupe.expire(seen, context, body)?,
+            (_, Step::Join(join)) => join.fire(context, kind, body, value)?,
             (Due::Expiry, Step::State(state, _)) => state.expire(context)?,
             (_, Step::State(state, handler)) => state.fire(&mut **handler, context, body)?,
         }
@@ -243,7 +288,8 @@ impl Step {
     ) -> Result<(), Error> {
         match self {
             Self::Window(window, select) => window.apply(select, context, stamp, order, payload),
-            Self::Dedupe(dedupe) => dedupe.apply(context, stamp, payload),
+            Self::Dedupe(dedupe, seen) => dedupe.apply(seen, context, stamp, payload),
+            Self::Join(join) => join.apply(context, stamp, order, payload),
             Self::State(state, handler) => state.apply(&mut **handler, context, stamp, payload),
         }
     }

@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// The bytes that a source queue may send ahead of the slowest queue before it waits. Small records take about four
-/// times their size as state, and the lead of 16 queues must fit into the default of `stateBytesMax`.
+/// The most bytes that a source queue may send ahead of the slowest queue before it waits.
 pub const LEAD_BYTES_MAX: u64 = 2 << 20;
+const LEAD_BYTES_MIN: u64 = 16 << 10;
+/// Small records take about four times their size as state, and a queue can exceed its lead by one commit.
+const STATE_PER_LEAD_BYTE: u64 = 8;
 /// The history of watermarks has this many points for each period of `idle`.
 const POINTS_PER_IDLE: i64 = 16;
 const POINTS_MAX: usize = 1024;
@@ -104,9 +106,15 @@ impl Watermarks {
 
     /// Computes the watermark, which never decreases. The cost is proportional to the number of inputs.
     pub fn advance(&mut self) -> i64 {
+        self.watermark_ms = self.watermark_ms.max(self.of_inputs().min().unwrap_or(i64::MIN));
+        self.watermark_ms
+    }
+
+    /// The watermark that each input allows.
+    pub fn of_inputs(&self) -> impl Iterator<Item = i64> {
         let stored_ms = self.inputs.iter().map(|input| input.stored_ms).max().unwrap_or(i64::MIN);
         let highest = self.inputs.iter().map(|input| input.watermark_ms).max().unwrap_or(i64::MIN);
-        let of_input = |input: &Progress| {
+        let of_input = move |input: &Progress| {
             if !input.is_idle(self.idle_ms) || highest == i64::MIN {
                 return input.watermark_ms;
             }
@@ -116,9 +124,7 @@ impl Watermarks {
             }
             input.watermark_ms.max(self.reached_at(silent_until))
         };
-        let lowest = self.inputs.iter().map(of_input).min().unwrap_or(i64::MIN);
-        self.watermark_ms = self.watermark_ms.max(lowest);
-        self.watermark_ms
+        self.inputs.iter().map(of_input)
     }
 
     fn reached_at(&self, stored_ms: i64) -> i64 {
@@ -129,14 +135,22 @@ impl Watermarks {
 /// Makes a source queue wait when it is far ahead of the others, because its events stay in the state until they catch up.
 ///
 /// The distance is measured in bytes, so a sparse backlog that spans years is read at full speed.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Lead {
     /// The queue's watermark after each commit, and the bytes of that commit.
     commits: VecDeque<(i64, u64)>,
     bytes: u64,
+    pub bytes_max: u64,
 }
 
 impl Lead {
+    /// The lead of one of `queues`, which together must fit into `state_bytes_max`.
+    pub fn new(state_bytes_max: u64, queues: usize) -> Self {
+        let share = state_bytes_max / STATE_PER_LEAD_BYTE / queues.max(1) as u64;
+        let bytes_max = share.clamp(LEAD_BYTES_MIN, LEAD_BYTES_MAX);
+        Self { commits: VecDeque::new(), bytes: 0, bytes_max }
+    }
+
     /// Records a commit that sent `bytes` to the shuffle and left the queue at `watermark_ms`.
     pub fn sent(&mut self, watermark_ms: i64, bytes: u64) {
         self.bytes += bytes;
@@ -155,7 +169,7 @@ impl Lead {
             self.commits.pop_front();
             self.bytes -= bytes;
         }
-        self.bytes > LEAD_BYTES_MAX
+        self.bytes > self.bytes_max
     }
 }
 

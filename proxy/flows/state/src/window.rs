@@ -4,13 +4,14 @@ mod aggregate;
 mod grid;
 mod pane;
 mod result;
+mod total;
 
 use std::ops::Range;
 
-pub use aggregate::{Aggregate, Function};
+pub use aggregate::{Aggregate, Function, PERCENT_UNIT};
 pub use grid::Grid;
-pub use pane::{Content, FIELDS_MAX, Select};
-pub use result::{FAILED_WINDOW_TYPE, RESERVED_FIELDS};
+pub use pane::{Content, FIELDS_MAX, PARTIAL_FIELD, Select};
+pub use result::{FAILED_WINDOW_TYPE, RESERVED_FIELDS, RESULT_TYPE, TOTAL_TYPE};
 
 use crate::codec::{Reader, sortable};
 use crate::context::Context;
@@ -22,6 +23,7 @@ use crate::store::Store;
 use crate::time;
 use pane::{Head, Panes};
 use result::Extent;
+use total::Total;
 
 /// A key has one open session at a time, which is stored as this pane.
 const SESSION: i64 = 0;
@@ -34,6 +36,8 @@ pub struct Window {
     /// The interval of early results, in event time.
     pub emit_ms: Option<i64>,
     pub content: Content,
+    /// Whether aggregates were added while the window had state.
+    pub has_added_fields: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -41,6 +45,10 @@ pub enum Shape {
     /// Tumbling or sliding windows.
     Aligned(Grid),
     Session(Session),
+    /// A running total, which ends only when its key has had no event for `ttl_ms`.
+    Total {
+        ttl_ms: Option<i64>,
+    },
 }
 
 /// A window that begins with an event. It closes at the first of its limits, or with a sample that `closes` it.
@@ -61,15 +69,23 @@ impl Session {
 }
 
 impl Window {
-    /// Whether the event is late at this watermark. An aligned window accepts an event until its first window closes.
+    /// Whether the event is late at this watermark. An aligned window accepts an event until its last window closes.
     pub fn is_late(&self, time_ms: i64, watermark_ms: i64) -> bool {
         time_ms < watermark_ms
             && match &self.shape {
                 Shape::Aligned(grid) => {
-                    grid.end_ms(grid.first_window(grid.pane_of(time_ms))) <= watermark_ms
+                    grid.end_ms(grid.last_window(grid.pane_of(time_ms))) <= watermark_ms
                 }
                 Shape::Session(_) => true,
+                Shape::Total { .. } => false,
             }
+    }
+
+    /// Whether the first aligned window of an event has closed at this watermark.
+    pub fn has_closed(&self, time_ms: i64, watermark_ms: i64) -> bool {
+        time_ms < watermark_ms
+            && matches!(&self.shape, Shape::Aligned(grid)
+                if grid.end_ms(grid.first_window(grid.pane_of(time_ms))) <= watermark_ms)
     }
 
     /// Checks the types of a sample's values, so that an event can be refused while all of it is still available.
@@ -80,7 +96,11 @@ impl Window {
 
     /// Whether the results depend on the order of events, which must then wait for the watermark.
     pub(crate) fn is_ordered(&self) -> bool {
-        self.emit_ms.is_some() || matches!(self.shape, Shape::Session(_))
+        match self.shape {
+            Shape::Aligned(_) => self.emit_ms.is_some(),
+            Shape::Session(_) => true,
+            Shape::Total { ttl_ms } => ttl_ms.or(self.emit_ms).is_some(),
+        }
     }
 
     pub(crate) fn apply(
@@ -94,6 +114,10 @@ impl Window {
         let sample = Sample::decode(payload)?;
         match &self.shape {
             Shape::Aligned(grid) => self.add_to_pane(grid, context, stamp, order, &sample),
+            Shape::Total { ttl_ms } => {
+                let (total, early_ms) = (self.total(*ttl_ms), self.next_early_ms(context));
+                total.add(context, stamp.time_ms, order, &sample, early_ms)
+            }
             Shape::Session(session) => {
                 let events = self.add_to_session(session, context, stamp, order, &sample)?;
                 let is_full = session.count.is_some_and(|count| events >= count);
@@ -121,6 +145,7 @@ impl Window {
             Shape::Aligned(grid) => {
                 self.emit_aligned(grid, select, context, kind, Reader(name).sortable()?)
             }
+            Shape::Total { ttl_ms } => self.total(*ttl_ms).fire(context, kind),
             Shape::Session(session) => {
                 let Some(head) = context.store.get(&layout::head(context.key, SESSION)) else {
                     return Ok(());
@@ -142,7 +167,7 @@ impl Window {
                 Shape::Aligned(grid) => {
                     [pane, pane + 1].map(|pane| time::format_in(grid.start_ms(pane), grid.zone()))
                 }
-                Shape::Session(_) => [head.first_ms, head.last_ms].map(time::format),
+                _ => [head.first_ms, head.last_ms].map(time::format),
             };
             let panes = Panes { store, key, numbers: &[pane] };
             let fields = panes.fields(self.content.aggregates(), false)?;
@@ -154,6 +179,10 @@ impl Window {
             ));
         }
         Ok(format!(r#""windows":[{}]"#, described.join(",")))
+    }
+
+    fn total(&self, ttl_ms: Option<i64>) -> Total<'_> {
+        Total { content: &self.content, ttl_ms }
     }
 
     fn add_to_pane(
@@ -168,9 +197,12 @@ impl Window {
         let entry = layout::head(context.key, pane);
         let head = context.store.get(&entry).map_or_else(|| Ok(Head::new(0, "")), Head::read)?;
         let is_new = head.events == 0;
-        self.content.add(context, pane, head, sample, order)?.store(context.store, &entry);
+        self.content.add(context, Some(pane), head, sample, order)?.store(context.store, &entry);
         if is_new {
-            let window = grid.first_window(pane);
+            // The earlier windows of a late event have closed.
+            let is_punctual = context.due_ms - 1 == stamp.time_ms;
+            let current = if is_punctual { pane } else { grid.pane_of(context.due_ms - 1) };
+            let window = grid.first_window(current);
             context.set_timer(grid.end_ms(window), Due::Timer, &sortable(window));
         }
         if let Some(early_ms) = self.next_early_ms(context) {
@@ -201,6 +233,7 @@ impl Window {
             closed_by: is_final.then_some("size"),
             has_early_results: self.emit_ms.is_some(),
             first_id: "",
+            kind: RESULT_TYPE,
         };
         extent.emit(&self.content, select, context)?;
         let (finished, shared) =
@@ -230,7 +263,8 @@ impl Window {
         let mut head = stored.unwrap_or_else(|| Head::new(stamp.time_ms, sample.id));
         head.last_ms = stamp.time_ms;
         let (new, events) = (session.deadline(head.first_ms, head.last_ms), head.events + 1);
-        self.content.add(context, SESSION, head, sample, order)?.store(context.store, &entry);
+        let addition = self.content.add(context, Some(SESSION), head, sample, order)?;
+        addition.store(context.store, &entry);
         if let Some((due_ms, _)) = old.filter(|_| old != new) {
             context.clear_timer(due_ms, Due::Timer, &[]);
         }
@@ -261,6 +295,7 @@ impl Window {
             closed_by,
             has_early_results: self.emit_ms.is_some(),
             first_id: &first_id,
+            kind: RESULT_TYPE,
         };
         extent.emit(&self.content, select, context)?;
         if closed_by.is_some() {

@@ -17,7 +17,19 @@ fn a_wrong_step_is_refused_with_its_field() {
     let n = "fields: {n: count}";
     let rows = "size: 1s, columns: {a: $.data.a}";
     for (step, field, reason) in [
-        (format!("window: {{{n}}}"), "window", "needs `size`, `gap` or `count`"),
+        (format!("window: {{every: 1s, {n}}}"), "window.every", "requires `size`"),
+        (format!("window: {{size: 1s, ttl: 1h, {n}}}"), "window.ttl", "running totals"),
+        (format!("window: {{size: 1mo, every: 1d, {n}}}"), "window.every", "in months"),
+        (format!("window: {{size: 1y, {n}}}"), "window.size", "`1mo` to `120mo`"),
+        (format!("window: {{size: 1d, offset: 24h, {n}}}"), "window.offset", "shorter"),
+        ("window: {changes: true, fields: {n: {max: $.id}}}".into(), "window.fields.n", "subtract"),
+        ("window: {fields: {n: {median: $.id}}}".into(), "window.fields.n", "set `emit`"),
+        (
+            "window: {size: 1s, fields: {n: {percentile: $.id, p: 101}}}".into(),
+            "window.fields.n.p",
+            "0 to 100",
+        ),
+        ("join: {left: {key: $.id}, right: {key: $.id}}".into(), "join.left.when", "missing"),
         ("window: {size: 1s}".into(), "window", "needs `fields`"),
         (format!("window: {{size: 0s, {n}}}"), "window.size", "longer than zero"),
         (format!("window: {{size: 1s, slide: 1s, {n}}}"), "window.slide", "unknown field"),
@@ -48,7 +60,11 @@ fn a_wrong_step_is_refused_with_its_field() {
 
 #[test]
 fn the_examples_of_the_manual_are_valid() {
-    let manual = include_str!("../../../../docs/flow-windows.md");
+    let manual = concat!(
+        include_str!("../../../../docs/flow-windows.md"),
+        include_str!("../../../../docs/flow-joins.md"),
+        include_str!("../../../../docs/flow-time.md"),
+    );
     for block in manual.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()) {
         if block.starts_with("flows:") {
             let results = run_tests(&Plan::compile(&read_file(block).unwrap()[0]).unwrap());

@@ -155,8 +155,18 @@ fn redrive(server: &Server, name: &str) -> Result<()> {
         return Err(DryRun::new(format!("redrive {count} dead letters")).into());
     }
     let answer = server.ask("POST", &path, JSON, "")?;
-    let FlowRedrive { redriven, .. } = read(&answer)?;
-    server.out.tell(&answer, || say(&format!("redrove {redriven} dead letters")))
+    let FlowRedrive { redriven, failed, late, .. } = read(&answer)?;
+    let mut text = format!("redrove {redriven} dead letters");
+    if failed > 0 {
+        text += &format!("; {failed} failed again and are still dead letters");
+    }
+    if late > 0 {
+        text += &format!(
+            "\n{late} of these are late, because the watermark has passed them; to process them, run `ferromq flow \
+             reset {name} --to TIME` with an earlier time, which computes all later results again"
+        );
+    }
+    server.out.tell(&answer, || text.lines().try_for_each(say))
 }
 
 fn post(server: &Server, name: &str, action: &str, done: &str) -> Result<()> {

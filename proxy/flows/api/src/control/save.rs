@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use api::{Error, Result};
-use flow::{Definition, Plan, SourceKind};
+use flow::{AddedField, Definition, Plan, SourceKind};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use remoting::clock;
 use rules::ATTEMPTS_MAX;
@@ -59,6 +59,7 @@ enum Change {
 struct Draft {
     plan: Plan,
     json: String,
+    added_fields: Vec<AddedField>,
 }
 
 impl Control {
@@ -101,7 +102,9 @@ impl Control {
                 return Err(invalid_field(definition, "name", "an earlier flow has the same name"));
             }
             let plan = self.compile_draft(definition).await?;
-            drafts.push(Draft { plan, json: definition.to_json() });
+            let (plan, added_fields) =
+                self.extension(definition).await?.unwrap_or((plan, Vec::new()));
+            drafts.push(Draft { plan, json: definition.to_json(), added_fields });
         }
         let entries = self.catalog.entries();
         let others: Vec<_> = entries.iter().filter(|it| !names.contains(it.0.as_str())).collect();
@@ -120,6 +123,18 @@ impl Control {
         }
     }
 
+    /// Compiles a definition whose windows keep their state although they have gained aggregates, now or earlier.
+    async fn extension(&self, definition: &Definition) -> Result<Option<(Plan, Vec<AddedField>)>> {
+        let Some(before) = self.store.read(&definition.name)?.record else { return Ok(None) };
+        let successor = before.parse().ok().map(|old| definition.succeeding(&old));
+        let Some(successor) = successor.filter(|it| !it.added.is_empty()) else { return Ok(None) };
+        let plan = match self.catalog.compiler.compile(&successor).await {
+            Err(error) if error.status.is_server_error() => return Err(error),
+            compiled => compiled.ok().filter(|plan| before.layout.suits(plan)),
+        };
+        Ok(plan.map(|plan| (plan, successor.added)))
+    }
+
     /// Computes the effects of saving a draft.
     async fn predict(&self, draft: &Draft, options: Options) -> Result<Outcome> {
         let name = draft.plan.name();
@@ -136,6 +151,7 @@ impl Control {
         let targets: Vec<_> = draft.plan.targets().iter().map(|it| &it.target).collect();
         outcome.warnings.extend(self.store.bridge.target_warnings(&targets).await);
         outcome.warnings.extend(self.source_warning(&draft.plan));
+        outcome.warnings.extend(draft.plan.warnings());
         let Some(before) = before else { return Ok(outcome) };
         let restarts = self.restarts(&before, &draft.plan, options)?;
         outcome.discards_positions = restarts;
@@ -241,6 +257,7 @@ impl Control {
             revision: 1,
             definition: draft.json.clone(),
             layout: StateLayout::of(&draft.plan),
+            added_fields: draft.added_fields.clone(),
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),
@@ -266,12 +283,13 @@ impl Control {
             return Ok(None);
         }
         let (definition, layout) = (draft.json.clone(), StateLayout::of(&draft.plan));
-        let mut after = Record { definition, layout, paused, ..before.next() };
+        let added_fields = draft.added_fields.clone();
+        let mut after = Record { definition, layout, added_fields, paused, ..before.next() };
         after.pause_reason.take_if(|_| !paused);
         if restarts {
             after.identity =
                 self.runner.restart(&draft.plan, &before.identity).await.map_err(refusal)?;
-        } else if after.layout != before.layout {
+        } else if !before.layout.suits(&draft.plan) {
             after.identity =
                 self.runner.reset(&draft.plan, &before.identity, None).await.map_err(refusal)?;
         }
@@ -286,7 +304,7 @@ fn delivers_to(plan: &Plan, name: &str) -> bool {
 
 /// Whether replacing `before` discards state. It is an error unless the request allows it.
 fn discards_state(before: &Record, plan: &Plan, options: Options) -> Result<bool> {
-    let discards = before.layout.has_state() && before.layout != StateLayout::of(plan);
+    let discards = before.layout.has_state() && !before.layout.suits(plan);
     if discards && !options.reset_state {
         return Err(Error::conflict(format!(
             "the change to the flow `{}` affects its stateful steps or `partitions`, so its state cannot be kept; \

@@ -131,13 +131,17 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
 
 pub(super) async fn redrive(flows: Arc<Flows>, call: Call) -> Answer<FlowRedrive> {
     let entry = flows.catalog.entry(call.param("flow"))?;
-    let redriven = match call.dry_run {
-        true => flows.runner.dead_letters(entry.flow()?, 1).await.map_err(refusal)?.1,
-        false => flows.runner.redrive(entry.flow()?).await.map_err(refusal)?,
-    };
-    let at_risk = copies(&entry.flow()?.plan).filter(|_| call.dry_run && redriven > 0);
+    if !call.dry_run {
+        return Ok(Json(flows.runner.redrive(entry.flow()?).await.map_err(refusal)?));
+    }
+    let redriven = flows.runner.dead_letters(entry.flow()?, 1).await.map_err(refusal)?.1;
+    let at_risk = copies(&entry.flow()?.plan).filter(|_| redriven > 0);
     let loss = |target| format!("any newer changes of the same rows in the target `{target}`");
-    Ok(Json(FlowRedrive { redriven, losses: at_risk.map(loss).collect() }))
+    Ok(Json(FlowRedrive {
+        redriven,
+        losses: at_risk.map(loss).collect(),
+        ..FlowRedrive::default()
+    }))
 }
 
 /// The names of the targets that apply change events to a copy of a table.

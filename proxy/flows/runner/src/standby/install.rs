@@ -13,12 +13,12 @@ use super::snapshot::{SHUFFLE, Saved, Snapshot, Translation};
 use crate::batch::Batch;
 use crate::checkpoint::{Inherited, OLDEST};
 use crate::draft::{self, Choice, Destination, Draft, Envelope};
-use crate::feed::complete_positions;
+use crate::host::is_inside;
 use crate::host::{Flow, Identity, Lineage};
 use crate::journal::{Message, StateWrite};
 use crate::names;
-use crate::shared::{Instance, is_inside};
-use crate::store::{Store, Task};
+use crate::shared::Instance;
+use crate::store::{Store, Task, complete_positions};
 use crate::topology::{Kind, Spec, Topology};
 
 /// The identity with which a flow continues a snapshot. Its state and its shuffle are in new topics.

@@ -17,12 +17,11 @@ use worker::{Commit, Outcome, Queue, offsets};
 use super::in_flight;
 use super::snapshot::{Saved, Snapshot};
 use crate::checkpoint::{Checkpoint, Handover, Work};
-use crate::feed::complete_positions;
 use crate::journal;
 use crate::log::BrokerLog;
 use crate::names;
 use crate::shared::Instance;
-use crate::store::Task;
+use crate::store::{Task, complete_positions};
 use crate::topology::{Kind, Spec, Topology};
 
 const TASKS_AT_ONCE: usize = 32;

@@ -65,12 +65,12 @@ async fn a_failed_event_stops_the_flow_or_becomes_a_dead_letter_that_is_redriven
     );
     assert!(failure.line.is_some());
     // The event fails again, and stays a dead letter.
-    assert_eq!(observer.runner.redrive(&flow).await.unwrap(), 1);
+    assert_eq!(observer.runner.redrive(&flow).await.unwrap().redriven, 1);
     assert_eq!(&observer.runner.dead_letters(&flow, 10).await.unwrap().0[0].failure, failure);
 
     let flow = proxy.change(&flow, &picky("", -1));
     for expected in [1, 0] {
-        assert_eq!(observer.runner.redrive(&flow).await.unwrap(), expected);
+        assert_eq!(observer.runner.redrive(&flow).await.unwrap().redriven, expected);
     }
     assert_eq!(cluster.read("out").await, [0, 1, 3, 2].map(|number| json!({"n": number})));
 }
@@ -95,12 +95,12 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
 
     let inserted = "{parse: json}, {set: {subject: a}}, {split: $.data.all}";
     let flow = proxy.change(&flow, &definition(inserted, "number"));
-    proxy.runner.redrive(&flow).await.unwrap();
+    proxy.runner.redrive(&flow).await.unwrap().redriven;
     let (letters, _) = proxy.runner.dead_letters(&flow, 10).await.unwrap();
     assert!(letters[0].failure.reason.starts_with("not redriven"), "{letters:?}");
 
     let flow = proxy.change(&flow, &definition("{split: $.data.all}", "number"));
-    proxy.runner.redrive(&flow).await.unwrap();
+    proxy.runner.redrive(&flow).await.unwrap().redriven;
     assert_eq!(cluster.read("out").await, [json!({"n": 2}), json!({"n": 1.5})]);
 }
 

@@ -10,3 +10,4 @@ mod proxy;
 mod sources;
 mod stateful;
 mod takeover;
+mod watermark;

@@ -37,7 +37,7 @@ async fn check_exactly_once(kind: &str) {
     assert_eq!(letters.iter().map(|it| &*it.event.id).collect::<Vec<_>>(), ["3", "20"]);
 
     // A redriven event gets a new place, so the sink does not skip it.
-    assert_eq!(second.runner.redrive(&flow).await.unwrap(), 2);
+    assert_eq!(second.runner.redrive(&flow).await.unwrap().redriven, 2);
     second.wait_for(&flow, "they are refused again", |it| it.counts.dead == 4).await;
     second.runner.remove_leftovers(&flow, true).await.unwrap();
     assert!(server.0.lock().places.is_empty());

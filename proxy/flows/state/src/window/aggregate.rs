@@ -5,6 +5,9 @@ use crate::error::Error;
 use crate::number::{DIGITS_MAX, Number};
 use crate::value::{self, Rank};
 
+/// The parts into which [`Function::Percentile`] divides one percent.
+pub const PERCENT_UNIT: u32 = 1000;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Function {
     Count,
@@ -17,6 +20,8 @@ pub enum Function {
     Collect,
     Distinct,
     CountDistinct,
+    /// The percentage is in multiples of 1/[`PERCENT_UNIT`].
+    Percentile(u32),
 }
 
 /// A field of a window's result.
@@ -34,8 +39,9 @@ pub struct Aggregate {
 #[derive(Debug, Clone)]
 pub(super) enum Partial<'a> {
     Empty,
-    Count(u64),
-    Sum(Number, u64),
+    /// Counts are below zero if rows were subtracted that had not been added.
+    Count(i64),
+    Sum(Number, i64),
     /// The chosen value, and for `first` and `last` the position of its event.
     Value(&'a str, &'a [u8]),
 }
@@ -66,7 +72,10 @@ impl Aggregate {
             }
             Function::Min | Function::Max => Partial::Value(json, &[]),
             Function::First | Function::Last => Partial::Value(json, order),
-            Function::Collect | Function::Distinct | Function::CountDistinct => Partial::Empty,
+            Function::Percentile(_) if Number::parse(json).is_none() => {
+                return Err(self.needs("a number", json));
+            }
+            _ => Partial::Empty,
         })
     }
 
@@ -89,11 +98,37 @@ impl Aggregate {
 impl Function {
     /// Whether the values are stored as items instead of in a partial result.
     pub(super) fn has_items(self) -> bool {
-        matches!(self, Self::Collect | Self::Distinct | Self::CountDistinct)
+        matches!(self, Self::Collect | Self::Distinct | Self::CountDistinct | Self::Percentile(_))
     }
 }
 
+/// The percentile of numbers with their counts. It interpolates between two numbers, like the function of SQL.
+pub(super) fn percentile(mut numbers: Vec<(Number, u64)>, percent: u32) -> Option<Number> {
+    const WHOLE: u128 = 100 * PERCENT_UNIT as u128;
+    numbers.sort_unstable();
+    let last = numbers.iter().map(|(_, count)| count).sum::<u64>().checked_sub(1)?;
+    let rank = u128::from(last) * u128::from(percent);
+    let at = |mut index: u64| {
+        let is_reached = |count: u64| index.checked_sub(count).map(|rest| index = rest).is_none();
+        let position = numbers.iter().map(|(_, count)| *count).position(is_reached)?;
+        Some(&numbers[position].0)
+    };
+    let (index, weight) = ((rank / WHOLE) as u64, (rank % WHOLE) as i64);
+    let mut sum = at(index)?.times(WHOLE as i64 - weight);
+    sum.add(&at(last.min(index + 1))?.times(weight));
+    Some(sum.average(WHOLE as u64))
+}
+
 impl<'a> Partial<'a> {
+    /// The partial result that undoes a count or a sum.
+    pub(super) fn negated(self) -> Self {
+        match self {
+            Self::Count(count) => Self::Count(-count),
+            Self::Sum(sum, count) => Self::Sum(sum.times(-1), -count),
+            other => other,
+        }
+    }
+
     pub(super) fn merge(&mut self, other: Self, function: Function) {
         match (&mut *self, other) {
             (_, Self::Empty) => {}
@@ -119,10 +154,12 @@ impl<'a> Partial<'a> {
 
     pub(super) fn to_json(&self, function: Function) -> String {
         match (self, function) {
-            (Self::Empty, Function::Count | Function::Sum) => "0".to_owned(),
-            (Self::Empty, _) => "null".to_owned(),
+            (Self::Empty, Function::Count | Function::Sum | Function::CountDistinct) => {
+                "0".to_owned()
+            }
+            (Self::Empty, _) | (Self::Sum(_, ..=0), Function::Avg) => "null".to_owned(),
             (Self::Count(count), _) => count.to_string(),
-            (Self::Sum(sum, count), Function::Avg) => sum.average((*count).max(1)).to_string(),
+            (Self::Sum(sum, count), Function::Avg) => sum.average(count.unsigned_abs()).to_string(),
             (Self::Sum(sum, _), _) => sum.to_string(),
             (Self::Value(json, _), _) => (*json).to_owned(),
         }
@@ -133,12 +170,12 @@ impl<'a> Partial<'a> {
             Self::Empty => record.push(0),
             Self::Count(count) => {
                 record.push(1);
-                record.unsigned(*count);
+                record.unsigned(count.cast_unsigned());
             }
             Self::Sum(sum, count) => {
                 record.push(2);
                 sum.write(record);
-                record.unsigned(*count);
+                record.unsigned(count.cast_unsigned());
             }
             Self::Value(json, order) => {
                 record.push(3);
@@ -151,8 +188,8 @@ impl<'a> Partial<'a> {
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, Error> {
         Ok(match reader.byte()? {
             0 => Self::Empty,
-            1 => Self::Count(reader.unsigned()?),
-            2 => Self::Sum(Number::read(reader)?, reader.unsigned()?),
+            1 => Self::Count(reader.unsigned()?.cast_signed()),
+            2 => Self::Sum(Number::read(reader)?, reader.unsigned()?.cast_signed()),
             3 => Self::Value(reader.text()?, reader.bytes()?),
             _ => return Err(Error::Damaged),
         })

@@ -2,19 +2,24 @@
 
 use std::fmt::Debug;
 
-use super::aggregate::{Aggregate, Function, Partial};
+use super::aggregate::{Aggregate, Function, Partial, percentile};
 use crate::codec::{self, Reader, Writer};
 use crate::context::Context;
 use crate::error::Error;
-use crate::layout::{self, KEY_STATE_BYTES_MAX, Order};
+use crate::layout::{self, Order};
+use crate::number::Number;
 use crate::payload::Sample;
 use crate::store::Store;
 use crate::value;
 
 /// The fields or columns of a window.
 pub const FIELDS_MAX: usize = 100;
-/// The rows of a window that has no key.
-const UNKEYED_ROWS_BYTES_MAX: usize = 16 << 20;
+/// The member of a result that lists the fields which lack events, because they were added while the window was open.
+pub const PARTIAL_FIELD: &str = "partial";
+/// The pane of a running total.
+pub(super) const TOTAL: i64 = 0;
+/// In a head, this byte and the index of an incomplete aggregate follow the partial results.
+const INCOMPLETE: u8 = 4;
 
 /// The data that a window keeps.
 #[derive(Debug, Clone)]
@@ -22,7 +27,7 @@ pub enum Content {
     /// At most [`FIELDS_MAX`] aggregates.
     Fields(Vec<Aggregate>),
     /// One row for each event, with all values of its sample, for a [`Select`].
-    Rows { has_key: bool },
+    Rows,
 }
 
 /// A query over the rows of a window.
@@ -42,6 +47,8 @@ pub(super) struct Head<'a> {
     pub(super) last_ms: i64,
     pub(super) first_id: &'a str,
     partials: Vec<Partial<'a>>,
+    /// A bit for each aggregate that lacks some of the events.
+    incomplete: u128,
 }
 
 impl<'a> Head<'a> {
@@ -53,6 +60,7 @@ impl<'a> Head<'a> {
             last_ms: first_ms,
             first_id,
             partials: Vec::new(),
+            incomplete: 0,
         }
     }
 
@@ -65,11 +73,21 @@ impl<'a> Head<'a> {
             last_ms: reader.signed()?,
             first_id: reader.text()?,
             partials: Vec::new(),
+            incomplete: 0,
         };
         while !reader.0.is_empty() {
-            head.partials.push(Partial::read(reader)?);
+            if let [INCOMPLETE, index @ ..128, rest @ ..] = reader.0 {
+                (head.incomplete, reader.0) = (head.incomplete | 1 << index, rest);
+            } else {
+                head.partials.push(Partial::read(reader)?);
+            }
         }
         Ok(head)
+    }
+
+    /// Whether an aggregate lacks some of the events of the pane.
+    fn is_incomplete(&self, index: usize) -> bool {
+        self.events > 0 && index >= self.partials.len() || self.incomplete >> index & 1 != 0
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -80,6 +98,9 @@ impl<'a> Head<'a> {
         record.signed(self.last_ms);
         record.bytes(self.first_id.as_bytes());
         self.partials.iter().for_each(|partial| partial.write(&mut record));
+        for index in (0..self.partials.len()).filter(|index| self.is_incomplete(*index)) {
+            record.extend([INCOMPLETE, index as u8]);
+        }
         record
     }
 }
@@ -88,14 +109,18 @@ impl<'a> Head<'a> {
 #[derive(Debug)]
 pub(super) struct Addition {
     head: Vec<u8>,
-    items: Vec<(Vec<u8>, Vec<u8>)>,
+    /// An item without a value is removed.
+    items: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl Addition {
     pub(super) fn store(self, store: &mut Store, head_entry: &[u8]) {
         store.put(head_entry, &self.head);
         for (entry, value) in self.items {
-            store.put(&entry, &value);
+            match value {
+                Some(value) => store.put(&entry, &value),
+                None => _ = store.remove(&entry),
+            }
         }
     }
 }
@@ -104,58 +129,72 @@ impl Content {
     pub(super) fn aggregates(&self) -> &[Aggregate] {
         match self {
             Self::Fields(aggregates) => aggregates,
-            Self::Rows { .. } => &[],
+            Self::Rows => &[],
         }
     }
 
+    /// `pane` is `None` for a running total.
     pub(super) fn add<'a>(
         &self,
         context: &Context<'_>,
-        pane: i64,
+        pane: Option<i64>,
         mut head: Head<'a>,
         sample: &Sample<'a>,
         order: &'a Order,
     ) -> Result<Addition, Error> {
-        let mut items = Vec::new();
+        let (mut items, is_total, pane) = (Vec::new(), pane.is_none(), pane.unwrap_or(TOTAL));
         let item = |list: usize, name: &[u8]| layout::item(context.key, pane, &[list as u8], name);
+        for (index, aggregate) in self.aggregates().iter().enumerate() {
+            // A sample from before the aggregate was added lacks its value.
+            let is_unknown = aggregate.input.is_some_and(|input| input >= sample.values.len());
+            head.incomplete |= u128::from(is_unknown || head.is_incomplete(index)) << index;
+        }
         head.events += 1;
         head.partials.resize(self.aggregates().len(), Partial::Empty);
         for (index, aggregate) in self.aggregates().iter().enumerate() {
-            let function = aggregate.function;
-            head.partials[index].merge(aggregate.partial(&sample.values, order)?, function);
+            let (function, partial) =
+                (aggregate.function, aggregate.partial(&sample.values, order)?);
+            let partial = if sample.subtracts { partial.negated() } else { partial };
+            head.partials[index].merge(partial, function);
             let Some(json) = aggregate.value(&sample.values) else { continue };
             if function == Function::Collect {
                 head.item_bytes += json.len() + 1;
-                items.push((item(index, order), json.into()));
+                items.push((item(index, order), Some(json.into())));
             } else if function.has_items() {
                 let json = value::normalized(json);
                 let entry = item(index, json.as_bytes());
-                if context.store.get(&entry).is_none() {
-                    head.item_bytes += json.len() + 1;
-                    items.push((entry, Vec::new()));
+                let old = context.store.get(&entry).map_or(Ok(0), occurrences)?;
+                let new = match function {
+                    _ if sample.subtracts => old.saturating_sub(1),
+                    Function::Distinct | Function::CountDistinct if !is_total => 1,
+                    _ => old + 1,
+                };
+                let change = i64::from(new > 0) - i64::from(old > 0);
+                let bytes = change as isize * (json.len() + 1).cast_signed();
+                head.item_bytes = head.item_bytes.saturating_add_signed(bytes);
+                // A total has a result after each event, so it cannot count its set each time.
+                if is_total && function == Function::CountDistinct {
+                    head.partials[index].merge(Partial::Count(change), function);
                 }
+                let mut value = Vec::new();
+                if new > 1 {
+                    value.unsigned(new);
+                }
+                items.extend((new != old).then(|| (entry, (new > 0).then_some(value))));
             }
         }
-        if let Self::Rows { .. } = self {
+        if let Self::Rows = self {
             let row = array(sample.values.iter().map(|value| value.unwrap_or("null")));
             head.item_bytes += row.len() + 1;
-            items.push((item(0, order), row.into_bytes()));
+            items.push((item(0, order), Some(row.into_bytes())));
         }
-        let limit = match self {
-            Self::Rows { has_key: false } => UNKEYED_ROWS_BYTES_MAX,
-            _ => KEY_STATE_BYTES_MAX,
-        };
-        let record = head.to_bytes();
-        match head.item_bytes + record.len() {
-            bytes if bytes > limit => Err(Error::TooLarge { bytes, limit }),
-            _ => Ok(Addition { head: record, items }),
-        }
+        Ok(Addition { head: head.to_bytes(), items })
     }
 
     pub(super) fn remove(&self, context: &mut Context<'_>, pane: i64) {
         context.store.remove(&layout::head(context.key, pane));
         let has_items = |aggregate: &Aggregate| aggregate.function.has_items();
-        if matches!(self, Self::Rows { .. }) || self.aggregates().iter().any(has_items) {
+        if matches!(self, Self::Rows) || self.aggregates().iter().any(has_items) {
             context.store.remove_prefix(&layout::item(context.key, pane, &[], &[]));
         }
     }
@@ -177,19 +216,26 @@ impl<'a> Panes<'a> {
         with_items: bool,
     ) -> Result<String, Error> {
         let mut partials = vec![Partial::Empty; aggregates.len()];
+        let mut is_incomplete = vec![false; aggregates.len()];
         for pane in self.numbers {
             let head = self.store.get(&layout::head(self.key, *pane)).ok_or(Error::Damaged)?;
-            let merged = partials.iter_mut().zip(aggregates);
-            for ((merged, aggregate), partial) in merged.zip(Head::read(head)?.partials) {
+            let (head, merged) = (Head::read(head)?, partials.iter_mut().zip(aggregates));
+            (0..).zip(&mut is_incomplete).for_each(|(index, it)| *it |= head.is_incomplete(index));
+            for ((merged, aggregate), partial) in merged.zip(head.partials) {
                 merged.merge(partial, aggregate.function);
             }
         }
-        let mut members = String::new();
+        let (mut members, mut incomplete) = (String::new(), Vec::new());
         let mut fields: Vec<_> = aggregates.iter().zip(partials).enumerate().collect();
         fields.sort_by_key(|(_, (aggregate, _))| aggregate.position);
         for (index, (aggregate, partial)) in fields {
             let json = match aggregate.function {
+                Function::CountDistinct if !matches!(partial, Partial::Empty) => {
+                    partial.to_json(Function::CountDistinct)
+                }
                 function if function.has_items() && !with_items => continue,
+                Function::Percentile(percent) => percentile(self.numbers(index)?, percent)
+                    .map_or_else(|| "null".to_owned(), |number| number.to_string()),
                 Function::Collect => array(self.list(index)?),
                 Function::CountDistinct => self.set(index)?.len().to_string(),
                 Function::Distinct => {
@@ -203,6 +249,10 @@ impl<'a> Panes<'a> {
             json::write_text(&aggregate.name, &mut members);
             members.push(':');
             members.push_str(&json);
+            incomplete.extend(is_incomplete[index].then(|| json::quoted(&aggregate.name)));
+        }
+        if !incomplete.is_empty() {
+            members += &format!(r#","{PARTIAL_FIELD}":[{}]"#, incomplete.join(","));
         }
         Ok(members)
     }
@@ -220,12 +270,24 @@ impl<'a> Panes<'a> {
         Ok(values)
     }
 
+    fn numbers(&self, list: usize) -> Result<Vec<(Number, u64)>, Error> {
+        let number = |(json, count)| {
+            Ok((Number::parse(codec::text(json)?).ok_or(Error::Damaged)?, occurrences(count)?))
+        };
+        self.items(list).map(number).collect()
+    }
+
     fn items(&self, list: usize) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let Self { store, key, numbers } = *self;
         numbers
             .iter()
             .flat_map(move |pane| store.under(layout::item(key, *pane, &[list as u8], &[])))
     }
+}
+
+/// How often a member of a set has occurred. An empty value stands for once.
+fn occurrences(value: &[u8]) -> Result<u64, Error> {
+    if value.is_empty() { Ok(1) } else { Reader(value).unsigned() }
 }
 
 pub(super) fn array<'a>(values: impl IntoIterator<Item = &'a str>) -> String {

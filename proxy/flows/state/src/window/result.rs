@@ -13,8 +13,9 @@ use crate::time;
 pub const RESERVED_FIELDS: [&str; 5] = ["key", "start", "end", "closedBy", "final"];
 /// The type of the dead letter for a window whose result could not be computed.
 pub const FAILED_WINDOW_TYPE: &str = "ferromq.window.failed";
-const RESULT_TYPE: &str = "ferromq.window";
-/// The fields of one result. Only a sliding window can reach this limit, because it has several panes.
+pub const RESULT_TYPE: &str = "ferromq.window";
+pub const TOTAL_TYPE: &str = "ferromq.total";
+/// The fields of one result, which must fit into a message.
 const RESULT_BYTES_MAX: usize = 3 << 20;
 /// The work of reading a pane, besides its items.
 const PANE_WORK: usize = 64;
@@ -30,8 +31,10 @@ pub(super) struct Extent<'a> {
     pub(super) closed_by: Option<&'static str>,
     /// Whether the result says if it is final.
     pub(super) has_early_results: bool,
-    /// Distinguishes sessions that begin in the same millisecond.
+    /// Distinguishes sessions that begin in the same millisecond, and the results of a running total.
     pub(super) first_id: &'a str,
+    /// The type of the results.
+    pub(super) kind: &'static str,
 }
 
 impl Extent<'_> {
@@ -63,7 +66,13 @@ impl Extent<'_> {
         match results {
             Ok(results) => {
                 for (index, members) in results.iter().enumerate() {
-                    context.emit(event(context, RESULT_TYPE, index, members), stamp);
+                    let mut result = event(context, self.kind, index, members);
+                    // The results of one total replace each other, so they must keep their order in a topic.
+                    if self.kind == TOTAL_TYPE {
+                        let key = result.subject.clone().unwrap_or_else(|| context.key.to_owned());
+                        result.extensions.push(("partitionkey".to_owned(), key));
+                    }
+                    context.emit(result, stamp);
                 }
             }
             Err((error, members)) => {

@@ -7,7 +7,8 @@ use flow_state::Function::{
 };
 use flow_state::payload::{self, Sample};
 use flow_state::{
-    Dedupe, Error, Grid, Output, Progress, Session, Shape, Stamp, State, Task, Watermarks, Window,
+    Dedupe, Error, Grid, Join, Output, Progress, Session, Shape, Side, Stamp, State, Task,
+    Watermarks, Within,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -21,11 +22,15 @@ const LATENESS_MS: i64 = 12;
 fn random_kind(random: &mut StdRng) -> Kind {
     let emit_ms = random.random_bool(0.3).then(|| random.random_range(1..25));
     let size_ms = random.random_range(1..40);
-    match random.random_range(0..9) {
+    match random.random_range(0..12) {
         0 => Kind::Aligned { size_ms, every_ms: size_ms, emit_ms },
         1 | 2 => Kind::Aligned { size_ms, every_ms: random.random_range(1..=size_ms), emit_ms },
         3 => Kind::Dedupe { ttl_ms: size_ms },
         4 => Kind::Debounce { delay_ms: size_ms },
+        5 | 6 => {
+            Kind::Join(Some(Within { before_ms: random.random_range(0..20), after_ms: size_ms }))
+        }
+        7 => Kind::Join(None),
         _ => {
             let gap_ms = random.random_bool(0.6).then(|| random.random_range(1..20));
             let has_count = gap_ms.is_none() || random.random_bool(0.3);
@@ -63,12 +68,13 @@ fn start(kind: Kind) -> Task {
         }
         Kind::Session { limits, emit_ms, .. } => (Shape::Session(limits), emit_ms),
         Kind::Dedupe { ttl_ms } => return Task::dedupe(origin(), Dedupe { ttl_ms, ordered: true }),
+        Kind::Join(within) => return Task::join(origin(), Join { within }),
         Kind::Debounce { delay_ms } => {
             let state = State { ttl_ms: Some(delay_ms), ordered: true };
             return Task::state(origin(), state, Box::new(Debounce { delay_ms }));
         }
     };
-    Task::window(origin(), Window { shape, emit_ms, content: common::fields(&functions) }, None)
+    Task::window(origin(), common::rule(shape, emit_ms, common::fields(&functions)), None)
 }
 
 fn encode(kind: Kind, input: &Input) -> Vec<u8> {
@@ -76,9 +82,15 @@ fn encode(kind: Kind, input: &Input) -> Vec<u8> {
     let closes = match kind {
         Kind::Aligned { .. } => false,
         Kind::Session { until, .. } => until && input.closes,
+        Kind::Join(within) => {
+            let right = if input.closes && within.is_none() { Side::Deletion } else { Side::Right };
+            let side = if input.is_left() { Side::Left } else { right };
+            return side.encode(&common::event(&id, &format!("{id:?}")), &input.stamp);
+        }
         _ => return payload::encode_event(&common::event(&id, &format!("{id:?}")), &input.stamp),
     };
-    Sample { id: &id, closes, values: vec![json.as_deref()], original: None }.encode(&input.stamp)
+    Sample { id: &id, closes, values: vec![json.as_deref()], ..Sample::default() }
+        .encode(&input.stamp)
 }
 
 /// The records that a runner keeps for a task.
@@ -139,7 +151,7 @@ fn run(
         watermarks.update(input.stamp.queue as usize, progress);
         if random.random_bool(0.6) {
             let due = common::advance(&mut task, watermarks.advance());
-            let is_early = |output: &Output| matches!(output, Output::Event { stamp, .. } if stamp.time_ms < promised_ms);
+            let is_early = |output: &Output| matches!(output, Output::Event { stamp, .. } | Output::Joined { stamp, .. } if stamp.time_ms < promised_ms);
             assert!(!due.iter().any(is_early), "a result would be late for the next stage");
             promised_ms = watermarks.advance();
             outputs.extend(due);
@@ -154,8 +166,8 @@ fn run(
         }
     }
     outputs.extend(common::advance(&mut task, END));
-    let stays_open =
-        matches!(kind, Kind::Session { limits, .. } if limits.gap_ms.or(limits.size_ms).is_none());
+    let stays_open = matches!(kind, Kind::Session { limits, .. } if limits.gap_ms.or(limits.size_ms).is_none())
+        || matches!(kind, Kind::Join(None));
     assert!(stays_open || task.state_bytes() == 0, "state is left: {:?}", task.keys("", 9));
     outputs
 }
@@ -163,7 +175,16 @@ fn run(
 fn describe(output: &Output) -> String {
     match output {
         Output::Event { event, .. } => common::text(event).to_owned(),
-        Output::Rejected { payload, error: Error::Late { .. }, .. } => {
+        Output::Joined { event, partner, .. } => {
+            format!(
+                "{} {}",
+                common::text(event),
+                String::from_utf8_lossy(partner.as_deref().unwrap_or(b"none"))
+            )
+        }
+        Output::Rejected {
+            payload, error: Error::Late { .. } | Error::PartlyLate { .. }, ..
+        } => {
             let stamp = payload::stamp(payload).unwrap();
             format!("late {}-{}", stamp.queue, stamp.offset)
         }
@@ -178,11 +199,17 @@ fn a_backlog_and_live_input_both_agree_with_the_plain_evaluator() {
         let random = &mut StdRng::seed_from_u64(seed);
         let (kind, queues) = (random_kind(random), random_queues(random));
         println!("seed {seed}: {kind:?}");
-        let expected = plain::evaluate(kind, &Vec::from_iter(queues.iter().flatten().cloned()));
+        let mut expected = plain::evaluate(kind, &Vec::from_iter(queues.iter().flatten().cloned()));
+        // A late event can repeat the early result of a later sliding window.
+        let is_repeated = |one: &mut String, other: &mut String| {
+            matches!(kind, Kind::Aligned { .. }) && one == other && one.contains(r#""final":false"#)
+        };
+        expected.dedup_by(is_repeated);
         let [backlog, live] = [None, Some(random)].map(|random| {
             let outputs = run(kind, queues.clone(), random);
             let mut results: Vec<String> = outputs.iter().map(describe).collect();
             results.sort();
+            results.dedup_by(is_repeated);
             assert_eq!(results, expected, "seed {seed}: {kind:?}");
             let event =
                 |output| if let Output::Event { event, .. } = output { Some(event) } else { None };

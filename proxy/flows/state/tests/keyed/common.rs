@@ -33,12 +33,16 @@ pub(crate) fn tumbling(size_ms: i64) -> Shape {
 }
 
 pub(crate) fn window(shape: Shape, functions: &[Function]) -> Task {
-    Task::window(origin(), Window { shape, emit_ms: None, content: fields(functions) }, None)
+    Task::window(origin(), rule(shape, None, fields(functions)), None)
+}
+
+pub(crate) fn rule(shape: Shape, emit_ms: Option<i64>, content: Content) -> Window {
+    Window { shape, emit_ms, content, has_added_fields: false }
 }
 
 /// Adds a value to the window of a key.
 pub(crate) fn add(task: &mut Task, key: &str, time_ms: i64, value: &str) -> Vec<Output> {
-    let sample = Sample { id: "id", closes: false, values: vec![Some(value)], original: None };
+    let sample = Sample { id: "id", values: vec![Some(value)], ..Sample::default() };
     let mut outputs = Vec::new();
     task.process(key.as_bytes(), &sample.encode(&stamp(time_ms)), &mut outputs);
     outputs

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use flow_state::{Session, Stamp};
+use flow_state::{Session, Stamp, Within};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Input {
@@ -19,11 +19,17 @@ pub(crate) enum Kind {
     Session { limits: Session, until: bool, emit_ms: Option<i64> },
     Dedupe { ttl_ms: i64 },
     Debounce { delay_ms: i64 },
+    Join(Option<Within>),
 }
 
 impl Input {
     pub(crate) fn id(&self) -> String {
         format!("{}-{}", self.stamp.queue, self.stamp.offset)
+    }
+
+    /// The side of the event in a join.
+    pub(crate) fn is_left(&self) -> bool {
+        self.value.flatten().is_some_and(|value| value % 2 == 0)
     }
 
     pub(crate) fn json(&self) -> Option<String> {
@@ -40,11 +46,11 @@ pub(crate) fn evaluate(kind: Kind, inputs: &[Input]) -> Vec<String> {
             Kind::Aligned { size_ms, every_ms, .. } => {
                 starts(time_ms, size_ms, every_ms).any(|start| start + size_ms <= watermark_ms)
             }
+            Kind::Join(None) => false,
             _ => time_ms < watermark_ms,
         };
-        if is_late {
-            results.push(format!("late {}", input.id()));
-        } else {
+        results.extend(is_late.then(|| format!("late {}", input.id())));
+        if !is_late || matches!(kind, Kind::Aligned { .. }) {
             by_key.entry(input.key).or_default().push(input);
         }
     }
@@ -57,6 +63,8 @@ pub(crate) fn evaluate(kind: Kind, inputs: &[Input]) -> Vec<String> {
             Kind::Session { limits, until, emit_ms } => sessions(events, limits, until, emit_ms),
             Kind::Dedupe { ttl_ms } => dedupe(events, ttl_ms),
             Kind::Debounce { delay_ms } => debounce(events, delay_ms),
+            Kind::Join(Some(within)) => join_streams(events, within),
+            Kind::Join(None) => join_table(events),
         });
     }
     results.sort();
@@ -87,7 +95,8 @@ fn early<'a>(
 fn aligned(events: &[&Input], size_ms: i64, every_ms: i64, emit_ms: Option<i64>) -> Vec<String> {
     let mut windows = BTreeMap::<i64, Vec<&Input>>::new();
     for input in events {
-        for start in starts(input.stamp.time_ms, size_ms, every_ms) {
+        let starts = starts(input.stamp.time_ms, size_ms, every_ms);
+        for start in starts.filter(|start| start + size_ms > input.stamp.watermark_ms) {
             windows.entry(start).or_default().push(input);
         }
     }
@@ -155,6 +164,37 @@ fn dedupe(events: &[&Input], ttl_ms: i64) -> Vec<String> {
         }
     }
     passed.iter().map(|input| format!("{:?}", input.id())).collect()
+}
+
+fn join_streams(events: &[&Input], within: Within) -> Vec<String> {
+    let mut results = Vec::new();
+    for left in events.iter().filter(|it| it.is_left()) {
+        let times = left.stamp.time_ms - within.before_ms..=left.stamp.time_ms + within.after_ms;
+        let partners =
+            events.iter().filter(|it| !it.is_left() && times.contains(&it.stamp.time_ms));
+        let mut partners: Vec<String> = partners.map(|it| format!("{:?}", it.id())).collect();
+        partners.extend(partners.is_empty().then(|| "none".to_owned()));
+        results.extend(partners.iter().map(|partner| format!("{:?} {partner}", left.id())));
+    }
+    results
+}
+
+/// A late event takes effect at the watermark that it has found. A row that `closes` is a deletion.
+fn join_table(events: &[&Input]) -> Vec<String> {
+    let effective = |input: &Input| {
+        let Stamp { time_ms, watermark_ms, queue, offset } = input.stamp;
+        let is_punctual_row = !input.is_left() && time_ms >= watermark_ms;
+        (time_ms.max(watermark_ms), !is_punctual_row, time_ms, queue, offset)
+    };
+    let join = |left: &&Input| {
+        let row = events.iter().rfind(|it| !it.is_left() && effective(it) <= effective(left));
+        match row {
+            Some(row) if row.stamp.time_ms > left.stamp.time_ms => format!("late {}", left.id()),
+            Some(row) if !row.closes => format!("{:?} {:?}", left.id(), row.id()),
+            _ => format!("{:?} none", left.id()),
+        }
+    };
+    events.iter().filter(|it| it.is_left()).map(join).collect()
 }
 
 fn debounce(events: &[&Input], delay_ms: i64) -> Vec<String> {

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use flow_state::Function::{Collect, Count, Distinct, Last, Min, Sum};
+use flow_state::Function::{Collect, Count, CountDistinct, Distinct, Last, Min, Sum};
 use flow_state::payload::{self, Sample};
-use flow_state::{Dedupe, Error, Output, Session, Shape, Stamp, State, Task};
+use flow_state::{Dedupe, Error, Join, Output, Session, Shape, Side, Stamp, State, Task, Within};
 
-use crate::common::{Debounce, END, add, advance, data, event, origin, send, tumbling, window};
+use crate::common::{
+    Debounce, END, add, advance, data, event, origin, send, stamp, tumbling, window,
+};
 
-/// Records of format 1. Stored state must stay readable, so never change a line of this file.
-const GOLDEN: &str = include_str!("../../golden/format-1.txt");
+/// Records of each format. Stored state must stay readable, so never change a line of these files.
+const GOLDEN: &str =
+    concat!(include_str!("../../golden/format-1.txt"), include_str!("../../golden/format-2.txt"));
 
 fn golden(name: &str) -> Vec<u8> {
     let lines: BTreeMap<_, _> = GOLDEN.lines().filter_map(|line| line.split_once(' ')).collect();
@@ -30,15 +33,48 @@ fn start(name: &str) -> Task {
         "session" => {
             window(Shape::Session(Session { gap_ms: Some(700), ..Session::default() }), &functions)
         }
-        "dedupe" => Task::dedupe(origin(), Dedupe { ttl_ms: 700, ordered: false }),
+        "dedupe" | "blocks" => Task::dedupe(origin(), Dedupe { ttl_ms: 700, ordered: false }),
+        "total" => window(Shape::Total { ttl_ms: Some(5000) }, &[Count, Sum, CountDistinct]),
+        "streams" => {
+            Task::join(origin(), Join { within: Some(Within { before_ms: 900, after_ms: 1050 }) })
+        }
+        "table" => Task::join(origin(), Join { within: None }),
         _ => Task::state(origin(), state, Box::new(Debounce { delay_ms: 700 })),
     }
 }
 
+/// Sends an event to a join. Negative values are on the left side.
+fn join(task: &mut Task, key: &str, time_ms: i64, data: &str) -> Vec<Output> {
+    let (side, mut outputs) =
+        (if data.starts_with('-') { Side::Left } else { Side::Right }, Vec::new());
+    task.process(key.as_bytes(), &side.encode(&event("id", data), &stamp(time_ms)), &mut outputs);
+    outputs
+}
+
 #[test]
-fn changes_and_snapshots_have_format_1() {
-    for name in ["tumbling", "session", "dedupe", "state"] {
-        let feed = if matches!(name, "dedupe" | "state") { send } else { add };
+fn dedupe_continues_with_the_ids_of_format_1() {
+    for records in [&["dedupe-first", "dedupe-second"][..], &["dedupe-snapshot"]] {
+        let mut task = start("dedupe");
+        for record in records {
+            task.restore(&golden(record)).unwrap();
+        }
+        assert_eq!(task.keys("", 9), [r#"{"key":"a","seen":"1970-01-01T00:00:01.1Z"}"#]);
+        let passed =
+            [1799, 1800, 1801].map(|time_ms| send(&mut task, r#""a""#, time_ms, "1").len());
+        assert_eq!(passed, [0, 1, 0]);
+        advance(&mut task, END);
+        assert_eq!(task.state_bytes(), 0);
+    }
+}
+
+#[test]
+fn changes_and_snapshots_keep_their_format() {
+    for name in ["tumbling", "session", "state", "blocks", "total", "streams", "table"] {
+        let feed = match name {
+            "blocks" | "state" => send,
+            "streams" | "table" => join,
+            _ => add,
+        };
         let mut task = start(name);
         feed(&mut task, r#""a""#, 100, "1.5");
         advance(&mut task, 200);
@@ -62,7 +98,8 @@ fn changes_and_snapshots_have_format_1() {
 #[test]
 fn payloads_and_result_ids_are_stable() {
     let stamp = Stamp { time_ms: 1000, watermark_ms: 990, queue: 3, offset: 300 };
-    let sample = Sample { id: "e1", closes: true, values: vec![Some("1.5"), None], original: None };
+    let sample =
+        Sample { id: "e1", closes: true, values: vec![Some("1.5"), None], ..Sample::default() };
     let whole = Sample { original: Some(b"ab"), ..sample.clone() };
     check("sample-with-original", &whole.encode(&stamp));
     assert_eq!(Sample::decode(&golden("sample-with-original")), Ok(whole));
@@ -77,8 +114,8 @@ fn payloads_and_result_ids_are_stable() {
 
 #[test]
 fn a_newer_format_is_refused_and_damaged_records_do_not_panic() {
-    assert_eq!(start("dedupe").restore(&[2, 0, 0]), Err(Error::Version(2)));
-    for name in ["tumbling", "session", "dedupe", "state"] {
+    assert_eq!(start("dedupe").restore(&[3, 0, 0]), Err(Error::Version(3)));
+    for name in ["tumbling", "session", "dedupe", "state", "blocks", "total", "streams", "table"] {
         let record = golden(&format!("{name}-snapshot"));
         assert_eq!(start(name).restore(&record[..record.len() - 1]), Err(Error::Damaged));
         for length in 0..record.len() {

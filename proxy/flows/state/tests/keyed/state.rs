@@ -1,6 +1,9 @@
 //! `dedupe` and `state` in the order of arrival, expiry, and failing functions.
 
-use flow_state::{Dedupe, Error, KEY_STATE_BYTES_MAX, Output, State, Task, payload};
+use flow_state::{
+    Dedupe, Error, ID_BYTES_MAX, Join, KEY_STATE_BYTES_MAX, Output, Side, State, Task, Within,
+    payload,
+};
 
 use crate::common::{Debounce, END, advance, data, error, event, origin, send, stamp};
 
@@ -20,6 +23,45 @@ fn dedupe_passes_the_first_copy_at_once_and_forgets_it_after_the_ttl() {
     assert_eq!(send(&mut task, "3", 501, "1").len(), 1);
     advance(&mut task, END);
     assert_eq!(task.state_bytes(), 0);
+}
+
+#[test]
+fn dedupe_needs_little_memory_for_keys_of_any_length() {
+    for length in [8, 36, 46, 500] {
+        let start = || Task::dedupe(origin(), Dedupe { ttl_ms: 86_400_000, ordered: false });
+        let (mut task, key) = (start(), |id: i64| format!("\"{id:0length$}\""));
+        assert!((0..20_000).all(|id| send(&mut task, &key(id), id * 100, "1").len() == 1));
+        assert!(
+            task.state_bytes() as u64 <= 20_000 * ID_BYTES_MAX,
+            "{length}: {}",
+            task.state_bytes()
+        );
+        let mut restored = start();
+        restored.restore(&task.take_changes()).unwrap();
+        assert!((0..20_000).all(|id| send(&mut restored, &key(id), 0, "1").is_empty()));
+        assert_eq!(restored.keys("0", 3).len(), 3);
+        advance(&mut restored, END);
+        assert_eq!(restored.state_bytes(), 0);
+    }
+}
+
+#[test]
+fn an_event_with_many_partners_meets_each_once_in_bounded_calls() {
+    let within = Some(Within { before_ms: 10, after_ms: 10 });
+    let (mut task, mut outputs) = (Task::join(origin(), Join { within }), Vec::new());
+    let sides = [(Side::Right, 3000), (Side::Left, 2), (Side::Right, 5)];
+    for (id, side) in sides.into_iter().flat_map(|(side, count)| vec![side; count]).enumerate() {
+        let payload = side.encode(&event(&id.to_string(), "1"), &stamp(0));
+        task.process(b"1", &payload, &mut outputs);
+    }
+    assert!(outputs.len() < 100);
+    outputs.extend(advance(&mut task, END));
+    let id = |output: &Output| match output {
+        Output::Joined { event, partner: Some(_), .. } => event.id.clone(),
+        other => panic!("{other:?} is not a pair"),
+    };
+    let ids: std::collections::BTreeSet<_> = outputs.iter().map(id).collect();
+    assert_eq!((outputs.len(), ids.len(), task.state_bytes()), (6010, 6010, 0));
 }
 
 #[test]

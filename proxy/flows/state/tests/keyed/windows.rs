@@ -1,15 +1,14 @@
 //! Time zones, exact values, limits and failures of windows.
 
-use flow_state::Function::{Collect, Count, Distinct, First, Last, Max, Min, Sum};
+use flow_state::Function::{Collect, Count, CountDistinct, Distinct, First, Last, Max, Min, Sum};
 use flow_state::{
     Content, Error, Grid, KEY_STATE_BYTES_MAX, Output, Progress, Select, Shape, Task, Watermarks,
-    Window,
 };
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use crate::common::{END, add, advance, data, error, origin, text, tumbling, window};
+use crate::common::{END, add, advance, data, error, origin, rule, text, tumbling, window};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -42,6 +41,9 @@ fn windows_follow_the_wall_clock_of_their_zone() {
         ("2026-03-29", "Europe/Berlin", 1, 1, "T00:00:00+01:00", 1, 23),
         ("2026-10-25", "Europe/Berlin", 1, 1, "T00:00:00+02:00", 1, 25),
         ("2026-06-01", "Asia/Kolkata", 1, 1, "T00:00:00+05:30", 1, 24),
+        ("2026-07-01", "Australia/Lord_Howe", 1, 1, "T00:00:00+10:30", 1, 24),
+        ("2026-04-05", "Australia/Lord_Howe", 1, 1, "T00:00:00+11:00", 1, 24),
+        ("2026-10-04", "Australia/Lord_Howe", 1, 1, "T00:00:00+10:30", 1, 24),
         ("2018-11-04", "America/Sao_Paulo", 24, 24, "T01:00:00-02:00", 23, 1),
     ] {
         let windows = windows_on(day, zone, size, every);
@@ -103,16 +105,20 @@ fn a_failing_event_leaves_the_state_as_it_was() {
 }
 
 #[test]
-fn the_limit_applies_to_each_key_and_window() {
-    let mut task = window(tumbling(1000), &[Count, Collect]);
-    let value = format!("\"{}\"", "x".repeat(KEY_STATE_BYTES_MAX * 2 / 3));
-    for (key, time_ms) in [("1", 0), ("1", 1000), ("2", 0)] {
-        assert_eq!(add(&mut task, key, time_ms, &value), []);
+fn a_window_has_no_limit_but_the_size_of_its_result() {
+    for (function, is_too_large) in [(CountDistinct, false), (Collect, true)] {
+        let mut task = window(tumbling(1000), &[function]);
+        for index in 0..8 {
+            let value = format!("\"{index}{}\"", "x".repeat(KEY_STATE_BYTES_MAX));
+            assert_eq!(add(&mut task, "1", index, &value), []);
+        }
+        let outputs = advance(&mut task, END);
+        if is_too_large {
+            assert!(error(&outputs).to_string().contains("the result of the window has"));
+        } else {
+            assert!(data(&outputs)[0].ends_with(r#""countdistinct":8}"#));
+        }
     }
-    task.take_changes();
-    assert!(matches!(error(&add(&mut task, "1", 1, &value)), Error::TooLarge { .. }));
-    assert_eq!(task.changes_bytes(), 0);
-    assert_eq!(data(&advance(&mut task, END)).len(), 3);
 }
 
 #[test]
@@ -142,8 +148,7 @@ impl Select for Echo {
 
 #[test]
 fn a_query_gets_rows_by_time_and_a_failed_one_keeps_them_in_its_dead_letter() {
-    let content = Content::Rows { has_key: true };
-    let rule = Window { shape: tumbling(1000), emit_ms: None, content };
+    let rule = rule(tumbling(1000), None, Content::Rows);
     let mut task = Task::window(origin(), rule, Some(Box::new(Echo)));
     for (time_ms, value) in [(9, "2"), (3, "1"), (1000, "7"), (1001, "0")] {
         add(&mut task, "1", time_ms, value);

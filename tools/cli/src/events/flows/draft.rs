@@ -134,6 +134,9 @@ pub(super) fn test(server: &Server, files: &[PathBuf]) -> Result<()> {
         for definition in FlowFile::parse(path, &read_text(path)?)?.definitions {
             let plan = Plan::compile(&definition).with_context(|| path.display().to_string())?;
             flows += 1;
+            for warning in plan.warnings() {
+                notice(&format!("warning: flow `{}`: {warning}", definition.name));
+            }
             results.extend(flow::run_tests(&plan).into_iter().map(|test| {
                 json!({"file": path.display().to_string(), "flow": definition.name, "test": test.name,
                     "line": test.line, "passed": test.failures.is_empty(), "failures": test.failures})

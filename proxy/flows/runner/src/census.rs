@@ -1,0 +1,88 @@
+//! Confirms a watermark before a stateful task uses it: the source must have no queue that the task does not know, and
+//! the flows that write the source must have no earlier events left.
+//!
+//! The tasks of a flow in one proxy share each round of requests.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use remoting::clock;
+use tokio::sync::Mutex;
+use worker::{Queue, offsets};
+
+use crate::batch::Census;
+use crate::names;
+use crate::shared::Instance;
+use crate::topology::{self, list_partitions};
+use crate::writers::Writers;
+
+/// The time that a broker gets to tell the nameservers of a new queue. It is also the shortest time between two rounds.
+const GRACE: Duration = Duration::from_millis(200);
+/// The same for other clusters and systems, which are asked less often.
+const REMOTE_GRACE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct Rounds(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// The start and the result of the last round.
+    last: Option<(Instant, Arc<Census>)>,
+    writers: Writers,
+}
+
+impl Rounds {
+    /// Returns the result of a round that begins after this call.
+    pub(crate) async fn take(&self, instance: &Instance) -> Arc<Census> {
+        let is_fixed = instance.outside.iter().flatten().any(|it| it.source.has_fixed_partitions());
+        let grace = match () {
+            () if is_fixed => Duration::ZERO,
+            () if instance.flow.reads_own_cluster() => GRACE,
+            () => REMOTE_GRACE,
+        };
+        let earliest = clock::instant() + grace;
+        let mut state = self.0.lock().await;
+        if let Some((_, census)) = state.last.as_ref().filter(|(started, _)| *started >= earliest) {
+            return census.clone();
+        }
+        // The tasks that ask at about the same time can use the same round.
+        tokio::time::sleep_until((earliest + GRACE / 4).into()).await;
+        let started = clock::instant();
+        let census = Arc::new(Box::pin(count(instance, &mut state.writers)).await);
+        state.last = Some((started, census.clone()));
+        census
+    }
+}
+
+async fn count(instance: &Instance, writers: &mut Writers) -> Census {
+    let mut census = Census { limit_ms: i64::MAX, ..Census::default() };
+    let has_writers =
+        instance.flow.has_event_time() && Box::pin(writers.limit(instance, &mut census)).await;
+    let queues = source_queues(instance).await;
+    census.queues = queues.iter().map(names::queue_name).collect();
+    if has_writers {
+        let backend = &instance.shared.brokers.backend;
+        let ends = join_all(queues.iter().map(|queue| offsets::max(backend, queue))).await;
+        match ends.into_iter().collect() {
+            Ok(ends) => census.ends = ends,
+            Err(_) => census.limit_ms = i64::MIN,
+        }
+    }
+    census
+}
+
+/// The queues that producers can find now. While the nameservers are down, that is the last known route for them too.
+async fn source_queues(instance: &Instance) -> Vec<Queue> {
+    let (source, mut queues) = (instance.flow.plan.source(), Vec::new());
+    topology::refresh_routes(instance).await;
+    for name in &source.names {
+        queues.extend(instance.source.queues(name).await.unwrap_or_default());
+    }
+    queues.retain(|queue| !instance.retired_sources().contains(&queue.broker));
+    if let Some(outside) = &source.outside {
+        let listed = list_partitions(instance, Duration::ZERO).await.names;
+        queues.extend(listed.iter().map(|name| names::partition_queue(&outside.kind, name)));
+    }
+    queues
+}

@@ -1,0 +1,117 @@
+//! Decides the watermark to which a stateful task advances its stage.
+//!
+//! The reports of the senders yield a candidate. In the first stateful stage, a [`Census`] that begins afterwards must
+//! confirm it, because the reports cannot show a queue that is new, or events that another flow has yet to write.
+
+#[cfg(test)]
+mod simulation;
+
+use std::sync::Arc;
+
+use crate::batch::{Census, Outcome};
+use crate::senders::Senders;
+
+/// The time between two confirmations of a watermark for which nothing waits.
+const CALM_PERIOD_MS: i64 = 2000;
+
+#[derive(Debug)]
+pub(crate) struct Keyed {
+    pub(crate) senders: Senders,
+    /// The watermark to which the stage is advancing, and the last one that it has reached.
+    pub(crate) target_ms: i64,
+    pub(crate) reached_ms: i64,
+    pub(crate) is_advancing: bool,
+    candidate_ms: i64,
+    /// `None` in a later stage, whose senders have confirmed their watermarks.
+    confirmation: Option<Confirmation>,
+    asked_ms: i64,
+}
+
+/// The progress of a census, with the candidate for which it was requested.
+#[derive(Debug)]
+enum Confirmation {
+    Idle,
+    Asked(i64),
+    /// The task has yet to receive the events before the ends of the census.
+    Counted(i64, Arc<Census>),
+}
+
+impl Keyed {
+    pub(crate) fn new(senders: Senders, watermark_ms: i64, stage: usize) -> Self {
+        Self {
+            senders,
+            target_ms: watermark_ms,
+            reached_ms: i64::MIN,
+            is_advancing: true,
+            candidate_ms: watermark_ms,
+            confirmation: (stage == 1).then_some(Confirmation::Idle),
+            asked_ms: 0,
+        }
+    }
+
+    pub(crate) fn counted(&mut self, census: Arc<Census>) {
+        if let Some(Confirmation::Asked(candidate_ms)) = self.confirmation {
+            self.confirmation = Some(match self.senders.lack_queue_of(&census) {
+                true => Confirmation::Idle,
+                false => Confirmation::Counted(candidate_ms, census),
+            });
+        }
+    }
+
+    /// Moves the target as far as the reports and the census allow.
+    pub(crate) fn aim(&mut self) {
+        self.candidate_ms = self.senders.advance();
+        let confirmed_ms = match &self.confirmation {
+            None => self.candidate_ms,
+            Some(Confirmation::Counted(ms, census)) if self.senders.have_reached(census) => {
+                let confirmed_ms = census.limit_ms.min(*ms);
+                self.confirmation = Some(Confirmation::Idle);
+                confirmed_ms
+            }
+            Some(_) => return,
+        };
+        self.target_ms = self.target_ms.max(confirmed_ms);
+        self.is_advancing |= self.target_ms > self.reached_ms;
+    }
+
+    /// Moves the target to the next deadline, although the task has not reached the ends of the census. A long history
+    /// that another flow has written need not fit into the state, and its oldest part is the least likely to change.
+    pub(crate) fn make_room(&mut self, deadline_ms: i64) {
+        if matches!(&self.confirmation, Some(Confirmation::Counted(_, census))
+            if !census.ends.is_empty() && deadline_ms <= census.limit_ms.min(self.candidate_ms))
+        {
+            (self.target_ms, self.is_advancing) = (self.target_ms.max(deadline_ms), true);
+        }
+    }
+
+    /// Adds the requests that the watermark needs to an outcome, and returns the time of the next ones. `deadline_ms` is
+    /// the next deadline of the stage. Those of the following stages are unknown.
+    pub(crate) fn request(
+        &mut self,
+        (deadline_ms, is_last_stage): (Option<i64>, bool),
+        now_ms: i64,
+        outcome: &mut Outcome,
+    ) -> Option<i64> {
+        // Only the first stateful stage has source queues. The later stages follow its watermark.
+        let confirmation = self.confirmation.as_mut()?;
+        let (mut probe_ms, mut census_ms) = (None, None);
+        if deadline_ms.is_some() || !is_last_stage {
+            let needed_ms = deadline_ms.map(|at_ms| at_ms.saturating_sub(self.candidate_ms));
+            probe_ms = self.senders.probe_at(needed_ms.filter(|_| is_last_stage));
+        }
+        if probe_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
+            outcome.probe = Some(self.senders.probe(now_ms));
+        }
+        if matches!(confirmation, Confirmation::Idle) && self.candidate_ms > self.target_ms {
+            let is_awaited =
+                !is_last_stage || deadline_ms.is_some_and(|it| it <= self.candidate_ms);
+            if is_awaited || (now_ms - self.asked_ms).abs() >= CALM_PERIOD_MS {
+                (*confirmation, self.asked_ms) = (Confirmation::Asked(self.candidate_ms), now_ms);
+                outcome.census = Some(self.candidate_ms);
+            } else {
+                census_ms = Some(self.asked_ms + CALM_PERIOD_MS);
+            }
+        }
+        probe_ms.into_iter().chain(census_ms).min()
+    }
+}

@@ -1,0 +1,63 @@
+//! Which flows write the topics that other flows read. A target whose topic depends on the event is not known here.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use events::rule::Target;
+use flow::SourceKind;
+
+use crate::host::{Flow, Host, is_inside};
+
+#[derive(Debug, Default)]
+pub(crate) struct Links {
+    /// By the id of a flow, the flows that write its source.
+    writers: HashMap<String, Vec<Arc<Flow>>>,
+    /// By the id of a flow, the flows with a `time.path` that read its events, each with the index of the target.
+    readers: HashMap<String, Vec<(usize, Arc<Flow>)>>,
+}
+
+impl Links {
+    pub(crate) fn new(flows: &[Arc<Flow>], host: &dyn Host) -> Self {
+        // A bus that is created later gets a topic with its own name by default.
+        let of_bus = |bus: &str| host.bus_topic(bus).unwrap_or_else(|| bus.to_owned());
+        let mut by_topic = HashMap::<String, Vec<&Arc<Flow>>>::new();
+        for flow in flows.iter().filter(|flow| flow.reads_own_cluster()) {
+            let source = flow.plan.source();
+            for name in &source.names {
+                let topic =
+                    if source.kind == SourceKind::Bus { of_bus(name) } else { name.clone() };
+                by_topic.entry(topic).or_default().push(flow);
+            }
+        }
+        let topic_of = |target: &Target| {
+            let constant = |key: &str| Some(target.config.get(key)?.constant()?.into_owned());
+            let topic = constant("bus").map(|bus| of_bus(&bus)).or_else(|| constant("topic"));
+            topic.filter(|_| is_inside(target))
+        };
+        let mut links = Self::default();
+        for writer in flows.iter().filter(|flow| flow.follows.is_none()) {
+            for (index, flow::Target { target, .. }) in writer.plan.targets().iter().enumerate() {
+                let readers = topic_of(target).and_then(|topic| by_topic.get(&topic));
+                for &reader in readers.into_iter().flatten() {
+                    let writers = links.writers.entry(reader.identity.id.clone()).or_default();
+                    if !writers.iter().any(|known| Arc::ptr_eq(known, writer)) {
+                        writers.push(writer.clone());
+                    }
+                    if reader.has_event_time() && !target.config.contains_key("body") {
+                        let readers = links.readers.entry(writer.identity.id.clone()).or_default();
+                        readers.push((index, reader.clone()));
+                    }
+                }
+            }
+        }
+        links
+    }
+
+    pub(crate) fn writers(&self, flow: &Flow) -> &[Arc<Flow>] {
+        self.writers.get(&flow.identity.id).map_or(&[], |writers| writers)
+    }
+
+    pub(crate) fn readers(&self, flow: &Flow) -> &[(usize, Arc<Flow>)] {
+        self.readers.get(&flow.identity.id).map_or(&[], |readers| readers)
+    }
+}
