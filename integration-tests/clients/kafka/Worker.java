@@ -13,8 +13,11 @@ import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.KeyValue;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.kstream.Consumed;
+import org.apache.kafka.streams.kstream.JoinWindows;
+import org.apache.kafka.streams.kstream.KStream;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.kstream.Produced;
+import org.apache.kafka.streams.kstream.StreamJoined;
 import org.apache.kafka.streams.kstream.Suppressed;
 import org.apache.kafka.streams.kstream.TimeWindows;
 import org.apache.kafka.streams.processor.api.ContextualProcessor;
@@ -45,6 +48,7 @@ public final class Worker {
         switch (job) {
             case "project" -> project(builder);
             case "window" -> window(builder);
+            case "join" -> join(builder);
             case "state" -> {
                 state(builder);
                 // The lowest value that a broker accepts by default. The client's default is 45 s.
@@ -87,6 +91,21 @@ public final class Worker {
             .map((window, sum) -> KeyValue.pair(window.key(), write(Map.of("key", Long.parseLong(window.key()),
                 "start", window.window().startTime().toString(), "sum", sum))))
             .to("window-out", RESULTS);
+    }
+
+    /** Pairs each unpaid order with the same customer's paid orders of the next second. */
+    private static void join(StreamsBuilder builder) {
+        Duration span = Duration.ofSeconds(1);
+        KStream<String, Order> all = builder.stream("join-in", Consumed.with(Serdes.String(), orders())
+            .withTimestampExtractor((record, previous) -> ((Order) record.value()).at()));
+        all.filter((key, order) -> order.status().equals("created"))
+            .join(all.filter((key, order) -> !order.status().equals("created")),
+                (left, right) -> write(Map.of("id", right.orderId(), "previous", left.orderId())),
+                JoinWindows.ofTimeDifferenceWithNoGrace(span).before(Duration.ZERO),
+                StreamJoined.with(Serdes.String(), orders(), orders())
+                    .withThisStoreSupplier(Stores.inMemoryWindowStore("left", span, span, true))
+                    .withOtherStoreSupplier(Stores.inMemoryWindowStore("right", span, span, true)))
+            .to("join-out", RESULTS);
     }
 
     /** Keeps each customer's last order, and reports the order that a new one replaces. */

@@ -42,6 +42,7 @@ impl Kafka {
         let (name, count) = match job {
             Job::Project | Job::ProjectInJavascript => ("project", 1),
             Job::Window => ("window", 1),
+            Job::Join => ("join", 1),
             Job::State => ("state", 2),
         };
         let mut client = Program::start(java(&["Client", &address, name, &QUEUES.to_string()]))?;

@@ -132,6 +132,17 @@ pub(crate) fn successions(orders: &[Order], customers: u64) -> Vec<Succession> {
     orders.iter().map(succession).collect()
 }
 
+/// The results of the join: the successions whose earlier order is not paid.
+pub(crate) fn pairs(orders: &[Order], customers: u64) -> Vec<Succession> {
+    let follows_unpaid = |order: &&Order| {
+        order
+            .number
+            .checked_sub(customers)
+            .is_some_and(|number| !Order { number, ..**order }.is_paid())
+    };
+    successions(&orders.iter().filter(follows_unpaid).copied().collect::<Vec<_>>(), customers)
+}
+
 /// Fails unless `bodies` are exactly the expected results, in any order.
 pub(crate) fn verify<'a, T>(
     side: &str,

@@ -166,12 +166,20 @@ pub(crate) fn definition(job: Job, name: &str, source: &str) -> Value {
         Job::Window => json!([
             {"window": {"key": "$.data.customer.id", "size": "10s", "fields": {"sum": {"sum": "$.data.total"}}}},
         ]),
+        // Like the class `Order` of the other side, the first step keeps only the fields that the jobs use.
+        Job::Join => json!([
+            {"map": {"orderId": "$.data.orderId", "status": "$.data.status", "total": "$.data.total", "at": "$.data.at",
+                "customer": {"id": "$.data.customer.id", "country": "$.data.customer.country"}, "currency": "$.data.currency"}},
+            {"join": {"left": {"when": {"pattern": {"data": {"status": ["created"]}}}, "key": "$.data.customer.id"},
+                "right": {"key": "$.data.customer.id"}, "within": {"after": "1s"}, "into": "$.data.next", "onMissing": "drop"}},
+            {"map": {"id": "$.data.next.orderId", "previous": "$.data.orderId"}},
+        ]),
         Job::State => json!([{"state": {"key": "$.data.customer.id", "js": REMEMBER}}]),
     };
     let mut flow = json!({"name": name, "steps": steps,
         "source": {"type": "rocketmq", "config": {"topic": source, "start": "earliest"}},
         "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "out"}}]});
-    if job == Job::Window {
+    if matches!(job, Job::Window | Job::Join) {
         // As in Kafka Streams, a window then stays open between the rounds.
         flow["time"] = json!({"path": "$.data.at", "idle": "1h"});
     }

@@ -17,6 +17,8 @@ pub(crate) enum Job {
     Project,
     ProjectInJavascript,
     Window,
+    /// Pairs each unpaid order with the same customer's paid orders of the next second.
+    Join,
     /// Keeps each customer's last order. Two workers share this job.
     State,
 }
