@@ -10,7 +10,6 @@ mod row;
 mod run;
 mod source;
 mod tables;
-mod tokens;
 mod vtab;
 
 pub use error::{Error, ErrorKind};

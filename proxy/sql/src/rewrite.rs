@@ -5,9 +5,10 @@
 
 use std::ops::Range;
 
+use sqlite::tokens::{Kind, Token, tokens};
+
 use crate::path::Path;
 use crate::tables::{TABLES, Type};
-use crate::tokens::{Kind, Token, tokens};
 
 const PREFIX: &str = "_field";
 /// Further expressions of a query are left to SQLite.

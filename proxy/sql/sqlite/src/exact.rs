@@ -72,9 +72,7 @@ pub(crate) struct Numbers {
 impl Numbers {
     /// Reads a number of an input row. Returns `None` for a long number before [`Self::assign_stand_ins`].
     pub(crate) fn read(&mut self, text: &str) -> Option<Number> {
-        if let Some(number) = ordinary(text) {
-            self.ordinary.push(number.to_f64().to_bits());
-            self.is_sorted = false;
+        if let Some(number) = self.read_ordinary(text) {
             return Some(number);
         }
         let digits = Digits::of(text);
@@ -83,6 +81,14 @@ impl Numbers {
             self.waiting.entry(digits).or_insert_with(|| text.into());
         }
         stand_in.map(Number::Float)
+    }
+
+    /// Like [`Self::read`], but ignores a long number.
+    pub(crate) fn read_ordinary(&mut self, text: &str) -> Option<Number> {
+        let number = ordinary(text)?;
+        self.ordinary.push(number.to_f64().to_bits());
+        self.is_sorted = false;
+        Some(number)
     }
 
     pub(crate) fn assign_stand_ins(&mut self) {

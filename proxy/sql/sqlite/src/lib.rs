@@ -10,8 +10,11 @@ mod error;
 mod exact;
 mod functions;
 mod query;
+mod ranking;
 mod rows;
+pub mod scalar;
 mod sum;
+pub mod tokens;
 
 pub use budget::Limits;
 pub use database::Database;

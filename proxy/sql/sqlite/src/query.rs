@@ -5,9 +5,9 @@ use std::sync::Arc;
 use rusqlite::{Connection, Statement};
 
 use crate::budget::{self, Limits};
-use crate::engine;
 use crate::error::{Error, ErrorKind, failed};
 use crate::exact::SharedNumbers;
+use crate::{engine, ranking};
 
 pub const SELECT_BYTES_MAX: usize = 64 << 10;
 pub const COLUMNS_MAX: usize = 200;
@@ -49,8 +49,10 @@ impl Query {
             let origin = |column: rusqlite::Column<'_>| {
                 column.decl_type()?.strip_prefix(TYPE_PREFIX)?.parse().ok()
             };
+            // The rewrite does not understand every comparison, such as one of row values.
+            let ranked = Some(ranking::rewrite(select)).filter(|it| connection.prepare(it).is_ok());
             Ok(Self {
-                select: select.into(),
+                select: ranked.as_deref().unwrap_or(select).into(),
                 columns: columns.into(),
                 limits,
                 result_columns: result_columns(&statement)?.into(),
@@ -72,10 +74,10 @@ pub(crate) fn open(
     numbers: &SharedNumbers,
 ) -> rusqlite::Result<Connection> {
     let connection = engine::open(limits.result_bytes, numbers, || false)?;
-    let definitions = columns
-        .iter()
-        .enumerate()
-        .map(|(index, name)| format!("{} {TYPE_PREFIX}{index}", quoted(name)));
+    ranking::register(&connection)?;
+    let definitions = columns.iter().enumerate().map(|(index, name)| {
+        format!("{} {TYPE_PREFIX}{index} COLLATE {}", quoted(name), ranking::COLLATION)
+    });
     // A table needs at least one column.
     let definitions =
         if columns.is_empty() { "_".into() } else { definitions.collect::<Vec<_>>().join(", ") };

@@ -15,6 +15,8 @@ pub(crate) struct Table<'n> {
     numbers: &'n SharedNumbers,
     /// For each column, whether it has a number. If not, 0 and 1 are booleans.
     has_numbers: Vec<bool>,
+    /// Whether `has_numbers` covers all rows.
+    is_surveyed: bool,
     /// The strings that look like JSON objects or arrays, and must stay strings.
     strings: HashSet<String>,
 }
@@ -32,9 +34,13 @@ impl<'n> Table<'n> {
             ", ?".repeat(columns.len())
         );
         let mut insert = connection.prepare_cached(&insert).map_err(failed)?;
-        let mut table =
-            Self { numbers, has_numbers: vec![false; columns.len()], strings: HashSet::new() };
-        // A row with a long number waits until all numbers are known.
+        let mut table = Self {
+            numbers,
+            has_numbers: vec![false; columns.len()],
+            is_surveyed: false,
+            strings: HashSet::new(),
+        };
+        // A row with a long number, or with a number in a string, waits until all numbers are known.
         let mut waiting = Vec::new();
         for (id, row) in (1..).zip(rows) {
             if !table.insert(&mut insert, id, row.as_ref())? {
@@ -42,6 +48,7 @@ impl<'n> Table<'n> {
             }
         }
         numbers.lock().assign_stand_ins();
+        table.is_surveyed = true;
         for (id, row) in waiting {
             let inserted = table.insert(&mut insert, id, row.as_ref())?;
             assert!(inserted, "every long number has a stand-in");
@@ -49,7 +56,7 @@ impl<'n> Table<'n> {
         Ok(table)
     }
 
-    /// Returns false, and inserts nothing, if a number of the row has no stand-in yet.
+    /// Returns false, and inserts nothing, if the row must wait.
     fn insert(&mut self, insert: &mut Statement<'_>, id: i64, row: &[u8]) -> Result<bool, Error> {
         let values = match json::parse(row).map(|json| json.value) {
             Ok(Value::Array(values)) if values.len() == self.has_numbers.len() => values,
@@ -84,6 +91,18 @@ impl<'n> Table<'n> {
                 self.has_numbers[column] = true;
                 let Some(number) = self.numbers.lock().read(text) else { return Ok(false) };
                 insert.raw_bind_parameter(index, number)?;
+            }
+            // No collation can order strings among numbers.
+            Value::Text(text)
+                if (self.has_numbers[column] || !self.is_surveyed)
+                    && json::number::is_json(text) =>
+            {
+                let number = self.numbers.lock().read_ordinary(text);
+                match number {
+                    Some(_) if !self.is_surveyed => return Ok(false),
+                    Some(number) => insert.raw_bind_parameter(index, number)?,
+                    None => insert.raw_bind_parameter(index, &**text)?,
+                }
             }
             Value::Text(text) => {
                 if is_document(text) {

@@ -1,7 +1,7 @@
-//! Splits SQL text into tokens, as far as the rewrite needs them. Comments and white space are dropped.
+//! Splits SQL text into tokens, as far as the rewrites of queries need them. Comments and white space are dropped.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A keyword, a name without quotes, or digits.
     Word,
     QuotedName,
@@ -10,19 +10,19 @@ pub(crate) enum Kind {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Token<'a> {
-    pub(crate) kind: Kind,
-    pub(crate) start: usize,
-    pub(crate) text: &'a str,
+pub struct Token<'a> {
+    pub kind: Kind,
+    pub start: usize,
+    pub text: &'a str,
 }
 
 impl Token<'_> {
-    pub(crate) fn end(&self) -> usize {
+    pub fn end(&self) -> usize {
         self.start + self.text.len()
     }
 
     /// The text of a name or a string, without its quotes.
-    pub(crate) fn unquoted(&self) -> String {
+    pub fn unquoted(&self) -> String {
         match self.kind {
             Kind::Word | Kind::Symbol => self.text.to_owned(),
             Kind::QuotedName | Kind::String => rusqlite::vtab::dequote(self.text).into_owned(),
@@ -30,7 +30,7 @@ impl Token<'_> {
     }
 }
 
-pub(crate) fn tokens(sql: &str) -> Vec<Token<'_>> {
+pub fn tokens(sql: &str) -> Vec<Token<'_>> {
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
     let (mut tokens, mut start) = (Vec::new(), 0);
     while start < sql.len() {
