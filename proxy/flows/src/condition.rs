@@ -1,44 +1,61 @@
 //! The filter of a `filter` step, of a target's `when`, and of a window's `until`.
 
+use events::event::DataForm;
 use events::filter::{Filter, FilterError, Language};
 use events::matcher::Matcher;
+use json::node::{Node, Value};
 
+use crate::data;
 use crate::error::Failure;
-use crate::field::{Checked, Field};
-use crate::path::View;
+use crate::expression::Expression;
+use crate::field::{Checked, Field, listed};
+use crate::path::{View, not_json};
+use crate::sql::Sql;
 
-const LANGUAGES: [(&str, Language); 4] = [
-    ("pattern", Language::Pattern),
-    ("cesql", Language::Cesql),
-    ("sql", Language::Sql),
-    ("tags", Language::Tag),
+/// The languages of rules, and `expr`.
+const LANGUAGES: [(&str, Option<Language>); 5] = [
+    ("expr", None),
+    ("pattern", Some(Language::Pattern)),
+    ("cesql", Some(Language::Cesql)),
+    ("sql", Some(Language::Sql)),
+    ("tags", Some(Language::Tag)),
 ];
 
 #[derive(Debug, Clone)]
 pub(crate) enum Condition {
-    /// A matcher reads only the fields that the pattern uses, whereas a single pattern parses the whole event.
-    Pattern(Box<Matcher<()>>),
+    Pattern(Box<Pattern>),
     Expression(Filter),
+    Sql(Sql),
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Pattern {
+    /// A matcher reads only the fields that the pattern uses, whereas a single pattern parses the whole event.
+    matcher: Matcher<()>,
+    /// The members of the pattern that do not concern the data. It is `None` if the pattern has no others.
+    attributes: Option<Filter>,
+    reads_fields: bool,
 }
 
 impl Condition {
     pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
-        field.only(&LANGUAGES.map(|(key, _)| key))?;
+        if field.node.as_str().is_some_and(|text| text.starts_with("${{")) {
+            return Self::sql(field);
+        }
+        let keys = LANGUAGES.map(|(key, _)| key);
+        field.only(&keys)?;
         let mut given = LANGUAGES.iter().filter_map(|(key, it)| Some((field.get(key)?, *it)));
         let (Some((value, language)), None) = (given.next(), given.next()) else {
-            return Err(
-                field.error("must have exactly one of `pattern`, `cesql`, `sql` and `tags`")
-            );
+            return Err(field.error(format!("must have exactly one of {}", listed(&keys))));
         };
+        let Some(language) = language else { return Self::sql(&value) };
         let text = match value.node.as_str() {
             None if language == Language::Pattern => value.node.to_json(),
             _ => value.string()?,
         };
         match Filter::parse(&text, language) {
             Ok(pattern @ Filter::Pattern(_)) => {
-                let mut matcher = Matcher::new();
-                matcher.insert((), pattern);
-                Ok(Self::Pattern(Box::new(matcher)))
+                Ok(Self::Pattern(Pattern::new(pattern, &text).into()))
             }
             Ok(filter) => Ok(Self::Expression(filter)),
             // The position refers to the generated JSON, not to the file.
@@ -49,10 +66,109 @@ impl Condition {
         }
     }
 
+    /// Reads an SQL expression, with or without `${{` and `}}`.
+    fn sql(field: &Field<'_>) -> Checked<Self> {
+        if !field.text()?.starts_with("${{") {
+            let (sql, _) = Sql::parse(field.text()?, "").map_err(|reason| field.error(reason))?;
+            return Ok(Self::Sql(sql));
+        }
+        match Expression::compile(field)? {
+            Expression::Sql(sql) => Ok(Self::Sql(sql)),
+            _ => Err(field.error("a condition must be one `${{ … }}` without other text")),
+        }
+    }
+
+    /// Fails if the result depends on data that cannot be read.
     pub(crate) fn matches(&self, view: &View<'_>) -> Result<bool, Failure> {
-        Ok(match self {
-            Self::Pattern(matcher) => !matcher.matches(view.event).is_empty(),
-            Self::Expression(filter) => filter.matches(view.event),
-        })
+        match self {
+            Self::Pattern(pattern) => pattern.matches(view),
+            Self::Expression(filter) => Ok(filter.matches(view.event)),
+            Self::Sql(sql) => sql.holds(view),
+        }
+    }
+}
+
+/// The condition of a `filter` or a `when`. A deletion passes if an earlier value of its key could have passed.
+#[derive(Debug, Clone)]
+pub(crate) struct Gate(Condition);
+
+impl Gate {
+    pub(crate) fn compile(field: &Field<'_>) -> Checked<Self> {
+        Condition::compile(field).map(Self)
+    }
+
+    pub(crate) fn matches(&self, view: &View<'_>) -> Result<bool, Failure> {
+        match &self.0 {
+            condition if !data::is_deletion(view.event) => condition.matches(view),
+            Condition::Pattern(pattern) if pattern.may_match(view) => Ok(true),
+            Condition::Expression(_) if self.is_undecided(view) => Ok(true),
+            Condition::Sql(sql) => sql.may_hold(view),
+            condition => condition.matches(view),
+        }
+    }
+
+    /// Whether the event is a deletion that lacks something that the condition reads.
+    pub(crate) fn is_undecided(&self, view: &View<'_>) -> bool {
+        data::is_deletion(view.event)
+            && match &self.0 {
+                Condition::Pattern(pattern) => pattern.attributes.is_some(),
+                Condition::Expression(Filter::Tags(_)) => view.event.attribute("tags").is_none(),
+                Condition::Expression(_) => false,
+                Condition::Sql(sql) => sql.paths().iter().any(|path| path.reads_data()),
+            }
+    }
+}
+
+impl Pattern {
+    fn new(filter: Filter, text: &str) -> Self {
+        let mut matcher = Matcher::new();
+        matcher.insert((), filter);
+        let members = match Node::from_json(text).map(|node| node.value) {
+            Ok(Value::Map(members)) => members,
+            _ => Vec::new(),
+        };
+        let (on_data, others): (Vec<_>, Vec<_>) =
+            members.into_iter().partition(|(key, node)| !data_patterns(key, node).is_empty());
+        let mut patterns = on_data.iter().flat_map(|(key, node)| data_patterns(key, node));
+        let reads_fields = patterns.any(|node| matches!(node.value, Value::Map(_)));
+        // The pattern `null` matches every event.
+        let others = Node::from(if others.is_empty() { Value::Null } else { Value::Map(others) });
+        let attributes = Filter::parse(&others.to_json(), Language::Pattern).ok();
+        Self { matcher, attributes: attributes.filter(|_| !on_data.is_empty()), reads_fields }
+    }
+
+    fn matches(&self, view: &View<'_>) -> Result<bool, Failure> {
+        if !self.matcher.matches(view.event).is_empty() {
+            return Ok(true);
+        }
+        let is_unreadable = self.attributes.is_some()
+            && match view.data() {
+                DataForm::Bytes(bytes) => !bytes.is_empty(),
+                DataForm::Text(text) => self.reads_fields && !text.is_empty(),
+                DataForm::None | DataForm::Json(_) => false,
+            };
+        if is_unreadable && self.may_match(view) {
+            return Err(not_json("pattern", view.event));
+        }
+        Ok(false)
+    }
+
+    /// Whether the event could match if it had other data.
+    fn may_match(&self, view: &View<'_>) -> bool {
+        self.attributes.as_ref().is_some_and(|filter| filter.matches(view.event))
+    }
+}
+
+/// The patterns for `data` in a member at the top level of a pattern.
+fn data_patterns<'n>(key: &str, node: &'n Node) -> Vec<&'n Node> {
+    match (key, &node.value) {
+        ("data", _) => vec![node],
+        ("$or" | "$and", Value::List(items)) => {
+            items.iter().flat_map(|item| data_patterns(key, item)).collect()
+        }
+        ("$or" | "$and" | "$not", Value::Map(members)) => {
+            members.iter().flat_map(|(key, node)| data_patterns(key, node)).collect()
+        }
+        _ => Vec::new(),
     }
 }

@@ -1,6 +1,7 @@
 //! Replaces the data of an event, and keeps its content type correct.
 
 use events::event::Event;
+use events::event::message::PARTITION_KEY;
 
 use crate::path::Found;
 
@@ -49,11 +50,15 @@ pub(crate) fn derived_id(id: &str, index: usize) -> String {
 }
 
 /// Whether an event stands for the deletion of its key in a compacted topic, which is a message with a key and no body.
-pub(crate) fn is_deletion(event: &Event) -> bool {
-    event.data.as_ref().is_none_or(|data| data.is_empty()) && message_key(event).is_some()
+/// A tombstone from Kafka is a deletion too.
+pub fn is_deletion(event: &Event) -> bool {
+    event.data.as_ref().is_none_or(|data| data.is_empty())
+        && (event.attribute("keys").is_some() || event.attribute("kafkatombstone") == Some("true"))
+        && message_key(event).is_some_and(|key| !key.is_empty())
 }
 
-/// The key of the message that has carried an event.
+/// The key of the message or the Kafka record that has carried an event.
 pub(crate) fn message_key(event: &Event) -> Option<&str> {
-    event.attribute("keys")
+    let of_kafka = || event.attribute("kafkaoffset").and_then(|_| event.attribute(PARTITION_KEY));
+    event.attribute("keys").or_else(of_kafka)
 }

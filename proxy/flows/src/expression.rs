@@ -1,4 +1,4 @@
-//! Values that are computed from an event: paths, `${…}` templates, constants, and lists and mappings of these.
+//! Values that are computed from an event: paths, `${…}` templates, `${{ … }}` SQL, constants, and lists and mappings of these.
 
 use std::borrow::Cow;
 
@@ -9,13 +9,15 @@ use json::{quoted, scan};
 use crate::budget::check_length;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::path::{Found, Path, View};
+use crate::path::{Found, Path, View, closing};
+use crate::sql::Sql;
 
 #[derive(Debug, Clone)]
 pub(crate) enum Expression {
     /// JSON text.
     Constant(String),
     Path(Path),
+    Sql(Sql),
     Template(Vec<Part>),
     List(Vec<Expression>),
     /// Each key is in JSON, followed by its colon.
@@ -27,6 +29,21 @@ pub(crate) enum Expression {
 pub(crate) enum Part {
     Text(String),
     Path(Path),
+    Sql(Sql),
+}
+
+impl Part {
+    /// Returns `None` for an absent value, and for the NULL of an SQL expression.
+    pub(crate) fn find<'a, 'e: 'a>(
+        &'a self,
+        view: &View<'e>,
+    ) -> Result<Option<Found<'a>>, Failure> {
+        match self {
+            Self::Text(text) => Ok(Some(Found::Text(text))),
+            Self::Path(path) => path.find(view),
+            Self::Sql(sql) => Ok(Some(sql.evaluate(view)?).filter(|found| !found.is_null())),
+        }
+    }
 }
 
 impl Expression {
@@ -43,7 +60,13 @@ impl Expression {
                 ));
             }
             Value::Text(text) if text.contains("${") => {
-                Self::Template(parse_template(text).map_err(|reason| field.error(reason))?)
+                let parts = parse_template(text).map_err(|reason| field.error(reason))?;
+                match &parts[..] {
+                    [Part::Sql(sql)] => Self::Sql(sql.clone()),
+                    // A block of YAML ends with a line break.
+                    [Part::Sql(sql), Part::Text(end)] if end == "\n" => Self::Sql(sql.clone()),
+                    _ => Self::Template(parts),
+                }
             }
             Value::List(_) => {
                 Self::List(field.items()?.iter().map(Self::compile).collect::<Checked<_>>()?)
@@ -59,6 +82,45 @@ impl Expression {
         })
     }
 
+    /// All paths, including those in SQL.
+    pub(crate) fn paths(&self) -> Vec<&Path> {
+        match self {
+            Self::Constant(_) => Vec::new(),
+            Self::Path(path) => vec![path],
+            Self::Sql(sql) => sql.paths(),
+            Self::Template(parts) => parts
+                .iter()
+                .flat_map(|part| match part {
+                    Part::Text(_) => Vec::new(),
+                    Part::Path(path) => vec![path],
+                    Part::Sql(sql) => sql.paths(),
+                })
+                .collect(),
+            Self::List(items) => items.iter().flat_map(Self::paths).collect(),
+            Self::Map(members) => members.iter().flat_map(|(_, value)| value.paths()).collect(),
+        }
+    }
+
+    pub(crate) fn reads_data(&self) -> bool {
+        self.paths().into_iter().any(Path::reads_data)
+    }
+
+    /// Fails if a path outside SQL is absent, or if an SQL expression is NULL.
+    pub(crate) fn check_complete(&self, view: &View<'_>) -> Result<(), Failure> {
+        match self {
+            Self::Constant(_) => Ok(()),
+            Self::Path(path) => path.require(view).map(drop),
+            Self::Sql(sql) => sql.require(view).map(drop),
+            Self::Template(parts) => parts.iter().try_for_each(|part| match part {
+                Part::Text(_) => Ok(()),
+                Part::Path(path) => path.require(view).map(drop),
+                Part::Sql(sql) => sql.require(view).map(drop),
+            }),
+            Self::List(items) => items.iter().try_for_each(|item| item.check_complete(view)),
+            Self::Map(members) => members.iter().try_for_each(|(_, it)| it.check_complete(view)),
+        }
+    }
+
     /// Returns `None` only for a path whose value is absent.
     pub(crate) fn evaluate<'a, 'e: 'a>(
         &'a self,
@@ -67,6 +129,7 @@ impl Expression {
         match self {
             Self::Constant(json) => Ok(Some(Found::Json(Cow::Borrowed(json)))),
             Self::Path(path) => path.find(view),
+            Self::Sql(sql) => sql.evaluate(view).map(Some),
             _ => {
                 let mut out = String::with_capacity(256);
                 self.write(view, &mut out)?;
@@ -96,13 +159,15 @@ impl Expression {
             Self::List(_) | Self::Map(_) => {
                 return Ok(place.protect_json(found.text().into_owned()));
             }
-            Self::Constant(_) | Self::Path(_) => return Ok(found.text().into_owned()),
+            Self::Constant(_) | Self::Path(_) | Self::Sql(_) => {
+                return Ok(found.text().into_owned());
+            }
         };
         let mut draft = Draft::default();
         for part in parts {
             match part {
                 Part::Text(text) => draft.push(Kind::Literal, text),
-                Part::Path(path) => match path.find(view)? {
+                _ => match part.find(view)? {
                     Some(value) if value.is_string() => draft.push(Kind::Text, &value.text()),
                     Some(value) => draft.push(Kind::Json, &value.text()),
                     None => draft.push(Kind::Missing, ""),
@@ -122,6 +187,7 @@ impl Expression {
                 Some(found) => found.write_json(out),
                 None => return Ok(false),
             },
+            Self::Sql(sql) => sql.evaluate(view)?.write_json(out),
             Self::Template(parts) => write_template(parts, view, out)?,
             Self::List(items) => {
                 out.push('[');
@@ -161,11 +227,17 @@ pub(crate) fn escaped_constant(node: &Node) -> Option<&Node> {
 pub(crate) fn parse_template(text: &str) -> Result<Vec<Part>, String> {
     let (mut parts, mut rest) = (Vec::new(), text);
     while let Some((before, after)) = rest.split_once("${") {
-        let end = closing_brace(after).filter(|_| after.starts_with('$')).ok_or(
-            "`${` must be followed by a path and `}`, as in `${$.data.id}`; to keep the text as it is, write \
-             `{form: CONSTANT, value: …}`",
-        )?;
         parts.extend((!before.is_empty()).then(|| Part::Text(before.to_owned())));
+        if let Some(after) = after.strip_prefix('{') {
+            let sql;
+            (sql, rest) = Sql::parse(after, "}}")?;
+            parts.push(Part::Sql(sql));
+            continue;
+        }
+        let end = closing(after, b'}').filter(|_| after.starts_with('$')).ok_or(
+            "`${` must be followed by a path and `}`, as in `${$.data.id}`; write an SQL expression as \
+             `${{ … }}`; to keep the text as it is, write `{form: CONSTANT, value: …}`",
+        )?;
         parts.push(Part::Path(Path::parse(&after[..end])?));
         rest = &after[end + 1..];
     }
@@ -173,31 +245,11 @@ pub(crate) fn parse_template(text: &str) -> Result<Vec<Part>, String> {
     Ok(parts)
 }
 
-/// The first `}` that is not inside a quoted key of the path.
-fn closing_brace(text: &str) -> Option<usize> {
-    let (mut quote, mut bytes) = (None, text.bytes().enumerate());
-    while let Some((at, byte)) = bytes.next() {
-        match (quote, byte) {
-            (None, b'}') => return Some(at),
-            (None, b'\'' | b'"') => quote = Some(byte),
-            (Some(_), b'\\') => _ = bytes.next(),
-            (Some(open), _) if open == byte => quote = None,
-            _ => {}
-        }
-    }
-    None
-}
-
 fn write_template(parts: &[Part], view: &View<'_>, out: &mut String) -> Result<(), Failure> {
     out.push('"');
     for part in parts {
-        match part {
-            Part::Text(text) => json::escape(text, out),
-            Part::Path(path) => {
-                if let Some(found) = path.find(view)? {
-                    json::escape(&found.text(), out);
-                }
-            }
+        if let Some(found) = part.find(view)? {
+            json::escape(&found.text(), out);
         }
         check_length(out)?;
     }

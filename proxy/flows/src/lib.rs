@@ -17,8 +17,10 @@ mod output;
 mod path;
 mod pause;
 mod plan;
+mod regexes;
 mod services;
 mod source;
+mod sql;
 mod stage;
 mod stateful;
 mod steps;
@@ -32,6 +34,7 @@ mod turn;
 
 pub use budget::{OUTPUT_BYTES_MAX, OUTPUT_EVENTS_MAX};
 pub use definition::{AddedField, DEFINITION_BYTES_MAX, Definition, STATEFUL_KINDS, read_file};
+pub use data::is_deletion;
 pub use error::{DefinitionError, Failure};
 pub use evaluator::{Evaluation, StepOutput, evaluate};
 pub use json::node::{Node, Value};

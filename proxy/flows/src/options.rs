@@ -3,6 +3,7 @@
 use events::standby::Copies;
 
 use crate::field::{Checked, Field};
+use crate::time::EventTime;
 
 const PARTITIONS_MAX: u64 = 256;
 
@@ -42,6 +43,13 @@ pub enum OnGap {
 impl Options {
     pub(crate) fn compile(flow: &Field<'_>) -> Checked<Self> {
         let time = flow.get("time");
+        // Only a stateful step reads the time, so a flow without one works with any format.
+        let is_stateful = |step: &Field<'_>| {
+            ["dedupe", "window", "state", "join"].iter().any(|kind| step.get(kind).is_some())
+        };
+        if flow.optional("steps", Field::items)?.unwrap_or_default().iter().any(is_stateful) {
+            flow.optional("time", EventTime::check_format)?;
+        }
         let duration =
             |key| time.as_ref().map_or(Ok(None), |it| it.optional(key, Field::duration_ms));
         let on_error = [("deadLetter", OnError::DeadLetter), ("stop", OnError::Stop)];

@@ -40,6 +40,7 @@ impl<'e> View<'e> {
     pub(crate) fn data(&self) -> DataForm<'e> {
         *self.form.get_or_init(|| match self.event.data_form() {
             DataForm::Json(json) => DataForm::Json(json.trim_ascii()),
+            _ if crate::data::is_deletion(self.event) => DataForm::None,
             other => other,
         })
     }
@@ -150,6 +151,12 @@ impl Path {
         self.syntax.keys()
     }
 
+    /// Whether the value can depend on the data, and not only on attributes.
+    pub(crate) fn reads_data(&self) -> bool {
+        let first = self.syntax.steps().first().and_then(Step::key);
+        matches!(first, None | Some("data" | "data_base64"))
+    }
+
     /// Returns `None` if the value is absent. A path that can select several values always returns an array.
     pub(crate) fn find<'e>(&self, view: &View<'e>) -> Result<Option<Found<'e>>, Failure> {
         let steps = self.syntax.steps();
@@ -207,6 +214,21 @@ impl Path {
         out.push(']');
         Ok(Some(Found::Json(out.into())))
     }
+}
+
+/// The first `bracket` that is not inside a quoted key of a path.
+pub(crate) fn closing(text: &str, bracket: u8) -> Option<usize> {
+    let (mut quote, mut bytes) = (None, text.bytes().enumerate());
+    while let Some((at, byte)) = bytes.next() {
+        match (quote, byte) {
+            (None, _) if byte == bracket => return Some(at),
+            (None, b'\'' | b'"') => quote = Some(byte),
+            (Some(_), b'\\') => _ = bytes.next(),
+            (Some(open), _) if open == byte => quote = None,
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Follows steps that each select one key or index. Of duplicate keys, the last one counts.

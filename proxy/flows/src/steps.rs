@@ -18,7 +18,7 @@ pub(crate) use edits::Edits;
 pub(crate) use enrichment::{Enrichment, Fetched};
 
 use crate::budget::Budget;
-use crate::condition::Condition;
+use crate::condition::Gate;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field, listed};
@@ -46,7 +46,7 @@ pub(crate) struct Step {
 
 #[derive(Debug)]
 pub(crate) enum Action {
-    Filter(Condition),
+    Filter(Gate),
     Edits(Edits),
     Map(Expression),
     Set(Attributes),
@@ -92,7 +92,7 @@ impl Step {
             return Err(value.error("the step has no settings"));
         }
         let action = match kind {
-            "filter" => Action::Filter(Condition::compile(value)?),
+            "filter" => Action::Filter(Gate::compile(value)?),
             "edits" => Action::Edits(Edits::compile(value)?),
             "map" => Action::Map(Expression::compile(value)?),
             "set" => Action::Set(Attributes::compile(value)?),
@@ -127,10 +127,12 @@ impl Step {
             Action::Filter(condition) if condition.matches(&View::new(event))? => Outcome::Keep,
             Action::Filter(_) => Outcome::Drop,
             Action::Edits(edits) => Outcome::Replace(edits.apply(event)?),
+            Action::Set(attributes) => Outcome::Replace(attributes.apply(event)?),
+            // The other steps work on the data, and would give a deletion a value or lose it.
+            _ if data::is_deletion(event) => Outcome::Keep,
             Action::Map(expression) => {
                 Outcome::Replace(data::replaced(event, expression.require(&View::new(event))?))
             }
-            Action::Set(attributes) => Outcome::Replace(attributes.apply(event)?),
             Action::Parse(parse) => Outcome::Split(parse.apply(event, budget)?),
             Action::Split(split) => Outcome::Split(split.apply(event, budget)?),
             Action::Lookup(lookup) => {

@@ -9,7 +9,7 @@ use json::node::Value;
 use json::scan;
 use serde::Deserialize as _;
 
-use crate::condition::Condition;
+use crate::condition::Gate;
 use crate::error::DefinitionError;
 use crate::expression::{Expression, Part, escaped_constant};
 use crate::field::{Checked, Field};
@@ -29,11 +29,15 @@ const SETTINGS: [&str; 8] = [
     "ratePerSecond",
     "timeoutMs",
 ];
+const NO_SQL: &str = "a parameter of a target cannot contain `${{ … }}`; compute the value in a `set` or `map` step, \
+                      and use its path here";
 
 #[derive(Debug, Clone)]
 pub struct Target {
     /// The target for its connector. Its `edits` are empty, because the last stage applies them.
     pub target: rule::Target,
+    /// The parameters that depend on the data, and therefore have no value for a deletion.
+    pub data_parameters: Vec<String>,
     /// Whether the target has `when`.
     pub conditional: bool,
     pub(crate) when: When,
@@ -43,7 +47,7 @@ pub struct Target {
 #[derive(Debug, Clone)]
 pub(crate) enum When {
     Always,
-    Matches(Condition),
+    Matches(Gate),
     /// The target gets the events that match the condition of no other target.
     Otherwise,
 }
@@ -76,10 +80,14 @@ pub(crate) fn compile_all(field: &Field<'_>, source: &Source) -> Checked<Vec<Tar
 impl Target {
     fn compile(field: &Field<'_>) -> Checked<Self> {
         field.only(&[&["name", "type", "config", "when", "edits"][..], &SETTINGS].concat())?;
-        let mut target = settings(field)?;
+        let (mut target, mut data_parameters) = (settings(field)?, Vec::new());
         for (key, value) in field.optional("config", Field::entries)?.unwrap_or_default() {
             if value.node.value != Value::Null {
                 target.config.insert(key.to_owned(), parameter(&value)?);
+                // The paths in a parameter that has the form of a rule are not known here.
+                if Expression::compile(&value).ok().is_none_or(|it| it.reads_data()) {
+                    data_parameters.push(key.to_owned());
+                }
             }
         }
         target.check().map_err(|invalid| {
@@ -91,16 +99,22 @@ impl Target {
             None => When::Always,
             Some(when) => match when.node.as_str() {
                 Some("otherwise") => When::Otherwise,
-                Some(_) => {
+                Some(text) if !text.starts_with("${{") => {
                     return Err(
                         when.error("must be `otherwise`, or a filter such as `{tags: paid}`")
                     );
                 }
-                None => When::Matches(Condition::compile(&when)?),
+                _ => When::Matches(Gate::compile(&when)?),
             },
         };
         let edits = field.optional("edits", Edits::compile)?;
-        Ok(Self { target, conditional: !matches!(when, When::Always), when, edits })
+        Ok(Self {
+            target,
+            data_parameters,
+            conditional: !matches!(when, When::Always),
+            when,
+            edits,
+        })
     }
 }
 
@@ -140,7 +154,7 @@ fn parameter(field: &Field<'_>) -> Checked<Parameter> {
     let parameter = if has_form && escaped_constant(field.node).is_none() {
         Parameter::from(field.node.to_serde())
     } else {
-        let mut template = Template::default();
+        let (mut template, refuse) = (Template::default(), |reason| field.error(reason));
         match Expression::compile(field)? {
             Expression::Path(path) => Parameter::Made(transform::Parameter {
                 form: Form::JsonPath,
@@ -151,11 +165,11 @@ fn parameter(field: &Field<'_>) -> Checked<Parameter> {
                 constant(&scan::string(&json).unwrap_or_else(|| json.as_str().into()))
             }
             Expression::Template(parts) => {
-                template.add_parts(&parts, |text, out| out.push_str(text));
+                template.add_parts(&parts, |text, out| out.push_str(text)).map_err(refuse)?;
                 template.into_text_parameter()
             }
             structure => {
-                template.add_json(&structure);
+                template.add_json(&structure).map_err(refuse)?;
                 template.into_json_parameter()
             }
         }
@@ -183,31 +197,38 @@ impl Template {
         self.variables.insert(name, path.text().to_owned());
     }
 
-    fn add_parts(&mut self, parts: &[Part], write: fn(&str, &mut String)) {
+    fn add_parts(
+        &mut self,
+        parts: &[Part],
+        write: fn(&str, &mut String),
+    ) -> Result<(), &'static str> {
         for part in parts {
             match part {
                 Part::Text(text) => write(text, &mut self.text),
                 Part::Path(path) => self.add_path(path),
+                Part::Sql(_) => return Err(NO_SQL),
             }
         }
+        Ok(())
     }
 
-    fn add_json(&mut self, expression: &Expression) {
+    fn add_json(&mut self, expression: &Expression) -> Result<(), &'static str> {
         // In JSON, `${` can occur only inside a string, where an escape hides it from the template.
         let literal = |json: &str| json.replace("${", "\\u0024{");
         match expression {
             Expression::Constant(json) => self.text.push_str(&literal(json)),
             Expression::Path(path) => self.add_path(path),
+            Expression::Sql(_) => return Err(NO_SQL),
             Expression::Template(parts) => {
                 self.text.push('"');
-                self.add_parts(parts, json::escape);
+                self.add_parts(parts, json::escape)?;
                 self.text.push('"');
             }
             Expression::List(items) => {
                 self.text.push('[');
                 for item in items {
                     scan::separate(&mut self.text);
-                    self.add_json(item);
+                    self.add_json(item)?;
                 }
                 self.text.push(']');
             }
@@ -216,11 +237,12 @@ impl Template {
                 for (key, value) in members {
                     scan::separate(&mut self.text);
                     self.text.push_str(&literal(key));
-                    self.add_json(value);
+                    self.add_json(value)?;
                 }
                 self.text.push('}');
             }
         }
+        Ok(())
     }
 
     /// A string that spells a JSON object or array is filled in as JSON, so that values cannot break its syntax.

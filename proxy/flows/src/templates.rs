@@ -21,6 +21,7 @@ macro_rules! templates {
 pub const TEMPLATES: &[Template] = templates! {
     "filter": "Keeps only the messages that match a pattern.",
     "map": "Selects and renames fields.",
+    "compute": "Filters and computes fields with SQL expressions.",
     "mask": "Masks, hashes and removes personal data.",
     "convert": "Converts CSV to JSON.",
     "logs": "Parses log lines with a regular expression.",

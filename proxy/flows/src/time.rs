@@ -1,8 +1,10 @@
 //! Reads the event time, as the field `time` of a flow defines it.
 
+use std::ops::Range;
+
 use jiff::Timestamp;
 use jiff::fmt::strtime;
-use jiff::tz::TimeZone;
+use jiff::tz::{Offset, TimeZone};
 use json::number::{self, LongDecimal};
 
 use crate::error::Failure;
@@ -11,13 +13,17 @@ use crate::path::{Path, View};
 
 /// The powers of ten that convert each unit to milliseconds.
 const UNITS: [(&str, i64); 4] = [("s", 3), ("ms", 0), ("us", -3), ("ns", -6)];
+/// The seconds from 1985 to 2128. As milliseconds, they are all in the first weeks of 1970.
+const LIKELY_SECONDS: Range<i64> = 500_000_000..5_000_000_000;
+/// 2026-11-23T14:35:46.123Z, in which no field needs padding.
+const SAMPLE_MS: i64 = 1_795_444_546_123;
 
 /// The location and the notation of the event time.
 #[derive(Debug, Clone)]
 pub(crate) struct EventTime {
     pub(crate) path: Path,
-    unit_shift: i64,
-    format: Option<String>,
+    unit_shift: Option<i64>,
+    format: Option<TimeFormat>,
     zone: Option<TimeZone>,
 }
 
@@ -36,10 +42,19 @@ impl EventTime {
         let format = field.optional("format", |format| {
             let sample = Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
             strtime::format(format.text()?, &sample).map_err(|error| format.error(error))?;
-            format.string()
+            Ok(TimeFormat::new(format.text()?, zone.clone()))
         })?;
-        let unit_shift = field.optional("unit", |unit| unit.choice(&UNITS))?.unwrap_or(0);
+        let unit_shift = field.optional("unit", |unit| unit.choice(&UNITS))?;
         Ok(Some(Self { path, unit_shift, format, zone }))
+    }
+
+    /// Refuses a format that can read no time.
+    pub(crate) fn check_format(field: &Field<'_>) -> Checked<()> {
+        let Some(format) = Self::compile(field)?.and_then(|time| time.format) else {
+            return Ok(());
+        };
+        let place = field.required("format")?;
+        format.check().map_err(|reason| place.error(reason))
     }
 
     /// Returns `None` if the event has no value at the path.
@@ -49,33 +64,97 @@ impl EventTime {
         };
         let text = found.text();
         let time_ms = self.parse(&text).filter(|ms| Timestamp::from_millisecond(*ms).is_ok());
-        time_ms.map(Some).ok_or_else(|| {
-            let shown: String = text.chars().take(64).collect();
-            Failure::new(format!(
-                "the value {shown:?} at `{}` is not a time; use a number or a time such as 2026-01-31T08:15:00Z, \
-                 or set `time.unit`, `time.format` or `time.timeZone`",
-                self.path.text()
-            ))
-        })
+        let problem = match (time_ms, &self.format) {
+            (Some(ms), None)
+                if LIKELY_SECONDS.contains(&ms)
+                    && self.unit_shift.is_none_or(|shift| shift < 0)
+                    && number::is_json(&text) =>
+            {
+                format!(
+                    "is a time on {:.10}; set `time.unit` to its unit, such as `s` for seconds",
+                    format(ms)
+                )
+            }
+            (Some(ms), _) => return Ok(Some(ms)),
+            (None, Some(format)) => format!("is not a time in the format `{}`", format.text),
+            (None, None) => {
+                "is not a time; use a number or a time such as 2026-01-31T08:15:00Z, or set \
+                             `time.unit`, `time.format` or `time.timeZone`"
+                    .to_owned()
+            }
+        };
+        let shown: String = text.chars().take(64).collect();
+        Err(Failure::new(format!("the value {shown:?} at `{}` {problem}", self.path.text())))
     }
 
     fn parse(&self, text: &str) -> Option<i64> {
-        let local = if let Some(format) = &self.format {
-            let parsed = strtime::parse(format, text).ok()?;
-            if let Ok(timestamp) = parsed.to_timestamp() {
-                return Some(timestamp.as_millisecond());
-            }
-            parsed.to_datetime().ok()?
-        } else if let (0, Ok(ms)) = (self.unit_shift, text.parse()) {
-            return Some(ms);
+        let shift = self.unit_shift.unwrap_or(0);
+        if let Some(format) = &self.format {
+            format.read(text)
+        } else if let (0, Ok(ms)) = (shift, text.parse()) {
+            Some(ms)
         } else if let Some(ms) = parse(text) {
-            return Some(ms);
+            Some(ms)
         } else if number::is_json(text) {
-            return LongDecimal::parse(text)?.truncated(self.unit_shift)?.parse().ok();
+            LongDecimal::parse(text)?.truncated(shift)?.parse().ok()
         } else {
-            text.parse().ok()?
+            Some(self.zone.as_ref()?.to_timestamp(text.parse().ok()?).ok()?.as_millisecond())
+        }
+    }
+}
+
+/// A `strftime` format for reading times.
+#[derive(Debug, Clone)]
+pub(crate) struct TimeFormat {
+    text: String,
+    /// The format for each other notation of its offset, and the offset that the notation implies.
+    variants: Vec<(String, Option<Offset>)>,
+    /// The zone of a time without an offset.
+    zone: Option<TimeZone>,
+}
+
+impl TimeFormat {
+    pub(crate) fn new(text: &str, zone: Option<TimeZone>) -> Self {
+        // As in C and Python, `%z` reads `+0800`, `+08:00`, `+08` and `Z`.
+        let variant = |(notation, offset): (&str, _)| {
+            let pieces = text.split("%%").map(|it| it.replace("%:z", "%z").replace("%z", notation));
+            (pieces.collect::<Vec<_>>().join("%%"), offset)
         };
-        Some(self.zone.as_ref()?.to_timestamp(local).ok()?.as_millisecond())
+        let notations = [("%z", None), ("%:::z", None), ("Z", Some(Offset::UTC))];
+        let variants = notations.into_iter().map(variant).filter(|(it, _)| it != text).collect();
+        Self { text: text.to_owned(), variants, zone }
+    }
+
+    pub(crate) fn read(&self, text: &str) -> Option<i64> {
+        let variant = |(format, offset): &(String, Option<Offset>)| {
+            let mut parsed = strtime::parse(format, text).ok()?;
+            parsed.set_offset(offset.or_else(|| parsed.offset()));
+            Some(parsed)
+        };
+        let parsed = strtime::parse(&self.text, text).ok();
+        let parsed = parsed.or_else(|| self.variants.iter().find_map(variant))?;
+        let time = parsed.to_timestamp().ok().or_else(|| {
+            let named = parsed.iana_time_zone().and_then(|name| TimeZone::get(name).ok());
+            named.as_ref().or(self.zone.as_ref())?.to_timestamp(parsed.to_datetime().ok()?).ok()
+        });
+        time.map(Timestamp::as_millisecond)
+    }
+
+    /// Checks that the format reads a time that it has written.
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        let sample = Timestamp::from_millisecond(SAMPLE_MS).unwrap_or_default();
+        let text = strtime::format(&self.text, &sample.to_zoned_datetime(TimeZone::UTC));
+        let text = text.unwrap_or_default();
+        if self.read(&text).is_some() {
+            Ok(())
+        } else if Self::new(&self.text, Some(TimeZone::UTC)).read(&text).is_some() {
+            Err("the format has no offset (`%z`), so it needs `timeZone`")
+        } else {
+            Err(
+                "the format can never match; it needs a whole date in the notation of `strftime`, such as \
+                 `%Y-%m-%d %H:%M:%S`, and cannot read `%Z`, `%c`, `%r`, `%x` or `%X`",
+            )
+        }
     }
 }
 

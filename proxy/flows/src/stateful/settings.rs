@@ -1,7 +1,7 @@
 //! The settings that stateful steps share: keys, values, durations and order.
 
 use crate::error::Failure;
-use crate::expression::{Expression, Part};
+use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::path::{Path, View};
 
@@ -17,14 +17,14 @@ impl Key {
         Ok(Self { expression: value(field)?, fingerprint: fingerprint_of(field.node) })
     }
 
-    /// The key of an event. Every path in it must have a value, because unrelated events would otherwise share a key.
+    /// The key of an event. Every part of it must have a value, because unrelated events would otherwise share a key.
     pub(super) fn of(&self, view: &View<'_>) -> Result<Vec<u8>, Failure> {
-        if !matches!(self.expression, Expression::Path(_)) {
-            paths(&self.expression)
-                .into_iter()
-                .try_for_each(|path| path.require(view).map(drop))?;
-        }
-        flow_state::value::key(&self.expression.require(view)?.json()).map_err(Failure::new)
+        let found = match &self.expression {
+            Expression::Path(path) => path.require(view)?,
+            Expression::Sql(sql) => sql.require(view)?,
+            other => other.check_complete(view).and_then(|()| other.require(view))?,
+        };
+        flow_state::value::key(&found.json()).map_err(Failure::new)
     }
 
     /// Like [`Self::of`], for a step in which the key identifies something.
@@ -42,7 +42,7 @@ pub(super) fn value(field: &Field<'_>) -> Checked<Expression> {
         Some("$") => Expression::Path(Path::compile(field)?),
         _ => Expression::compile(field)?,
     };
-    if paths(&expression).is_empty() {
+    if expression.paths().is_empty() {
         return Err(field.error("must be a path such as `$.data.id`, or contain one"));
     }
     Ok(expression)
@@ -76,17 +76,4 @@ pub(super) fn fingerprint_of(node: &json::node::Node) -> u64 {
 pub(super) fn fingerprint(description: &str) -> u64 {
     let hash = flow_state::hash(&[description.as_bytes()]);
     (hash >> 64) as u64 ^ hash as u64
-}
-
-fn paths(expression: &Expression) -> Vec<&Path> {
-    match expression {
-        Expression::Constant(_) => Vec::new(),
-        Expression::Path(path) => vec![path],
-        Expression::Template(parts) => parts
-            .iter()
-            .filter_map(|part| if let Part::Path(path) = part { Some(path) } else { None })
-            .collect(),
-        Expression::List(items) => items.iter().flat_map(paths).collect(),
-        Expression::Map(members) => members.iter().flat_map(|(_, value)| paths(value)).collect(),
-    }
 }

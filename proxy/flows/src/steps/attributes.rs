@@ -3,6 +3,7 @@
 use events::event::Event;
 use json::scan;
 
+use crate::data;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
@@ -34,6 +35,9 @@ impl Attributes {
     pub(super) fn apply(&self, event: &Event) -> Result<Event, Failure> {
         let (view, mut result) = (View::new(event), event.clone());
         for (name, expression) in &self.0 {
+            if data::is_deletion(event) && expression.reads_data() {
+                continue;
+            }
             if let Some(value) = expression.evaluate(&view)? {
                 assign(&mut result, name, &value)?;
             }

@@ -79,6 +79,10 @@ impl Call {
                         return Ok(Fetched::Missing(reason));
                     }
                 },
+                Part::Sql(_) => match part.find(&view)? {
+                    Some(value) => append_value(&value.text(), &mut url)?,
+                    None => return Ok(Fetched::Missing("a value of the URL is NULL".to_owned())),
+                },
             }
         }
         let content_type = match self.connection.as_deref().filter(|_| self.body.is_some()) {

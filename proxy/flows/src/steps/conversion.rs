@@ -5,14 +5,11 @@ use std::fmt::Write as _;
 use json::edit::{Convert, mask};
 use json::number::{self, LongDecimal};
 use json::scan;
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 use ring::digest;
 
-use crate::budget::{OUTPUT_BYTES_MAX, check_length};
 use crate::field::{Checked, Field};
-
-const REGEX_BYTES_MAX: usize = 4096;
-const COMPILED_REGEX_BYTES_MAX: usize = 2 << 20;
+use crate::regexes;
 
 #[derive(Debug, Clone)]
 pub(super) enum Conversion {
@@ -45,8 +42,9 @@ impl Conversion {
             "replace" => {
                 only(&["regex", "with"])?;
                 let regex = compile_regex(&edit.required("regex")?)?;
-                let with = replacement(&edit.required("with")?, &regex)?;
-                Self::Replace { regex, with }
+                let with = edit.required("with")?;
+                regexes::check_replacement(&regex, with.text()?).map_err(|why| with.error(why))?;
+                Self::Replace { regex, with: with.string()? }
             }
             "cast" => {
                 only(&["to"])?;
@@ -78,7 +76,9 @@ impl Convert for Conversion {
             }
             Self::Lower => json::write_text(&text.to_lowercase(), out),
             Self::Upper => json::write_text(&text.to_uppercase(), out),
-            Self::Replace { regex, with } => json::write_text(&replace(regex, with, text)?, out),
+            Self::Replace { regex, with } => {
+                json::write_text(&regexes::replace(regex, with, text)?, out)
+            }
             Self::Mask { keep } => json::write_text(&mask(text, *keep), out),
             Self::Hash { salt } => {
                 let mut context = digest::Context::new(&digest::SHA256);
@@ -97,52 +97,7 @@ impl Convert for Conversion {
 }
 
 pub(super) fn compile_regex(field: &Field<'_>) -> Checked<Regex> {
-    let text = field.text()?;
-    if text.len() > REGEX_BYTES_MAX {
-        return Err(field.error(format!("must not be longer than {REGEX_BYTES_MAX} bytes")));
-    }
-    RegexBuilder::new(text).size_limit(COMPILED_REGEX_BYTES_MAX).build().map_err(|error| {
-        // The other lines draw the expression with a marker below it.
-        let message = error.to_string();
-        let last = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        field.error(format!("invalid regular expression: {last}"))
-    })
-}
-
-/// Reads the replacement of a match. A reference to an unknown group would silently insert nothing.
-fn replacement(field: &Field<'_>, regex: &Regex) -> Checked<String> {
-    let text = field.text()?;
-    for reference in text.replace("$$", "").split('$').skip(1) {
-        let mut words = reference
-            .trim_start_matches('{')
-            .split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let name = words.next().unwrap_or_default();
-        let is_known = name.parse().is_ok_and(|index: usize| index < regex.captures_len())
-            || regex.capture_names().any(|known| known == Some(name));
-        if !is_known {
-            return Err(field.error(format!(
-                "the expression has no group `{name}`; write `${{1}}` or `${{name}}` for a group, and `$$` for a \
-                 dollar sign"
-            )));
-        }
-    }
-    field.string()
-}
-
-fn replace(regex: &Regex, with: &str, text: &str) -> Result<String, String> {
-    let (mut out, mut done) = (String::with_capacity(text.len()), 0);
-    let references = with.matches('$').count();
-    for captures in regex.captures_iter(text) {
-        let Some(whole) = captures.get(0) else { continue };
-        if whole.len().saturating_mul(references) > 16 * OUTPUT_BYTES_MAX {
-            return Err("the replacement repeats a long match too often".to_owned());
-        }
-        out.push_str(&text[done..whole.start()]);
-        captures.expand(with, &mut out);
-        done = whole.end();
-        check_length(&out).map_err(|failure| failure.reason)?;
-    }
-    Ok(out + &text[done..])
+    regexes::compile(field.text()?).map_err(|reason| field.error(reason))
 }
 
 fn cast(text: &str, to: Type, out: &mut String) -> Result<(), String> {

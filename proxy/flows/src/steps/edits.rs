@@ -46,12 +46,13 @@ impl Edits {
         field.items_up_to(EDITS_MAX)?.iter().map(Edit::compile).collect::<Checked<_>>().map(Self)
     }
 
-    /// Each edit sees the result of the edits before it.
+    /// Each edit sees the result of the edits before it. A deletion gets only the edits that need no data.
     pub(crate) fn apply(&self, event: &Event) -> Result<Event, Failure> {
         let mut result = event.clone();
         // The edited data is known to be JSON, so it stays outside the event, where it would be validated again.
         let mut edited: Option<String> = None;
-        for Edit { location, operation } in &self.0 {
+        let applies = |edit: &&Edit| !(data::is_deletion(event) && edit.uses_data());
+        for Edit { location, operation } in self.0.iter().filter(applies) {
             let view = match &edited {
                 Some(json) => View::with_json(&result, json),
                 None => View::new(&result),
@@ -87,6 +88,11 @@ impl Edits {
 }
 
 impl Edit {
+    fn uses_data(&self) -> bool {
+        self.location.root == "data"
+            || matches!(&self.operation, Operation::Insert(it) | Operation::Update(it) if it.reads_data())
+    }
+
     fn compile(field: &Field<'_>) -> Checked<Self> {
         field.entries()?;
         let (op, path) = (field.required("op")?, field.required("path")?);

@@ -18,6 +18,8 @@ use crate::field::{Checked, Field};
 use crate::path::{Found, Path, View};
 
 const COLUMNS_MAX: usize = 1000;
+/// The delimiters that are detected, in the order of preference.
+const DELIMITERS: [u8; 4] = *b",;\t|";
 
 #[derive(Debug)]
 pub(crate) struct Parse {
@@ -41,7 +43,7 @@ enum Format {
 struct Csv {
     columns: Option<StringRecord>,
     has_header: bool,
-    delimiter: u8,
+    delimiter: Option<u8>,
 }
 
 impl Parse {
@@ -147,7 +149,7 @@ impl Csv {
                     r#"must be one ASCII character; write a tab as "\t", in double quotes"#,
                 )),
             })?;
-        Ok(Self { columns, has_header, delimiter: delimiter.unwrap_or(b',') })
+        Ok(Self { columns, has_header, delimiter })
     }
 
     /// Passes each record to `emit` as a JSON object of strings.
@@ -156,33 +158,55 @@ impl Csv {
         text: &str,
         mut emit: impl FnMut(String) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        let (text, delimiter) = self.find_delimiter(text)?;
         // The library accepts an unclosed quote, and would return all later records as one field.
-        if ends_in_quotes(text, self.delimiter) {
+        if ends_in_quotes(text, delimiter) {
             return Err(Failure::new(
                 "a field of the CSV begins with a quote that is never closed",
             ));
         }
         let mut builder = ReaderBuilder::new();
-        builder.has_headers(false).flexible(true).delimiter(self.delimiter);
-        let mut reader = builder.from_reader(text.as_bytes());
-        let (mut header, mut record) = (StringRecord::new(), StringRecord::new());
-        if self.has_header {
-            reader.read_record(&mut header).map_err(Failure::new)?;
-        }
-        let columns = self.columns.as_ref().unwrap_or(&header);
-        if self.columns.is_none() {
-            check_columns(columns)?;
-        }
-        let mut count = 0;
-        while reader.read_record(&mut record).map_err(Failure::new)? {
+        builder.has_headers(false).flexible(true).delimiter(delimiter);
+        let is_blank = |field: &str| field.trim().is_empty();
+        let records = builder.from_reader(text.as_bytes()).into_records();
+        let mut records = records.filter(|it| !it.as_ref().is_ok_and(|it| it.iter().all(is_blank)));
+        let header = if self.has_header { records.next() } else { None };
+        let header = header.transpose().map_err(Failure::new)?.unwrap_or_default();
+        // If the header has a blank after each delimiter, the blanks in the records are not data either.
+        let is_padded = self.columns.is_none()
+            && header.len() > 1
+            && header.iter().skip(1).all(|it| it.starts_with(' '));
+        let names: StringRecord = header.iter().map(unpadded).collect();
+        let columns = self.columns.as_ref().unwrap_or(&names);
+        let named = (0..columns.len()).rfind(|at| !columns[*at].is_empty()).map_or(0, |at| at + 1);
+        // A first column without a name usually has row numbers. Other columns without a name must be empty.
+        let is_kept = |at: usize| {
+            columns
+                .get(at)
+                .is_some_and(|name| at == 0 || !name.is_empty() || self.columns.is_some())
+        };
+        let kept = || (0..columns.len()).filter(|at| is_kept(*at));
+        check_columns(&kept().map(|at| &columns[at]).collect())?;
+        let (mut count, mut first_width) = (0, None);
+        for record in records {
+            let mut record = record.map_err(Failure::new)?;
             count += 1;
-            if record.len() != columns.len() {
-                let (found, wanted) = (record.len(), columns.len());
+            // A record that is wider than the first one probably has a delimiter in a value.
+            let width_max = columns.len().max(*first_width.get_or_insert_with(|| record.len()));
+            if !(named..=width_max).contains(&record.len())
+                || record.iter().enumerate().any(|(at, field)| !is_kept(at) && !is_blank(field))
+            {
+                let (found, wanted, delimiter) =
+                    (record.len(), kept().count(), char::from(delimiter));
                 return Err(Failure::new(format!(
-                    "CSV record {count} has {found} fields, but there are {wanted} columns"
+                    "CSV record {count} has {found} fields, but there are {wanted} columns with a name; the \
+                     delimiter is {delimiter:?}"
                 )));
             }
-            emit(object(columns.iter().zip(&record))?)?;
+            if is_padded {
+                record = record.iter().map(unpadded).collect();
+            }
+            emit(object(kept().filter_map(|at| Some((&columns[at], record.get(at)?))))?)?;
         }
         if count == 0 && self.columns.is_none() {
             // Most likely each message is one record, which would otherwise disappear as a header.
@@ -191,6 +215,43 @@ impl Csv {
             ));
         }
         Ok(())
+    }
+
+    /// Returns the text without Excel's line `sep=;`, and its delimiter.
+    fn find_delimiter<'t>(&self, text: &'t str) -> Result<(&'t str, u8), Failure> {
+        if let [b's', b'e', b'p', b'=', named, b'\r' | b'\n', ..] = text.as_bytes() {
+            return Ok((&text[5..], self.delimiter.unwrap_or(*named)));
+        }
+        let unquoted =
+            text.trim_start_matches([' ', '\r', '\n']).split('"').step_by(2).flat_map(str::bytes);
+        let line = unquoted.take_while(|byte| !matches!(byte, b'\r' | b'\n'));
+        let count = |delimiter: u8| line.clone().filter(|byte| *byte == delimiter).count();
+        let fits = |delimiter: &u8| match &self.columns {
+            Some(columns) => columns.len() > 1 && count(*delimiter) + 1 == columns.len(),
+            None => count(*delimiter) > 0,
+        };
+        let mut candidates = DELIMITERS.into_iter().filter(fits);
+        let found = match self.columns {
+            Some(_) => candidates.next(),
+            None => candidates.rev().max_by_key(|it| count(*it)),
+        };
+        match (self.delimiter, found) {
+            (Some(given), Some(found)) if count(given) == 0 => Err(Failure::new(format!(
+                "the CSV is separated by {:?}, but `delimiter` is {:?}",
+                char::from(found),
+                char::from(given)
+            ))),
+            (given, _) => Ok((text, given.or(found).unwrap_or(b','))),
+        }
+    }
+}
+
+/// A field without the blanks around it. After a blank, the library takes quotes for ordinary characters.
+fn unpadded(field: &str) -> String {
+    let inner = field.trim();
+    match inner.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+        Some(quoted) if field.starts_with(' ') => quoted.replace("\"\"", "\""),
+        _ => inner.to_owned(),
     }
 }
 

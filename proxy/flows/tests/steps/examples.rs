@@ -26,9 +26,7 @@ fn the_example_flows_pass_their_tests() {
     check_tests_pass(include_str!("examples.yaml"));
 }
 
-#[test]
-fn the_examples_of_the_manual_are_valid() {
-    let manual = include_str!("../../../../docs/flow-steps.md");
+pub(crate) fn check_manual(manual: &str) {
     for block in manual.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()) {
         if block.starts_with("flows:") {
             check_tests_pass(block);
@@ -37,6 +35,12 @@ fn the_examples_of_the_manual_are_valid() {
             compile(&file(&lines)).unwrap_or_else(|error| panic!("{error}\n{block}"));
         }
     }
+}
+
+#[test]
+fn the_examples_of_the_manual_are_valid() {
+    let manual = include_str!("../../../../docs/flow-steps.md");
+    check_manual(manual);
     assert!(
         TEMPLATES.iter().all(|it| manual.contains(&format!("| `{}` | {} |", it.name, it.summary)))
     );
@@ -55,6 +59,12 @@ fn event_time_is_read_in_each_notation() {
         ("timeZone: Asia/Shanghai", r#""2026-01-31 16:15:00""#),
         ("format: '%d/%b/%Y:%T %z'", r#""31/Jan/2026:09:15:00 +0100""#),
         ("format: '%Y%m%d%H%M%S', timeZone: UTC", "20260131081500"),
+        ("format: '%FT%T%z'", r#""2026-01-31T08:15:00Z""#),
+        ("format: '%FT%T%z'", r#""2026-01-31T16:15:00+08:00""#),
+        ("format: '%FT%T%:z'", r#""2026-01-31T16:15:00+0800""#),
+        ("format: '%F %T%.f%z', timeZone: Asia/Tokyo", r#""2026-01-31 03:15:00.25-05""#),
+        ("format: '%F %T %Q'", r#""2026-01-31 09:15:00 Europe/Berlin""#),
+        ("format: '%s'", "1769847300"),
     ] {
         let time = format!("time: {{path: $.data.t, {settings}}}");
         let plan =
@@ -66,6 +76,39 @@ fn event_time_is_read_in_each_notation() {
             "{value}: {:?}",
             result.dead
         );
+    }
+}
+
+#[test]
+fn a_format_that_can_never_match_is_refused_if_a_step_reads_the_time() {
+    for (settings, reason) in [
+        ("format: 'yyyy-MM-dd HH:mm:ss', timeZone: UTC", "strftime"),
+        ("format: '%a %b %d %T %Z %Y', timeZone: UTC", "`%Z`"),
+        ("format: '%b %d %T', timeZone: UTC", "whole date"),
+        ("format: '%F %T'", "`timeZone`"),
+    ] {
+        let time = format!("time: {{path: $.data.t, {settings}}}");
+        let error = compile(&file(&[&time, &format!("steps: [{COUNT}]")])).unwrap_err();
+        assert!(error.field == "time.format" && error.reason.contains(reason), "{error}");
+        compile(&file(&[&time])).unwrap();
+    }
+}
+
+#[test]
+fn a_time_in_another_notation_is_a_dead_letter_that_names_the_setting() {
+    for (settings, value, reason) in [
+        ("", "1769847300", Some("a time on 1970-01-21; set `time.unit`")),
+        ("", r#""1769847300.5""#, Some("`time.unit`")),
+        ("unit: us", "1769847300000", Some("`time.unit`")),
+        ("unit: ms", "1769847300", None),
+        ("", r#""1970-01-21T00:00:00Z""#, None),
+        ("format: '%d/%m/%Y', timeZone: UTC", r#""31.01.2026""#, Some("format `%d/%m/%Y`")),
+    ] {
+        let time = format!("time: {{path: $.data, {settings}}}");
+        let plan = compile(&file(&[&time, &format!("steps: [{COUNT}]")])).unwrap();
+        let dead = run(&plan, [event(value)]).dead.pop();
+        assert_eq!(dead.is_some(), reason.is_some(), "{value}");
+        assert!(dead.iter().zip(reason).all(|(dead, it)| dead.reason.contains(it)), "{dead:?}");
     }
 }
 

@@ -3,9 +3,11 @@
 
 mod agreement;
 mod definitions;
+mod deletions;
 mod enrichment;
 mod examples;
 mod joins;
+mod expressions;
 mod stateful;
 mod stateless;
 mod support;

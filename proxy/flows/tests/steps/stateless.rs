@@ -183,6 +183,52 @@ fn parse_reads_text_as_people_save_it() {
 }
 
 #[test]
+fn csv_is_read_as_spreadsheets_save_it() {
+    for body in [
+        "id;city\n1;Oslo\n",
+        "id\tcity\r\n1\tOslo",
+        "\"id\"|\"city\"\r1|Oslo",
+        "\u{feff}sep=;\r\nid;city\r\n1;Oslo",
+        "id, city\n1, Oslo\n",
+        "\"id\", \"city\"\n\"1\", \"Oslo\"\n",
+        "id ,city \n1,Oslo\n",
+        "id,city,,\n1,Oslo,,\n,,,\n",
+        "id,,city,\n1,,Oslo\n",
+        "id,city\n1,Oslo,\n",
+        " \n;\nid;city\n1;Oslo\n  \n",
+    ] {
+        check("parse: csv", body, &[r#"{"id":"1","city":"Oslo"}"#]);
+    }
+    check("parse: csv", "a;b, c;d\n1,5; x;", &[r#"{"a":"1,5","b, c":" x","d":""}"#]);
+    check("parse: csv", ",a\n0,x", &[r#"{"":"0","a":"x"}"#]);
+    check("parse: {format: csv, columns: [a, b]}", "1;2", &[r#"{"a":"1","b":"2"}"#]);
+    check("parse: {format: csv, columns: [a]}", "1;2", &[r#"{"a":"1;2"}"#]);
+    check_dead("parse: {format: csv, delimiter: ';'}", "a,b\n1,2", Some(1), "separated by ','");
+    check_dead("parse: csv", "Report,\nid,city\n1,Oslo", Some(1), "1 columns with a name");
+    check_dead("parse: csv", "a,b\n1,2\nLin, Mei,", Some(1), "record 2 has 3 fields");
+}
+
+#[test]
+fn a_condition_does_not_drop_data_that_it_cannot_read() {
+    let paid = "{pattern: {data: {status: [paid]}}}";
+    for body in [
+        "\u{feff}{\"status\":\"paid\"}".as_bytes(),
+        b"{\"status\":\"paid\",\"city\":\"K\xf6ln\"}",
+        br#"{"status":"paid","note":"\ud83d"}"#,
+    ] {
+        for filter in [paid, "{pattern: {$or: [{data: {a: [1]}}, {id: [x]}]}}", "{expr: $.data.a}"]
+        {
+            check_dead(&format!("filter: {filter}"), body, Some(1), "needs JSON");
+        }
+        check("filter: {pattern: {type: [other], data: {status: [paid]}}}", body, &[]);
+        let target = format!("targets: [{{name: t, type: stdout, when: {paid}}}]");
+        assert_eq!(run(&compile(&file(&[&target])).unwrap(), [event(body)]).dead.len(), 1);
+    }
+    check("filter: {pattern: {data: [{prefix: ERROR}]}}", "INFO", &[]);
+    check_dead("filter: {pattern: {data: [{prefix: K}]}}", b"K\xf6ln", Some(1), "not UTF-8");
+}
+
+#[test]
 fn split_creates_an_event_for_each_piece() {
     check(
         "split: $.data.l",

@@ -1,0 +1,64 @@
+//! A message with a key and no body, on its way through steps and conditions.
+
+use events::event::Event;
+
+use crate::support::{compile, event, file, plan, run};
+
+/// The deletion of the key 7 from a topic, from a test in a flow file, and from Kafka.
+fn deletions() -> [Event; 3] {
+    let with = |pairs: &[(&str, &str)], data| {
+        let extensions = pairs.iter().map(|(key, it)| ((*key).into(), (*it).into())).collect();
+        Event { extensions, data, ..event("") }
+    };
+    let kafka = [("kafkaoffset", "0"), ("kafkatombstone", "true"), ("partitionkey", "7")];
+    [with(&[("keys", "7")], None), with(&[("keys", "7")], Some("".into())), with(&kafka, None)]
+}
+
+#[test]
+fn a_deletion_passes_the_steps_that_work_on_data() {
+    for steps in [
+        "map: {name: $.data.name}",
+        "edits: [{op: insert, path: $.data.a, value: 1}, {op: hash, path: $.data}]",
+        "edits: [{op: insert, path: $.keys, value: 'c${$.data.id}'}]",
+        "set: {keys: '${{ $.data.id + 1 }}', type: 'order.${$.data.status}'}",
+        "parse: csv",
+        "split: $.data.items",
+        "lookup: {topic: t, key: known, into: $.data.x}",
+        "call: {url: 'http://h/', into: $.data.x}",
+        "js: 'export default ({data}) => ({data: {name: data.name}})'",
+        "filter: {pattern: {type: [test], data: {tier: [gold]}}}",
+        "filter: {pattern: {$or: [{type: [other]}, {data: {tier: [gold]}}]}}",
+        "filter: {expr: \"$.type = 'test' AND coalesce($.data.n, 0) > 1\"}",
+        "filter: {expr: \"$.data LIKE 'a%'\"}",
+        "filter: {tags: paid}",
+    ] {
+        assert_eq!(run(&plan(steps), deletions()).targets[0], deletions(), "{steps}");
+    }
+}
+
+#[test]
+fn the_attributes_of_a_deletion_are_filtered_and_changed() {
+    for steps in [
+        "filter: {pattern: {source: [/other], data: {tier: [gold]}}}",
+        "filter: {expr: \"$.source = '/other' AND $.data.n > 1\"}",
+        "filter: {cesql: \"type = 'other'\"}",
+        "filter: {expr: $.data IS NOT NULL}",
+    ] {
+        let result = run(&plan(steps), deletions());
+        assert!(result.targets[0].is_empty() && result.dead.is_empty(), "{steps}");
+    }
+    let steps = "set: {keys: 'eu-${$.keys}'}, edits: [{op: upper, path: $.keys}]";
+    let result = run(&plan(steps), deletions()).targets.remove(0).remove(0);
+    assert_eq!((result.attribute("keys"), &result.data), (Some("EU-7"), &None));
+}
+
+#[test]
+fn a_deletion_reaches_each_target_that_may_have_its_key() {
+    let plan = compile(&file(&[
+        "targets:",
+        "- {name: a, type: stdout, when: '${{ $.data.n > 1 }}', edits: [{op: insert, path: $.data.a, value: 1}]}",
+        "- {name: b, type: stdout, when: {pattern: {data: {n: [0]}}}}",
+        "- {name: c, type: stdout, when: {pattern: {source: [/other]}}}",
+    ]));
+    assert_eq!(run(&plan.unwrap(), deletions()).targets, [&deletions()[..], &deletions(), &[]]);
+}
