@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connector::{CompiledTarget, Delivery, SinkError};
+use backend::Failed;
+use connector::{CompiledTarget, Delivery, SinkError, TopicMessage};
 use events::event::Event;
+use events::event::message::{PARTITION_KEY, PLAIN};
 use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
 use protocol::properties::{self, name};
@@ -271,15 +273,7 @@ impl Emitter {
             let message = shared.host.bus_message(&bus, event).await?;
             (message.topic, message.key, message.entry)
         } else {
-            let mut message = connector::topic_message(target, &shared.context, &delivery)?;
-            // A compacted topic then keeps the newest result of each running total.
-            if event.kind == flow_state::TOTAL_TYPE
-                && !target.target.config.contains_key("keys")
-                && let Some(key) = event.attribute("partitionkey")
-            {
-                properties::remove(&mut message.entry.properties, name::KEYS);
-                properties::append(&mut message.entry.properties, name::KEYS, key.as_bytes());
-            }
+            let message = self.topic_message(index, target, &delivery).await?;
             (message.topic, message.group, message.entry)
         };
         if [
@@ -301,6 +295,58 @@ impl Emitter {
             entry,
             origin,
         })
+    }
+
+    /// Builds a message for a topic. In a compacted topic, an event keeps its key, and a deletion has an empty body.
+    /// Other topics accept no empty body.
+    async fn topic_message(
+        &self,
+        index: usize,
+        target: &CompiledTarget,
+        delivery: &Delivery<'_>,
+    ) -> Result<TopicMessage, SinkError> {
+        let (shared, plan, event) =
+            (&self.instance.shared, &self.instance.flow.plan, delivery.event);
+        let (is_deletion, unknown) =
+            (flow::is_deletion(event), &plan.targets()[index].data_parameters);
+        let without_data = is_deletion.then(|| {
+            let mut target = target.target.clone();
+            target.config.retain(|key, _| key == "topic" || !unknown.contains(key));
+            shared.host.compile_target(plan.name(), &target).map_err(SinkError::permanent)
+        });
+        let without_data = without_data.transpose()?;
+        let target = without_data.as_ref().unwrap_or(target);
+        let mut message = connector::topic_message(target, &shared.context, delivery)?;
+        // A compacted topic should keep the newest result of each running total.
+        let lost_key = event
+            .attribute(if event.kind == flow_state::TOTAL_TYPE { PARTITION_KEY } else { "keys" })
+            .filter(|_| event.kind != PLAIN && !target.target.config.contains_key("keys"));
+        if (is_deletion || lost_key.is_some())
+            && Box::pin(self.is_compacted(&message.topic)).await?
+        {
+            if let Some(key) = lost_key {
+                properties::set(&mut message.entry.properties, name::KEYS, key.as_bytes());
+            }
+            if is_deletion {
+                message.entry.body.clear();
+            }
+        }
+        Ok(message)
+    }
+
+    /// A missing topic may yet be created as a compacted one, unless the flow creates it.
+    async fn is_compacted(&self, topic: &str) -> Result<bool, SinkError> {
+        let brokers = &self.instance.shared.brokers;
+        let unavailable = |failed: Failed| SinkError::retryable(failed.to_string());
+        match brokers.backend.topic(topic).await.map_err(unavailable)? {
+            Some(config) => {
+                Ok(config.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION"))
+            }
+            None if brokers.creates_topics().await.map_err(unavailable)? => Ok(false),
+            None => {
+                Err(SinkError::retryable(format!("the topic `{topic}` does not exist; create it")))
+            }
+        }
     }
 
     /// The id is the same if the event is computed again after a takeover, or at another site after a switch.

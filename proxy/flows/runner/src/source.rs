@@ -301,7 +301,25 @@ fn decode(record: &Record<'_>, bytes: &Bytes) -> Result<Event, String> {
         let id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
         properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
     }
-    Event::from_message(record.topic, &stored, body(record, bytes)?).map_err(|it| it.to_string())
+    let (body, key) = (body(record, bytes)?, properties::get_str(&stored, name::KEYS));
+    let is_deletion = body.is_empty() && key.is_some();
+    let mut event = match Event::from_message(record.topic, &stored, body) {
+        Ok(event) => event,
+        Err(_) if is_deletion => crate::draft::raw_event(record.topic, &stored, Bytes::new()),
+        Err(error) => return Err(error.to_string()),
+    };
+    // The attributes of a CloudEvent lack a key that its sender chose. By default, the key begins with the id.
+    let is_chosen = |key: &str| {
+        let rest = key.strip_prefix(&event.id);
+        event.data.is_some() && !rest.is_some_and(|it| it.is_empty() || it.starts_with(' '))
+    };
+    if let Some(key) =
+        key.filter(|key| event.attribute("keys") != Some(key) && (is_deletion || is_chosen(key)))
+    {
+        // A key that cannot be an attribute must not cost the event.
+        _ = event.set("keys", key);
+    }
+    Ok(event)
 }
 
 fn with_namespace(plan: &Plan, name: &str) -> String {
