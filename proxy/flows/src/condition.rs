@@ -88,7 +88,7 @@ impl Condition {
     }
 }
 
-/// The condition of a `filter` or a `when`. A deletion passes if an earlier value of its key could have passed.
+/// The condition of a `filter` or a `when`.
 #[derive(Debug, Clone)]
 pub(crate) struct Gate(Condition);
 
@@ -98,24 +98,20 @@ impl Gate {
     }
 
     pub(crate) fn matches(&self, view: &View<'_>) -> Result<bool, Failure> {
-        match &self.0 {
-            condition if !data::is_deletion(view.event) => condition.matches(view),
-            Condition::Pattern(pattern) if pattern.may_match(view) => Ok(true),
-            Condition::Expression(_) if self.is_undecided(view) => Ok(true),
-            Condition::Sql(sql) => sql.may_hold(view),
-            condition => condition.matches(view),
-        }
+        self.0
+            .matches(view)
+            .or_else(|it| if data::is_deletion(view.event) { Ok(false) } else { Err(it) })
     }
 
-    /// Whether the event is a deletion that lacks something that the condition reads.
-    pub(crate) fn is_undecided(&self, view: &View<'_>) -> bool {
-        data::is_deletion(view.event)
-            && match &self.0 {
-                Condition::Pattern(pattern) => pattern.attributes.is_some(),
-                Condition::Expression(Filter::Tags(_)) => view.event.attribute("tags").is_none(),
-                Condition::Expression(_) => false,
-                Condition::Sql(sql) => sql.paths().iter().any(|path| path.reads_data()),
-            }
+    /// Whether the event is a deletion, and an earlier value of its key could have matched.
+    pub(crate) fn may_have_matched(&self, view: &View<'_>) -> Result<bool, Failure> {
+        match &self.0 {
+            _ if !data::is_deletion(view.event) => Ok(false),
+            Condition::Pattern(pattern) if pattern.may_match(view) => Ok(true),
+            Condition::Expression(Filter::Tags(_)) => Ok(view.event.attribute("tags").is_none()),
+            Condition::Sql(sql) => sql.may_hold(view),
+            _ => Ok(false),
+        }
     }
 }
 

@@ -120,13 +120,17 @@ impl Evaluator {
     fn collect(&mut self, outputs: Outputs, records: &mut Vec<(Vec<u8>, i64, Vec<u8>)>) {
         for output in outputs {
             self.bytes += match &output {
-                Output::Target { event, .. } => size_of_event(event),
+                Output::Target { event, .. } | Output::Deletion { event, .. } => {
+                    size_of_event(event)
+                }
                 Output::Shuffle { key, payload, .. } => key.len() + payload.len(),
                 Output::Dead(dead) => size_of_event(&dead.event),
             };
             match output {
                 _ if self.bytes > RESULT_BYTES_MAX => self.result.truncated = true,
-                Output::Target { index, event } => self.result.targets[index].push(event),
+                Output::Target { index, event } | Output::Deletion { index, event } => {
+                    self.result.targets[index].push(event)
+                }
                 Output::Shuffle { key, time_ms, payload } => records.push((key, time_ms, payload)),
                 Output::Dead(dead) => self.result.dead.push(*dead),
             }

@@ -2,6 +2,7 @@
 
 use events::standby::Copies;
 
+use crate::definition::STATEFUL_KINDS;
 use crate::field::{Checked, Field};
 use crate::time::EventTime;
 
@@ -44,9 +45,8 @@ impl Options {
     pub(crate) fn compile(flow: &Field<'_>) -> Checked<Self> {
         let time = flow.get("time");
         // Only a stateful step reads the time, so a flow without one works with any format.
-        let is_stateful = |step: &Field<'_>| {
-            ["dedupe", "window", "state", "join"].iter().any(|kind| step.get(kind).is_some())
-        };
+        let is_stateful =
+            |step: &Field<'_>| STATEFUL_KINDS.iter().any(|kind| step.get(kind).is_some());
         if flow.optional("steps", Field::items)?.unwrap_or_default().iter().any(is_stateful) {
             flow.optional("time", EventTime::check_format)?;
         }

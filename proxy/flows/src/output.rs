@@ -30,6 +30,12 @@ pub enum Output {
         index: usize,
         event: Event,
     },
+    /// A deletion that a condition or a function has not passed, although an earlier value of its key may have passed. It
+    /// is for the target only if that is a compacted topic.
+    Deletion {
+        index: usize,
+        event: Event,
+    },
     /// A record for the task of the next stage that owns the key.
     Shuffle {
         key: Vec<u8>,

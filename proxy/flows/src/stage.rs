@@ -19,7 +19,7 @@ use crate::steps::{Outcome, Scratch};
 use crate::target::When;
 use crate::trace::Trace;
 use crate::turn::Turn;
-use crate::{stateful, time};
+use crate::{data, stateful, time};
 
 /// The length of a dead letter's reason, which may quote data.
 const REASON_CHARS_MAX: usize = 1000;
@@ -50,6 +50,8 @@ struct Run {
     newest_ms: Option<i64>,
     /// Whether the input is an early result of a window, on its way to another window.
     is_early_result: bool,
+    /// Whether a step has not passed the input, which is a deletion.
+    is_unmatched: bool,
     budget: Budget,
 }
 
@@ -218,15 +220,25 @@ impl Stage {
                     }
                     other => other.map(|_| Outcome::Drop),
                 }
+            } else if run.is_unmatched_deletion(&event) && self.plan.steps()[index].kind == "js" {
+                Ok(Outcome::Keep)
             } else {
                 let scratch = &mut self.scratch[index - self.steps.start];
                 let applied =
                     self.plan.steps()[index].apply(&event, scratch, &mut run.budget, services);
                 applied.await.map_err(error)
             };
+            let outcome = match outcome {
+                Ok(Outcome::Unmatched(mut results)) => {
+                    run.is_unmatched = true;
+                    results.push(event.clone());
+                    Ok(Outcome::Split(results))
+                }
+                other => other,
+            };
             match outcome {
                 Ok(Outcome::Keep) => next = Some((index + 1, event)),
-                Ok(Outcome::Drop) => {}
+                Ok(Outcome::Drop | Outcome::Unmatched(_)) => {}
                 Ok(Outcome::Replace(result)) => {
                     original.get_or_insert(event);
                     next = Some((index + 1, result));
@@ -270,8 +282,9 @@ impl Stage {
         let outcome = match self.plan.steps().get(self.steps.end).and_then(|step| step.stateful()) {
             // The final result of the same window follows, and includes the early one.
             Some(_) if run.is_early_result => Ok(None),
+            Some(step) if run.is_unmatched_deletion(event) && !step.facts().has_table => Ok(None),
             Some(step) => self.shuffle(step, event, run, outputs).map(|()| None),
-            None => self.route(event, &mut run.budget, outputs).map_err(error),
+            None => self.route(event, run, outputs).map_err(error),
         };
         outcome.inspect_err(|_| outputs.truncate(first_output))
     }
@@ -279,9 +292,10 @@ impl Stage {
     fn route(
         &self,
         event: &Event,
-        budget: &mut Budget,
+        run: &mut Run,
         outputs: &mut Outputs,
     ) -> Result<Option<usize>, Failure> {
+        let (is_unmatched, budget) = (run.is_unmatched_deletion(event), &mut run.budget);
         let targets = self.plan.targets().iter().enumerate();
         let (view, mut matched) = (View::new(event), 0_u32);
         for (index, target) in targets.clone() {
@@ -296,7 +310,17 @@ impl Stage {
                 When::Matches(_) => matched & 1 << index != 0,
                 When::Otherwise => matched == 0,
             };
-            if !is_selected {
+            if !is_selected
+                && !matches!(&target.when, When::Matches(it) if it.may_have_matched(&view)?)
+            {
+                continue;
+            }
+            if !is_selected || is_unmatched {
+                let edited = target.edits.as_ref().map(|edits| edits.apply(event)).transpose()?;
+                outputs.push(Output::Deletion {
+                    index,
+                    event: edited.unwrap_or_else(|| event.clone()),
+                });
                 continue;
             }
             if let Some(edits) = &target.edits {
@@ -400,6 +424,10 @@ impl fmt::Debug for Stage {
 }
 
 impl Run {
+    fn is_unmatched_deletion(&self, event: &Event) -> bool {
+        self.is_unmatched && data::is_deletion(event)
+    }
+
     fn new(stamp: Stamp) -> Self {
         Self {
             stamp,
@@ -407,6 +435,7 @@ impl Run {
             input_time_ms: None,
             newest_ms: None,
             is_early_result: false,
+            is_unmatched: false,
             budget: Budget::default(),
         }
     }

@@ -73,6 +73,8 @@ pub(crate) enum Outcome {
     Drop,
     Replace(Event),
     Split(Vec<Event>),
+    /// The event is a deletion that the step has not passed. It follows these results, for compacted topics only.
+    Unmatched(Vec<Event>),
 }
 
 impl Step {
@@ -125,9 +127,22 @@ impl Step {
     ) -> Result<Outcome, Failure> {
         Ok(match &self.action {
             Action::Filter(condition) if condition.matches(&View::new(event))? => Outcome::Keep,
+            Action::Filter(condition) if condition.may_have_matched(&View::new(event))? => {
+                Outcome::Unmatched(Vec::new())
+            }
             Action::Filter(_) => Outcome::Drop,
             Action::Edits(edits) => Outcome::Replace(edits.apply(event)?),
             Action::Set(attributes) => Outcome::Replace(attributes.apply(event)?),
+            Action::Js(script) if data::is_deletion(event) => {
+                let function = scratch.function.get_or_insert_with(|| Function::new(script));
+                // A function that expects data fails, or returns an empty object.
+                let is_empty = |it: &Event| it.data.as_deref() == Some(b"{}");
+                match call_function(function, event, budget) {
+                    Ok(results) if results.iter().any(data::is_deletion) => Outcome::Split(results),
+                    Ok(results) if !results.iter().any(is_empty) => Outcome::Unmatched(results),
+                    _ => Outcome::Keep,
+                }
+            }
             // The other steps work on the data, and would give a deletion a value or lose it.
             _ if data::is_deletion(event) => Outcome::Keep,
             Action::Map(expression) => {

@@ -9,3 +9,4 @@ mod files;
 mod proxies;
 mod shell;
 mod stock;
+mod totals;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Error, Result};
-use flow::{Definition, Plan};
+use flow::Plan;
 use flow_runner::{Flow, Runner};
 use parking_lot::Mutex;
 use rules::{Records, Snapshot, Sources};
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use crate::compiler::Compiler;
-use crate::problem::{invalid, no_flow};
+use crate::problem::no_flow;
 use crate::record::Record;
 use crate::role;
 

@@ -119,6 +119,11 @@ impl Emitter {
         for output in outputs.extract_if(.., |output| !fits(output)) {
             match output {
                 Output::Target { index, event } => self.target(index, &event, origin).await?,
+                Output::Deletion { index, event } => {
+                    if Box::pin(self.keeps_keys(index, &event)).await? {
+                        self.target(index, &event, origin).await?;
+                    }
+                }
                 Output::Dead(dead) => self.dead(*dead, origin)?,
                 Output::Shuffle { payload, .. } => {
                     let reason = format!(
@@ -332,6 +337,18 @@ impl Emitter {
             }
         }
         Ok(message)
+    }
+
+    /// Whether a target stores an event in a compacted topic.
+    async fn keeps_keys(&self, index: usize, event: &Event) -> worker::Result<bool> {
+        let target = self.targets[index].as_ref().filter(|it| it.connector.name == "rocketmq");
+        let Some(target) = target else { return Ok(false) };
+        match self.topic_message(index, target, &Delivery::new(event, "")).await {
+            Ok(message) => Ok(message.entry.body.is_empty()),
+            Err(error) if error.is_retryable => Err(error.message.into()),
+            // The topic of a value can depend on its data.
+            Err(_) => Ok(false),
+        }
     }
 
     /// A missing topic may yet be created as a compacted one, unless the flow creates it.

@@ -196,7 +196,7 @@ impl<'t> Feed<'t> {
         }
         match census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms) {
             Some(name) => drop(self.writer.failed(format!(
-                "windows and timers wait for the flow `{name}`, which writes the source and has unprocessed messages; \
+                "windows and timers wait for the flow `{name}`, which writes the source and has events left; \
                  let that flow catch up, or delete it"
             ))),
             None => self.writer.succeeded(),

@@ -6,9 +6,10 @@
 #[cfg(test)]
 mod simulation;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::batch::{Census, Outcome};
+use crate::batch::{Census, Outcome, QueueEnd};
 use crate::senders::Senders;
 
 /// The time between two confirmations of a watermark for which nothing waits.
@@ -55,6 +56,17 @@ impl Keyed {
                 true => Confirmation::Idle,
                 false => Confirmation::Counted(candidate_ms, census),
             });
+        }
+    }
+
+    pub(crate) fn probed(&mut self, ends: &[QueueEnd]) {
+        self.senders.probed(ends);
+        // A queue that was truncated or created again would not reach the end of the census.
+        if let Some(Confirmation::Counted(_, census)) = &self.confirmation {
+            let counted: HashMap<_, _> = census.queues.iter().zip(&census.ends).collect();
+            if ends.iter().any(|end| counted.get(&end.queue).is_some_and(|it| end.offset < **it)) {
+                self.confirmation = Some(Confirmation::Idle);
+            }
         }
     }
 

@@ -173,7 +173,7 @@ impl Steps {
         self.cursor.backlog.extend(job.pulls);
         self.chunks.extend(job.chunks);
         if let Role::Keyed(keyed) = &mut self.role {
-            job.ends.inspect(|ends| keyed.senders.probed(ends));
+            job.ends.inspect(|ends| keyed.probed(ends));
             job.census.into_iter().for_each(|census| keyed.counted(census));
         }
         let started = clock::instant();

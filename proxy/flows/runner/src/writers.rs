@@ -64,8 +64,9 @@ impl Writers {
             let observed = self.observe(reader, writer, 1).await;
             let limit_ms = limit_of(&reader.flow, writer, &observed, clock::now_ms());
             census.limit_ms = census.limit_ms.min(limit_ms);
-            let is_stopped = writer.paused || limit_ms == i64::MIN && self.doublings > 1;
-            if is_stopped && !is_done(&observed) {
+            if writer.paused && limit_ms <= census.limit_ms
+                || limit_ms == i64::MIN && self.doublings > 1
+            {
                 census.awaited = Some(writer.plan.name().to_owned());
             }
         }

@@ -87,7 +87,12 @@ impl Join {
     }
 
     /// The watermark for which an event waits, if it does. A punctual row comes before the left events of its time.
-    pub(crate) fn waits_for(&self, time_ms: i64, due_ms: i64, payload: &[u8]) -> Result<Option<i64>, Error> {
+    pub(crate) fn waits_for(
+        &self,
+        time_ms: i64,
+        due_ms: i64,
+        payload: &[u8],
+    ) -> Result<Option<i64>, Error> {
         let is_punctual_row = Side::of(payload)? != Side::Left && due_ms == time_ms + 1;
         Ok(self.within.is_none().then_some(if is_punctual_row { time_ms } else { due_ms }))
     }

@@ -228,7 +228,9 @@ impl Task {
             }
             Step::Dedupe(it, _) => (it.is_late(time_ms, watermark_ms), if_ordered(it.ordered)),
             Step::State(it, _) => (it.is_late(time_ms, watermark_ms), if_ordered(it.ordered)),
-            Step::Join(it) => (it.is_late(time_ms, watermark_ms), it.waits_for(time_ms, due_ms, payload)?),
+            Step::Join(it) => {
+                (it.is_late(time_ms, watermark_ms), it.waits_for(time_ms, due_ms, payload)?)
+            }
         };
         if is_late {
             return Err(Error::Late { time_ms, watermark_ms });

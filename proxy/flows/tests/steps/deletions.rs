@@ -1,8 +1,9 @@
 //! A message with a key and no body, on its way through steps and conditions.
 
 use events::event::Event;
+use flow::{Input, Output};
 
-use crate::support::{compile, event, file, plan, run};
+use crate::support::{Mock, compile, event, file, plan, ready, run};
 
 /// The deletion of the key 7 from a topic, from a test in a flow file, and from Kafka.
 fn deletions() -> [Event; 3] {
@@ -50,6 +51,28 @@ fn the_attributes_of_a_deletion_are_filtered_and_changed() {
     let steps = "set: {keys: 'eu-${$.keys}'}, edits: [{op: upper, path: $.keys}]";
     let result = run(&plan(steps), deletions()).targets.remove(0).remove(0);
     assert_eq!((result.attribute("keys"), &result.data), (Some("EU-7"), &None));
+}
+
+#[test]
+fn a_deletion_that_does_not_match_is_only_for_compacted_topics() {
+    let outputs = |steps: &str| {
+        let ([event, ..], mut outputs) = (deletions(), Vec::new());
+        let input = Input::Event {
+            event,
+            stored_ms: 0,
+            first_step: 0,
+            late_before_ms: 0,
+            queue: 0,
+            offset: 0,
+        };
+        ready(plan(steps).stage(0).unwrap().process(input, &Mock::default(), &mut outputs));
+        outputs
+    };
+    let filter = "filter: {pattern: {data: {tier: [gold]}}}";
+    assert!(matches!(outputs(filter)[..], [Output::Deletion { .. }]));
+    assert_eq!(outputs(&format!("{filter}, window: {{size: 1s, fields: {{n: count}}}}")), []);
+    let function = "js: 'export default ({data}) => ({data: {deleted: !data}})'";
+    assert!(matches!(outputs(function)[..], [Output::Target { .. }, Output::Deletion { .. }]));
 }
 
 #[test]

@@ -274,7 +274,7 @@ impl World {
                 offset: messages.len() as i64,
                 at_ms,
             };
-            self.keyed.senders.probed(&self.source.iter().enumerate().map(end).collect::<Vec<_>>());
+            self.keyed.probed(&self.source.iter().enumerate().map(end).collect::<Vec<_>>());
         }
         outputs.retain(|output| {
             let Output::Target { event, .. } = output else { return true };
