@@ -9,7 +9,7 @@ use crate::data;
 use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field, listed};
-use crate::path::{View, not_json};
+use crate::path::{Path, View, not_json};
 use crate::sql::Sql;
 
 /// The languages of rules, and `expr`.
@@ -76,6 +76,11 @@ impl Condition {
             Expression::Sql(sql) => Ok(Self::Sql(sql)),
             _ => Err(field.error("a condition must be one `${{ … }}` without other text")),
         }
+    }
+
+    /// The paths of an expression. Other conditions have none.
+    pub(crate) fn paths(&self) -> Vec<&Path> {
+        if let Self::Sql(sql) = self { sql.paths() } else { Vec::new() }
     }
 
     /// Fails if the result depends on data that cannot be read.

@@ -182,6 +182,19 @@ impl Path {
         }
     }
 
+    /// Fails if the data lacks the top-level field in which the path begins.
+    pub(crate) fn require_column(&self, view: &View<'_>) -> Result<(), Failure> {
+        let mut keys = self.syntax.steps().iter().map(Step::key);
+        match (keys.next().flatten(), keys.next().flatten(), view.data()) {
+            (Some("data"), Some(column), DataForm::Json(json))
+                if view.member(json, column).is_none() =>
+            {
+                Err(Failure::new(format!("the row has no column `{column}`")))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Like [`Self::find`], but an absent value is a failure.
     pub(crate) fn require<'e>(&self, view: &View<'e>) -> Result<Found<'e>, Failure> {
         let missing = || Failure::new(format!("the event has no value at `{}`", self.text()));

@@ -13,6 +13,8 @@ pub(super) struct Change<'e> {
     pub(super) had_row: bool,
     pub(super) old: Option<&'e str>,
     pub(super) new: Option<&'e str>,
+    /// Whether the database has omitted large values from the new row.
+    pub(super) is_incomplete: bool,
 }
 
 impl<'e> Change<'e> {
@@ -21,10 +23,14 @@ impl<'e> Change<'e> {
         let member = |key| scan::members(json).find(|it| it.has_key(key)).map(|it| it.value);
         let [old, new] =
             ["before", "after"].map(|key| member(key).filter(|it| it.starts_with('{')));
+        let is_incomplete =
+            member("unchanged").is_some_and(|it| scan::elements(it).next().is_some());
         match (member("op").and_then(scan::string).as_deref(), old, new) {
-            (Some("r" | "c"), _, Some(_)) => Ok(Self { had_row: false, old: None, new }),
-            (Some("u"), _, Some(_)) => Ok(Self { had_row: true, old, new }),
-            (Some("d"), Some(_), _) => Ok(Self { had_row: true, old, new: None }),
+            (Some("r" | "c"), _, Some(_)) => {
+                Ok(Self { had_row: false, old: None, new, is_incomplete })
+            }
+            (Some("u"), _, Some(_)) => Ok(Self { had_row: true, old, new, is_incomplete }),
+            (Some("d"), Some(_), _) => Ok(Self { had_row: true, old, new: None, is_incomplete }),
             (Some("t"), ..) => Err(Failure::new(
                 "the table was truncated, but this step still has its rows; reset the flow to a time after the \
                  truncation",

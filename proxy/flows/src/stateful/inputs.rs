@@ -63,15 +63,19 @@ impl Inputs {
         index.map_or_else(|| self.add(name, field, when), Ok)
     }
 
-    /// With `is_row`, an absent value is a failure, because a row of a table has all its columns.
+    /// With `is_row`, an absent column is a failure, because a row of a table has all its columns.
     pub(super) fn evaluate<'a, 'e: 'a>(
         &'a self,
         view: &View<'e>,
         is_row: bool,
     ) -> Result<Vec<Option<Found<'a>>>, Failure> {
+        for input in self.values.iter().filter(|_| is_row) {
+            let mut paths = input.expression.paths();
+            paths.extend(input.when.iter().flat_map(Condition::paths));
+            paths.into_iter().try_for_each(|path| path.require_column(view))?;
+        }
         let value = |input: &'a Input| match &input.when {
             Some(when) if !when.matches(view)? => Ok(None),
-            _ if is_row => input.expression.require(view).map(Some),
             _ => input.expression.evaluate(view),
         };
         self.values.iter().map(value).collect()

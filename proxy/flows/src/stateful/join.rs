@@ -72,7 +72,13 @@ impl Join {
             if self.is_deletion(event) {
                 return Ok(());
             }
-            let Change { old, new, .. } = Change::read(view)?;
+            let Change { old, new, is_incomplete, .. } = Change::read(view)?;
+            if is_incomplete {
+                return Err(Failure::new(
+                    "the change lacks large values of its row, so the table keeps the old row; give the database \
+                     table `REPLICA IDENTITY FULL`",
+                ));
+            }
             let key_of = |row| key(&View::with_json(event, row));
             let (old_key, new_key) = (old.map(key_of).transpose()?, new.map(key_of).transpose()?);
             if let Some(old_key) = old_key.filter(|it| Some(it) != new_key.as_ref()) {

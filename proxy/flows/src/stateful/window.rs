@@ -132,7 +132,7 @@ impl Window {
         stamp: &Stamp,
         outputs: &mut Outputs,
     ) -> Result<(), Failure> {
-        let Change { had_row, old, new } = Change::read(view)?;
+        let Change { had_row, old, new, .. } = Change::read(view)?;
         // Conditions read the data of the event, so each row gets an event of its own.
         let record = |row: &str, subtracts: bool, next_key: Option<&[u8]>| {
             let event = crate::data::replaced(view.event, Found::Json(row.into()));

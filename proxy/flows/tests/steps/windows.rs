@@ -40,6 +40,15 @@ fn a_total_over_changes_follows_the_table() {
 }
 
 #[test]
+fn a_deleted_row_without_the_columns_of_an_expression_is_a_dead_letter() {
+    check_timed(
+        "window: {changes: true, fields: {sum: {sum: '${{ $.data.v * coalesce($.data.more.n, 2) }}'}}}, map: [$.data.sum]",
+        "in: [{data: {t: 1, op: c, after: {k: a, v: 4, more: {}}}}, {data: {t: 2, op: d, before: {k: a}}}], \
+         out: [{data: [8]}], dead: [{reason: no column `v`}]",
+    );
+}
+
+#[test]
 fn calendar_windows_begin_on_mondays_and_on_the_first_of_the_month() {
     for (settings, time, start, end) in [
         ("size: 1w", "2026-01-04T23:59:59Z", "2025-12-29T00:00:00Z", "2026-01-05T00:00:00Z"),
