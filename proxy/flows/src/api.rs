@@ -308,7 +308,7 @@ pub struct Failure {
     /// Whether the event was too large to be stored whole. A redrive cannot process such a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
-    /// Whether the sliding windows that were still open have counted the event. A redrive leaves such a dead letter.
+    /// Whether a window has counted a part of the event. A redrive leaves such a dead letter.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub partly_counted: bool,
 }

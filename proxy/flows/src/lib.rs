@@ -31,6 +31,7 @@ mod test_run;
 mod time;
 mod trace;
 mod turn;
+mod warnings;
 
 pub use budget::{OUTPUT_BYTES_MAX, OUTPUT_EVENTS_MAX};
 pub use data::is_deletion;

@@ -51,6 +51,8 @@ pub(crate) struct Facts {
     pub(crate) lacks_order: bool,
     pub(crate) is_total: bool,
     pub(crate) has_table: bool,
+    /// Whether the step needs every change of a database table.
+    pub(crate) has_changes: bool,
     /// How far the times in a result can be before the watermark that causes it.
     pub(crate) reach_ms: i64,
     pub(crate) retention: Option<Retention>,
@@ -72,6 +74,8 @@ pub(crate) struct Selection {
     pub(crate) is_right: bool,
     /// Whether the store time replaces a missing event time.
     pub(crate) is_time_optional: bool,
+    /// Whether it has done so.
+    pub(crate) has_store_time: bool,
     /// Whether the payload should contain the whole event even if the step uses only a part of it.
     pub(crate) keeps_event: bool,
 }
@@ -118,9 +122,6 @@ pub trait Operator {
 
     /// The memory that the state uses.
     fn state_bytes(&self) -> usize;
-
-    /// The part of [`Self::state_bytes`] for events that wait for the watermark.
-    fn waiting_bytes(&self) -> usize;
 
     /// Describes at most `count` keys that begin with `prefix`, each as a JSON object.
     fn keys(&self, prefix: &str, count: usize) -> Vec<String>;

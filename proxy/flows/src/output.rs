@@ -80,6 +80,8 @@ pub enum Cause {
     Late,
     /// Some of the sliding windows of the event have closed. The others count it.
     PartlyLate,
+    /// A total has counted the new row of a change, but does not know its old row.
+    UnknownRow,
     /// The event time is more than an hour after the store time.
     Future,
 }

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use events::event::Event;
-use events::rule::Start;
 
 use crate::definition::{DEFINITION_BYTES_MAX, Definition};
 use crate::error::DefinitionError;
@@ -18,6 +17,7 @@ use crate::steps::{Action, Step};
 use crate::target::{self, Target};
 use crate::test_case::TestCase;
 use crate::time::EventTime;
+use crate::warnings;
 
 pub const STEPS_MAX: usize = 64;
 /// Each stateful step needs a shuffle topic and tasks of its own.
@@ -53,6 +53,7 @@ struct Compiled {
     targets: Vec<Target>,
     options: Options,
     tests: Vec<TestCase>,
+    warnings: Vec<String>,
 }
 
 /// The address that a `call` step uses.
@@ -108,24 +109,8 @@ impl Plan {
     }
 
     /// The settings that are valid, but probably give other results than the user expects.
-    pub fn warnings(&self) -> Vec<String> {
-        let (source, mut warnings) = (self.source(), Vec::new());
-        let misses_rows = source.outside.is_none() && source.start != Start::Earliest;
-        for (step, facts) in self.facts() {
-            if facts.lacks_order {
-                warnings.push(format!(
-                    "step {step} has timers but no `order`, so it sees a backlog out of order, and a timer can fire \
-                     although the event that clears it has arrived; set `order: time`, or `order: arrival` to keep this"
-                ));
-            }
-            if facts.has_table && misses_rows {
-                warnings.push(format!(
-                    "the table of step {step} lacks the rows that were stored before the flow's start; set \
-                     `start: earliest` in the source"
-                ));
-            }
-        }
-        warnings
+    pub fn warnings(&self) -> &[String] {
+        &self.0.warnings
     }
 
     /// The steps whose state grows with the rate of events, each with its number.
@@ -141,6 +126,10 @@ impl Plan {
     /// The time that an event of the source has at `time.path`.
     pub fn event_time(&self, event: &Event) -> Option<i64> {
         self.time()?.read(&View::new(event)).ok()?
+    }
+
+    pub(crate) fn has_table(&self) -> bool {
+        self.facts().any(|(_, facts)| facts.has_table)
     }
 
     fn facts(&self) -> impl Iterator<Item = (usize, Facts)> {
@@ -217,9 +206,10 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     let source = Source::compile(&flow.required("source")?)?;
     let time = flow.optional("time", EventTime::compile)?.flatten();
     let (mut steps, mut stateful, mut outline) = (Vec::new(), Vec::new(), Outline::default());
-    for field in flow.optional("steps", |steps| steps.items_up_to(STEPS_MAX))?.unwrap_or_default() {
+    let fields = flow.optional("steps", |steps| steps.items_up_to(STEPS_MAX))?.unwrap_or_default();
+    for field in &fields {
         let added = definition.added.iter().filter(|(step, _)| *step == stateful.len());
-        let step = Step::compile(&field, &added.map(|(_, name)| &**name).collect::<Vec<_>>())?;
+        let step = Step::compile(field, &added.map(|(_, name)| &**name).collect::<Vec<_>>())?;
         let is_total = |step: &Step| step.stateful().is_some_and(|it| it.facts().is_total);
         if step.kind == "window" && steps.iter().any(is_total) {
             return Err(field.error(
@@ -242,6 +232,7 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     let tests = flow.optional("tests", |tests| TestCase::compile_all(tests, &targets))?;
     Ok(Compiled {
         name: definition.name.clone(),
+        warnings: warnings::of(&source, &steps, &fields),
         source,
         time,
         steps,

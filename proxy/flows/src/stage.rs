@@ -349,7 +349,7 @@ impl Stage {
         run: &mut Run,
         outputs: &mut Outputs,
     ) -> Result<(), Rejection> {
-        let (view, mut stamp, mut has_time) = (View::new(event), run.stamp, true);
+        let (view, mut stamp) = (View::new(event), run.stamp);
         let Some(mut selection) = step.select(&view).map_err(error)? else { return Ok(()) };
         if let (Some(time), Some(stored_ms)) = (self.plan.time(), run.stored_ms) {
             // Steps such as `parse` and `split` may have revealed the time, and `map` may have removed it.
@@ -357,7 +357,7 @@ impl Stage {
                 (Ok(Some(time_ms)), _) | (_, Some(time_ms)) => time_ms,
                 (Err(failure), None) => return Err(error(failure)),
                 (Ok(None), None) if selection.is_time_optional => {
-                    has_time = false;
+                    selection.has_store_time = true;
                     stamp.time_ms
                 }
                 (Ok(None), None) => {
@@ -381,7 +381,7 @@ impl Stage {
             );
             return Err((Failure::new(reason), Cause::Late));
         }
-        run.newest_ms = run.newest_ms.max(has_time.then_some(stamp.time_ms));
+        run.newest_ms = run.newest_ms.max((!selection.has_store_time).then_some(stamp.time_ms));
         selection.keeps_event = self.pause.keeps(|| size_of_event(event));
         let first_output = outputs.len();
         step.shuffle(&view, selection, &stamp, outputs).map_err(error)?;

@@ -40,11 +40,14 @@ pub fn run_tests(plan: &Plan) -> Vec<TestResult> {
 }
 
 fn run(plan: &Plan, case: &TestCase) -> Vec<String> {
-    let mut stored_ms = START_MS;
+    let first_ms = case.inputs.iter().find_map(|event| plan.event_time(event));
+    let (mut stored_ms, has_table) = (first_ms.unwrap_or(START_MS), plan.has_table());
     let inputs = case.inputs.iter().map(|event| {
-        stored_ms = event.time.as_deref().and_then(time::parse).unwrap_or(stored_ms);
-        // The store time is unknown, so no event time counts as too far ahead of it.
-        (event.clone(), if plan.time().is_some() { i64::MAX / 2 } else { stored_ms })
+        let time_ms = plan.event_time(event);
+        stored_ms = event.time.as_deref().and_then(time::parse).or(time_ms).unwrap_or(stored_ms);
+        // The store time is unknown, so no event time counts as too far ahead of it. Only a row of a table needs one.
+        let is_needed = plan.time().is_none() || has_table && time_ms.is_none();
+        (event.clone(), if is_needed { stored_ms } else { i64::MAX / 2 })
     });
     let mut evaluation = pin!(evaluate(plan, inputs.collect(), case));
     // The services of a test never wait, so the future is pending only when a stage yields.

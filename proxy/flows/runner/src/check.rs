@@ -48,7 +48,7 @@ pub(crate) async fn check(
         warning: true,
         ..of_outcome(subject.to_owned(), Ok(detail))
     };
-    checks.extend(plan.warnings().into_iter().map(|detail| warning("steps", detail)));
+    checks.extend(plan.warnings().iter().map(|detail| warning("steps", detail.clone())));
     if let Some((bytes, detail)) = estimate_state(&source, plan).await {
         let limit = plan.options().state_bytes_max.min(shared.settings.state_bytes_max);
         let detail = format!("{detail}; the limit in each proxy is {} MiB", limit >> 20);

@@ -234,7 +234,7 @@ impl Emitter {
 
     fn dead(&mut self, dead: Dead, origin: Option<Origin>) -> worker::Result<()> {
         let cause = match dead.cause {
-            Cause::Error => "error",
+            Cause::Error | Cause::UnknownRow => "error",
             Cause::Late | Cause::PartlyLate => "late",
             Cause::Future => "future",
         };
@@ -245,7 +245,7 @@ impl Emitter {
             resume,
             outline: (resume > 0).then(|| self.instance.flow.plan.outline().to_text()),
             cause: cause.to_owned(),
-            partly_counted: dead.cause == Cause::PartlyLate,
+            partly_counted: matches!(dead.cause, Cause::PartlyLate | Cause::UnknownRow),
             ..Failure::of(dead.kind, dead.reason)
         };
         self.dead_letter(&dead.event, failure, dead.position.or(origin))

@@ -196,7 +196,7 @@ impl<'t> Feed<'t> {
         }
         match census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms) {
             Some(name) => drop(self.writer.failed(format!(
-                "windows and timers wait for the flow `{name}`, which writes the source and has events left; \
+                "windows and timers wait for the flow `{name}`, which has events left for the source of this flow; \
                  let that flow catch up, or delete it"
             ))),
             None => self.writer.succeeded(),
@@ -230,8 +230,9 @@ impl<'t> Feed<'t> {
             }
             Kind::Keyed { .. } => {
                 let (limit, bytes) = (instance.state_bytes_max(), instance.meter.state_bytes());
-                // Only further input can release the events that wait for the watermark, so they have room of their own.
-                if bytes <= limit + instance.meter.waiting_bytes().min(limit) {
+                if bytes <= limit
+                    || instance.meter.is_catching_up() && bytes <= instance.catch_up_bytes_max()
+                {
                     self.state_limit.succeeded();
                     return true;
                 }

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use flow::Operator;
 use flow::api::Counts;
 use parking_lot::Mutex;
 use remoting::clock;
@@ -27,8 +26,8 @@ pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct FlowMeter {
     counts: Mutex<Counts>,
     state_bytes: AtomicU64,
-    /// The part of the state for events that wait for the watermark.
-    waiting_bytes: AtomicU64,
+    /// The number of tasks that are catching up.
+    catching_up: AtomicU64,
     /// The number of reasons why tasks are missing, such as a source topic that does not exist.
     problems: AtomicUsize,
     tasks: Mutex<Vec<Weak<TaskMeter>>>,
@@ -56,7 +55,7 @@ pub(crate) struct TaskMeter {
     pub(crate) reasons: watch::Sender<BTreeMap<u64, String>>,
     next_retry: AtomicU64,
     state_bytes: AtomicU64,
-    waiting_bytes: AtomicU64,
+    catching_up: AtomicU64,
     /// The store time of the last input, and the time at which the task began to wait for more.
     input: Mutex<(Option<i64>, Option<i64>)>,
 }
@@ -80,8 +79,8 @@ impl FlowMeter {
         self.state_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn waiting_bytes(&self) -> u64 {
-        self.waiting_bytes.load(Ordering::Relaxed)
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.catching_up.load(Ordering::Relaxed) > 0
     }
 
     pub(crate) fn set_problems(&self, count: usize) {
@@ -122,7 +121,7 @@ impl TaskMeter {
             reasons: watch::Sender::default(),
             next_retry: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
-            waiting_bytes: AtomicU64::new(0),
+            catching_up: AtomicU64::new(0),
             input: Mutex::default(),
         })
     }
@@ -136,17 +135,17 @@ impl TaskMeter {
         self.reasons.borrow().values().next().cloned()
     }
 
-    pub(crate) fn set_state(&self, state: Option<&dyn Operator>) {
-        let (bytes, waiting) = state.map_or((0, 0), |it| (it.state_bytes(), it.waiting_bytes()));
-        for (own, total, bytes) in [
-            (&self.state_bytes, &self.flow.state_bytes, bytes as u64),
-            (&self.waiting_bytes, &self.flow.waiting_bytes, waiting as u64),
-        ] {
-            total.fetch_add(
-                bytes.wrapping_sub(own.swap(bytes, Ordering::Relaxed)),
-                Ordering::Relaxed,
-            );
-        }
+    pub(crate) fn set_state_bytes(&self, bytes: u64) {
+        let before = self.state_bytes.swap(bytes, Ordering::Relaxed);
+        self.flow.state_bytes.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Records whether the task has state that is due as soon as its slower inputs have caught up.
+    pub(crate) fn set_catching_up(&self, is_catching_up: bool) {
+        let before = self.catching_up.swap(is_catching_up.into(), Ordering::Relaxed);
+        self.flow
+            .catching_up
+            .fetch_add(u64::from(is_catching_up).wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Records that the task works on a message with this store time.
@@ -175,7 +174,8 @@ impl TaskMeter {
 
 impl Drop for TaskMeter {
     fn drop(&mut self) {
-        self.set_state(None);
+        self.set_state_bytes(0);
+        self.set_catching_up(false);
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct Senders {
     /// The topics of the flow's source that exist.
     topics: Vec<String>,
     /// The broker groups whose source queues no longer exist.
-    pub(crate) retired: Vec<String>,
+    retired: Vec<String>,
     /// In the order of the inputs of `watermarks`.
     known: Vec<Known>,
     watermarks: Watermarks,
@@ -74,6 +74,18 @@ impl Senders {
         senders
     }
 
+    /// Stops waiting for the queues of retired groups. A retirement ends only after their events have been received.
+    pub(crate) fn retire(&mut self, brokers: &[String]) {
+        self.retired = brokers.to_vec();
+        for (index, known) in self.known.iter().enumerate().filter(|_| !self.current.is_empty()) {
+            if names::parse_queue(&known.name).is_some_and(|it| brokers.contains(&it.broker))
+                && !self.current.contains(&known.name)
+            {
+                self.watermarks.end(index);
+            }
+        }
+    }
+
     pub(crate) fn report(&mut self, sender: Sender, input: Option<usize>, now_ms: i64) {
         let found = self.known.iter().position(|known| known.name == sender.name);
         let known = Known { name: sender.name, offset: sender.offset, reported_ms: now_ms, input };
@@ -87,6 +99,11 @@ impl Senders {
 
     pub(crate) fn advance(&mut self) -> i64 {
         self.watermarks.advance()
+    }
+
+    /// The watermark of the sender that is furthest ahead.
+    pub(crate) fn highest_ms(&self) -> i64 {
+        self.watermarks.inputs().iter().map(|input| input.watermark_ms).max().unwrap_or(i64::MIN)
     }
 
     /// Whether the census found a queue for which there is no sender.
@@ -178,6 +195,20 @@ impl Senders {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_retired_queue_holds_nothing_back() {
+        let report = |name: &str, watermark_ms| {
+            let progress = Progress { watermark_ms, stored_ms: 0, drained_ms: 0 };
+            Sender { name: name.to_owned(), offset: 1, progress }
+        };
+        let stored = [report("t/a/0", 10), report("t/b/0", 99)];
+        let mut senders =
+            Senders::new(["t/b/0".to_owned()].into(), vec!["t".into()], &stored, 5000, 0, 0);
+        assert_eq!(senders.advance(), 10);
+        senders.retire(&["a".to_owned()]);
+        assert_eq!(senders.advance(), 99);
+    }
 
     #[test]
     fn a_silent_queue_holds_the_watermark_back_only_while_it_has_unread_messages() {

@@ -85,6 +85,12 @@ impl Instance {
         self.flow.plan.options().state_bytes_max.min(self.shared.settings.state_bytes_max)
     }
 
+    /// The limit while only further input can release a part of the state. It leaves room for a pull from each input.
+    pub(crate) fn catch_up_bytes_max(&self) -> u64 {
+        const ROOM_BYTES_MIN: u64 = 64 << 20;
+        self.state_bytes_max() + self.state_bytes_max().max(ROOM_BYTES_MIN)
+    }
+
     /// The retired broker groups of the source's cluster. Another cluster may have groups with the same names.
     pub(crate) fn retired_sources(&self) -> &[String] {
         if self.flow.plan.source().nameserver.is_some() || self.outside.is_some() {

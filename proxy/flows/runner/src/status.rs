@@ -57,7 +57,7 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
             waiting.push(reason.clone());
         }
     }
-    waiting.extend(missing_brokers(&topology, &tasks));
+    waiting.extend(missing_brokers(&topology, &flow.identity.retired, &tasks));
     let state = match () {
         () if flow.paused => State::Paused,
         () if flow.follows.is_some() => State::Following,
@@ -85,10 +85,14 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
 }
 
 /// Describes the brokers to which tasks assign messages although the cluster does not list them.
-fn missing_brokers(topology: &Topology, tasks: &[Examined]) -> BTreeSet<String> {
+fn missing_brokers(
+    topology: &Topology,
+    retired: &[String],
+    tasks: &[Examined],
+) -> BTreeSet<String> {
     let mut reasons = BTreeSet::new();
     for (topic, layout) in tasks.iter().flat_map(|task| &task.layouts) {
-        for broker in layout.keys() {
+        for broker in layout.keys().filter(|broker| !retired.contains(broker)) {
             if topology.brokers().all(|(listed, _)| listed != broker) {
                 reasons.insert(format!(
                     "the broker `{broker}` of the target topic `{topic}` is missing, and messages for its queues wait \

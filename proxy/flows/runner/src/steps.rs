@@ -126,7 +126,7 @@ impl Steps {
                     target_ms,
                     now_ms,
                 );
-                senders.retired = instance.retired_sources().to_vec();
+                senders.retire(instance.retired_sources());
                 let keyed = Keyed::new(senders, target_ms, *stage);
                 (Role::Keyed(Box::new(keyed)), *stage, Some(partition.to_string()))
             }
@@ -136,7 +136,7 @@ impl Steps {
             _ => (Role::Redrive, 0, None),
         };
         let mut stage = restore(&instance, number, &state)?;
-        meter.set_state(stage.state().map(|state| &*state));
+        meter.set_state_bytes(stage.state().map_or(0, |state| state.state_bytes() as u64));
         let reporter = name.filter(|_| number + 1 < plan.stages());
         let stuck = instance.stuck.lock().clone();
         let stuck = stuck.into_iter().filter(|it| it.0 == spec.name).map(|it| it.1).collect();
@@ -212,8 +212,8 @@ impl Steps {
             && let Some(deadline_ms) = state.next_deadline()
         {
             keyed.is_advancing |= deadline_ms <= keyed.target_ms;
-            self.meter.set_state(Some(state));
-            if self.instance.meter.state_bytes() > self.instance.state_bytes_max() / 4 * 3 {
+            self.meter.set_state_bytes(state.state_bytes() as u64);
+            if self.instance.meter.state_bytes() > self.instance.catch_up_bytes_max() / 8 * 7 {
                 keyed.make_room(deadline_ms);
             }
         }
@@ -371,8 +371,10 @@ impl Steps {
         let is_result = [flow_state::TIMER_TYPE, flow_state::FAILED_WINDOW_TYPE]
             .contains(&event.kind.as_str())
             && matches!(failure.kind.as_str(), "state" | "window");
-        if failure.truncated || failure.partly_counted || failure.target.is_some() || is_result {
-            // The event is incomplete, counted or not an input, or its target has been removed, so it stays a dead letter.
+        // Only its task can tell whether an event is late for a table, and the table only gets newer.
+        let is_over = failure.partly_counted || failure.kind == "join" && failure.cause == "late";
+        if failure.truncated || is_over || failure.target.is_some() || is_result {
+            // The event is incomplete, past or not an input, or its target has been removed, so it stays a dead letter.
             return self.emitter.dead_letter(&event, failure, origin);
         }
         if let Some(topic) = failure.topic {
@@ -432,9 +434,11 @@ impl Steps {
         outcome.chunks = (!self.cursor.is_dirty).then_some(self.chunks_done);
         let mut request_ms = None;
         if let (Role::Keyed(keyed), Some(state)) = (&mut self.role, self.stage.state()) {
-            self.meter.set_state(Some(state));
+            self.meter.set_state_bytes(state.state_bytes() as u64);
             outcome.has_more |= keyed.is_advancing;
             let deadline_ms = state.next_deadline();
+            self.meter
+                .set_catching_up(deadline_ms.is_some_and(|it| it <= keyed.senders.highest_ms()));
             request_ms =
                 keyed.request((deadline_ms, self.reporter.is_none()), now_ms, &mut outcome);
             let is_half_full =

@@ -37,6 +37,8 @@ pub(crate) struct Writers {
     /// The writers and their own writers, by id.
     known: HashMap<String, (Arc<Instance>, Topology)>,
     doublings: u32,
+    /// The last flow in this round that is paused and has unprocessed messages.
+    paused: Option<String>,
 }
 
 /// A task of a writer at the end of the wait for it.
@@ -70,6 +72,7 @@ impl Writers {
                 census.awaited = Some(writer.plan.name().to_owned());
             }
         }
+        census.awaited = self.paused.take().or_else(|| census.awaited.take());
         let doubled = DOUBLINGS_MAX.min(self.doublings + 1);
         self.doublings = if census.limit_ms == i64::MIN { doubled } else { 0 };
         !writers.is_empty()
@@ -104,6 +107,9 @@ impl Writers {
             let waits =
                 specs.map(|it| await_task(Task::new(instance, it.clone()), patience, &links));
             tasks.extend(join_all(waits.collect::<Vec<_>>()).await);
+        }
+        if flow.paused && !tasks.iter().all(|task| task.is_done) {
+            self.paused = Some(flow.plan.name().to_owned());
         }
         (tasks, upstream)
     }

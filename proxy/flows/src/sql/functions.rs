@@ -165,6 +165,10 @@ fn call_sqlite(select: &str, values: &[Value<'_>]) -> Computed {
     match scalar::call(select, values.iter().map(argument)).map_err(Failure::new)? {
         Scalar::Null => Ok(Value::Null),
         Scalar::Integer(integer) => Ok(integer.into()),
+        // SQLite rounds a number in JSON to a float, but the operator `->` returns its text.
+        Scalar::Real(_) if ["SELECT ? ->> ?", "SELECT json_extract(?,?)"].contains(&select) => {
+            number(call_sqlite("SELECT ? -> ?", values)?.number()?.into_owned())
+        }
         Scalar::Real(float) => number(Value::from(float.to_string()).number()?.into_owned()),
         Scalar::Text(text) => Ok(text.into()),
         Scalar::Blob(_) => Err(Failure::new("the result is a BLOB, which JSON cannot hold")),
@@ -191,7 +195,12 @@ fn call_with_time(select: &str, values: &[Value<'_>], index: usize) -> Computed 
         }
         time => format!("{:.3}", time.time(&TimeZone::UTC)?).into(),
     };
-    call_sqlite(select, &values)
+    match call_sqlite(select, &values)? {
+        Value::Null if !values.iter().any(Value::is_null) => {
+            Err(Failure::new("a format or a modifier of a date function is not valid"))
+        }
+        result => Ok(result),
+    }
 }
 
 fn number(result: Decimal) -> Computed {

@@ -3,6 +3,7 @@
 use events::event::Event;
 use flow_state::{Origin, Side, Stamp, Within};
 use json::node::Value;
+use json::number::LongDecimal;
 use json::quoted;
 
 use super::change::Change;
@@ -11,6 +12,7 @@ use super::task::Task;
 use crate::condition::Condition;
 use crate::data;
 use crate::error::Failure;
+use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::operator::{Facts, Operator, Retention, Selection, StatefulStep};
 use crate::output::{Output, Outputs};
@@ -44,12 +46,20 @@ impl Join {
             true if within.is_some() => Err(changes.error("requires a table; remove `within`")),
             has_changes => Ok(has_changes),
         })?;
+        let right_field = right.required("key")?;
+        let (left_key, right_key) =
+            (Key::compile(&left.required("key")?)?, Key::compile(&right_field)?);
+        if part_names(&left_key) != part_names(&right_key) {
+            return Err(
+                right_field.error("must have the same parts as `left.key`, or no key could match")
+            );
+        }
         Ok(Self {
             rule: flow_state::Join { within },
             is_left: Condition::compile(&left.required("when")?)?,
             is_right: right.optional("when", Condition::compile)?,
-            left_key: Key::compile(&left.required("key")?)?,
-            right_key: Key::compile(&right.required("key")?)?,
+            left_key,
+            right_key,
             has_changes: has_changes.unwrap_or(false),
             enrichment: Enrichment::compile(field)?,
         })
@@ -64,8 +74,8 @@ impl Join {
         view: &View<'_>,
         mut add: impl FnMut(Vec<u8>, Side, &Event),
     ) -> Result<(), Failure> {
-        let (event, key) =
-            (view.event, |view: &View<'_>| self.right_key.identity_of(view).map(as_text));
+        let (event, no_key) = (view.event, || Failure::new("`right.key` is absent or null"));
+        let key = |view: &View<'_>| key_of(&self.right_key, view)?.ok_or_else(no_key);
         let message_key = data::message_key(event).map(|it| quoted(it).into_bytes());
         if self.has_changes {
             // Debezium sends a message without a body after each deletion.
@@ -112,6 +122,7 @@ impl StatefulStep for Join {
         let period_ms = self.rule.within.map(|it| it.before_ms.max(it.after_ms));
         let bytes = EVENT_OVERHEAD_BYTES;
         Facts {
+            has_changes: self.has_changes,
             has_table: period_ms.is_none(),
             reach_ms: period_ms.unwrap_or(0),
             retention: period_ms.map(|period_ms| Retention {
@@ -131,7 +142,7 @@ impl StatefulStep for Join {
             _ => !is_left,
         };
         let is_time_optional = self.rule.within.is_none() && !is_left;
-        let selection = Selection { is_left, is_right, is_time_optional, keeps_event: true };
+        let selection = Selection { is_left, is_right, is_time_optional, ..Selection::default() };
         Ok((is_left || is_right).then_some(selection))
     }
 
@@ -147,17 +158,21 @@ impl StatefulStep for Join {
         outputs: &mut Outputs,
     ) -> Result<(), Failure> {
         let mut add = |key, side: Side, event: &Event| {
-            outputs.push(Output::shuffle(key, stamp, side.encode(event, stamp)));
+            outputs.push(Output::shuffle(
+                key,
+                stamp,
+                side.encode(event, stamp, selection.has_store_time),
+            ));
         };
         if selection.is_right {
             self.shuffle_right(view, &mut add)?;
         }
         if selection.is_left {
-            let key = match self.left_key.expression.evaluate(view)? {
-                Some(found) if !found.is_null() => as_text(self.left_key.of(view)?),
-                _ => b"null".into(),
-            };
-            add(key, Side::Left, view.event);
+            add(
+                key_of(&self.left_key, view)?.unwrap_or_else(|| b"null".into()),
+                Side::Left,
+                view.event,
+            );
         }
         Ok(())
     }
@@ -179,10 +194,54 @@ fn within(field: &Field<'_>) -> Checked<Within> {
     Ok(Within { before_ms: read("before")?, after_ms: read("after")? })
 }
 
-/// Turns a number into a string, because two systems often write the same id with different types.
-fn as_text(key: Vec<u8>) -> Vec<u8> {
-    match key.first() {
-        Some(b'"' | b'[' | b'{') => key,
-        _ => [&b"\""[..], &key, b"\""].concat(),
-    }
+/// The key of an event, or `None` if a part of it is absent or null.
+fn key_of(key: &Key, view: &View<'_>) -> Result<Option<Vec<u8>>, Failure> {
+    let json = normal_form(&key.expression, view)?;
+    json.map(|json| flow_state::value::key(&json).map_err(Failure::new)).transpose()
+}
+
+/// Two systems often write the same id with different types, so numbers become strings. Members are sorted by name.
+fn normal_form(expression: &Expression, view: &View<'_>) -> Result<Option<String>, Failure> {
+    let mut parts: Vec<(&str, &Expression)> = match expression {
+        Expression::List(items) => items.iter().map(|item| ("", item)).collect(),
+        Expression::Map(members) => members.iter().map(|(name, value)| (&**name, value)).collect(),
+        _ => {
+            for path in
+                expression.paths().iter().filter(|_| matches!(expression, Expression::Template(_)))
+            {
+                if path.find(view)?.is_none_or(|found| found.is_null()) {
+                    return Ok(None);
+                }
+            }
+            let found = expression.evaluate(view)?.filter(|found| !found.is_null());
+            return Ok(found.map(|found| match found {
+                Found::Json(json) if !json.starts_with(['"', '[', '{']) => {
+                    let whole =
+                        || LongDecimal::parse(&json).filter(LongDecimal::is_integer)?.truncated(0);
+                    quoted(
+                        json.contains(['.', 'e', 'E'])
+                            .then(whole)
+                            .flatten()
+                            .as_deref()
+                            .unwrap_or(&json),
+                    )
+                }
+                other => other.json().into_owned(),
+            }));
+        }
+    };
+    parts.sort_by_key(|(name, _)| *name);
+    let parts = parts.iter().map(|(_, part)| normal_form(part, view));
+    Ok(parts.collect::<Result<Option<Vec<_>>, _>>()?.map(|parts| format!("[{}]", parts.join(","))))
+}
+
+/// The names of the parts of a key, which are empty in a list.
+fn part_names(key: &Key) -> Option<Vec<&str>> {
+    let mut names: Vec<&str> = match &key.expression {
+        Expression::List(items) => vec![""; items.len()],
+        Expression::Map(members) => members.iter().map(|(name, _)| &**name).collect(),
+        _ => return None,
+    };
+    names.sort_unstable();
+    Some(names)
 }

@@ -53,6 +53,7 @@ impl Task {
         let cause = match error {
             Error::Late { .. } => Cause::Late,
             Error::PartlyLate { .. } => Cause::PartlyLate,
+            Error::UnknownRow => Cause::UnknownRow,
             _ => Cause::Error,
         };
         let line = if let Error::Code { line, .. } = error { line } else { None };
@@ -128,10 +129,6 @@ impl Operator for Task {
 
     fn state_bytes(&self) -> usize {
         self.task.state_bytes()
-    }
-
-    fn waiting_bytes(&self) -> usize {
-        self.task.waiting_bytes()
     }
 
     fn keys(&self, prefix: &str, count: usize) -> Vec<String> {

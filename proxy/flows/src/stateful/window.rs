@@ -133,13 +133,19 @@ impl Window {
         outputs: &mut Outputs,
     ) -> Result<(), Failure> {
         let Change { had_row, old, new, .. } = Change::read(view)?;
+        let original = had_row.then(|| payload::encode_event(view.event, stamp));
         // Conditions read the data of the event, so each row gets an event of its own.
         let record = |row: &str, subtracts: bool, next_key: Option<&[u8]>| {
             let event = crate::data::replaced(view.event, Found::Json(row.into()));
             let view = View::with_json(&event, row);
             let key = self.key(&view)?;
-            let sample =
-                Sample { subtracts, is_quiet: next_key == Some(&key), ..Sample::default() };
+            let original = original.as_deref().filter(|_| subtracts);
+            let sample = Sample {
+                subtracts,
+                is_quiet: next_key == Some(&key),
+                original,
+                ..Sample::default()
+            };
             Ok::<_, Failure>((self.payload(&view, sample, stamp)?, key))
         };
         let added = new.map(|row| record(row, false, None)).transpose()?;
@@ -170,7 +176,12 @@ impl StatefulStep for Window {
 
     fn facts(&self) -> Facts {
         let is_total = matches!(self.rule.shape, Shape::Total { .. });
-        Facts { is_total, reach_ms: self.reach_ms, ..Facts::default() }
+        Facts {
+            is_total,
+            has_changes: self.has_changes,
+            reach_ms: self.reach_ms,
+            ..Facts::default()
+        }
     }
 
     fn select(&self, view: &View<'_>) -> Result<Option<Selection>, Failure> {

@@ -23,6 +23,11 @@ pub enum Error {
          with more distinct values"
     )]
     TooLarge { bytes: usize, limit: usize },
+    #[error(
+        "the old row of this change was never added to the total, so only its new row counts; reset the flow to a \
+         position that includes the snapshot of the table"
+    )]
+    UnknownRow,
     #[error("{0}")]
     Invalid(String),
     /// An error of the user's JavaScript or SQL.

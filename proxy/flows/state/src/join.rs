@@ -5,7 +5,7 @@ use events::event::Event;
 use crate::codec::{Reader, sortable};
 use crate::context::Context;
 use crate::error::Error;
-use crate::layout::{self, Due, Order};
+use crate::layout::{self, Due, ORDER_QUEUE, Order};
 use crate::stamp::Stamp;
 use crate::store::Store;
 use crate::{payload, time};
@@ -19,6 +19,8 @@ const RESULT_OVERHEAD_BYTES: usize = 512;
 const DELETION_MS: i64 = 86_400_000;
 /// The value of the timer of a left event that has had a partner.
 const PAIRED: &[u8] = &[1];
+/// The bit of the last byte of a payload for a row that has its store time instead of an event time.
+const HAS_STORE_TIME: u8 = 0x80;
 /// The slots of a key.
 const LEFT: i64 = 0;
 const RIGHT: i64 = 1;
@@ -50,17 +52,38 @@ pub enum Side {
     DeletionByMessageKey = 4,
 }
 
+/// The entry of a key in a table.
+struct Row<'a> {
+    order: &'a [u8],
+    has_store_time: bool,
+    /// Empty after a deletion.
+    data: &'a [u8],
+}
+
+impl<'a> Row<'a> {
+    fn load(store: &'a Store, key: &str) -> Result<Option<Self>, Error> {
+        let Some(mut reader) = store.get(&layout::head(key, RIGHT)).map(Reader) else {
+            return Ok(None);
+        };
+        let (order, has_store_time) = (reader.take(size_of::<Order>())?, reader.byte()? != 0);
+        Ok(Some(Self { order, has_store_time, data: reader.0 }))
+    }
+}
+
 impl Side {
-    pub fn encode(self, event: &Event, stamp: &Stamp) -> Vec<u8> {
+    pub fn encode(self, event: &Event, stamp: &Stamp, has_store_time: bool) -> Vec<u8> {
         let mut payload = payload::encode_event(event, stamp);
-        payload.push(self as u8);
+        payload.push(self as u8 | if has_store_time { HAS_STORE_TIME } else { 0 });
         payload
     }
 
     fn of(payload: &[u8]) -> Result<Self, Error> {
         use Side::{Deletion, DeletionByMessageKey, Left, Right, RowWithOtherKey};
         let sides = [Left, Right, RowWithOtherKey, Deletion, DeletionByMessageKey];
-        payload.last().and_then(|it| sides.get(usize::from(*it)).copied()).ok_or(Error::Damaged)
+        payload
+            .last()
+            .and_then(|it| sides.get(usize::from(*it & !HAS_STORE_TIME)).copied())
+            .ok_or(Error::Damaged)
     }
 }
 
@@ -125,7 +148,7 @@ impl Join {
     ) -> Result<(), Error> {
         let Some(within) = self.within else {
             let entry = layout::head(context.key, RIGHT);
-            if context.store.get(&entry) == Some(name) {
+            if context.store.get(&entry).is_some_and(|row| row.starts_with(name)) {
                 context.store.remove(&entry);
             }
             return Ok(());
@@ -150,12 +173,12 @@ impl Join {
             let count = |slot| store.under(layout::head(key, slot)).count();
             return Ok(format!(r#""left":{},"right":{}"#, count(LEFT), count(RIGHT)));
         }
-        let mut row = Reader(store.get(&layout::head(key, RIGHT)).ok_or(Error::Damaged)?);
-        let since = time::format(Reader(row.take(size_of::<Order>())?).sortable()?);
-        let value = match json::parse(row.0) {
-            _ if row.0.is_empty() => "null".to_owned(),
+        let row = Row::load(store, key)?.ok_or(Error::Damaged)?;
+        let since = time::format(Reader(row.order).sortable()?);
+        let value = match json::parse(row.data) {
+            _ if row.data.is_empty() => "null".to_owned(),
             Ok(parsed) => parsed.to_text(),
-            Err(_) => json::quoted(&String::from_utf8_lossy(row.0)),
+            Err(_) => json::quoted(&String::from_utf8_lossy(row.data)),
         };
         Ok(format!(r#""since":"{since}","row":{value}"#))
     }
@@ -207,17 +230,17 @@ fn pair(
 fn look_up(context: &mut Context<'_>, stamp: &Stamp, payload: &[u8]) -> Result<(), Error> {
     let (time_ms, watermark_ms) = (stamp.time_ms, context.due_ms - 1);
     let mut partner = None;
-    if let Some(mut row) = context.store.get(&layout::head(context.key, RIGHT)).map(Reader) {
-        if Reader(row.take(size_of::<Order>())?).sortable()? > time_ms {
+    if let Some(row) = Row::load(context.store, context.key)? {
+        if Reader(row.order).sortable()? > time_ms {
             return Err(Error::Late { time_ms, watermark_ms });
         }
-        partner = (!row.0.is_empty()).then(|| row.0.to_vec());
+        partner = (!row.data.is_empty()).then(|| row.data.to_vec());
     }
     context.join(payload::decode_event(payload)?, partner, result_stamp(*stamp, watermark_ms));
     Ok(())
 }
 
-/// Stores a row or a deletion, unless the table has a newer one. The entry is its order, followed by the row.
+/// Stores a row or a deletion, unless the table has a newer one.
 fn change_row(
     context: &mut Context<'_>,
     side: Side,
@@ -235,10 +258,17 @@ fn change_row(
                 .to_owned(),
         ));
     }
-    if context.store.get(&entry).is_some_and(|stored| *stored > order[..]) {
-        return Ok(());
+    let has_store_time = payload.last().is_some_and(|it| it & HAS_STORE_TIME != 0);
+    if let Some(old) = Row::load(context.store, context.key)? {
+        // A store time says nothing about an event time, but the later message of a queue is the newer one.
+        let is_same_queue = old.order[ORDER_QUEUE] == order[ORDER_QUEUE];
+        let by_offset = is_same_queue && (old.has_store_time || has_store_time);
+        let from = if by_offset { ORDER_QUEUE.end } else { 0 };
+        if old.order[from..] > order[from..] {
+            return Ok(());
+        }
     }
-    let mut row = order.to_vec();
+    let mut row = [&order[..], &[has_store_time.into()]].concat();
     if matches!(side, Side::Right | Side::RowWithOtherKey) {
         row.extend(data_of(&payload::decode_event(payload)?));
     } else {

@@ -30,11 +30,12 @@ pub(crate) enum Due {
 
 /// The position of an event in the order of events: time, queue, offset, and a counter for the parts of a split event.
 pub(crate) type Order = [u8; 28];
+pub(crate) const ORDER_QUEUE: std::ops::Range<usize> = 8..12;
 
 pub(crate) fn order(stamp: &Stamp, sequence: u64) -> Order {
     let mut order = [0; 28];
     order[..8].copy_from_slice(&sortable(stamp.time_ms));
-    order[8..12].copy_from_slice(&stamp.queue.to_be_bytes());
+    order[ORDER_QUEUE].copy_from_slice(&stamp.queue.to_be_bytes());
     order[12..20].copy_from_slice(&sortable(stamp.offset));
     order[20..].copy_from_slice(&sequence.to_be_bytes());
     order
@@ -54,10 +55,6 @@ pub(crate) fn read_agenda(entry: &[u8]) -> Option<(i64, Due, &[u8])> {
     let due_ms = reader.sortable().ok()?;
     let kinds = [Due::Event, Due::Timer, Due::EarlyResult, Due::Expiry];
     Some((due_ms, *kinds.get(usize::from(reader.byte().ok()?))?, reader.0))
-}
-
-pub(crate) fn is_waiting_event(entry: &[u8]) -> bool {
-    matches!(read_agenda(entry), Some((_, Due::Event, _)))
 }
 
 /// The prefix of all heads of a key. A key is JSON text, so it contains no zero byte.

@@ -9,7 +9,6 @@ use std::rc::Rc;
 
 use crate::codec::{Reader, Writer};
 use crate::error::Error;
-use crate::layout;
 
 /// The memory of an entry besides its key and value: its share of a tree node, and two allocations.
 const ENTRY_BYTES: usize = 96;
@@ -28,8 +27,6 @@ pub(crate) struct Store {
     /// The removals since the last record of changes, each with its operation code.
     removed: Vec<(u8, Rc<[u8]>)>,
     bytes: usize,
-    /// The part of `bytes` for events that wait for the watermark. Their entries never change.
-    waiting_bytes: usize,
     changes_bytes: usize,
 }
 
@@ -50,10 +47,6 @@ enum Status {
 impl Store {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
-    }
-
-    pub(crate) fn waiting_bytes(&self) -> usize {
-        self.waiting_bytes
     }
 
     /// An upper limit for the size of the operations that [`Self::write_changes`] would write.
@@ -184,23 +177,16 @@ impl Store {
     }
 
     fn insert(&mut self, key: Rc<[u8]>, value: &[u8], status: Status) {
-        let (key_bytes, is_waiting) = (key.len(), layout::is_waiting_event(&key));
-        let bytes = ENTRY_BYTES + key_bytes + value.len();
-        self.bytes += bytes;
-        match self.entries.insert(key, Entry { value: value.into(), status }) {
-            Some(old) => self.bytes -= ENTRY_BYTES + key_bytes + old.value.len(),
-            None if is_waiting => self.waiting_bytes += bytes,
-            None => {}
+        let key_bytes = key.len();
+        self.bytes += ENTRY_BYTES + key_bytes + value.len();
+        if let Some(old) = self.entries.insert(key, Entry { value: value.into(), status }) {
+            self.bytes -= ENTRY_BYTES + key_bytes + old.value.len();
         }
     }
 
     fn delete(&mut self, key: &[u8]) -> Option<(Rc<[u8]>, Entry)> {
         let (key, entry) = self.entries.remove_entry(key)?;
-        let bytes = ENTRY_BYTES + key.len() + entry.value.len();
-        self.bytes -= bytes;
-        if layout::is_waiting_event(&key) {
-            self.waiting_bytes = self.waiting_bytes.saturating_sub(bytes);
-        }
+        self.bytes -= ENTRY_BYTES + key.len() + entry.value.len();
         if entry.status != Status::Saved {
             self.changes_bytes -= OPERATION_BYTES + key.len() + entry.value.len();
         }

@@ -104,11 +104,6 @@ impl Task {
         }
     }
 
-    /// The part of [`Self::state_bytes`] for events that wait for the watermark.
-    pub fn waiting_bytes(&self) -> usize {
-        self.store.waiting_bytes()
-    }
-
     /// An upper limit for the size of the next result of [`Self::take_changes`].
     pub fn changes_bytes(&self) -> usize {
         match self.store.changes_bytes() {

@@ -2,7 +2,7 @@
 //!
 //! A watermark `w` promises that no later event has a time before `w`. The value `i64::MIN` promises nothing.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +65,7 @@ impl Progress {
 pub struct Watermarks {
     idle_ms: i64,
     inputs: Vec<Progress>,
+    ended: BTreeSet<usize>,
     /// The highest watermark of any input, by store time. Keys and values both ascend.
     history: BTreeMap<i64, i64>,
     watermark_ms: i64,
@@ -73,7 +74,8 @@ pub struct Watermarks {
 impl Watermarks {
     /// Starts from a checkpoint, or from `Progress::default()` for each input and `i64::MIN`.
     pub fn new(idle_ms: i64, inputs: &[Progress], watermark_ms: i64) -> Self {
-        let mut new = Self { idle_ms, inputs: Vec::new(), history: BTreeMap::new(), watermark_ms };
+        let (ended, history) = Default::default();
+        let mut new = Self { idle_ms, inputs: Vec::new(), ended, history, watermark_ms };
         for (input, progress) in inputs.iter().enumerate() {
             new.update(input, *progress);
         }
@@ -104,6 +106,11 @@ impl Watermarks {
         }
     }
 
+    /// Records that an input has sent its last event. At least one other input must remain.
+    pub fn end(&mut self, input: usize) {
+        self.ended.insert(input);
+    }
+
     /// Computes the watermark, which never decreases. The cost is proportional to the number of inputs.
     pub fn advance(&mut self) -> i64 {
         self.watermark_ms = self.watermark_ms.max(self.of_inputs().min().unwrap_or(i64::MIN));
@@ -124,7 +131,10 @@ impl Watermarks {
             }
             input.watermark_ms.max(self.reached_at(silent_until))
         };
-        self.inputs.iter().map(of_input)
+        let inputs = self.inputs.iter().enumerate();
+        inputs.map(
+            move |(index, it)| if self.ended.contains(&index) { i64::MAX } else { of_input(it) },
+        )
     }
 
     fn reached_at(&self, stored_ms: i64) -> i64 {

@@ -151,7 +151,7 @@ impl Control {
         let targets: Vec<_> = draft.plan.targets().iter().map(|it| &it.target).collect();
         outcome.warnings.extend(self.store.bridge.target_warnings(&targets).await);
         outcome.warnings.extend(self.source_warning(&draft.plan));
-        outcome.warnings.extend(draft.plan.warnings());
+        outcome.warnings.extend_from_slice(draft.plan.warnings());
         let Some(before) = before else { return Ok(outcome) };
         let restarts = self.restarts(&before, &draft.plan, options)?;
         outcome.discards_positions = restarts;

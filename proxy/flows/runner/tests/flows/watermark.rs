@@ -84,7 +84,7 @@ async fn a_backlog_that_exceeds_the_state_limit_passes() {
     let proxy = Proxy::start(&cluster, "proxy");
     let steps =
         "steps: [window: {size: 1s, emit: 1h, fields: {events: count, text: {last: $.data.text}}}]";
-    let flow = proxy.create(&counting("300ms", &format!("stateBytesMax: 1048576\n{steps}"))).await;
+    let flow = proxy.create(&counting("300ms", &format!("stateBytesMax: 300000\n{steps}"))).await;
     assert_eq!(dead_of(&cluster, &proxy, &flow, 2500).await, 0);
 }
 

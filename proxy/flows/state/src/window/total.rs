@@ -26,11 +26,7 @@ impl Total<'_> {
         let entry = layout::head(context.key, TOTAL);
         let stored = context.store.get(&entry).map(Head::read).transpose()?;
         if stored.is_none() && sample.subtracts {
-            return Err(Error::Invalid(
-                "the old row of this change was never added to the total; reset the flow to a position that \
-                 includes the snapshot of the table"
-                    .to_owned(),
-            ));
+            return Err(Error::UnknownRow);
         }
         let mut head = stored.unwrap_or_else(|| Head::new(time_ms, ""));
         let (old_ms, last_ms) = (head.last_ms, head.last_ms.max(time_ms));

@@ -85,7 +85,7 @@ fn encode(kind: Kind, input: &Input) -> Vec<u8> {
         Kind::Join(within) => {
             let right = if input.closes && within.is_none() { Side::Deletion } else { Side::Right };
             let side = if input.is_left() { Side::Left } else { right };
-            return side.encode(&common::event(&id, &format!("{id:?}")), &input.stamp);
+            return side.encode(&common::event(&id, &format!("{id:?}")), &input.stamp, false);
         }
         _ => return payload::encode_event(&common::event(&id, &format!("{id:?}")), &input.stamp),
     };

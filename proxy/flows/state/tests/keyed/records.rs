@@ -47,7 +47,11 @@ fn start(name: &str) -> Task {
 fn join(task: &mut Task, key: &str, time_ms: i64, data: &str) -> Vec<Output> {
     let (side, mut outputs) =
         (if data.starts_with('-') { Side::Left } else { Side::Right }, Vec::new());
-    task.process(key.as_bytes(), &side.encode(&event("id", data), &stamp(time_ms)), &mut outputs);
+    task.process(
+        key.as_bytes(),
+        &side.encode(&event("id", data), &stamp(time_ms), false),
+        &mut outputs,
+    );
     outputs
 }
 

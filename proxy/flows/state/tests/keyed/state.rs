@@ -51,7 +51,7 @@ fn an_event_with_many_partners_meets_each_once_in_bounded_calls() {
     let (mut task, mut outputs) = (Task::join(origin(), Join { within }), Vec::new());
     let sides = [(Side::Right, 3000), (Side::Left, 2), (Side::Right, 5)];
     for (id, side) in sides.into_iter().flat_map(|(side, count)| vec![side; count]).enumerate() {
-        let payload = side.encode(&event(&id.to_string(), "1"), &stamp(0));
+        let payload = side.encode(&event(&id.to_string(), "1"), &stamp(0), false);
         task.process(b"1", &payload, &mut outputs);
     }
     assert!(outputs.len() < 100);
