@@ -15,7 +15,7 @@ interface Props {
   onClose: () => void;
 }
 
-type Change = Pick<Schema<"DeadLetterChange">, "count" | "warnings">;
+type Change = Pick<Schema<"DeadLetterChange">, "count" | "warnings"> & { failed?: number; late?: number };
 
 async function run({ consumer: { kind, name, bus, target }, verb, ids }: Props, dryRun?: boolean): Promise<Change> {
   if (kind === "group") {
@@ -23,8 +23,8 @@ async function run({ consumer: { kind, name, bus, target }, verb, ids }: Props, 
     return post(route, { path: { group: name }, query: { dryRun }, body: { ids } });
   }
   if (kind === "flow") {
-    const { redriven, losses } = await post("/v1/flows/{flow}/redrive", { path: { flow: name }, query: { dryRun } });
-    return { count: redriven, warnings: losses?.length ? [t.overwritesChanges] : [] };
+    const answer = await post("/v1/flows/{flow}/redrive", { path: { flow: name }, query: { dryRun } });
+    return { ...answer, count: answer.redriven, warnings: answer.losses?.length ? [t.overwritesChanges] : [] };
   }
   const { redriven } = await post("/v1/buses/{bus}/redrive", {
     path: { bus: bus ?? "" },
@@ -52,8 +52,10 @@ export function ChangeDialog(props: Props) {
       ))}
     </>
   );
-  const done = ({ count, warnings }: Change) => {
-    toast((purges ? t.purged : t.redriven)(count));
+  const done = ({ count, warnings, failed, late }: Change) => {
+    if (failed) toast(t.failedAgain(count, failed), { tone: "warn" });
+    else toast((purges ? t.purged : t.redriven)(count));
+    if (late) toast(t.stillLate(late), { tone: "warn" });
     for (const warning of warnings) toast(reportText(warning), { tone: "warn" });
     props.onDone();
   };

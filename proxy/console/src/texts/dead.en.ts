@@ -57,6 +57,10 @@ export default {
   },
   willRedrive: (count: number) => `Redrives ${format.plural(count, "dead letter")}.`,
   redriven: (count: number) => `Redrove ${format.plural(count, "dead letter")}.`,
+  failedAgain: (count: number, failed: number) =>
+    `Redrove ${format.plural(count, "dead letter")}, but ${format.count(failed)} failed again.`,
+  stillLate: (count: number) =>
+    `The watermark has passed ${format.plural(count, "event")}. To process late events, reset the flow to an earlier time.`,
   purge: "Discard",
   purgeAll: "Discard all",
   purgeChosen: (count: number) => `Discard ${count} selected`,

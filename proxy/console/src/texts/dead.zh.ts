@@ -58,6 +58,8 @@ export default {
   },
   willRedrive: (count) => `将重新投递 ${format.count(count)} 条死信。`,
   redriven: (count) => `已重新投递 ${format.count(count)} 条死信。`,
+  failedAgain: (count, failed) => `已重新投递 ${format.count(count)} 条死信，但有 ${format.count(failed)} 条再次失败。`,
+  stillLate: (count) => `水位线已越过 ${format.count(count)} 个事件。如需处理迟到事件，请将数据流重置到更早的时间。`,
   purge: "丢弃",
   purgeAll: "全部丢弃",
   purgeChosen: (count) => `丢弃所选的 ${count} 条`,
