@@ -10,8 +10,9 @@ import * as notations from "./notations";
 import { type Condition, conditionsOf, joinValues, OPERATORS, patternOf, takesValue } from "./pattern";
 import { t } from "./texts";
 
-const LANGUAGES = ["pattern", "cesql", "sql", "tags"] as const;
+const LANGUAGES = ["pattern", "expr", "cesql", "sql", "tags"] as const;
 const EXAMPLES = {
+  expr: "$.data.price * $.data.quantity > 100",
   cesql: "type LIKE 'order.%' AND subject = 'a'",
   sql: "region = 'north' AND priority > 5",
   tags: "paid || refunded",
@@ -25,6 +26,7 @@ export const unquoted = (pattern: Json | undefined) =>
 
 /** A filter in one line, or nothing if it matches every event. */
 export function filterSummary(filter: Json | undefined): string {
+  if (typeof filter === "string") return filter;
   const pattern = unquoted(get(filter, ["pattern"]));
   const rows = conditionsOf(pattern);
   const line = ({ path, operator, value }: Condition) => [path.slice(2), t.operators[operator], value].join(" ").trim();
@@ -32,9 +34,12 @@ export function filterSummary(filter: Json | undefined): string {
   return textOf(LANGUAGES.map((language) => get(filter, [language])).find((text) => text !== undefined));
 }
 
-/** Edits the members `pattern`, `cesql`, `sql` and `tags` of the current scope. */
-export function Filter({ hint }: { hint?: string }) {
-  const { value, set } = useValue();
+/** Edits the members `pattern`, `cesql`, `sql` and `tags` of the current scope. Only a flow also has `expr`. */
+export function Filter({ hint, inFlow }: { hint?: string; inFlow?: boolean }) {
+  const { value: stored, set } = useValue();
+  // A string is the short notation of `expr`. It is kept until the user changes it.
+  const isShort = typeof stored === "string";
+  const value = isShort ? { expr: stored } : stored;
   const fitsRows = get(value, ["dialect"]) !== "aws" && conditionsOf(unquoted(get(value, ["pattern"]))) !== undefined;
   const written = LANGUAGES.find((language) => get(value, [language]) !== undefined) ?? "pattern";
   const [mode, setMode] = useState<Mode>(written === "pattern" && fitsRows ? "conditions" : written);
@@ -42,7 +47,7 @@ export function Filter({ hint }: { hint?: string }) {
   const shelf = useRef<Partial<Record<string, Json>>>({}).current;
   const choose = (next: Mode) => {
     const [from, to] = [mode, next].map((one) => (one === "conditions" ? "pattern" : one)) as [Language, Language];
-    let filter = value;
+    let filter: Json | undefined = value;
     if (from !== to) {
       for (const key of from === "pattern" ? [from, "dialect"] : [from]) {
         shelf[key] = get(filter, [key]);
@@ -53,7 +58,9 @@ export function Filter({ hint }: { hint?: string }) {
     }
     setMode(next);
   };
-  const modes = (["conditions", ...LANGUAGES] as const).map((one) => [one, t.filterModes[one]] as const);
+  const modes = (["conditions", ...LANGUAGES] as const)
+    .filter((one) => inFlow || one !== "expr")
+    .map((one) => [one, t.filterModes[one]] as const);
   const isRows = mode === "conditions" && (fitsRows || get(value, ["pattern"]) instanceof Invalid);
   return (
     <>
@@ -84,9 +91,10 @@ export function Filter({ hint }: { hint?: string }) {
       ) : (
         <Text
           key={mode}
-          name={mode}
+          name={isShort ? [] : mode}
           label={t.expression}
-          notation={notations.plain}
+          notation={isShort ? { show: textOf, read: (expr) => ({ expr }) } : notations.plain}
+          empty={isShort ? {} : undefined}
           placeholder={EXAMPLES[mode]}
           hint={t.filterHints[mode]}
         />

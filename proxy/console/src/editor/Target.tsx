@@ -9,18 +9,7 @@ import { Scope, useValue } from "./draft";
 import { Edits } from "./Edits";
 import { Filter } from "./Filter";
 import { Choice, Code, Flag, literally, More, Pairs, Text } from "./inputs";
-import {
-  entries,
-  firstInvalid,
-  get,
-  Invalid,
-  isObject,
-  items,
-  type Json,
-  type JsonObject,
-  type Mistake,
-  textOf,
-} from "./json";
+import { entries, firstInvalid, get, isObject, items, type Json, type JsonObject, type Mistake, textOf } from "./json";
 import * as notations from "./notations";
 import { useBuses, useDestinations, useTopics } from "./suggestions";
 import { TypeChoice } from "./TypeChoice";
@@ -221,7 +210,7 @@ function TopicDetails({ notation }: Part) {
 
 function When() {
   const { value, set, error } = useValue("when");
-  const kind = value === undefined ? "always" : isObject(value) || value instanceof Invalid ? "matching" : "otherwise";
+  const kind = value === undefined ? "always" : value === "otherwise" ? "otherwise" : "matching";
   const values = { always: undefined, matching: {}, otherwise: "otherwise" };
   const options = (["always", "matching", "otherwise"] as const).map((one) => [one, t.whenKinds[one]] as const);
   return (
@@ -231,7 +220,7 @@ function When() {
       </Field>
       {kind === "matching" && (
         <Scope at={["when"]}>
-          <Filter />
+          <Filter inFlow />
         </Scope>
       )}
     </>

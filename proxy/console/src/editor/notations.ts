@@ -1,7 +1,7 @@
 // The ways in which the text of an input stands for a JSON value. An empty input is always an absent value.
 
 import { indentJson } from "../body/json";
-import { fromInput, Invalid, items, type Json, parse, Raw, stringify, textOf, toInput, tryParse } from "./json";
+import { fromInput, get, Invalid, items, type Json, parse, Raw, stringify, textOf, toInput, tryParse } from "./json";
 import { parameterOf, parameterText } from "./parameter";
 import { t } from "./texts";
 
@@ -45,6 +45,12 @@ export const json: Notation = {
       return new Invalid(t.notJson((error as Error).message));
     }
   },
+};
+
+/** The condition of a flow in one line: an SQL expression, or the JSON of another language. */
+export const condition: Notation = {
+  show: (value) => textOf(get(value, ["expr"]) ?? value),
+  read: (text) => (text.trim().startsWith("{") ? json.read(text) : text.trim() ? { expr: text } : undefined),
 };
 
 export const list: Notation = { show: (value) => items(value).map(textOf).join(", "), read: words };

@@ -196,6 +196,7 @@ function Steps({ draft, preview, onCall, ...choosing }: Parts & { onCall?: () =>
             <PassageResult
               {...choosing}
               isFunction={kind === "js" || kind === "state"}
+              isJoin={kind === "join"}
               source={preview.source}
               passage={{ input, output: result.events, dead }}
             />

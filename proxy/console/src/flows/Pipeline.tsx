@@ -80,7 +80,7 @@ function partsOf({ definition }: Flow): Part[] {
         isLocal ? topicLink(address) : `${address} `,
         when && (
           <span key="" class="muted">
-            {when === "otherwise" ? when : filterSummary(when)}
+            {filterSummary(when)}
           </span>
         ),
       ],

@@ -27,9 +27,10 @@ interface Props extends Choosing {
   isTarget?: boolean;
   /** Whether the step runs JavaScript. */
   isFunction?: boolean;
+  isJoin?: boolean;
 }
 
-export function PassageResult({ passage, source, requests, isTarget, isFunction, chosen, onChoose }: Props) {
+export function PassageResult({ passage, source, requests, isTarget, isFunction, isJoin, chosen, onChoose }: Props) {
   const { input, output, dead } = passage;
   if (input.length === 0 && output.length === 0)
     return <Hint>{source.length ? t.nothingArrives : shared.noSample}</Hint>;
@@ -64,7 +65,9 @@ export function PassageResult({ passage, source, requests, isTarget, isFunction,
           )
         }
       </Paged>
-      {fates?.[chosen] === "dropped" && <Hint>{(isTarget ? shared.notForTarget : t.dropped)(chosen + 1)}</Hint>}
+      {fates?.[chosen] === "dropped" && (
+        <Hint>{(isTarget ? shared.notForTarget : isJoin ? t.notJoined : t.dropped)(chosen + 1)}</Hint>
+      )}
       {fates?.[chosen] === "absent" && <Hint>{t.removedEarlier(chosen + 1)}</Hint>}
     </>
   );

@@ -34,7 +34,8 @@ export function mistakeOf(error: unknown): Mistake | undefined {
 
 /** The other kinds of steps have a default for every setting, or the server names the missing one. */
 const isEmpty = (step: Json) =>
-  ["filter", "map", "edits", "set"].some((kind) => ["{}", "[]"].includes(textOf(get(step, [kind]))));
+  ["filter", "map", "edits", "set"].some((kind) => ["{}", "[]"].includes(textOf(get(step, [kind])))) ||
+  ["left", "right"].some((side) => textOf(get(step, ["join", side, "when"])) === "{}");
 
 /** The first part of a draft that the user has not finished. The server need not be asked about it. */
 export function unfinished(definition: JsonObject): Mistake | undefined {

@@ -7,18 +7,18 @@ import { Scope, useTyped, useValue } from "../editor/draft";
 import { Edits } from "../editor/Edits";
 import { Filter } from "../editor/Filter";
 import { Choice, Code, Flag, literally, More, Pairs, Rows, Text, usePaths } from "../editor/inputs";
-import { entries, get, Invalid, isObject, type Json, type JsonObject, textOf } from "../editor/json";
-import { columns, escaped, expression, longExpression, number, plain } from "../editor/notations";
+import { entries, get, Invalid, isObject, type Json, type JsonObject, put, textOf } from "../editor/json";
+import { columns, condition, escaped, expression, longExpression, number, plain } from "../editor/notations";
 import { timeZones, useTopics } from "../editor/suggestions";
 import { t as shared } from "../editor/texts";
-import { Segments, Select, TextInput } from "../kit";
+import { Field, Segments, Select, TextInput } from "../kit";
 import type { StepKind } from "./templates";
 import { t } from "./texts";
 
 type Props = { failedLine?: number };
 
 const FORMS: Record<Exclude<StepKind, "edits">, (props: Props) => ComponentChildren> = {
-  filter: () => <Filter />,
+  filter: () => <Filter inFlow />,
   map: MapForm,
   js: ({ failedLine }) => (
     <Code language="javascript" label={t.function} unseenLabel hint={t.jsHint} failedLine={failedLine} />
@@ -32,6 +32,7 @@ const FORMS: Record<Exclude<StepKind, "edits">, (props: Props) => ComponentChild
   call: CallForm,
   dedupe: DedupeForm,
   window: WindowForm,
+  join: JoinForm,
   state: StateForm,
 };
 
@@ -47,6 +48,9 @@ export function StepForm({ kind, failedLine }: Props & { kind: StepKind | undefi
 }
 
 const choices = <K extends string>(labels: Record<K, string>) => Object.entries(labels) as [K, string][];
+
+/** The value of an empty input whose absence would silently select another kind of window or join. */
+const required = (label: string) => new Invalid(shared.needsValue(label), true);
 
 function MapForm() {
   const { value } = useValue();
@@ -191,15 +195,76 @@ function StateForm({ failedLine }: Props) {
   );
 }
 
+const JOINS = { table: undefined, period: "15m", range: { before: "0s", after: "15m" } };
+
+function JoinForm() {
+  const { value, set } = useValue();
+  const within = get(value, ["within"]);
+  const kind = within === undefined ? "table" : isObject(within) ? "range" : "period";
+  const choose = (next: keyof typeof JOINS) => {
+    if (next !== kind) set(put(put(value, ["right", "changes"], undefined), ["within"], JOINS[next]));
+  };
+  return (
+    <>
+      <Segments label={t.joinKind} value={kind} options={choices(t.joinKinds)} onChange={choose} />
+      <p class="small muted">{kind === "table" ? t.tableHint : t.streamHint}</p>
+      {kind === "period" && <Text name="within" label={t.within} empty={required(t.within)} hint={t.durationHint} />}
+      {kind === "range" && (
+        <div class="fields">
+          <Text name={["within", "before"]} label={t.withinBefore} placeholder="0s" />
+          <Text name={["within", "after"]} label={t.withinAfter} placeholder="0s" />
+        </div>
+      )}
+      <JoinSide side="left" />
+      <JoinSide side="right">
+        {(kind === "table" || get(value, ["right", "changes"]) !== undefined) && (
+          <Flag name="changes" label={t.areChanges} hint={t.tableChangesHint} />
+        )}
+      </JoinSide>
+      <Enrichment />
+    </>
+  );
+}
+
+function JoinSide({ side, children }: { side: "left" | "right"; children?: ComponentChildren }) {
+  const when = useValue([side, "when"]);
+  const hasFilter = side === "left" || when.value !== undefined;
+  return (
+    <fieldset class="stack join-side">
+      <legend>{t.sides[side]}</legend>
+      <Scope at={[side]}>
+        {side === "right" && (
+          <Field label={t.rightMessages}>
+            <Select
+              value={hasFilter ? "matching" : "others"}
+              options={choices(t.rightKinds)}
+              onChange={(next) => when.set(next === "matching" ? {} : undefined)}
+            />
+          </Field>
+        )}
+        {hasFilter && (
+          <Scope at={["when"]}>
+            <Filter inFlow />
+          </Scope>
+        )}
+        <Text name="key" label={t.key} paths notation={expression} />
+        {children}
+      </Scope>
+    </fieldset>
+  );
+}
+
 const WINDOWS = {
   tumbling: { size: "1m" },
   sliding: { size: "5m", every: "1m" },
   session: { gap: "30s" },
   count: { count: 100 },
   until: { until: {}, gap: "1h" },
+  total: {},
 };
 type WindowKind = keyof typeof WINDOWS;
-const LIMITS = ["size", "every", "gap", "count", "until"];
+const LIMITS = ["size", "every", "gap", "count", "until", "ttl", "changes"];
+const ALIGNED = ["tumbling", "sliding"];
 
 function windowKind(window: Json | undefined): WindowKind {
   const has = (key: string) => get(window, [key]) !== undefined;
@@ -211,7 +276,9 @@ function windowKind(window: Json | undefined): WindowKind {
         ? "session"
         : has("every")
           ? "sliding"
-          : "tumbling";
+          : has("size")
+            ? "tumbling"
+            : "total";
 }
 
 function WindowForm() {
@@ -222,7 +289,7 @@ function WindowForm() {
     set({ ...Object.fromEntries(entries(value).filter(([key]) => !keys.includes(key))), ...members });
   const chooseKind = (next: WindowKind) => {
     if (next === kind) return;
-    replace([...LIMITS, "timeZone"], WINDOWS[next]);
+    replace(ALIGNED.includes(next) ? LIMITS : [...LIMITS, "timeZone", "offset"], WINDOWS[next]);
     setKind(next);
   };
   const chooseResult = (next: string) => {
@@ -231,57 +298,86 @@ function WindowForm() {
     replace(["fields", "columns", "select"], isSql ? { fields: { count: "count" } } : sql);
     setSql(!isSql);
   };
-  const isAligned = kind === "tumbling" || kind === "sliding";
+  const [isAligned, isTotal] = [ALIGNED.includes(kind), kind === "total"];
+  const isSession = !isAligned && !isTotal;
   return (
     <>
       <Segments label={t.windowKind} value={kind} options={choices(t.windowKinds)} onChange={chooseKind} />
       <div class="fields">
         <Text name="key" label={t.groupBy} paths notation={expression} placeholder={t.allTogether} />
-        {kind === "count" && <Text name="count" label={t.windowCount} notation={number} />}
-        {!isAligned && <Text name="gap" label={t.gap} hint={t.durationHint} />}
-        <Text name="size" label={isAligned ? t.size : t.sizeMax} hint={t.durationHint} />
+        {kind === "count" && (
+          <Text name="count" label={t.windowCount} notation={number} empty={required(t.windowCount)} />
+        )}
+        {isSession && (
+          <Text name="gap" label={t.gap} empty={kind === "count" ? undefined : required(t.gap)} hint={t.durationHint} />
+        )}
+        {isSession && <Text name="size" label={t.sizeMax} hint={t.durationHint} />}
+        {isAligned && <Text name="size" label={t.size} empty={required(t.size)} hint={t.sizeHint} />}
+        {isTotal && <Text name="ttl" label={t.ttl} placeholder={shared.unlimited} hint={t.durationHint} />}
+        {isTotal && <Text name="emit" label={t.totalEmit} placeholder={t.eachMessage} />}
         {kind === "sliding" && <Text name="every" label={t.every} />}
       </div>
+      {isTotal && <Flag name="changes" label={t.areChanges} hint={t.totalChangesHint} />}
       {kind === "until" && (
         <Scope at={["until"]}>
-          <Filter hint={t.untilHint} />
+          <Filter inFlow hint={t.untilHint} />
         </Scope>
       )}
-      <Segments
-        label={t.windowResult}
-        value={isSql ? "sql" : "aggregates"}
-        options={choices(t.windowResults)}
-        onChange={chooseResult}
-      />
+      {(!isTotal || isSql) && (
+        <Segments
+          label={t.windowResult}
+          value={isSql ? "sql" : "aggregates"}
+          options={choices(t.windowResults)}
+          onChange={chooseResult}
+        />
+      )}
       {isSql ? <Pairs name="columns" label={t.sqlColumns} /> : <Aggregates />}
       {isSql && <Code name="select" language="text" label={t.query} hint={t.queryHint} />}
-      <More names={["emit", "timeZone"]}>
-        <div class="fields">
-          <Text name="emit" label={t.emit} placeholder="10s" />
-          {isAligned && <Text name="timeZone" label={shared.timeZone} placeholder="UTC" suggestions={timeZones()} />}
-        </div>
-      </More>
+      {!isTotal && (
+        <More names={["emit", "timeZone", "offset"]}>
+          <div class="fields">
+            <Text name="emit" label={t.emit} placeholder="10s" />
+            {isAligned && <Text name="timeZone" label={shared.timeZone} placeholder="UTC" suggestions={timeZones()} />}
+            {isAligned && <Text name="offset" label={t.offset} placeholder="0s" hint={t.offsetHint} />}
+          </div>
+        </More>
+      )}
     </>
   );
 }
 
-type Aggregate = { name: string; kind: string; of: string };
+/** `saved` is the member from which the row was made. Its parts are kept unless the user changes their text. */
+type Aggregate = { name: string; kind: string; of: string; p: string; when: string; saved?: Json };
+
+function aggregateRow([name, saved]: [string, Json]): Aggregate {
+  const [kind = "count", of] = entries(saved).find(([key]) => key !== "when" && key !== "p") ?? [];
+  const [p, when = ""] = [get(saved, ["p"]), get(saved, ["when"])];
+  const countsEvents = of === undefined || (kind === "count" && of === "*");
+  return { name, kind, of: countsEvents ? "" : expression.show(of), p: textOf(p), when: condition.show(when), saved };
+}
+
+function aggregateOf(row: Aggregate): Json {
+  const { name, kind, of, p, saved = null } = row;
+  const before = aggregateRow([name, saved]);
+  if (saved && (["kind", "of", "p", "when"] as const).every((part) => row[part] === before[part])) return saved;
+  const when = row.when === before.when ? get(saved, ["when"]) : condition.read(row.when);
+  if (kind === "count" && !of && when === undefined) return "count";
+  const percent = p ? number.read(p) : required(t.percent);
+  return { [kind]: of ? expression.read(of) : "*", p: kind === "percentile" ? percent : undefined, when };
+}
 
 function Aggregates() {
   const bound = useValue("fields");
   const paths = usePaths();
-  const show = (fields: Json | undefined) =>
-    entries(fields).map(([name, value]) => {
-      const [kind = "count", of] = entries(value)[0] ?? [];
-      return { name, kind, of: of === undefined ? "" : expression.show(of) };
-    });
+  const show = (fields: Json | undefined) => entries(fields).map(aggregateRow);
   const read = (rows: Aggregate[]) => {
     const fields = new Map<string, Json>();
-    for (const { name, kind, of } of rows.filter((row) => row.name || row.of)) {
+    for (const row of rows.filter((row) => row.name || row.of || row.when)) {
+      const { name, kind, of } = row;
       if (fields.has(name)) return new Invalid(shared.twice(name));
       if (!name) return new Invalid(shared.needsName, true);
       if (!of && kind !== "count") return new Invalid(shared.needsValue(name), true);
-      fields.set(name, of ? { [kind]: expression.read(of) } : "count");
+      fields.set(name, aggregateOf(row));
     }
     return Object.fromEntries(fields);
   };
@@ -291,9 +387,10 @@ function Aggregates() {
       label={t.windowResults.aggregates}
       class="aggregate"
       rows={rows}
-      blank={{ name: "", kind: "sum", of: "" }}
+      blank={{ name: "", kind: "sum", of: "", p: "", when: "" }}
       onChange={setRows}
       error={bound.error}
+      hint={t.aggregatesHint}
       cells={(row, change, number) => (
         <>
           <TextInput
@@ -307,7 +404,7 @@ function Aggregates() {
             label={shared.ofRow(t.aggregate, number)}
             options={choices(t.aggregates)}
             value={row.kind}
-            onChange={(kind) => change({ ...row, kind })}
+            onChange={(kind) => change({ ...row, kind, p: row.p || (kind === "percentile" ? "95" : "") })}
           />
           <TextInput
             mono
@@ -317,6 +414,26 @@ function Aggregates() {
             value={row.of}
             onChange={(of) => change({ ...row, of })}
           />
+          {number <= rows.length && (
+            <div class="aggregate-options">
+              {row.kind === "percentile" && (
+                <TextInput
+                  mono
+                  label={shared.ofRow(t.percent, number)}
+                  placeholder={t.percent}
+                  value={row.p}
+                  onChange={(p) => change({ ...row, p })}
+                />
+              )}
+              <TextInput
+                mono
+                label={shared.ofRow(t.aggregateWhen, number)}
+                placeholder={t.aggregateWhen}
+                value={row.when}
+                onChange={(when) => change({ ...row, when })}
+              />
+            </div>
+          )}
         </>
       )}
     />

@@ -8,6 +8,7 @@ import {
   Filter,
   Globe,
   type LucideIcon,
+  Merge,
   PencilLine,
   Scissors,
   Shuffle,
@@ -71,6 +72,10 @@ export const TEMPLATES = {
   call: { icon: Globe, make: () => ({ into: "$.data.response" }) },
   dedupe: { icon: CopyMinus, make: (fields) => ({ key: idOf(fields), ttl: "1h" }) },
   window: { icon: Sigma, make: window },
+  join: {
+    icon: Merge,
+    make: (fields) => ({ left: { when: {}, key: idOf(fields) }, right: { key: idOf(fields) }, into: "$.data.joined" }),
+  },
   state: { icon: Timer, make: (fields) => ({ key: idOf(fields) ?? "$.source", js: STATE_SCRIPT }) },
 } satisfies Record<string, Template>;
 
@@ -85,4 +90,4 @@ export function kindOf(step: Json | undefined): StepKind | undefined {
     .find((key): key is StepKind => Object.hasOwn(TEMPLATES, key));
 }
 
-export const isStateful = (step: Json) => ["dedupe", "window", "state"].includes(kindOf(step) ?? "");
+export const isStateful = (step: Json) => ["dedupe", "window", "join", "state"].includes(kindOf(step) ?? "");

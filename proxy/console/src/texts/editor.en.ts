@@ -62,11 +62,13 @@ export default {
   filterModes: {
     conditions: "Conditions",
     pattern: "Pattern",
+    expr: "SQL expression",
     cesql: "CloudEvents SQL",
     sql: "SQL92",
     tags: "Tags",
   },
   filterHints: {
+    expr: "The syntax is that of SQLite, with paths in the place of columns.",
     cesql: "The expression sees the attributes of the event, but not its data.",
     sql: "The expression sees the properties and attributes, but not the body.",
     tags: "The expression is compared with the type of an event, or with the tag of a message.",

@@ -63,11 +63,13 @@ export default {
   filterModes: {
     conditions: "条件",
     pattern: "模式",
+    expr: "SQL 表达式",
     cesql: "CloudEvents SQL",
     sql: "SQL92",
     tags: "标签",
   },
   filterHints: {
+    expr: "语法与 SQLite 相同，用路径代替列名。",
     cesql: "表达式可以使用事件的属性，但不能使用事件数据。",
     sql: "表达式可以使用消息属性和事件属性，但不能使用消息体。",
     tags: "表达式与事件类型或消息标签比较。",

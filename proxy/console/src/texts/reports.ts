@@ -15,6 +15,14 @@ const zh: Patterns = [
   [/^The rule's schedule generated this event\.$/, "此事件由规则的定时计划生成。"],
   [/^The rule has only a schedule and does not match published events\.$/, "此规则只有定时计划，不匹配发布的事件。"],
 
+  [
+    /^the table of step (\d+) lacks the rows .*$/,
+    "步骤 $1 的表缺少数据流起始位置之前存储的行；请在来源中设置 start: earliest",
+  ],
+  [
+    /^step (\d+) has timers but no `order`, .*$/,
+    "步骤 $1 有定时器但未设置 order，处理堆积时事件会乱序，定时器可能误触发；请设置 order: time，或设置 order: arrival 以保持现状",
+  ],
   [/^the state of the flow `(.*)` \((\d+) bytes\)$/, "数据流 $1 的状态（$2 字节）"],
   [/^(\d+) dead letters of the flow `(.*)`$/, "数据流 $2 的 $1 条死信"],
   [/^any dead letters of the flow `(.*)`$/, "数据流 $1 可能存在的死信"],
