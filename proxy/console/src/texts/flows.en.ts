@@ -301,7 +301,8 @@ export default {
   aggregate: "Aggregate",
   percent: "Percent",
   aggregateWhen: "Only if",
-  aggregatesHint: 'A condition is an SQL expression, such as $.data.total > 100, or JSON, such as {"tags": "paid"}.',
+  aggregatesHint:
+    'The line below an aggregate is its condition: an SQL expression, such as $.data.total > 100, or JSON, such as {"tags": "paid"}.',
   allEvents: "All messages",
   aggregates: {
     count: "Count",

@@ -296,7 +296,8 @@ export default {
   aggregate: "聚合函数",
   percent: "百分位",
   aggregateWhen: "仅当",
-  aggregatesHint: '条件可以是 SQL 表达式，如 $.data.total > 100；也可以是 JSON，如 {"tags": "paid"}。',
+  aggregatesHint:
+    '每个聚合的下一行是它的条件：可以是 SQL 表达式，如 $.data.total > 100；也可以是 JSON，如 {"tags": "paid"}。',
   allEvents: "所有消息",
   aggregates: {
     count: "计数",
