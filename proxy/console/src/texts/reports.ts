@@ -47,6 +47,12 @@ const zh: Patterns = [
   [/^lookup topic `(.*)`$/, "查表主题 $1"],
   [/^output to topics and buses of this cluster is stored exactly once$/, "写入本集群主题和事件总线的输出恰好存储一次"],
   [/^(\d+) queues can be read$/, "可以读取 $1 个队列"],
+  [/^steps$/, "步骤"],
+  [/^state$/, "状态"],
+  [
+    /^up to about (\d+) MiB for .* rate of ([\d.]+) messages a second; the limit in each proxy is (\d+) MiB$/,
+    "按来源最近每秒 $2 条消息的速率，去重和关联最多约需 $1 MiB；每个 Proxy 的上限为 $3 MiB",
+  ],
   [/^(?:the bus )?exists$/, "存在"],
   [/^the topic is compacted$/, "此主题是压缩主题"],
   [/^the topic has (\d+) writable queues$/, "此主题有 $1 个可写队列"],
