@@ -256,3 +256,28 @@ test("an edit keeps what the form does not show, and asks before it discards sta
   await tab.see("The flow kept has been deleted.");
   await assert.rejects(cluster.cli(["flow", "show", "kept"]));
 });
+
+test("a join is created in the form, and shows its table", async (t) => {
+  await cluster.cli(["topic", "create", "shop", "--queues", "1"]);
+  await cluster.cli(["pub", "shop"], '{"id": 7, "name": "Mei"}\n');
+  await cluster.cli(["pub", "shop"], '{"id": 1, "customer": 7, "total": 19.90}\n');
+  const tab = await open(t, cluster, "#/flows/new?topic=shop");
+  await tab.see("The 2 newest messages");
+  await tab.page.getByLabel("Begin with").selectOption("earliest");
+  await tab.click("Join");
+  await tab.click("SQL expression");
+  await tab.fill("Expression", "$.data.total > 0");
+  await tab.page.getByRole("group", { name: "Left side" }).getByLabel("Key", { exact: true }).fill("$.data.customer");
+  await shows(tab, "1. Join", "Mei");
+  await tab.fill("Target topic", "shop-joined");
+  await tab.audit("flow-editor-join");
+  await tab.click("Create flow");
+  await tab.see("The flow shop-joined has been created.");
+  assert.deepEqual((await cluster.api("GET", "/v1/flows/shop-joined")).definition.steps[0].join, {
+    left: { when: { expr: "$.data.total > 0" }, key: "$.data.customer" },
+    right: { key: "$.data.id" },
+    into: "$.data.joined",
+  });
+  await tab.click("Stored state");
+  await tab.see("Mei");
+});
