@@ -11,6 +11,8 @@ use futures_util::stream::{self, BoxStream, FuturesUnordered, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
 use remoting::clock;
 use tokio::sync::watch;
+use tokio::task::JoinError;
+use tokio_util::task::AbortOnDropHandle;
 use worker::offsets;
 
 use crate::ahead;
@@ -113,11 +115,11 @@ impl<'t> Feed<'t> {
     pub(crate) fn follow(&mut self, outcome: Outcome) -> Option<Batch> {
         (self.has_more, self.wake_ms) = (outcome.has_more, outcome.wake_ms);
         if let Some(queues) = outcome.probe {
-            self.probes.push(probe(self.task.instance.clone(), queues).boxed());
+            self.probes.push(spawn(probe(self.task.instance.clone(), queues)));
         }
         if let Some(watermark_ms) = outcome.census {
             let (rounds, instance) = (self.rounds.clone(), self.task.instance.clone());
-            self.census.push(async move { (rounds.take(&instance).await, watermark_ms) }.boxed());
+            self.census.push(spawn(async move { (rounds.take(&instance).await, watermark_ms) }));
         }
         self.ahead.send_if_modified(|known| std::mem::replace(known, outcome.ahead) != *known);
         let batch = outcome.batch?;
@@ -270,6 +272,21 @@ async fn next_chunks(partition: &mut Option<Partition>) -> Vec<connector::Chunk>
         Some(partition) => partition.next().await,
         None => Vec::new(),
     }
+}
+
+/// Runs requests that other tasks share, and that must therefore continue while this task is busy.
+fn spawn<T: Send + 'static>(
+    requests: impl Future<Output = T> + Send + 'static,
+) -> BoxFuture<'static, T> {
+    let running = AbortOnDropHandle::new(tokio::spawn(requests));
+    Box::pin(async move {
+        match running.await.map_err(JoinError::try_into_panic) {
+            Ok(answer) => answer,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The proxy is shutting down.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    })
 }
 
 /// Holds a pull back while its input is ahead of the others.
