@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use backend::Failed;
 use connector::{CompiledTarget, Delivery, SinkError, TopicMessage};
 use events::event::Event;
 use events::event::message::{PARTITION_KEY, PLAIN};
@@ -11,8 +10,10 @@ use flow::api::{Counts, Failure};
 use flow::{Cause, Dead, Output};
 use protocol::properties::{self, name};
 use remoting::clock;
+use tokio::runtime::Handle;
 
 use crate::checkpoint::Newest;
+use crate::compacted::CompactedTopics;
 use crate::draft::{self, Choice, Destination, Draft, Origin};
 use crate::host::{Flow, is_inside};
 use crate::shared::{Instance, is_built_in};
@@ -26,6 +27,7 @@ pub(crate) struct Emitter {
     targets: Vec<Option<CompiledTarget>>,
     /// Events without a key keep their order among those with the same number.
     spread: u32,
+    compacted: CompactedTopics,
     drafts: Vec<Draft>,
     pub(crate) shuffle: shuffle::Writer,
     pub(crate) counts: Counts,
@@ -59,6 +61,7 @@ impl Emitter {
         instance: Arc<Instance>,
         spread: u32,
         mut tally: Tally,
+        runtime: Handle,
     ) -> worker::Result<Self> {
         let plan = &instance.flow.plan;
         let targets = plan.targets().iter().enumerate().map(|(index, target)| {
@@ -68,6 +71,7 @@ impl Emitter {
         tally.fit(plan);
         let shuffle = shuffle::Writer::new(plan.options().partitions);
         Ok(Self {
+            compacted: CompactedTopics::new(instance.shared.brokers.clone(), runtime),
             instance,
             targets,
             spread,
@@ -327,7 +331,7 @@ impl Emitter {
             .attribute(if event.kind == flow_state::TOTAL_TYPE { PARTITION_KEY } else { "keys" })
             .filter(|_| event.kind != PLAIN && !target.target.config.contains_key("keys"));
         if (is_deletion || lost_key.is_some())
-            && Box::pin(self.is_compacted(&message.topic)).await?
+            && Box::pin(self.compacted.contains(&message.topic)).await?
         {
             if let Some(key) = lost_key {
                 properties::set(&mut message.entry.properties, name::KEYS, key.as_bytes());
@@ -348,21 +352,6 @@ impl Emitter {
             Err(error) if error.is_retryable => Err(error.message.into()),
             // The topic of a value can depend on its data.
             Err(_) => Ok(false),
-        }
-    }
-
-    /// A missing topic may yet be created as a compacted one, unless the flow creates it.
-    async fn is_compacted(&self, topic: &str) -> Result<bool, SinkError> {
-        let brokers = &self.instance.shared.brokers;
-        let unavailable = |failed: Failed| SinkError::retryable(failed.to_string());
-        match brokers.backend.topic(topic).await.map_err(unavailable)? {
-            Some(config) => {
-                Ok(config.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION"))
-            }
-            None if brokers.creates_topics().await.map_err(unavailable)? => Ok(false),
-            None => {
-                Err(SinkError::retryable(format!("the topic `{topic}` does not exist; create it")))
-            }
         }
     }
 

@@ -10,6 +10,7 @@ mod census;
 mod check;
 mod checkpoint;
 mod clocks;
+mod compacted;
 mod dead_letters;
 mod delivery;
 mod draft;

@@ -18,7 +18,7 @@ use crate::shared::Shared;
 #[derive(Debug)]
 pub(crate) struct Services {
     shared: Arc<Shared>,
-    runtime: Handle,
+    pub(crate) runtime: Handle,
     meter: Arc<TaskMeter>,
     tables: RefCell<HashMap<String, Arc<Table>>>,
     /// A lookup must see the values that were stored before this moment.

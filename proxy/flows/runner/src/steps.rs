@@ -147,7 +147,12 @@ impl Steps {
             chunks_done: 0,
             batch_bytes: BATCH_BYTES.min(spec.lead(instance.state_bytes_max()).bytes_max as usize),
             is_mixed: false,
-            emitter: Emitter::new(instance.clone(), queue.id.unsigned_abs(), work.tally.clone())?,
+            emitter: Emitter::new(
+                instance.clone(),
+                queue.id.unsigned_abs(),
+                work.tally.clone(),
+                services.runtime.clone(),
+            )?,
             reporter: reporter.map(|name| Reporter { name, last: None, sent_ms: 0 }),
             instance,
             meter,
