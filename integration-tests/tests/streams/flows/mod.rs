@@ -6,6 +6,7 @@ mod control;
 mod examples;
 mod failures;
 mod files;
+mod nexmark;
 mod proxies;
 mod shell;
 mod stock;
