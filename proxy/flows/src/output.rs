@@ -23,7 +23,6 @@ pub enum Input<'a> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "a box would cost an allocation for each event")]
 pub enum Output {
     /// An event for the target with this index.
     Target {

@@ -228,22 +228,15 @@ impl Stage {
                     self.plan.steps()[index].apply(&event, scratch, &mut run.budget, services);
                 applied.await.map_err(error)
             };
-            let outcome = match outcome {
-                Ok(Outcome::Unmatched(mut results)) => {
-                    run.is_unmatched = true;
-                    results.push(event.clone());
-                    Ok(Outcome::Split(results))
-                }
-                other => other,
-            };
+            run.is_unmatched |= matches!(outcome, Ok(Outcome::Unmatched(_)));
             match outcome {
                 Ok(Outcome::Keep) => next = Some((index + 1, event)),
-                Ok(Outcome::Drop | Outcome::Unmatched(_)) => {}
+                Ok(Outcome::Drop) => {}
                 Ok(Outcome::Replace(result)) => {
                     original.get_or_insert(event);
                     next = Some((index + 1, result));
                 }
-                Ok(Outcome::Split(mut results)) => {
+                Ok(Outcome::Split(mut results) | Outcome::Unmatched(mut results)) => {
                     original.get_or_insert(event);
                     has_siblings |= results.len() > 1;
                     pending.extend(

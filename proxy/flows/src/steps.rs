@@ -73,7 +73,7 @@ pub(crate) enum Outcome {
     Drop,
     Replace(Event),
     Split(Vec<Event>),
-    /// The event is a deletion that the step has not passed. It follows these results, for compacted topics only.
+    /// Like `Split`. The last event is a deletion that the step has not passed, which is only for compacted topics.
     Unmatched(Vec<Event>),
 }
 
@@ -128,7 +128,7 @@ impl Step {
         Ok(match &self.action {
             Action::Filter(condition) if condition.matches(&View::new(event))? => Outcome::Keep,
             Action::Filter(condition) if condition.may_have_matched(&View::new(event))? => {
-                Outcome::Unmatched(Vec::new())
+                Outcome::Unmatched(vec![event.clone()])
             }
             Action::Filter(_) => Outcome::Drop,
             Action::Edits(edits) => Outcome::Replace(edits.apply(event)?),
@@ -139,7 +139,10 @@ impl Step {
                 let is_empty = |it: &Event| it.data.as_deref() == Some(b"{}");
                 match call_function(function, event, budget) {
                     Ok(results) if results.iter().any(data::is_deletion) => Outcome::Split(results),
-                    Ok(results) if !results.iter().any(is_empty) => Outcome::Unmatched(results),
+                    Ok(mut results) if !results.iter().any(is_empty) => {
+                        results.push(event.clone());
+                        Outcome::Unmatched(results)
+                    }
                     _ => Outcome::Keep,
                 }
             }

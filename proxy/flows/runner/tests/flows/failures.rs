@@ -95,12 +95,12 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
 
     let inserted = "{parse: json}, {set: {subject: a}}, {split: $.data.all}";
     let flow = proxy.change(&flow, &definition(inserted, "number"));
-    proxy.runner.redrive(&flow).await.unwrap().redriven;
+    proxy.runner.redrive(&flow).await.unwrap();
     let (letters, _) = proxy.runner.dead_letters(&flow, 10).await.unwrap();
     assert!(letters[0].failure.reason.starts_with("not redriven"), "{letters:?}");
 
     let flow = proxy.change(&flow, &definition("{split: $.data.all}", "number"));
-    proxy.runner.redrive(&flow).await.unwrap().redriven;
+    proxy.runner.redrive(&flow).await.unwrap();
     assert_eq!(cluster.read("out").await, [json!({"n": 2}), json!({"n": 1.5})]);
 }
 

@@ -80,7 +80,7 @@ fn the_watermark_never_decreases() {
 
 #[test]
 fn a_queue_waits_while_too_many_of_its_bytes_are_ahead() {
-    let mut lead = Lead::default();
+    let mut lead = Lead::new(u64::MAX, 1);
     lead.sent(2000, LEAD_BYTES_MAX);
     assert!(!lead.must_wait(100));
     lead.sent(3000, 1);
