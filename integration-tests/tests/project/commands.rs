@@ -37,7 +37,7 @@ const NOT_RUN: [(&str, &str); 13] = [
 ];
 
 /// What a page takes for granted, made before its first command.
-const GIVEN: [(&str, &str); 8] = [
+const GIVEN: [(&str, &str); 9] = [
     ("backup.md", "ferromq pub orders paid"),
     ("binary-formats.md", r"printf '\010\007\022\004Lyon' | ferromq pub orders -t paid"),
     (
@@ -45,6 +45,11 @@ const GIVEN: [(&str, &str); 8] = [
         r#"ferromq pub orders -t paid '{"coupon": "spring"}'
         ferromq bus create shop
         echo '{"services": [{"name": "billing", "owner": "finance"}]}' | ferromq apply -f -"#,
+    ),
+    (
+        "flow-windows.md",
+        "ferromq topic create customer-totals --attribute cleanup.policy=COMPACTION
+        ferromq pub customer-totals --key ada 7",
     ),
     ("timers.md", "ferromq pub reminders --key order-7 --delay 30m pay"),
     ("command-line.md", "echo 'GET /' > access.log"),

@@ -5,7 +5,7 @@ mod cache;
 mod call;
 mod conversion;
 mod edits;
-mod enrichment;
+pub(crate) mod enrichment;
 mod lookup;
 mod parse;
 mod split;
@@ -15,7 +15,6 @@ use flow_js::{Function, Kind, Limits, Script};
 use json::node::Value;
 
 pub(crate) use edits::Edits;
-pub(crate) use enrichment::{Enrichment, Fetched};
 
 use crate::budget::Budget;
 use crate::condition::Gate;

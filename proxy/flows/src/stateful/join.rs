@@ -17,7 +17,7 @@ use crate::field::{Checked, Field};
 use crate::operator::{Facts, Operator, Retention, Selection, StatefulStep};
 use crate::output::{Output, Outputs};
 use crate::path::{Found, View};
-use crate::steps::Enrichment;
+use crate::steps::enrichment::Enrichment;
 
 /// The state of a stored event besides its data: its attributes, and two entries.
 const EVENT_OVERHEAD_BYTES: u64 = 450;

@@ -8,7 +8,7 @@ use super::inputs::Inputs;
 use crate::error::Failure;
 use crate::operator::{Emitted, Operator};
 use crate::output::Cause;
-use crate::steps::{Enrichment, Fetched};
+use crate::steps::enrichment::{Enrichment, Fetched};
 use crate::time;
 
 /// The attributes of a dead letter whose original attributes did not travel through the shuffle.
