@@ -115,7 +115,8 @@ pub(crate) async fn catch_up(
     Ok(queues)
 }
 
-/// Applies the messages of a queue up to `end`, or for ever. Several readers of one queue can run at the same time.
+/// Applies the messages of a queue before offset `end`. Without `end`, it follows the queue indefinitely. Concurrent calls
+/// for the same queue are safe.
 async fn read(
     cluster: &Cluster,
     queue: &Queue,

@@ -54,7 +54,7 @@ struct World {
     stage: Stage,
     /// The start of the census in progress, and from then on the ends of the writer's queues.
     census: Option<(i64, Option<Vec<usize>>)>,
-    /// The number of the stateful stage that `Keyed` is told. A later one takes no census.
+    /// The stage number passed to `Keyed::new`. Only stage 1 requests a census.
     stage_number: usize,
     /// The events of each window that were sent and not counted.
     missing: BTreeMap<i64, i64>,
