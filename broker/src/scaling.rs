@@ -52,7 +52,7 @@ pub fn change(context: &Context<'_>) -> Outcome {
         topics::check_config(&config).map_err(invalid)?;
         let topic = &config.topic_name;
         let is_plain = broker.state.topics.made(topic).is_some_and(|it| !it.is_compacted);
-        if is_plain || !topics::is_compacted(&config) || name::is_system_topic(topic) {
+        if is_plain || !config.is_compacted() || name::is_system_topic(topic) {
             return Err(invalid(format_args!("the topic `{topic}` is not a compacted topic")));
         }
         events.push(Event::Topic(config));

@@ -53,6 +53,12 @@ pub fn reserved_ms(attributes: &BTreeMap<String, String>) -> Option<i64> {
     (hours >= 0).then(|| hours.saturating_mul(3_600_000))
 }
 
+/// Whether a topic with these attributes keeps only the last message of each key. The names may have the sign of a request.
+pub fn is_compacted(attributes: &BTreeMap<String, String>) -> bool {
+    let policy = attributes.get(CLEANUP_POLICY).or_else(|| attributes.get("+cleanup.policy"));
+    policy.is_some_and(|policy| policy == "COMPACTION")
+}
+
 /// Attributes of topics.
 pub static TOPIC: [Attribute; 6] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use protocol::attributes::CLEANUP_POLICY;
 use protocol::body::{CreateTopicListRequestBody, TopicConfig};
 use protocol::frame::Command;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
@@ -37,10 +36,8 @@ pub fn precheck_deletions(broker: &Arc<Broker>, request: &Command<'_>) -> Option
 
 fn creation(broker: &Arc<Broker>, wanted: Vec<TopicConfig>) -> Option<Check> {
     let mut new = NewTopics::default();
-    let policy = format!("+{CLEANUP_POLICY}");
     for config in wanted.iter().filter(|it| broker.state.topics.made(&it.topic_name).is_none()) {
-        let is_compacted = config.attributes.get(&policy).is_some_and(|it| it == "COMPACTION");
-        let names = if is_compacted { &mut new.compacted } else { &mut new.plain };
+        let names = if config.is_compacted() { &mut new.compacted } else { &mut new.plain };
         names.push(config.topic_name.clone());
     }
     // A request that the handler will refuse must not leave a claim.

@@ -22,7 +22,7 @@ use crate::moved::handover::{self, Claim, Handover};
 use crate::process::registration;
 use crate::state::events::Event;
 use crate::state::segments;
-use crate::state::topics::{QUEUES_MAX, Topic, is_compacted};
+use crate::state::topics::{QUEUES_MAX, Topic};
 
 /// The content of a request to change a static topic.
 #[derive(Debug)]
@@ -161,7 +161,7 @@ fn check_keys_stay(
     events: &[Event],
     new: &TopicQueueMappingDetail,
 ) -> Result<(), Refusal> {
-    let becomes_compacted = |event: &Event| matches!(event, Event::Topic(it) if is_compacted(it));
+    let becomes_compacted = |event: &Event| matches!(event, Event::Topic(it) if it.is_compacted());
     let compacts = known.is_some_and(|it| it.is_compacted) || events.iter().any(becomes_compacted);
     let led =
         |it: &TopicQueueMappingDetail| -> Vec<i32> { it.led_queues().map(|it| it.0).collect() };

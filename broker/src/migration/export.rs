@@ -41,8 +41,7 @@ pub fn export(config: Config, store: &Arc<Store>) -> Result<Vec<String>> {
     drop(broker);
     let has_messages =
         |name: &str| store.queues_of(name).iter().any(|it| store.max_offset(it.1) > 0);
-    let compacted =
-        topics.values().filter(|it| topics::is_compacted(it) && has_messages(&it.topic_name));
+    let compacted = topics.values().filter(|it| it.is_compacted() && has_messages(&it.topic_name));
     let compacted = compacted.map(|it| it.topic_name.clone()).collect();
     let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
     Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted))

@@ -9,7 +9,7 @@ use store::{QueueEnd, Store};
 use super::compacted;
 use crate::delay::stock::unread_by_stock;
 use crate::state::files::{self, Found};
-use crate::state::{journal, topics};
+use crate::state::journal;
 
 /// Imports the state that is neither in the log nor in the tables. It is safe to repeat after a crash.
 pub(crate) fn import(store: &Store, host: SocketAddr) -> Result<()> {
@@ -18,7 +18,7 @@ pub(crate) fn import(store: &Store, host: SocketAddr) -> Result<()> {
         return Ok(());
     }
     let table = &found.topics.value.topic_config_table;
-    compacted::import(store, host, |topic| table.get(topic).is_some_and(topics::is_compacted))
+    compacted::import(store, host, |topic| table.get(topic).is_some_and(|it| it.is_compacted()))
         .context("cannot import the compaction logs of the RocketMQ broker")?;
     // Nothing has expired in a log that begins at 0: an offset beyond a queue is then that of a lost message.
     if store.min_position() > 0 {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, QUEUE_TYPE};
+use protocol::attributes::{MESSAGE_TYPE, QUEUE_TYPE};
 use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail};
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
@@ -62,7 +62,7 @@ impl Topic {
             put: stats.counter(kind::TOPIC_PUT_NUMS, &name),
             put_bytes: stats.counter(kind::TOPIC_PUT_SIZE, &name),
             traffic: stats.traffic(&name),
-            is_compacted: is_compacted(&config),
+            is_compacted: config.is_compacted(),
             by_priority: is(&config, MESSAGE_TYPE, "PRIORITY"),
             mapping,
             queues: std::iter::repeat_with(OnceLock::new).take(count as usize).collect(),
@@ -231,11 +231,6 @@ impl Topic {
         let queue = queue.map_err(failed)?;
         Ok(*slot.get_or_init(|| queue))
     }
-}
-
-/// Whether a topic keeps only the last message of each key.
-pub fn is_compacted(config: &TopicConfig) -> bool {
-    is(config, CLEANUP_POLICY, "COMPACTION")
 }
 
 /// Whether a topic's batches are one record each.
@@ -539,7 +534,7 @@ mod tests {
             names.sort();
             names.join(" ")
         };
-        set("a", CLEANUP_POLICY, "COMPACTION");
+        set("a", protocol::attributes::CLEANUP_POLICY, "COMPACTION");
         set("b", MESSAGE_TYPE, "LITE");
         set("c", MESSAGE_TYPE, "FIFO");
         assert_eq!(names(), "a b");

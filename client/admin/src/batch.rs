@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use protocol::attributes::is_compacted;
 use protocol::body::{
     CreateTopicListRequestBody, SubscriptionGroupConfig, SubscriptionGroupList, TopicConfig,
 };
@@ -17,7 +18,6 @@ use serde::Serialize;
 use crate::access::{Acl, Policy, PolicyEntry, User};
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::query::is_compacted;
 use crate::setup::{Account, Group, Kind, Setup, Topic};
 use crate::update::{delete_route, put_group, put_topic};
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use protocol::attributes::RESERVE_TIME;
+use protocol::attributes::is_compacted;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::internal::is_of_proxies;
 use serde::Serialize;
@@ -15,7 +16,7 @@ use crate::cluster::{Cluster, Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::query::{is_compacted, is_internal};
+use crate::query::is_internal;
 use crate::setup::{self, Kind, Setup};
 use crate::static_topics::import as static_topics;
 use crate::topics::review::{self, Review};

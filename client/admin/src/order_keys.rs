@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::attributes::MESSAGE_TYPE;
+use protocol::attributes::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::{internal, perm};
 
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::query::is_compacted;
 
 /// The write queues of one topic on each broker group, before and after a change.
 #[derive(Debug, Default)]

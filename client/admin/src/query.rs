@@ -476,9 +476,3 @@ pub(crate) fn known_time(ms: i64) -> Option<i64> {
 pub fn message_count(offsets: &TopicOffset) -> i64 {
     offsets.max_offset - offsets.min_offset - offsets.gap_offsets.unwrap_or(0)
 }
-
-/// Whether a topic with these attributes keeps only the last message of each key. Such a topic exists on only one broker.
-pub fn is_compacted(attributes: &BTreeMap<String, String>) -> bool {
-    let policy = attributes.get("cleanup.policy").or_else(|| attributes.get("+cleanup.policy"));
-    policy.is_some_and(|policy| policy == "COMPACTION")
-}

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::archives;
+use protocol::attributes::is_compacted;
 use remoting::clock;
 
 pub use self::cursor::Cursor;
@@ -35,7 +36,6 @@ pub use self::source::{Batch, Response, Source, StoredRecord};
 pub use self::time::offset_at;
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::query::is_compacted;
 
 /// The number of lanes that read at the same time.
 const LANES_IN_FLIGHT: usize = 4;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::attributes::is_compacted;
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -18,7 +19,6 @@ use remoting::{clock, pool};
 use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::query::is_compacted;
 
 /// The producer group of tools, as it appears in a broker's list of producers.
 const GROUP: &str = "TOOLS_PRODUCER";

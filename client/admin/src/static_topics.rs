@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::mirrors::describe_count;
-use crate::query::{backlog, is_compacted};
+use crate::query::backlog;
 use crate::topics::{TopicPlan, TopicSpec};
 use layout::take_emptiest;
 use mappings::Mappings;
@@ -295,7 +295,7 @@ impl Admin {
 
 fn check_movable(attributes: &BTreeMap<String, String>) -> Result<(), Error> {
     let kind = attributes.get("message.type").map(String::as_str);
-    if is_compacted(attributes) || matches!(kind, Some("LITE" | "PRIORITY")) {
+    if protocol::attributes::is_compacted(attributes) || matches!(kind, Some("LITE" | "PRIORITY")) {
         let text = "the queues of compacted, lite and priority topics cannot move";
         return Err(Error::Invalid(text.to_owned()));
     }

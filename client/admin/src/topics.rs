@@ -22,9 +22,7 @@ use crate::cluster::{Master, Outcome};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::query::{
-    backlog, is_closed, is_compacted, is_internal, known_time, last_consumed, message_count,
-};
+use crate::query::{backlog, is_closed, is_internal, known_time, last_consumed, message_count};
 use crate::update::{DEFAULT_QUEUES, attribute_edits, delete_route, put_topic};
 use crate::validate;
 pub use access::Access;
@@ -145,7 +143,7 @@ impl Admin {
         }
         let hazards = self.topic_hazards(&spec.name).await?;
         let (mut masters, config) = (self.cluster.masters().await?, spec.applied_to(None));
-        if is_compacted(&config.attributes) {
+        if config.is_compacted() {
             masters = self.in_service(masters).await;
             masters.truncate(1);
         }
@@ -173,7 +171,7 @@ impl Admin {
         }
         let mut open = Vec::new();
         if spec.every_broker {
-            if is_static || is_compacted(&first.attributes) {
+            if is_static || first.is_compacted() {
                 let text = "a static or compacted topic cannot be added to other broker groups";
                 return Err(Error::Invalid(text.to_owned()));
             }

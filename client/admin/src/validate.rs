@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::attributes::is_compacted;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -11,7 +12,6 @@ use protocol::{attributes, name, perm};
 use crate::access::PolicyEntry;
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::query::is_compacted;
 
 /// The queues that a broker allows for one topic.
 const QUEUES_MAX: i32 = 65_535;

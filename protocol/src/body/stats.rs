@@ -13,6 +13,17 @@ pub struct KVTable {
     pub table: BTreeMap<String, String>,
 }
 
+/// The time of a broker's clock by its runtime figures. It is up to a second early.
+///
+/// It is the start time plus the uptime, which has the form `[ 1 days, 2 hours, 3 minutes, 4 seconds ]`.
+pub fn broker_time_ms(runtime: &BTreeMap<String, String>) -> Option<i64> {
+    let words = runtime.get("runtime")?.split(|it: char| !it.is_ascii_digit());
+    let numbers: Vec<i64> = words.filter_map(|it| it.parse::<u32>().ok()).map(i64::from).collect();
+    let [days, hours, minutes, seconds] = numbers.try_into().ok()?;
+    let uptime_ms = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
+    runtime.get("bootTimestamp")?.parse::<i64>().ok()?.checked_add(uptime_ms)
+}
+
 /// How far the queues of a topic reach (202).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -20,6 +20,13 @@ pub struct TopicConfig {
     pub write_queue_nums: i32,
 }
 
+impl TopicConfig {
+    /// Whether the topic keeps only the last message of each key. Such a topic exists on only one broker.
+    pub fn is_compacted(&self) -> bool {
+        crate::attributes::is_compacted(&self.attributes)
+    }
+}
+
 impl Default for TopicConfig {
     fn default() -> Self {
         Self {

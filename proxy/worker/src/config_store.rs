@@ -293,8 +293,7 @@ impl ConfigStore {
 
     async fn is_compacted(&self) -> Result<bool, Failed> {
         let topic = self.backend.topic(self.names.topic).await?;
-        let policy = topic.as_ref().and_then(|topic| topic.attributes.get("cleanup.policy"));
-        Ok(policy.is_some_and(|policy| policy == "COMPACTION"))
+        Ok(topic.is_some_and(|topic| topic.is_compacted()))
     }
 
     /// Creates the topic on the first broker by name that is not drained. The topic is compacted if that broker compares

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use admin::query::is_compacted;
+use protocol::attributes::is_compacted;
 use protocol::internal::{self, RULES_MARKER_TOPIC};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use protocol::properties::{self, name as property};

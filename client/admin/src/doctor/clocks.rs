@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use protocol::body::broker_time_ms;
 use protocol::body::history::BrokerHealth;
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -17,7 +18,7 @@ use crate::masters::QUERY_TIMEOUT;
 
 const LOCAL: &str = "the local clock";
 
-/// Compares a broker's clock with the local one. The broker's time is its start time plus its uptime.
+/// Compares a broker's clock with the local one.
 pub(super) fn of_broker(
     name: &str,
     address: &str,
@@ -25,10 +26,9 @@ pub(super) fn of_broker(
     local_ms: i64,
     round_trip: Duration,
 ) -> Option<Finding> {
-    let started: i64 = runtime.get("bootTimestamp")?.parse().ok()?;
-    let ran = runtime.get("runtime").and_then(|text| run_time_ms(text))?;
     // The uptime is rounded down to whole seconds, so add half a second.
-    let reading = Reading { server_ms: started + ran + 500, local_ms, round_trip };
+    let server_ms = broker_time_ms(runtime)?.saturating_add(500);
+    let reading = Reading { server_ms, local_ms, round_trip };
     Some(match reading.difference_ms() {
         Some(ahead_ms) => finding(name, address, ahead_ms, LOCAL),
         None => Finding::ok(
@@ -36,14 +36,6 @@ pub(super) fn of_broker(
             "the broker's clock is within 2 seconds of the local clock",
         ),
     })
-}
-
-/// Parses an uptime such as `[ 1 days, 2 hours, 3 minutes, 4 seconds ]`.
-fn run_time_ms(text: &str) -> Option<i64> {
-    let numbers: Vec<i64> =
-        text.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect();
-    let [days, hours, minutes, seconds] = numbers.try_into().ok()?;
-    Some((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000)
 }
 
 pub(super) async fn of_nameservers(cluster: &Cluster) -> Vec<Finding> {

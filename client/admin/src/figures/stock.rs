@@ -15,7 +15,7 @@ use remoting::clock;
 use super::merge::Source;
 use crate::cluster::{Cluster, body};
 use crate::error::{Error, ErrorKind};
-use crate::query::{backlog, is_compacted, known_time, message_count};
+use crate::query::{backlog, known_time, message_count};
 
 pub(super) fn source() -> Source {
     Source { now_ms: clock::now_ms(), is_limited: true, ..Source::default() }
@@ -25,7 +25,7 @@ pub(super) fn bare_topic(config: &TopicConfig) -> TopicFigures {
     TopicFigures {
         name: config.topic_name.clone(),
         kind: config.attributes.get(MESSAGE_TYPE).map(|it| it.as_str().into()),
-        compacted: is_compacted(&config.attributes),
+        compacted: config.is_compacted(),
         perm: config.perm,
         queues: config.write_queue_nums,
         ..TopicFigures::default()

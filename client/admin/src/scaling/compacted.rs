@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::attributes::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{FirstOffsets, GroupStatus, ScalingChange};
 use protocol::header::route::PutKvConfig;
@@ -15,7 +16,6 @@ use super::copy::Mover;
 use super::group::{Group, records};
 use crate::error::Error;
 use crate::hidden::open_transactions;
-use crate::query::is_compacted;
 
 /// The namespace in which nameservers record the group of each compacted topic.
 const CLAIMS: &str = "FERROMQ_COMPACTED_TOPICS";

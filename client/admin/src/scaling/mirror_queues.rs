@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::attributes::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{
     Dependents, FirstOffsets, GroupStatus, QueueMove, ScalingChange, StoredRange,
@@ -18,7 +19,6 @@ use super::group::{Group, records};
 use super::mirror_readers::Readers;
 use super::mirrors::{self, Mirrored};
 use crate::error::Error;
-use crate::query::is_compacted;
 use crate::update::header_of;
 
 pub(super) type Moves = BTreeMap<String, QueueMove>;

@@ -19,7 +19,7 @@ use super::relocations;
 use super::report::{DependentKind, Handling, Rows};
 use crate::error::Error;
 use crate::mirrors::has_state;
-use crate::query::{is_compacted, message_count};
+use crate::query::message_count;
 use crate::topics::QUEUES;
 
 /// The mirrors of this cluster, as far as the retirement of one group concerns them.
@@ -236,7 +236,7 @@ impl Survey {
         let (here, there) = (source.topics().await?, target.topics().await?.topic_config_table);
         let readers = Readers::of(source, None).await?;
         for (topic, it) in &self.topics {
-            let is_whole = |it: &TopicConfig| is_compacted(&it.attributes);
+            let is_whole = |it: &TopicConfig| it.is_compacted();
             let total = it.queues + there.get(topic).map_or(0, |it| it.read_queue_nums);
             let (action, reason) = if here.topic_config_table.get(topic).is_some_and(is_whole) {
                 (Handling::Move, "its mirror follows when the compacted topic has moved".to_owned())

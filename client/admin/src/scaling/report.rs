@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use protocol::attributes::is_compacted;
 use protocol::body::scaling::{Dependents, Phase, StoredRange};
 use protocol::name::{self, EVENT_RULES_TOPIC};
 use serde::Serialize;
@@ -9,7 +10,6 @@ use serde::Serialize;
 use super::add::of_users;
 use super::flows::Configuration;
 use super::spread::Spread;
-use crate::query::is_compacted;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

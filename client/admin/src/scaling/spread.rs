@@ -20,7 +20,7 @@ use crate::batch::Writer;
 use crate::cluster::body;
 use crate::error::Error;
 use crate::mirrors::{self, NO_TOPIC};
-use crate::query::{is_compacted, is_internal};
+use crate::query::is_internal;
 use crate::setup::{self, Kind, Setup};
 
 /// The most offsets in one request.
@@ -60,7 +60,7 @@ impl Spread {
                     continue;
                 }
                 // Proxies read the rules from one broker, even if that broker could not compact their topic.
-                if is_compacted(&config.attributes) || topic == name::EVENT_RULES_TOPIC {
+                if config.is_compacted() || topic == name::EVENT_RULES_TOPIC {
                     if !flows::is_of_flows(&topic) {
                         it.compacted.insert(topic, config);
                     }

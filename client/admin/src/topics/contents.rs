@@ -17,7 +17,7 @@ use crate::figures::is_system_topic;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::{Answers, ask_each};
-use crate::query::{backlog, is_compacted, known_time, message_count};
+use crate::query::{backlog, known_time, message_count};
 
 const HOUR_MS: i64 = 3_600_000;
 /// The default of `tieredStoreFileReservedTime`, which a broker does not report.
@@ -154,7 +154,7 @@ async fn describe(
         queues: config.write_queue_nums,
         read_queues: config.read_queue_nums,
         access: Access::of(config.perm),
-        compacted: is_compacted(&config.attributes),
+        compacted: config.is_compacted(),
         attributes: config.attributes,
         messages: queues.values().map(message_count).sum(),
         bytes: size.as_ref().map(|it| it.bytes),

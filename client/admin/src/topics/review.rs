@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::attributes::MESSAGE_TYPE;
+use protocol::attributes::is_compacted;
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::{flows, internal, mirrors};
 
@@ -15,7 +16,6 @@ use crate::hazard::Hazard;
 use crate::hidden;
 use crate::mirrors::describe_uncopied;
 use crate::order_keys::QueueChange;
-use crate::query::is_compacted;
 use crate::scaling::flows::{Configuration, Flow};
 
 /// The changes of the settings of existing topics.

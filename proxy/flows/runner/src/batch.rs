@@ -48,6 +48,8 @@ pub(crate) struct Census {
     pub(crate) ends: Vec<i64>,
     /// The name of a flow that writes the source and does not catch up.
     pub(crate) awaited: Option<String>,
+    /// The reason why the queues could not be listed. Such a census confirms no watermark.
+    pub(crate) failure: Option<String>,
 }
 
 impl Census {

@@ -59,7 +59,12 @@ async fn count(instance: &Instance, writers: &mut Writers) -> Census {
     let mut census = Census { limit_ms: i64::MAX, ..Census::default() };
     let has_writers =
         instance.flow.has_event_time() && Box::pin(writers.limit(instance, &mut census)).await;
-    let queues = source_queues(instance).await;
+    let queues = match source_queues(instance).await {
+        Ok(queues) => queues,
+        Err(reason) => {
+            return Census { limit_ms: i64::MIN, failure: Some(reason.to_string()), ..census };
+        }
+    };
     census.queues = queues.iter().map(names::queue_name).collect();
     if has_writers {
         let backend = &instance.shared.brokers.backend;
@@ -73,16 +78,23 @@ async fn count(instance: &Instance, writers: &mut Writers) -> Census {
 }
 
 /// The queues that producers can find now. While the nameservers are down, that is the last known route for them too.
-async fn source_queues(instance: &Instance) -> Vec<Queue> {
+async fn source_queues(instance: &Instance) -> worker::Result<Vec<Queue>> {
     let (source, mut queues) = (instance.flow.plan.source(), Vec::new());
     topology::refresh_routes(instance).await;
     for name in &source.names {
-        queues.extend(instance.source.queues(name).await.unwrap_or_default());
+        match instance.source.queues(name).await {
+            Ok(found) => queues.extend(found),
+            Err(_) if instance.source.is_missing(name).await => {}
+            Err(reason) => return Err(reason),
+        }
     }
     queues.retain(|queue| !instance.retired_sources().contains(&queue.broker));
     if let Some(outside) = &source.outside {
-        let listed = list_partitions(instance, Duration::ZERO).await.names;
-        queues.extend(listed.iter().map(|name| names::partition_queue(&outside.kind, name)));
+        let listing = list_partitions(instance, Duration::ZERO).await;
+        if let Some(reason) = listing.failure {
+            return Err(reason.to_string().into());
+        }
+        queues.extend(listing.names.iter().map(|name| names::partition_queue(&outside.kind, name)));
     }
-    queues
+    Ok(queues)
 }

@@ -174,7 +174,7 @@ async fn rate_of(source: &Source, queue: &Queue) -> Result<(f64, f64), Failed> {
 async fn check_lookup(shared: &Shared, topic: &str) -> worker::Result<String> {
     let config = shared.brokers.backend.topic(topic).await.map_err(|failed| failed.to_string())?;
     let config = config.ok_or("the topic does not exist")?;
-    if config.attributes.get("cleanup.policy").is_none_or(|policy| policy != "COMPACTION") {
+    if !config.is_compacted() {
         return Err("the topic is not compacted, so retention will delete its values".into());
     }
     Ok("the topic is compacted".to_owned())

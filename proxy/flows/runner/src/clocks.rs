@@ -1,10 +1,11 @@
 //! The clocks of the source's brokers. The silence of a queue is measured from a store time, so it needs the same clock.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::Backend;
-use protocol::body::KVTable;
+use protocol::body::{KVTable, broker_time_ms};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::request::RequestCode;
@@ -17,9 +18,12 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// A reading has whole seconds, so the local clock is used if it is this close.
 const TOLERANCE_MS: i64 = 1500;
 
-/// By broker, the moment of the last reading, and its time unless the broker has not told it.
+/// The moment of the last reading, and its time unless the broker has not told it.
+type Reading = Option<(Instant, Option<i64>)>;
+
+/// Each broker has its own lock, so that a slow broker delays only the tasks that read from it.
 #[derive(Debug, Default)]
-pub(crate) struct Clocks(Mutex<HashMap<String, (Instant, Option<i64>)>>);
+pub(crate) struct Clocks(parking_lot::Mutex<HashMap<String, Arc<Mutex<Reading>>>>);
 
 impl Clocks {
     /// The current time of a broker.
@@ -27,26 +31,24 @@ impl Clocks {
         if matches!(backend, Backend::Local(_)) {
             return clock::now_ms();
         }
-        let mut readings = self.0.lock().await;
-        if readings.get(broker).is_none_or(|(at, _)| at.elapsed() > READING_PERIOD) {
-            let time_ms = read(backend, broker).await;
-            readings.insert(broker.to_owned(), (clock::instant(), time_ms));
-        }
-        let ((at, time_ms), local_ms) = (readings[broker], clock::now_ms());
+        let slot = self.0.lock().entry(broker.to_owned()).or_default().clone();
+        let mut reading = slot.lock().await;
+        let (at, time_ms) = match reading.filter(|(at, _)| at.elapsed() <= READING_PERIOD) {
+            Some(known) => known,
+            None => {
+                let time_ms = read(backend, broker).await;
+                *reading.insert((clock::instant(), time_ms))
+            }
+        };
+        let local_ms = clock::now_ms();
         let broker_ms = time_ms.map(|time_ms| time_ms + at.elapsed().as_millis() as i64);
         broker_ms.filter(|it| (it - local_ms).abs() > TOLERANCE_MS).unwrap_or(local_ms)
     }
 }
 
-/// A broker's time is its start time plus its uptime, which has the form `[ 1 days, 2 hours, 3 minutes, 4 seconds ]`.
 async fn read(backend: &Backend, broker: &str) -> Option<i64> {
     let command = Command::request(RequestCode::GetBrokerRuntimeInfo.to_wire(), &Empty {});
     let reply = tokio::time::timeout(TIMEOUT, backend.command(broker, command)).await.ok()?.ok()?;
     let KVTable { table } = protocol::json::read(&reply.body).ok()?;
-    let numbers = table.get("runtime")?.split(' ').filter_map(|word| word.parse::<i32>().ok());
-    let [days, hours, minutes, seconds] = numbers.map(i64::from).collect::<Vec<_>>()[..] else {
-        return None;
-    };
-    let uptime_ms = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
-    table.get("bootTimestamp")?.parse::<i64>().ok()?.checked_add(uptime_ms)
+    broker_time_ms(&table)
 }

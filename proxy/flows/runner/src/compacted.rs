@@ -48,9 +48,7 @@ impl CompactedTopics {
 async fn ask(brokers: Arc<Brokers>, topic: String) -> Result<bool, SinkError> {
     let unavailable = |failed: Failed| SinkError::retryable(failed.to_string());
     match brokers.backend.topic(&topic).await.map_err(unavailable)? {
-        Some(config) => {
-            Ok(config.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION"))
-        }
+        Some(config) => Ok(config.is_compacted()),
         None if brokers.creates_topics().await.map_err(unavailable)? => Ok(false),
         None => Err(SinkError::retryable(format!("the topic `{topic}` does not exist; create it"))),
     }

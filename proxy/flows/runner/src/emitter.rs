@@ -343,15 +343,15 @@ impl Emitter {
         Ok(message)
     }
 
-    /// Whether a target stores an event in a compacted topic.
+    /// Whether a target may store an event in a compacted topic.
     async fn keeps_keys(&self, index: usize, event: &Event) -> worker::Result<bool> {
         let target = self.targets[index].as_ref().filter(|it| it.connector.name == "rocketmq");
         let Some(target) = target else { return Ok(false) };
         match self.topic_message(index, target, &Delivery::new(event, "")).await {
             Ok(message) => Ok(message.entry.body.is_empty()),
             Err(error) if error.is_retryable => Err(error.message.into()),
-            // The topic of a value can depend on its data.
-            Err(_) => Ok(false),
+            // The topic can depend on the data, which a deletion lacks. The attempt to send it makes a dead letter.
+            Err(_) => Ok(true),
         }
     }
 

@@ -196,12 +196,16 @@ impl<'t> Feed<'t> {
         {
             self.task.instance.new_queues.notify_one();
         }
-        match census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms) {
-            Some(name) => drop(self.writer.failed(format!(
+        let awaited = census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms);
+        match (&census.failure, awaited) {
+            (Some(reason), _) => drop(self.writer.failed(format!(
+                "windows and timers wait until the queues of the source can be listed: {reason}"
+            ))),
+            (None, Some(name)) => drop(self.writer.failed(format!(
                 "windows and timers wait for the flow `{name}`, which has events left for the source of this flow; \
                  let that flow catch up, or delete it"
             ))),
-            None => self.writer.succeeded(),
+            (None, None) => self.writer.succeeded(),
         }
         census
     }

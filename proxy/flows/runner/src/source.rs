@@ -189,7 +189,14 @@ impl Source {
         Ok(self.queues_and_route(name).await?.0)
     }
 
-    /// The same with the route. Queues of a static topic are missing while none of their brokers answers.
+    /// Whether it is certain that a topic or bus does not exist, so that it cannot have unknown queues.
+    pub(crate) async fn is_missing(&self, name: &str) -> bool {
+        let Some(topic) = self.topic(name) else { return true };
+        let Ok(backend) = self.cluster.backend() else { return false };
+        matches!(backend.route(&topic).await, Ok(None))
+    }
+
+    /// The queues of a topic or bus, with its route. Queues of a static topic are missing while none of their brokers answers.
     pub(crate) async fn queues_and_route(
         &self,
         name: &str,

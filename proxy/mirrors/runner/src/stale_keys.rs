@@ -9,7 +9,6 @@ use backend::Failed;
 use futures_util::{StreamExt as _, stream};
 use mirror::map::is_of_group;
 use mirror::mark::Mark;
-use protocol::attributes::CLEANUP_POLICY;
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use remoting::clock;
@@ -127,8 +126,7 @@ async fn is_compacted(context: &Context, topic: &Topic) -> worker::Result<bool> 
         Err(Failed::Refused { .. }) => None,
         config => config.map_err(|it| context.target.describe(&it))?,
     };
-    Ok(config
-        .is_some_and(|it| it.attributes.get(CLEANUP_POLICY).is_some_and(|it| it == "COMPACTION")))
+    Ok(config.is_some_and(|it| it.is_compacted()))
 }
 
 /// The target is read first, so that a key which is copied meanwhile does not count.

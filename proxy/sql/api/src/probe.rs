@@ -30,7 +30,7 @@ pub(crate) fn is_indexed(
     let is_compacted = requests.start(move |cluster| async move {
         let config = cluster.topic_config(&first.place.address, &first.place.queue.topic).await;
         let config = config.map_err(|error| unavailable(&first.broker, error))?;
-        Ok(config.is_some_and(|config| admin::query::is_compacted(&config.attributes)))
+        Ok(config.is_some_and(|config| protocol::attributes::is_compacted(&config.attributes)))
     });
     let newest = |queue: &&QueueRange| {
         let queue = (*queue).clone();

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use admin::query::is_compacted;
+use protocol::attributes::is_compacted;
 use protocol::body::TopicConfig;
 use protocol::name;
 use protocol::properties::{self, name as property};

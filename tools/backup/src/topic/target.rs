@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use admin::Admin;
 use admin::cluster::{Master, body};
-use admin::query::{is_compacted, message_count};
+use admin::query::message_count;
 use admin::topics::TopicSpec;
 use admin::topics::receivers::Receivers;
 use protocol::attributes::{MIRROR_READ_ONLY, QUEUE_TYPE};
@@ -159,8 +159,7 @@ impl<'a> Target<'a> {
         if let Some(existing) = existing {
             let layout = |it: &TopicConfig| {
                 (
-                    is_compacted(&it.attributes)
-                        .then_some((it.read_queue_nums, it.write_queue_nums)),
+                    it.is_compacted().then_some((it.read_queue_nums, it.write_queue_nums)),
                     it.attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ"),
                 )
             };
@@ -256,7 +255,7 @@ fn other_messages(
         let Some(config) = config else { continue };
         let stats = runtime.block_on(cluster.topic_stats_at(&master.address, topic))?;
         present += stats.offset_table.values().map(message_count).sum::<i64>();
-        keeps_all &= !is_compacted(&config.attributes);
+        keeps_all &= !config.is_compacted();
     }
     let (mut stored, mut delivered) = (0_i64, 0_i64);
     for (source, importer) in sources.iter().zip(begun) {

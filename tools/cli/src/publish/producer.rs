@@ -84,7 +84,7 @@ impl<'c> Producer<'c> {
 
     pub(super) async fn is_compacted(&self) -> bool {
         let config = self.cluster.topic_config(&self.available[0].address, self.topic).await;
-        config.ok().flatten().is_some_and(|it| admin::query::is_compacted(&it.attributes))
+        config.ok().flatten().is_some_and(|it| protocol::attributes::is_compacted(&it.attributes))
     }
 
     /// Fails if any message was not confirmed.

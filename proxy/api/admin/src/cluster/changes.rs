@@ -64,7 +64,7 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
     let created = check_creation(&call.caller, Kind::Topic, topic, body.create_only, &current)?;
     let mut wanted = body.attributes.clone();
     wanted.extend(body.kind.map(|it| (MESSAGE_TYPE.to_owned(), it.attribute().to_owned())));
-    let is_compacted = current.values().any(admin::query::is_compacted);
+    let is_compacted = current.values().any(protocol::attributes::is_compacted);
     if let Some(compacted) = body.compacted.filter(|it| *it != is_compacted) {
         wanted.insert(
             CLEANUP_POLICY.to_owned(),

@@ -164,7 +164,7 @@ impl<'t> Source<'t> {
     pub(super) async fn is_compacted(&self) -> bool {
         let Ok(backend) = self.site.backend() else { return false };
         let Ok(Some(config)) = backend.topic(&self.queue.topic).await else { return false };
-        config.attributes.get("cleanup.policy").is_some_and(|it| it == "COMPACTION")
+        config.is_compacted()
     }
 
     /// Whether the offsets `from..until` never had messages, because `remappingStaticTopic` has moved the queue there.

@@ -6,7 +6,6 @@ use backend::Failed;
 use futures_util::future::join_all;
 use mirror::map::{Place, QueueMap};
 use mirror::mark::Mark;
-use protocol::attributes::CLEANUP_POLICY;
 use protocol::reply::ReplyCode;
 use worker::{Queue, topics};
 
@@ -128,9 +127,8 @@ async fn follow_compacted(
         return Ok(());
     }
     let config = target::config(site, &map.source, found).await.map_err(|it| site.describe(&it))?;
-    let policy = config.as_ref().and_then(|it| it.attributes.get(CLEANUP_POLICY));
     // RocketMQ can have such a topic on several brokers.
-    if policy.is_none_or(|it| it != "COMPACTION")
+    if config.is_none_or(|it| !it.is_compacted())
         || !site.kind(broker).await.map_err(|it| site.describe(&it))?.stores_copies
     {
         return Ok(());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use backend::Failed;
 use mirror::map::{self, Layout, Place, QueueMap};
-use protocol::attributes::{self, CLEANUP_POLICY, MESSAGE_TYPE};
+use protocol::attributes::{self, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::header::offset::GetMinOffset;
 use protocol::header::topic::{CreateTopic, GetTopicConfig};
@@ -89,7 +89,7 @@ fn allowed(
         return Vec::new();
     }
     // A compacted topic must be on one broker.
-    if model.attributes.get(CLEANUP_POLICY).is_some_and(|policy| policy == "COMPACTION") {
+    if model.is_compacted() {
         let rank = |it: &String| {
             (found.holders.contains_key(it), flows::hash(&[topic.as_bytes(), it.as_bytes()]))
         };
