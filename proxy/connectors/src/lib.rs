@@ -9,6 +9,7 @@ pub mod clusters;
 mod connector;
 mod context;
 mod credentials;
+mod database;
 mod dialer;
 mod finding;
 mod oauth;
@@ -22,6 +23,7 @@ mod sink;
 mod sinks;
 mod source;
 mod syntax;
+mod tables;
 mod target;
 mod tls;
 
@@ -30,20 +32,24 @@ pub use client::percent_encode;
 pub use connector::{Connector, Need, check_changes, check_credentials, permissions};
 pub use context::{Context, Services};
 pub use credentials::check_connection;
+pub use database::{
+    Copies, Database, INCREMENTAL, LogUse, Removal, SnapshotRequest, SnapshotStatus, SourceTable,
+};
 pub use dialer::{Dialer, Stream};
 pub use finding::Finding;
 pub use parameter::{Parameter, ValueKind};
 pub use preview::{RequestPreview, preview};
 pub use settings::Settings;
-pub use sink::{Delivery, Guarantee, Outgoing, Place, Receipt, Sink, SinkError};
+pub use sink::{Delivery, Guarantee, Outgoing, Place, Receipt, Sink, SinkError, TargetTables};
 pub use sinks::CONNECTORS;
 pub use sinks::bus::bus_event;
 pub use sinks::http::HTTP_CREDENTIALS;
 pub use sinks::http::call::{Answer, Call};
 pub use sinks::rocketmq::{TopicMessage, topic_message};
 pub use source::{
-    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Intake, Outlet, POSITION_BYTES_MAX, Reading,
+    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Intake, Outlet, EVENT_BYTES_MAX, POSITION_BYTES_MAX, Reading,
     Source, SourceConnector, SourceError, SourceSetup,
 };
 pub use syntax::{check_header_name, check_header_value, check_url};
+pub use tables::{Asked, ColumnKind, ColumnShape, Selection, Shape, TableName, Tables};
 pub use target::CompiledTarget;

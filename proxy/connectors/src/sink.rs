@@ -4,7 +4,9 @@ use bytes::Bytes;
 use events::event::Event;
 use futures_util::future::BoxFuture;
 
+use crate::database::SourceTable;
 use crate::finding::Finding;
+use crate::tables::{Asked, TableName, Tables};
 
 /// Writes events to the receiver of one target.
 ///
@@ -34,12 +36,26 @@ pub trait Sink: Send + Sync {
         Box::pin(async { None })
     }
 
+    /// Reports what keeps the receiver from holding a correct copy of these tables. It writes nothing.
+    fn check_copies<'a>(&'a self, _tables: &'a [SourceTable]) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(async { Vec::new() })
+    }
+
+    /// The table of a SQL target to which each of these events goes, or `None` if it has no such table, and a session in
+    /// which the tables can be read. Other types of targets return `None`.
+    fn tables<'a>(&'a self, _probes: &'a [Event]) -> Asked<'a, Option<TargetTables>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// Deletes what the sink has stored at the receiver about the streams whose names begin with `prefix`. The runtime
     /// calls this when their flow is deleted. It never deletes delivered events.
     fn forget<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async { Ok(()) })
     }
 }
+
+/// See [`Sink::tables`].
+pub type TargetTables = (Vec<Option<TableName>>, Box<dyn Tables>);
 
 /// The way in which a sink avoids duplicates when a flow repeats a delivery. Rules always deliver at least once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

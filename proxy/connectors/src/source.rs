@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 
 use crate::context::Context;
+use crate::database::{Copies, Database, SnapshotRequest};
 use crate::finding::Finding;
 use crate::parameter::Parameter;
 use crate::row;
@@ -20,6 +21,9 @@ use crate::sink::SinkError;
 pub const CHUNK_BYTES_MAX: usize = 512 * 1024;
 /// A source ends a chunk when it has this many events.
 pub const CHUNK_EVENTS_MAX: usize = 2048;
+/// The size limit of the data of an event that goes to a target outside the cluster. A change has room for an old and a
+/// new row of 16 MiB each, in Base64.
+pub const EVENT_BYTES_MAX: usize = 64 << 20;
 /// The size limit of a position.
 pub const POSITION_BYTES_MAX: usize = 64 * 1024;
 /// The number of chunks that a source may read ahead of its flow.
@@ -123,6 +127,8 @@ pub struct SourceSetup {
     pub settings: Settings,
     /// The name of the connection that provides the credentials.
     pub connection: Option<String>,
+    /// Whether a target of the flow has the mode `cdc`.
+    pub has_copies: bool,
 }
 
 /// Reads events from another system. The runtime puts a time limit on every method except [`Source::read`].
@@ -160,6 +166,11 @@ pub trait Source: Send + Sync {
     fn describe(&self, position: &str) -> String {
         position.to_owned()
     }
+
+    /// Returns `None` unless the source captures the changes of a database.
+    fn database(&self) -> Option<&dyn Database> {
+        None
+    }
 }
 
 impl fmt::Debug for dyn Source + '_ {
@@ -178,6 +189,9 @@ pub struct Reading {
     /// Whether the source continues if the server no longer has the events at the position. If not, it returns an error
     /// that says what is missing and mentions `onGap: skip`.
     pub skips_gaps: bool,
+    /// In the order of their numbers. The position says which of them are finished.
+    pub snapshots: Vec<SnapshotRequest>,
+    pub copies: Arc<dyn Copies>,
 }
 
 /// Events that the flow commits together with the position behind them, or not at all.
@@ -209,6 +223,7 @@ pub struct Outlet {
     chunks: mpsc::Sender<Chunk>,
     sent: u64,
     committed: watch::Receiver<u64>,
+    waiting: watch::Sender<Option<String>>,
 }
 
 /// Tells a source how many of its chunks the flow has committed.
@@ -221,6 +236,8 @@ pub struct Intake {
     pub chunks: mpsc::Receiver<Chunk>,
     /// The number of chunks that are committed.
     pub committed: watch::Sender<u64>,
+    /// See [`Outlet::set_waiting`].
+    pub waiting: watch::Receiver<Option<String>>,
 }
 
 impl SourceError {
@@ -247,7 +264,14 @@ impl Outlet {
     pub fn channel() -> (Self, Intake) {
         let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let (committed, receiver) = watch::channel(0);
-        (Self { chunks: sender, sent: 0, committed: receiver }, Intake { chunks, committed })
+        let (waiting, reasons) = watch::channel(None);
+        let outlet = Self { chunks: sender, sent: 0, committed: receiver, waiting };
+        (outlet, Intake { chunks, committed, waiting: reasons })
+    }
+
+    /// Shows users why the source, or a part of its work, cannot continue although [`Source::read`] goes on.
+    pub fn set_waiting(&self, reason: Option<String>) {
+        self.waiting.send_if_modified(|shown| std::mem::replace(shown, reason) != *shown);
     }
 
     /// Waits until [`Self::send`] would return at once. This is safe to cancel, so a source can answer its server's

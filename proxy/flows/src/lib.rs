@@ -47,7 +47,7 @@ pub use plan::{Call, Plan, STEPS_MAX};
 pub use services::{RESPONSE_BYTES_MAX, Request, Response, Services};
 pub use source::{OutsideSource, Source, SourceKind};
 pub use stage::Stage;
-pub use target::{TARGETS_MAX, Target};
+pub use target::{TARGETS_MAX, Target, is_copy};
 pub use templates::{TEMPLATES, Template};
 pub use test_run::{TestResult, run_tests};
 pub use time::parse as parse_time;

@@ -28,7 +28,9 @@ pub struct Options {
 /// The reaction to an event that a step or a target rejects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnError {
+    /// Stop if a target in the mode `cdc` would miss the event, and store a dead letter otherwise.
     #[default]
+    KeepCopies,
     DeadLetter,
     Stop,
 }

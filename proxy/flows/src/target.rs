@@ -13,7 +13,8 @@ use crate::condition::Gate;
 use crate::error::DefinitionError;
 use crate::expression::{Expression, Part, escaped_constant};
 use crate::field::{Checked, Field};
-use crate::path::Path;
+use crate::options::OnError;
+use crate::path::{Path, View};
 use crate::source::{Source, SourceKind};
 use crate::steps::Edits;
 
@@ -50,6 +51,39 @@ pub(crate) enum When {
     Matches(Gate),
     /// The target gets the events that match the condition of no other target.
     Otherwise,
+}
+
+/// Whether a target applies change events, and so keeps a copy of tables.
+pub fn is_copy(target: &events::rule::Target) -> bool {
+    target.config.get("mode").and_then(|it| it.constant()).is_some_and(|it| it == "cdc")
+}
+
+impl crate::Plan {
+    /// Whether the target at `index` gets an event that no step has changed.
+    pub fn may_select(&self, index: usize, event: &events::event::Event) -> bool {
+        let view = View::new(event);
+        let matches = |it: &Target| matches!(&it.when, When::Matches(gate) if gate.matches(&view).unwrap_or(false));
+        match &self.targets()[index].when {
+            When::Always => true,
+            When::Matches(_) => matches(&self.targets()[index]),
+            When::Otherwise => !self.targets().iter().any(matches),
+        }
+    }
+
+    /// Whether the target at `index` gets the source's events unchanged.
+    pub fn passes_unchanged(&self, index: usize) -> bool {
+        let target = &self.targets()[index];
+        self.steps().is_empty() && target.edits.is_none() && !target.target.config.contains_key("body")
+    }
+
+    /// Whether the flow waits instead of storing a dead letter. `target` has refused the event, if any has.
+    pub fn stops_for(&self, target: Option<&str>) -> bool {
+        let mut copies = self.targets().iter().map(|it| &it.target).filter(|it| is_copy(it));
+        match self.options().on_error {
+            OnError::KeepCopies => copies.any(|it| target.is_none_or(|name| it.name == name)),
+            on_error => on_error == OnError::Stop,
+        }
+    }
 }
 
 pub(crate) fn compile_all(field: &Field<'_>, source: &Source) -> Checked<Vec<Target>> {

@@ -6,19 +6,23 @@ mod pattern;
 mod plan;
 mod reader;
 mod row;
+mod schema;
+mod snapshots;
 mod value;
 mod writer;
 
 pub use parameters::{
-    ENVELOPE, KEY, MODE, Mode, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, UNKNOWN_FIELDS,
+    COLUMNS_EXCLUDED, ENVELOPE, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, UNKNOWN_FIELDS,
     UnknownFields,
 };
 pub use pattern::TablePatterns;
 pub use plan::{Action, Destination, Plan, Statement};
 pub use reader::Change;
 pub use row::Row;
+pub use schema::{SchemaChange, read_schema};
+pub use snapshots::{Progress, Snapshots, Step};
 pub use value::{Envelope, Field, Op, Value, field, parse_row, row_to_json};
-pub use writer::{Column, Header, Table, Writer, sql_type};
+pub use writer::{Column, Format, Header, Table, Writer, sql_type};
 
 #[cfg(test)]
 mod tests;

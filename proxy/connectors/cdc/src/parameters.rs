@@ -21,6 +21,12 @@ pub const TABLES_EXCLUDED: Parameter = Parameter::setting(
     "Tables that are not read although they match `tables`.",
 );
 
+pub const COLUMNS_EXCLUDED: Parameter = Parameter::setting(
+    "excludeColumns",
+    ValueKind::List(PATTERNS_MAX),
+    "Columns that no event has, such as `shop.users.password`. A `*` stands for any text. A key cannot be excluded.",
+);
+
 pub const SNAPSHOT: Parameter = Parameter::setting(
     "snapshot",
     ValueKind::Boolean,
@@ -41,6 +47,27 @@ pub const TRUNCATE: Parameter = Parameter::setting(
     "Whether `TRUNCATE` causes an event. Flink's formats cannot read this event.",
 )
 .with_default("true");
+
+pub const KEYS: Parameter = Parameter::setting(
+    "keys",
+    ValueKind::Choice(&["table", "debezium"]),
+    "The form of `partitionkey`: the table and the key's values, or Debezium's object of the key's columns.",
+)
+.with_default("table");
+
+pub const TOMBSTONES: Parameter = Parameter::setting(
+    "tombstones",
+    ValueKind::Boolean,
+    "Whether an event without data follows each delete, so that compaction removes the key.",
+)
+.with_default("false");
+
+pub const SCHEMA_CHANGES: Parameter = Parameter::setting(
+    "schemaChanges",
+    ValueKind::Boolean,
+    "Whether the definition of a table is an event before its first row and after each change. Without this \
+     parameter, that is so if a target of the flow has `evolveSchema`.",
+);
 
 pub const MODE: Parameter = Parameter::setting(
     "mode",

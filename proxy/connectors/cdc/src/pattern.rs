@@ -3,13 +3,15 @@
 use connector::Settings;
 use events::rule::Invalid;
 
-use crate::parameters::{TABLES, TABLES_EXCLUDED};
+use crate::parameters::{COLUMNS_EXCLUDED, TABLES, TABLES_EXCLUDED};
 
 /// The tables that a source reads. Names are compared exactly, and `*` stands for any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TablePatterns {
     included: Vec<(String, String)>,
     excluded: Vec<(String, String)>,
+    /// A pattern of tables, and one of their columns.
+    columns: Vec<((String, String), String)>,
 }
 
 impl TablePatterns {
@@ -18,17 +20,11 @@ impl TablePatterns {
     pub fn new(settings: &Settings, namespace: Option<&str>) -> Result<Self, Invalid> {
         let read = |key: &str| {
             let patterns = settings.list(key).into_iter().map(|pattern| {
-                let parts =
-                    pattern.split_once('.').or_else(|| Some((namespace?, pattern.as_str())));
-                match parts.filter(|(first, second)| !first.is_empty() && !second.is_empty()) {
-                    Some((first, second)) => Ok((first.to_owned(), second.to_owned())),
-                    None => {
-                        let reason = format!(
-                            "`{pattern}` must have two parts, as in `shop.orders` or `shop.*`"
-                        );
-                        Err(Invalid::new(format!("config.{key}"), reason))
-                    }
-                }
+                split(&pattern, namespace).ok_or_else(|| {
+                    let reason =
+                        format!("`{pattern}` must have two parts, as in `shop.orders` or `shop.*`");
+                    Invalid::new(format!("config.{key}"), reason)
+                })
             });
             patterns.collect::<Result<Vec<_>, _>>()
         };
@@ -36,7 +32,32 @@ impl TablePatterns {
         if included.is_empty() {
             return Err(Invalid::new("config.tables", "name at least one table"));
         }
-        Ok(Self { included, excluded })
+        let columns = settings.list(COLUMNS_EXCLUDED.name).into_iter().map(|pattern| {
+            let parts = pattern.rsplit_once('.').filter(|(_, column)| !column.is_empty());
+            let parts = parts.and_then(|(table, it)| Some((split(table, namespace)?, it.to_owned())));
+            parts.ok_or_else(|| {
+                let reason = format!("`{pattern}` must have three parts, as in `shop.users.password`");
+                Invalid::new("config.excludeColumns", reason)
+            })
+        });
+        Ok(Self { included, excluded, columns: columns.collect::<Result<_, _>>()? })
+    }
+
+    /// Whether `exclude` names the table of an event with this subject.
+    pub fn excludes(&self, subject: &str) -> bool {
+        let parts = subject.split_once('.');
+        parts.is_some_and(|(first, second)| self.excluded.iter().any(|it| is_match(it, first, second)))
+    }
+
+    /// Whether `excludeColumns` names a column. The case of ASCII letters is ignored in its name, as MySQL does.
+    pub fn excludes_column(&self, namespace: &str, table: &str, column: &str) -> bool {
+        self.columns.iter().any(|(tables, columns)| {
+            is_match(tables, namespace, table)
+                && protocol::wildcard::matches(
+                    &columns.to_ascii_lowercase(),
+                    &column.to_ascii_lowercase(),
+                )
+        })
     }
 
     /// The table in which SQL targets store their positions never matches.
@@ -58,6 +79,11 @@ impl TablePatterns {
             .map(|(first, second)| format!("{first}.{second}"))
             .collect()
     }
+}
+
+fn split(pattern: &str, namespace: Option<&str>) -> Option<(String, String)> {
+    let (first, second) = pattern.split_once('.').or_else(|| Some((namespace?, pattern)))?;
+    (!first.is_empty() && !second.is_empty()).then(|| (first.to_owned(), second.to_owned()))
 }
 
 fn is_match(pattern: &(String, String), namespace: &str, table: &str) -> bool {

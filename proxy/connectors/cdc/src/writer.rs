@@ -1,15 +1,21 @@
 //! Writes the change events of one table.
 
+use connector::{INCREMENTAL, Settings, Shape};
 use events::event::Event;
 use events::event::message::PARTITION_KEY;
 use json::write_text;
 use remoting::clock;
 
+use crate::parameters::{KEYS, TOMBSTONES};
 use crate::row::Row;
+use crate::schema::{self, SchemaChange};
 use crate::value::{Envelope, Op};
 
 /// A longer partition key is replaced by its hash.
 const KEY_BYTES_MAX: usize = 512;
+
+/// The same for Debezium's keys, which its consumers read.
+const OBJECT_KEY_BYTES_MAX: usize = 8000;
 
 /// The codes of `java.sql.Types` for Canal's field `sqlType`.
 pub mod sql_type {
@@ -72,11 +78,37 @@ pub struct Header<'a> {
     pub log: &'a str,
 }
 
+/// The form of a source's events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Format {
+    pub envelope: Envelope,
+    pub has_object_keys: bool,
+    pub has_tombstones: bool,
+}
+
+impl Format {
+    pub fn of(settings: &Settings) -> Self {
+        Self {
+            envelope: Envelope::of(settings),
+            has_object_keys: settings.text(KEYS.name) == Some("debezium"),
+            has_tombstones: settings.flag(TOMBSTONES.name),
+        }
+    }
+}
+
+impl From<Envelope> for Format {
+    fn from(envelope: Envelope) -> Self {
+        Self { envelope, has_object_keys: false, has_tombstones: false }
+    }
+}
+
 /// Writes the events of one table. Create another writer when the table's columns change.
 #[derive(Debug, Clone)]
 pub struct Writer {
     table: Table,
-    envelope: Envelope,
+    format: Format,
+    /// The value of Debezium's `snapshot` for the rows of a snapshot.
+    snapshot: &'static str,
     subject: String,
     /// `"name":` for each column.
     labels: Vec<String>,
@@ -87,15 +119,17 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new(table: Table, envelope: Envelope) -> Self {
+    pub fn new(table: Table, format: impl Into<Format>) -> Self {
+        let format: Format = format.into();
         let namespace = table.schema.as_deref().unwrap_or(&table.database);
         let subject = format!("{namespace}.{}", table.name).replace(char::is_control, "\u{fffd}");
         let labels: Vec<String> = table.columns.iter().map(|it| quoted(&it.name) + ":").collect();
-        let constant = match envelope {
+        let constant = match format.envelope {
             Envelope::Debezium => debezium_source(&table),
             Envelope::Canal => canal_table(&table, &labels),
         };
-        Self { table, envelope, subject, labels, constant, time: (0, clock::rfc3339(0)) }
+        let time = (0, clock::rfc3339(0));
+        Self { table, format, snapshot: "true", subject, labels, constant, time }
     }
 
     pub fn table(&self) -> &Table {
@@ -117,7 +151,7 @@ impl Writer {
         let names: usize = self.labels.iter().map(|label| label.len() + 1).sum();
         let rows: usize = before.iter().chain(&after).map(|row| row.size() + names).sum();
         let mut out = String::with_capacity(rows + self.constant.len() + header.log.len() + 128);
-        match self.envelope {
+        match self.format.envelope {
             Envelope::Debezium => self.debezium(&header, before, after, &mut out),
             Envelope::Canal => self.canal(&header, before, after, &mut out),
         }
@@ -145,6 +179,53 @@ impl Writer {
         }
     }
 
+    /// Writes an event of a snapshot that runs beside the stream: a row, or the delete of a row that only a copy has.
+    pub fn incremental(&mut self, header: Header<'_>, row: &Row) -> Event {
+        let is_delete = header.op == Op::Delete;
+        self.snapshot = INCREMENTAL.1;
+        let mut event = self.event(header, is_delete.then_some(row), (!is_delete).then_some(row));
+        self.snapshot = "true";
+        event.extensions.push((INCREMENTAL.0.to_owned(), INCREMENTAL.1.to_owned()));
+        event
+    }
+
+    /// The event that must follow this one, if it is a delete and the source writes tombstones.
+    pub fn tombstone(&self, event: &Event) -> Option<Event> {
+        (self.format.has_tombstones && event.kind.ends_with(".delete")).then(|| Event {
+            subject: event.subject.clone(),
+            time: event.time.clone(),
+            extensions: event.extensions.clone(),
+            ..Event::new(
+                format!("{}-tombstone", event.id),
+                &event.source,
+                [self.table.kind, ".tombstone"].concat(),
+            )
+        })
+    }
+
+    /// Writes the event that describes the table. The header's operation is ignored.
+    pub fn schema(&self, header: Header<'_>, change: SchemaChange, shape: &Shape) -> Event {
+        let (constant, Header { changed_ms, now_ms, log, .. }) = (&self.constant, &header);
+        let changes = schema::write(&self.subject, change, shape);
+        let data = match self.format.envelope {
+            Envelope::Debezium => format!(
+                "{{\"ddl\":null{constant}{changed_ms},\"snapshot\":\"false\"{log}}},\"ts_ms\":{now_ms},\"tableChanges\":{changes}}}"
+            ),
+            Envelope::Canal => format!(
+                "{{\"data\":null,\"old\":null{constant},\"isDdl\":true,\"type\":\"{}\",\"es\":{changed_ms},\"ts\":{now_ms},\"tableChanges\":{changes}}}",
+                change.name()
+            ),
+        };
+        Event {
+            subject: Some(self.subject.clone()),
+            time: Some(clock::rfc3339(header.changed_ms)),
+            datacontenttype: Some("application/json".to_owned()),
+            extensions: vec![(PARTITION_KEY.to_owned(), self.subject.clone())],
+            data: Some(data.into()),
+            ..Event::new(header.id, &self.table.source, [self.table.kind, ".schema"].concat())
+        }
+    }
+
     fn key_columns(&self) -> impl Iterator<Item = usize> {
         self.table.columns.iter().enumerate().filter(|(_, column)| column.is_key).map(|(at, _)| at)
     }
@@ -152,6 +233,13 @@ impl Writer {
     /// The table and the key's values as JSON, such as `shop.orders:7,"a"`.
     fn partition_key(&self, row: Option<&Row>) -> String {
         let mut key = String::with_capacity(self.subject.len() + 24);
+        if let Some(row) = row.filter(|_| self.format.has_object_keys) {
+            self.object(row, |at| self.table.columns[at].is_key, &mut key);
+            if key != "{}" && key.len() <= OBJECT_KEY_BYTES_MAX && !key.contains(char::is_control) {
+                return key;
+            }
+            key.clear();
+        }
         key.push_str(&self.subject);
         for (index, value) in self.key_columns().filter_map(|at| row?.get(at)).enumerate() {
             key.push(if index == 0 { ':' } else { ',' });
@@ -187,10 +275,8 @@ impl Writer {
         }
         out.push_str(&self.constant);
         out.push_str(itoa::Buffer::new().format(header.changed_ms));
-        out.push_str(match header.op {
-            Op::Read => ",\"snapshot\":\"true\"",
-            _ => ",\"snapshot\":\"false\"",
-        });
+        let snapshot = if header.op == Op::Read { self.snapshot } else { "false" };
+        out.extend([",\"snapshot\":\"", snapshot, "\""]);
         out.push_str(header.log);
         out.push_str("},\"op\":\"");
         out.push(match header.op {

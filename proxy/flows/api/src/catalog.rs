@@ -138,9 +138,9 @@ impl Catalog {
             Some(flow) => Ok(flow.plan.clone()),
             None => self.compile(&record).await,
         };
-        let Record { revision, paused, identity, .. } = record.clone();
+        let Record { revision, paused, identity, snapshots, skips, .. } = record.clone();
         let compiled = plan
-            .map(|plan| Arc::new(Flow { plan, revision, paused, identity, follows: None }))
+            .map(|plan| Arc::new(Flow { plan, revision, paused, identity, follows: None, snapshots, skips }))
             .map_err(|problem| format!("this proxy cannot run the flow: {}", problem.message));
         if let (Err(error), None) = (&compiled, same_definition) {
             warn!(flow = name, error, "cannot load a flow; retrying");

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use api::Result;
+use connector::SnapshotRequest;
 use flow::{AddedField, Definition, Plan};
-use flow_runner::Identity;
+use flow_runner::{Identity, Skip};
 use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -34,6 +35,12 @@ pub(crate) struct Record {
     pub(crate) pause_reason: Option<String>,
     #[serde(default, skip_serializing_if = "Roles::is_empty")]
     pub(crate) roles: Roles,
+    /// The requests of `flow snapshot`. Finished ones are removed with the next request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) snapshots: Vec<SnapshotRequest>,
+    /// The requests of `flow skip`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) skips: Vec<Skip>,
     pub(crate) created_ms: i64,
     pub(crate) modified_ms: i64,
     /// The fields of newer releases, which a change must keep.

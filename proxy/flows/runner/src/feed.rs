@@ -19,11 +19,12 @@ use crate::ahead;
 use crate::batch::{BATCH_BYTES, Batch, Census, Job, Outcome, QueueEnd};
 use crate::census::Rounds;
 use crate::checkpoint::Work;
+use crate::copies::TargetCopies;
 use crate::draft::{Destination, Draft};
 use crate::input::{Input, Pulled};
 use crate::journal::Halt;
 use crate::log::BrokerLog;
-use crate::meter::{BROKER_PAUSE_MAX, Retry};
+use crate::meter::{BROKER_PAUSE_MAX, PAUSE_MAX, Retry};
 use crate::names;
 use crate::partition::Partition;
 use crate::shared::Instance;
@@ -267,8 +268,10 @@ fn open_partition(task: &Task, work: &mut Work) -> worker::Result<Option<Partiti
         partition: partition.clone(),
         position: work.partition.as_ref().map(|it| it.position.clone()).filter(|it| !it.is_empty()),
         skips_gaps: matches!(plan.options().on_gap, OnGap::Skip),
+        snapshots: task.instance.flow.snapshots.clone(),
+        copies: Arc::new(TargetCopies::new(task.instance.clone())),
     };
-    Ok(Some(Partition::open(outside.clone()?, reading)))
+    Ok(Some(Partition::open(outside.clone()?, reading, task.meter.retry(PAUSE_MAX))))
 }
 
 async fn next_chunks(partition: &mut Option<Partition>) -> Vec<connector::Chunk> {

@@ -1,9 +1,10 @@
 //! The flows that a runner runs, and the services that it needs from the proxy.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use backend::Entry;
-use connector::{CompiledTarget, SinkError, SourceConnector};
+use connector::{CompiledTarget, SinkError, SnapshotRequest, SourceConnector};
 use events::event::Event;
 use events::rule::{Start, Target};
 use flow::Plan;
@@ -20,6 +21,20 @@ pub struct Flow {
     pub identity: Identity,
     /// The site whose flow of the same name does the work. No task runs meanwhile.
     pub follows: Option<String>,
+    pub snapshots: Vec<SnapshotRequest>,
+    pub skips: Vec<Skip>,
+}
+
+/// A user's request to turn events that wait for a target into dead letters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Skip {
+    pub target: String,
+    /// The subject of the events. Without it, the request is for the events that the target refuses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    /// By the name of each task of the target, the offset at which its outbox ended when the request was made.
+    pub ends: BTreeMap<String, i64>,
 }
 
 impl Flow {

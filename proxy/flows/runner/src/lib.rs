@@ -11,6 +11,7 @@ mod check;
 mod checkpoint;
 mod clocks;
 mod compacted;
+mod copies;
 mod dead_letters;
 mod delivery;
 mod draft;
@@ -56,7 +57,7 @@ mod topology;
 mod wire;
 mod writers;
 
-pub use host::{BusMessage, Flow, Host, Identity, Lineage, Settings, is_inside};
+pub use host::{BusMessage, Flow, Host, Identity, Lineage, Settings, Skip, is_inside};
 pub use names::{consumer_group, dead_letter_topic};
 pub use report::{Metrics, Status};
 pub use runner::Runner;

@@ -10,6 +10,7 @@ use events::rule::{Parameter, Start};
 use flow::Plan;
 use futures_util::FutureExt as _;
 
+use crate::copies;
 use crate::host::{Host, Identity};
 
 /// The time limit for listing partitions, and for removing what a flow has created at a server.
@@ -20,6 +21,8 @@ const PARTITIONS_MAX: usize = 4096;
 const PARTITION_BYTES_MAX: usize = 400;
 /// The parameter by which most sources know where to begin.
 const START: &str = "start";
+/// The parameter that makes the source of a database describe its tables.
+const SCHEMA_CHANGES: &str = "schemaChanges";
 
 #[derive(Debug)]
 pub(crate) struct Outside {
@@ -44,6 +47,12 @@ impl Outside {
             if let Some(word) = identity.and_then(|it| start_word(row, it.reset_to?)) {
                 config.insert(START.to_owned(), Parameter::Constant(word.into()));
             }
+            let targets = || plan.targets().iter().map(|it| &it.target);
+            if row.parameters.iter().any(|it| it.name == SCHEMA_CHANGES)
+                && targets().any(|it| copies::setting(it, "evolveSchema") == Some(&true.into()))
+            {
+                config.entry(SCHEMA_CHANGES.to_owned()).or_insert(Parameter::Constant(true.into()));
+            }
             let setup = SourceSetup {
                 flow: plan.name().to_owned(),
                 id: identity.map_or_else(crate::names::new_id, |it| it.lineage().0.to_owned()),
@@ -51,6 +60,7 @@ impl Outside {
                 resets: identity.map_or(0, |it| it.lineage().1),
                 settings: row.validate(&config, connection.as_deref())?,
                 connection: connection.clone(),
+                has_copies: targets().any(flow::is_copy),
             };
             (row.open)(setup, context.clone()).map(|source| {
                 Arc::new(Self {

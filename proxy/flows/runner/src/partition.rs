@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use crate::ahead::{self, Buffer};
 use crate::batch::BATCH_BYTES;
 use crate::journal::Halt;
+use crate::meter::Retry;
 use crate::outside::{self, Outside};
 
 /// The size of the chunks that wait for the next job. Small chunks collect here, so that they share a commit.
@@ -30,15 +31,16 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
-    pub(crate) fn open(outside: Arc<Outside>, reading: Reading) -> Self {
-        let (outlet, Intake { chunks, committed }) = Outlet::channel();
+    pub(crate) fn open(outside: Arc<Outside>, reading: Reading, shown: Retry) -> Self {
+        let (outlet, Intake { chunks, committed, waiting }) = Outlet::channel();
         let items = ahead::read(AHEAD_BYTES_MAX, move |buffer| async move {
             let ended = Shutdown::new();
             let reader = async {
                 let _ends = ended.clone().drop_guard();
                 read(&outside, reading, outlet).await
             };
-            let (end, ()) = tokio::join!(reader, forward(chunks, &buffer, &ended));
+            let (forwarding, showing) = (forward(chunks, &buffer, &ended), show(waiting, shown));
+            let (end, (), _) = tokio::join!(reader, forwarding, ended.run_until_cancelled(showing));
             buffer.push(Err(end), 0).await;
         });
         Self { items, committed, end: None }
@@ -82,6 +84,16 @@ async fn read(outside: &Outside, reading: Reading, outlet: Outlet) -> Halt {
         }
         // The task starts again as after a takeover, which shows no reason for waiting.
         () = changed, if outside.connection.is_some() => Halt::Fenced,
+    }
+}
+
+/// Shows the reasons for which the source waits while it reads.
+async fn show(mut waiting: watch::Receiver<Option<String>>, mut shown: Retry) {
+    while waiting.changed().await.is_ok() {
+        match waiting.borrow_and_update().clone() {
+            Some(reason) => drop(shown.failed(reason)),
+            None => shown.succeeded(),
+        }
     }
 }
 

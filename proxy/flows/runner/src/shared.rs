@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use connector::{CompiledTarget, Context};
 use events::event::Event;
 use events::rule::Target;
-use flow::OnError;
 use flow::api::Failure;
 use parking_lot::Mutex;
 use protocol::properties::{self, name};
@@ -127,7 +126,7 @@ impl Instance {
         origin: Option<Origin>,
     ) -> worker::Result<Draft> {
         failure.position = self.position(origin).or(failure.position);
-        if failure.cause == "error" && matches!(self.flow.plan.options().on_error, OnError::Stop) {
+        if failure.cause == "error" && self.flow.plan.stops_for(failure.target.as_deref()) {
             return Err(Error::Invalid(stop_reason(&failure)));
         }
         let mut entry = draft::dead_letter(event, failure, self.shared.settings.body_bytes_max);

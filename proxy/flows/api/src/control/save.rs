@@ -261,6 +261,8 @@ impl Control {
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),
+            snapshots: Vec::new(),
+            skips: Vec::new(),
             created_ms: now_ms,
             modified_ms: now_ms,
             others: serde_json::Map::new(),
@@ -287,6 +289,7 @@ impl Control {
         let mut after = Record { definition, layout, added_fields, paused, ..before.next() };
         after.pause_reason.take_if(|_| !paused);
         if restarts {
+            after.snapshots.clear();
             after.identity =
                 self.runner.restart(&draft.plan, &before.identity).await.map_err(refusal)?;
         } else if !before.layout.suits(&draft.plan) {

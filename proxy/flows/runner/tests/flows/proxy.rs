@@ -56,7 +56,7 @@ impl Proxy {
                 plan,
                 revision: 1,
                 paused: false,
-                follows: None,
+                follows: None, snapshots: Vec::new(), skips: Vec::new(),
             }
         });
         self.run(creating.await.unwrap())

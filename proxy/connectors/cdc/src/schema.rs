@@ -1,0 +1,108 @@
+//! The definition of a table in an event, as the member `tableChanges` of Debezium's schema change messages.
+
+use connector::{ColumnKind, ColumnShape, Shape};
+use serde_json::{Value, json};
+
+const KINDS: [(ColumnKind, &str); 10] = [
+    (ColumnKind::Text, "text"),
+    (ColumnKind::PaddedText, "paddedText"),
+    (ColumnKind::Bytes, "bytes"),
+    (ColumnKind::Number, "number"),
+    (ColumnKind::Float32, "float32"),
+    (ColumnKind::Float64, "float64"),
+    (ColumnKind::Boolean, "boolean"),
+    (ColumnKind::Bits, "bits"),
+    (ColumnKind::Time, "time"),
+    (ColumnKind::Json, "json"),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SchemaChange {
+    /// The first description of a table, or the one before a new snapshot.
+    Create,
+    Alter,
+}
+
+impl SchemaChange {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Create => "CREATE",
+            Self::Alter => "ALTER",
+        }
+    }
+}
+
+pub(crate) fn write(table: &str, change: SchemaChange, shape: &Shape) -> Value {
+    let column = |(at, it): (usize, &ColumnShape)| {
+        let kind = KINDS.iter().find(|(kind, _)| *kind == it.kind).map(|(_, name)| name);
+        json!({"name": it.name, "typeName": base_type(&it.type_name).to_uppercase(),
+            "typeExpression": it.type_name, "position": at + 1, "optional": it.is_nullable,
+            "kind": kind, "looseCollation": it.loose_collation})
+    };
+    let columns: Vec<Value> = shape.columns.iter().enumerate().map(column).collect();
+    json!([{"type": change.name(), "id": table, "engine": shape.engine,
+        "table": {"primaryKeyColumnNames": shape.key, "identityColumnNames": shape.identity, "columns": columns}}])
+}
+
+/// Reads the definition in the data of an event of the type `postgres.schema` or `mysql.schema`.
+pub fn read_schema(data: &[u8]) -> Option<Shape> {
+    let message: Value = serde_json::from_slice(data).ok()?;
+    let (change, text) = (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
+    let names = |name: &str| change["table"][name].as_array()?.iter().map(text).collect();
+    let column = |it: &Value| {
+        Some(ColumnShape {
+            name: text(&it["name"])?,
+            type_name: text(&it["typeExpression"])?,
+            kind: KINDS.iter().find(|(_, name)| it["kind"] == *name).map(|it| it.0).unwrap_or_default(),
+            is_nullable: it["optional"].as_bool()?,
+            fills_rows: false,
+            loose_collation: text(&it["looseCollation"]),
+        })
+    };
+    Some(Shape {
+        engine: text(&change["engine"])?,
+        key: names("primaryKeyColumnNames")?,
+        identity: names("identityColumnNames")?,
+        columns: change["table"]["columns"].as_array()?.iter().map(column).collect::<Option<_>>()?,
+    })
+}
+
+/// Whether a change of a table's definition can have changed its rows, for which the log has no events.
+pub(crate) fn changes_rows(old: &Shape, new: &Shape) -> bool {
+    // A renamed column looks like a dropped one and a new one.
+    let has_lost_column = old.columns.iter().any(|it| new.column(&it.name).is_none());
+    old.key != new.key
+        || new.columns.iter().any(|column| match old.column(&column.name) {
+            Some(before) => !keeps_values(&before.type_name, &column.type_name),
+            None => column.fills_rows || has_lost_column,
+        })
+}
+
+/// Whether the second type is the first one, or a longer or larger form of it.
+fn keeps_values(old: &str, new: &str) -> bool {
+    const LADDERS: [&[&str]; 3] = [
+        &["tinyint", "smallint", "mediumint", "int", "integer", "bigint"],
+        &["varchar", "character varying", "tinytext", "text", "mediumtext", "longtext"],
+        &["varbinary", "tinyblob", "blob", "mediumblob", "longblob"],
+    ];
+    let sizes = |name: &str| -> Vec<u32> {
+        name.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse().ok()).collect()
+    };
+    let (before, after) = (base_type(old), base_type(new));
+    if before == after && !matches!(&*before, "enum" | "set" | "binary") {
+        let (old, new) = (sizes(old), sizes(new));
+        return new.is_empty() || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
+    }
+    let rank = |ladder: &[&str], name: &str| ladder.iter().position(|it| *it == name);
+    old == new
+        || new.starts_with(&format!("{},", old.trim_end_matches(')'))) && before != "binary"
+        || LADDERS.iter().any(|it| rank(it, &before).zip(rank(it, &after)).is_some_and(|(a, b)| a < b))
+}
+
+/// A type without its lengths and labels.
+fn base_type(name: &str) -> String {
+    match name.split_once('(').zip(name.rsplit_once(')')) {
+        Some(((first, _), (_, last))) => [first, last].concat(),
+        None => name.to_owned(),
+    }
+}

@@ -1,0 +1,290 @@
+//! Snapshots that run beside the stream of changes, one chunk of rows at a time.
+//!
+//! A source asks for the [`Snapshots::next`] step, reads its rows in a transaction that sees every commit which the
+//! stream has passed on, and gives their events to [`Snapshots::hold`]. It then reads the stream up to the place at which
+//! the server's log ended after that transaction, and shows each event to [`Snapshots::observe`]. A change replaces the
+//! held event of its row, so it must have all columns. The events that [`Snapshots::release`] returns are then the rows
+//! as they are at that place of the stream. The source needs no write access for this.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+
+use connector::{
+    Copies, Reading, Removal, Shape, SnapshotRequest, SnapshotStatus, SourceError, TableName,
+};
+use events::event::Event;
+use events::event::message::PARTITION_KEY;
+use serde::{Deserialize, Serialize};
+
+use crate::schema::{self, SchemaChange};
+
+/// The number of keys of a copy that are looked up in one step.
+const KEYS_MAX: usize = 2000;
+
+/// The part of a source's position that belongs to these snapshots.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// The number of the last request that is finished.
+    #[serde(skip_serializing_if = "is_zero")]
+    finished: i64,
+    #[serde(skip_serializing_if = "VecDeque::is_empty")]
+    jobs: VecDeque<Job>,
+    /// By a hash of its name, a hash of the last definition of each table.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    shapes: BTreeMap<u32, u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Job {
+    table: TableName,
+    /// The number of the request, or 0 if the source has decided on the snapshot.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    request: i64,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    sweeps: bool,
+    /// The target whose keys are being looked up. That follows the table's rows.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    target: Option<String>,
+    /// The last key that was read, of the table or of the target's copy.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    after: Option<String>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    rows: u64,
+}
+
+/// The rows that a source must read next. Keys have the form that [`connector::Tables`] uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// One chunk of rows behind a key. Without a key, the snapshot begins: the source at once writes the table's
+    /// definition if it publishes those, and a truncation if `truncates` is set.
+    Page { after: Option<String>, truncates: bool },
+    /// A delete for each key that the table lacks, and with `writes_rows` the row for each other key.
+    Keys { keys: Vec<String>, writes_rows: bool },
+}
+
+#[derive(Debug)]
+pub struct Snapshots {
+    progress: Progress,
+    requests: Vec<SnapshotRequest>,
+    copies: Arc<dyn Copies>,
+    has_copies: bool,
+    shapes: HashMap<TableName, Shape>,
+    /// The first job as it will be after the current step, or `None` if that is its last one.
+    advanced: Option<Job>,
+    held: Option<Held>,
+}
+
+#[derive(Debug)]
+struct Held {
+    subject: Option<String>,
+    events: Vec<Option<Event>>,
+    by_key: HashMap<String, usize>,
+}
+
+impl Progress {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub fn status(&self) -> SnapshotStatus {
+        let tables = self.jobs.iter().map(|job| (job.table.clone(), job.rows)).collect();
+        SnapshotStatus { finished: self.finished, tables }
+    }
+}
+
+impl Snapshots {
+    /// `has_copies` is that of the [`connector::SourceSetup`].
+    pub fn new(progress: Progress, reading: &Reading, has_copies: bool) -> Self {
+        let (requests, copies) = (reading.snapshots.clone(), reading.copies.clone());
+        let shapes = HashMap::new();
+        Self { progress, requests, copies, has_copies, shapes, advanced: None, held: None }
+    }
+
+    /// The source stores this in the position of every chunk. It includes a step once its events are released.
+    pub fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Begins the snapshot of a table, or begins it again. With `sweeps`, it also removes rows from the table's copies.
+    pub fn add(&mut self, table: &TableName, sweeps: bool) {
+        if self.progress.jobs.front().is_some_and(|job| job.table == *table) {
+            self.held = None;
+        }
+        let mut job = Job::new(table.clone(), 0, sweeps);
+        match self.progress.jobs.iter_mut().find(|it| it.table == *table && it.request == 0) {
+            Some(known) => {
+                job.sweeps |= known.sweeps;
+                *known = job;
+            }
+            // A table that is new to the copies must not wait for a long snapshot.
+            None if self.held.is_none() && !sweeps => self.progress.jobs.push_front(job),
+            None => self.progress.jobs.push_back(job),
+        }
+    }
+
+    /// Ends the snapshots of a table that no longer exists or is no longer selected.
+    pub fn remove(&mut self, table: &TableName) {
+        if self.progress.jobs.front().is_some_and(|job| job.table == *table) {
+            self.held = None;
+        }
+        let removed = self.progress.jobs.iter().filter(|job| job.table == *table);
+        self.progress.finished = removed.map(|job| job.request).fold(self.progress.finished, i64::max);
+        self.progress.jobs.retain(|job| job.table != *table);
+        self.progress.shapes.remove(&hash([&table.0, &table.1]));
+        self.shapes.remove(table);
+    }
+
+    /// Whether a copy may still lack rows of a table. An update of such a table must have all columns.
+    pub fn is_pending(&self, table: &TableName) -> bool {
+        let requested = self.requests.iter().filter(|it| it.number > self.progress.finished);
+        self.progress.jobs.iter().map(|job| &job.table).chain(requested.map(|it| &it.table)).any(|it| it == table)
+    }
+
+    /// Notes the definition of a table at the current place of the stream, and returns how it differs from the last one.
+    /// If the change can have altered rows, the copies get a new snapshot.
+    pub fn describe(&mut self, table: &TableName, shape: &Shape) -> Option<SchemaChange> {
+        let (old, digest) = (self.shapes.insert(table.clone(), shape.clone()), digest(shape));
+        match self.progress.shapes.insert(hash([&table.0, &table.1]), digest) {
+            None => Some(SchemaChange::Create),
+            Some(known) if known == digest => None,
+            Some(_) => {
+                if self.progress.jobs.front().is_some_and(|job| job.table == *table) {
+                    // The held rows can have the old columns.
+                    self.held = None;
+                }
+                if self.has_copies && old.is_none_or(|old| schema::changes_rows(&old, shape)) {
+                    self.add(table, true);
+                }
+                Some(SchemaChange::Alter)
+            }
+        }
+    }
+
+    /// Remembers the server's current definition of a table if it is the last one that was noted. After a restart, that
+    /// lets [`Self::describe`] tell a harmless change from another one.
+    pub fn recall(&mut self, table: &TableName, shape: &Shape) {
+        if self.progress.shapes.get(&hash([&table.0, &table.1])) == Some(&digest(shape)) {
+            self.shapes.insert(table.clone(), shape.clone());
+        }
+    }
+
+    /// The table of the next step, unless nothing is left to do or events are held.
+    pub fn table(&mut self) -> Option<TableName> {
+        let Progress { finished, jobs, .. } = &mut self.progress;
+        if jobs.is_empty() {
+            let request = self.requests.iter().find(|it| it.number > *finished)?;
+            let sweeps = request.removal == Removal::Deletes;
+            jobs.push_back(Job::new(request.table.clone(), request.number, sweeps));
+        }
+        jobs.front().filter(|_| self.held.is_none()).map(|job| job.table.clone())
+    }
+
+    /// The next step for [`Self::table`], which has the columns `key`. `None` means that the progress has changed without
+    /// one. After an error, which means that a copy cannot be read, the source goes on and asks again later.
+    pub async fn next(&mut self, key: &[String]) -> Result<Option<Step>, SourceError> {
+        let Some(mut job) = self.progress.jobs.front().cloned() else { return Ok(None) };
+        let request = self.requests.iter().find(|it| it.number == job.request);
+        if let Some(request) = request.filter(|it| !it.keys.is_empty()) {
+            self.advanced = None;
+            return Ok(Some(Step::Keys { keys: request.keys.clone(), writes_rows: true }));
+        }
+        let Some(target) = job.target.clone() else {
+            let after = job.after.clone();
+            let truncates = after.is_none() && request.is_some_and(|it| it.removal == Removal::Truncation);
+            self.advanced = Some(job);
+            return Ok(Some(Step::Page { after, truncates }));
+        };
+        let mut targets = self.copies.targets(&job.table, key).await?;
+        let keys = match targets.contains(&target) {
+            true => self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?,
+            false => Vec::new(),
+        };
+        job.after = keys.last().cloned();
+        if !keys.is_empty() {
+            self.advanced = Some(job);
+            return Ok(Some(Step::Keys { keys, writes_rows: false }));
+        }
+        targets.retain(|it| *it > target);
+        job.target = targets.into_iter().min();
+        self.advance(Some(job).filter(|job| job.target.is_some()));
+        Ok(None)
+    }
+
+    /// Takes the events of the current step. `last_key` is that of the last row of a page, or `None` if the table has no
+    /// more rows.
+    pub fn hold(&mut self, events: Vec<Event>, last_key: Option<String>) {
+        if let Some(job) = self.advanced.as_mut().filter(|job| job.target.is_none()) {
+            (job.rows, job.after) = (job.rows + events.len() as u64, last_key);
+            match job.after {
+                Some(_) => {}
+                // No target has an empty name, so the first one is looked for next.
+                None if job.sweeps => job.target = Some(String::new()),
+                None => self.advanced = None,
+            }
+        }
+        let key = |(at, event): (usize, &Event)| Some((event.attribute(PARTITION_KEY)?.to_owned(), at));
+        self.held = Some(Held {
+            subject: events.first().and_then(|event| event.subject.clone()),
+            by_key: events.iter().enumerate().filter_map(key).collect(),
+            events: events.into_iter().map(Some).collect(),
+        });
+    }
+
+    /// Whether events are held. A change of their table can discard them, and the step is then repeated.
+    pub fn is_holding(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Discards the held events, so that the step is repeated.
+    pub fn discard(&mut self) {
+        self.held = None;
+    }
+
+    /// Notes an event that the stream passes on.
+    pub fn observe(&mut self, event: &Event) {
+        let Some(held) = self.held.as_mut().filter(|it| it.subject == event.subject) else { return };
+        if event.kind.ends_with(".truncate") {
+            self.held = None;
+        } else if let Some(at) = event.attribute(PARTITION_KEY).and_then(|it| held.by_key.get(it)) {
+            held.events[*at] = None;
+        }
+    }
+
+    /// Returns the held events. They must be committed in one chunk with the new [`Self::progress`].
+    pub fn release(&mut self) -> Vec<Event> {
+        let Some(held) = self.held.take() else { return Vec::new() };
+        let advanced = self.advanced.take();
+        self.advance(advanced);
+        held.events.into_iter().flatten().collect()
+    }
+
+    /// Replaces the first job, or ends it.
+    fn advance(&mut self, job: Option<Job>) {
+        let first = self.progress.jobs.pop_front();
+        match job {
+            Some(job) => self.progress.jobs.push_front(job),
+            None => self.progress.finished = self.progress.finished.max(first.map_or(0, |it| it.request)),
+        }
+    }
+}
+
+impl Job {
+    fn new(table: TableName, request: i64, sweeps: bool) -> Self {
+        Self { table, request, sweeps, target: None, after: None, rows: 0 }
+    }
+}
+
+fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+fn digest(shape: &Shape) -> u32 {
+    hash(shape.columns.iter().flat_map(|it| [&it.name, &it.type_name]).chain(&shape.key))
+}
+
+/// FNV-1a. Positions store it, so it must be the same in every release.
+fn hash<'a>(parts: impl IntoIterator<Item = &'a String>) -> u32 {
+    let bytes = parts.into_iter().flat_map(|part| part.bytes().chain([0]));
+    bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+}

@@ -1,0 +1,111 @@
+//! What a flow can ask of a source that captures the changes of a database.
+
+use std::fmt;
+
+use events::event::Event;
+use serde::{Deserialize, Serialize};
+
+use crate::tables::{Asked, Shape, TableName, Tables};
+
+/// The attribute of the events of a snapshot that runs beside the stream, and its value. Such an event can repeat a row.
+pub const INCREMENTAL: (&str, &str) = ("snapshot", "incremental");
+
+/// The additional methods of a [`Source`](crate::Source) that has one partition and writes change events.
+pub trait Database: Send + Sync {
+    /// The tables that the source reads now.
+    fn tables(&self) -> Asked<'_, Vec<TableName>>;
+
+    fn connect(&self) -> Asked<'_, Box<dyn Tables>>;
+
+    /// An event of this table without a row. The parameters of a target can be computed from it.
+    fn probe(&self, table: &TableName) -> Event;
+
+    /// Whether an event with this subject belongs to a table that the parameter `exclude` names.
+    fn is_excluded(&self, subject: &str) -> bool;
+
+    /// The current end of the server's log.
+    fn mark(&self) -> Asked<'_, String>;
+
+    /// Whether all commits before a mark precede a position. That must become true within seconds, even if the server is idle.
+    fn has_passed(&self, position: &str, mark: &str) -> bool;
+
+    fn snapshots(&self, position: &str) -> SnapshotStatus;
+
+    /// Returns `None` if the server keeps no log for this position.
+    fn log_use<'a>(&'a self, position: &'a str) -> Asked<'a, Option<LogUse>>;
+}
+
+/// The part of a server's log that a flow still needs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LogUse {
+    pub bytes: u64,
+    /// Whether the server keeps this part only for the flow, so that it can fill the disk.
+    pub is_held: bool,
+    /// How much more the server can write before it deletes something that the flow needs, if it has such a limit.
+    pub bytes_left: Option<u64>,
+    /// The time until the server may delete something that the flow needs, if it has such a limit.
+    pub seconds_left: Option<u64>,
+}
+
+/// A user's request for a new snapshot of one table. The flow stores it until the source has finished it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SnapshotRequest {
+    /// Higher for every later request of the flow.
+    pub number: i64,
+    pub table: TableName,
+    /// The keys of the rows to read again. Without keys, the whole table is read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
+    pub removal: Removal,
+}
+
+/// The way in which a snapshot removes the rows that the table no longer has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Removal {
+    None,
+    /// The keys of the table's copies are looked up, and a delete is written for each missing one.
+    Deletes,
+    /// A truncation precedes the rows.
+    Truncation,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SnapshotStatus {
+    /// The number of the last request that is finished.
+    pub finished: i64,
+    /// The tables whose snapshots the source has taken up, each with the number of rows that it has read.
+    pub tables: Vec<(TableName, u64)>,
+}
+
+/// The tables of a flow's SQL targets in the mode `cdc`.
+pub trait Copies: Send + Sync {
+    /// The names of the targets that have a copy of this table and of no other table, and identify its rows by `key`.
+    fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>>;
+
+    /// The next keys of a target's copy, as [`Tables::page`] returns them. The members have the names in `key`.
+    fn keys<'a>(
+        &'a self,
+        target: &'a str,
+        table: &'a TableName,
+        key: &'a [String],
+        after: Option<&'a str>,
+        count: usize,
+    ) -> Asked<'a, Vec<String>>;
+}
+
+/// A table of a flow's source, for [`Sink::check_copies`](crate::Sink::check_copies).
+#[derive(Debug, Clone)]
+pub struct SourceTable {
+    pub name: TableName,
+    pub shape: Shape,
+    /// See [`Database::probe`].
+    pub probe: Event,
+}
+
+impl fmt::Debug for dyn Copies + '_ {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Copies")
+    }
+}

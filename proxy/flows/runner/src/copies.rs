@@ -1,0 +1,163 @@
+//! The tables in which the SQL targets of a flow keep copies of the tables of its source.
+
+use std::sync::Arc;
+
+use connector::{Asked, Copies, Database, Selection, Sink, SourceError, TableName, Tables};
+use events::event::Event;
+use events::rule::{Parameter, Target};
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use crate::outside::{self, INSPECTION_TIMEOUT};
+use crate::shared::Instance;
+
+/// The copy of one table at one target.
+#[derive(Debug)]
+pub(crate) struct Copy {
+    pub(crate) target: String,
+    pub(crate) table: TableName,
+    /// Another table of the source whose rows go to the same table.
+    pub(crate) shared_with: Option<TableName>,
+    pub(crate) session: Box<dyn Tables>,
+}
+
+/// Gives a source the keys of the copies, so that its snapshots can remove rows.
+#[derive(Debug)]
+pub(crate) struct TargetCopies {
+    instance: Arc<Instance>,
+    /// The table that was asked for last, and its copies, each with the names that the key's columns have there.
+    opened: Mutex<Option<(TableName, Vec<Keyed>)>>,
+}
+
+type Keyed = (Copy, Vec<String>);
+
+impl TargetCopies {
+    pub(crate) fn new(instance: Arc<Instance>) -> Self {
+        Self { instance, opened: Mutex::default() }
+    }
+
+    async fn open(&self, table: &TableName, key: &[String]) -> worker::Result<Vec<Keyed>> {
+        let mut keyed = Vec::new();
+        for mut copy in find(&self.instance, table).await? {
+            let shape = copy.session.shape(&copy.table).await.map_err(|it| it.0)?;
+            let names: Vec<String> =
+                shape.into_iter().flat_map(|it| it.columns).map(|it| it.name).collect();
+            let key: Option<_> = key.iter().map(|it| counterpart(&names, it).cloned()).collect();
+            keyed.extend(key.filter(|_| copy.shared_with.is_none()).map(|key| (copy, key)));
+        }
+        Ok(keyed)
+    }
+}
+
+impl Copies for TargetCopies {
+    fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut opened = self.opened.lock().await;
+            let copies = match opened.take().filter(|(name, _)| name == table) {
+                Some((_, copies)) => copies,
+                None => {
+                    let opening = outside::limited(INSPECTION_TIMEOUT, self.open(table, key)).await;
+                    opening.and_then(|it| it).map_err(SourceError::new)?
+                }
+            };
+            let names = copies.iter().map(|(copy, _)| copy.target.clone()).collect();
+            *opened = Some((table.clone(), copies));
+            Ok(names)
+        })
+    }
+
+    fn keys<'a>(
+        &'a self,
+        target: &'a str,
+        table: &'a TableName,
+        key: &'a [String],
+        after: Option<&'a str>,
+        count: usize,
+    ) -> Asked<'a, Vec<String>> {
+        Box::pin(async move {
+            let mut slot = self.opened.lock().await;
+            // The sessions are kept only if they have answered, and have more to tell.
+            let Some((name, mut copies)) = slot.take().filter(|(name, _)| name == table) else {
+                return Err(SourceError::new(format!("the copies of {table} are not open")));
+            };
+            let Some((copy, own)) = copies.iter_mut().find(|(copy, _)| copy.target == target) else {
+                return Ok(Vec::new());
+            };
+            let after = after.map(|after| renamed(after, own));
+            let selection = Selection { table: &copy.table, key: own, columns: own };
+            let paging = copy.session.page(selection, after.as_deref(), count);
+            let page = outside::limited(INSPECTION_TIMEOUT, paging).await.map_err(SourceError::new)?;
+            let page = page.map_err(|it| SourceError(format!("the target `{target}`: {it}")))?;
+            *slot = (!page.is_empty()).then_some((name, copies));
+            Ok(page.iter().map(|it| renamed(it, key)).collect())
+        })
+    }
+}
+
+/// The source of a flow, if it captures the changes of a database.
+pub(crate) fn database(instance: &Instance) -> worker::Result<&dyn Database> {
+    let outside = instance.outside.as_ref().map(|it| it.as_ref().map_err(Clone::clone)).transpose()?;
+    outside.and_then(|it| it.source.database()).ok_or_else(|| {
+        let name = instance.flow.plan.name();
+        worker::Error::Invalid(format!("the source of the flow `{name}` is not a database"))
+    })
+}
+
+pub(crate) fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>> {
+    let target = Arc::new(instance.compile_target(index)?);
+    let sink = (target.connector.open)(target.clone(), instance.shared.context.clone());
+    Ok(sink.map_err(|it| format!("the target `{}` is unavailable: {}", target.target.name, it.reason))?)
+}
+
+/// Opens the existing copies of a table.
+pub(crate) async fn find(instance: &Instance, table: &TableName) -> worker::Result<Vec<Copy>> {
+    let (database, plan) = (database(instance)?, &instance.flow.plan);
+    let names = database.tables().await.map_err(|it| it.0)?;
+    let mut copies = Vec::new();
+    for (index, target) in plan.targets().iter().enumerate() {
+        if !flow::is_copy(&target.target) {
+            continue;
+        }
+        let probes = names.iter().map(|name| (name, database.probe(name)));
+        let (names, probes): (Vec<&TableName>, Vec<Event>) =
+            probes.filter(|(_, probe)| plan.may_select(index, probe)).unzip();
+        let Some(own) = names.iter().position(|it| *it == table) else { continue };
+        let (sink, target) = (open_sink(instance, index)?, target.target.name.clone());
+        let opened = sink.tables(&probes).await.map_err(|it| format!("the target `{target}`: {it}"))?;
+        let Some((tables, session)) = opened else { continue };
+        let Some(copy) = tables.get(own).cloned().flatten() else { continue };
+        let mut sharing = names.iter().zip(&tables).filter(|(_, it)| it.as_ref() == Some(&copy));
+        let shared_with = sharing.find(|(name, _)| **name != table).map(|(name, _)| (*name).clone());
+        copies.push(Copy { target, table: copy, shared_with, session });
+    }
+    Ok(copies)
+}
+
+pub(crate) fn setting<'t>(target: &'t Target, name: &str) -> Option<&'t Value> {
+    match target.config.get(name)? {
+        Parameter::Constant(value) => Some(value),
+        Parameter::Made(_) => None,
+    }
+}
+
+/// The column to which a target writes a field. If no name is equal, the case of ASCII letters is ignored.
+pub(crate) fn counterpart<'c>(columns: &'c [String], name: &str) -> Option<&'c String> {
+    let exact = columns.iter().find(|it| *it == name);
+    exact.or_else(|| columns.iter().find(|it| it.eq_ignore_ascii_case(name)))
+}
+
+/// The first members of a row, with these names.
+pub(crate) fn renamed(row: &str, names: &[String]) -> String {
+    let mut out = String::from("{");
+    if let Ok(json::Value::Object(members)) = json::parse(row.as_bytes()).map(|it| it.value) {
+        for (name, member) in names.iter().zip(&members) {
+            if out.len() > 1 {
+                out.push(',');
+            }
+            json::write_text(name, &mut out);
+            out.push(':');
+            out.push_str(&row[member.value.at..member.value.end]);
+        }
+    }
+    out + "}"
+}
