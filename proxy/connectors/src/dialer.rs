@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 use crate::address::host_and_port;
 use crate::client::{HttpClient, percent_encode};
 use crate::sink::SinkError;
-use crate::tls;
+use crate::tls::{self, Verification};
 
 /// The time limit of resolving a name, and of a TLS handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -125,12 +125,33 @@ impl Dialer {
         stream: TcpStream,
         host: &str,
     ) -> Result<TlsStream<TcpStream>, SinkError> {
+        Self::handshake(self.tls_config()?, stream, host).await
+    }
+
+    /// Like [`Self::secure`], for a database whose TLS modes say what is verified.
+    pub async fn secure_with(
+        &self,
+        stream: TcpStream,
+        host: &str,
+        verification: Verification,
+    ) -> Result<TlsStream<TcpStream>, SinkError> {
+        let mut config = self.tls_config()?;
+        tls::set_verification(&mut config, &self.tls_settings(), verification)
+            .map_err(SinkError::retryable)?;
+        Self::handshake(config, stream, host).await
+    }
+
+    async fn handshake(
+        config: rustls::ClientConfig,
+        stream: TcpStream,
+        host: &str,
+    ) -> Result<TlsStream<TcpStream>, SinkError> {
         let failed = |reason: String| {
             SinkError::retryable(format!("the TLS handshake with `{host}` failed: {reason}"))
         };
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(|error| failed(error.to_string()))?;
-        let connector = TlsConnector::from(Arc::new(self.tls_config()?));
+        let connector = TlsConnector::from(Arc::new(config));
         match tokio::time::timeout(STEP_TIMEOUT, Box::pin(connector.connect(name, stream))).await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) if error.to_string().contains("UnknownIssuer") => Err(failed(format!(

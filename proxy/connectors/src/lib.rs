@@ -53,3 +53,4 @@ pub use source::{
 pub use syntax::{check_header_name, check_header_value, check_url};
 pub use tables::{Asked, ColumnKind, ColumnShape, Selection, Shape, TableName, Tables};
 pub use target::CompiledTarget;
+pub use tls::Verification;

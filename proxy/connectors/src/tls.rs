@@ -4,9 +4,124 @@ use std::sync::Arc;
 
 use events::rule::{Connection, Tls};
 use protocol::text;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+
+/// What a client of a database verifies in the certificate of the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verification {
+    /// Any certificate is accepted.
+    Nothing,
+    /// The connection's authority has signed the certificate. Without one, this is [`Self::Identity`], because the
+    /// authorities of the system sign for everybody.
+    Authority,
+    /// A trusted authority has signed the certificate, and it is valid for the host.
+    Identity,
+}
+
+#[derive(Debug)]
+struct Verifier {
+    verification: Verification,
+    authorities: Vec<CertificateDer<'static>>,
+    roots: RootCertStore,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        if self.verification == Verification::Nothing {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+        let is_trusted = self.authorities.iter().any(|it| it[..] == certificate[..]);
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            all,
+        ) {
+            // OpenSSL marks a self-signed certificate as an authority. Its dates are checked before this error.
+            Err(error) if is_trusted && error.to_string().contains("CaUsedAsEndEntity") => {}
+            signed => signed?,
+        }
+        if self.verification == Verification::Identity {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        if ParsedCertificate::try_from(certificate).is_err() {
+            return self.verify_tls13_signature(message, certificate, signature);
+        }
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let key = public_key(certificate)?.into();
+        crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// The key of a certificate in DER. The library reads certificates of X.509 version 1 only as authorities.
+fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, rustls::Error> {
+    let mut store = RootCertStore::empty();
+    store.add(certificate.clone())?;
+    let contents: &[u8] = &store.roots[0].subject_public_key_info;
+    // The store keeps the contents of the sequence, without its tag and length.
+    let [.., high, low] = contents.len().to_be_bytes();
+    let mut key = match contents.len() {
+        0..=0x7f => vec![0x30, low],
+        0x80..=0xff => vec![0x30, 0x81, low],
+        _ => vec![0x30, 0x82, high, low],
+    };
+    key.extend_from_slice(contents);
+    Ok(key)
+}
+
+/// Replaces the way in which a configuration that was built from `settings` verifies a server.
+pub(crate) fn set_verification(
+    config: &mut ClientConfig,
+    settings: &Tls,
+    verification: Verification,
+) -> Result<(), String> {
+    let (authorities, roots) = match verification {
+        Verification::Nothing => (Vec::new(), RootCertStore::empty()),
+        _ if settings.authority.is_empty() => return Ok(()),
+        _ => (certificates("authority", &settings.authority)?, roots(&settings.authority)?),
+    };
+    let algorithms = config.crypto_provider().signature_verification_algorithms;
+    let verifier = Verifier { verification, authorities, roots, algorithms };
+    config.dangerous().set_certificate_verifier(Arc::new(verifier));
+    Ok(())
+}
 
 /// Builds a configuration without application protocols. `system_roots` is called if the settings have no authority.
 pub(crate) fn config(
