@@ -47,8 +47,8 @@ pub use sinks::http::HTTP_CREDENTIALS;
 pub use sinks::http::call::{Answer, Call};
 pub use sinks::rocketmq::{TopicMessage, topic_message};
 pub use source::{
-    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Intake, Outlet, EVENT_BYTES_MAX, POSITION_BYTES_MAX, Reading,
-    Source, SourceConnector, SourceError, SourceSetup,
+    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, EVENT_BYTES_MAX, Intake, Outlet,
+    POSITION_BYTES_MAX, Reading, Source, SourceConnector, SourceError, SourceSetup,
 };
 pub use syntax::{check_header_name, check_header_value, check_url};
 pub use tables::{Asked, ColumnKind, ColumnShape, Selection, Shape, TableName, Tables};

@@ -87,8 +87,11 @@ pub trait Tables: Send {
     ) -> Asked<'a, Vec<String>>;
 
     /// Returns the rows that the server finds for these keys, in any order. A key that the columns cannot hold finds none.
-    fn find<'a>(&'a mut self, selection: Selection<'a>, keys: &'a [String])
-    -> Asked<'a, Vec<String>>;
+    fn find<'a>(
+        &'a mut self,
+        selection: Selection<'a>,
+        keys: &'a [String],
+    ) -> Asked<'a, Vec<String>>;
 
     /// Lets the server compute a checksum of the rows behind the key `after`, up to and including `until`. It is equal for
     /// equal rows only if the engines and the types of the columns are equal too.

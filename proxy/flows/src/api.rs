@@ -3,9 +3,13 @@
 //! Reading accepts the responses of other releases: an absent field gets its default, which `!default` keeps out of the
 //! OpenAPI document. The parameter `J` is a type that holds JSON as text, so that its numbers stay exact.
 
+mod copies;
+
 use events::event::Event;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub use copies::*;
 
 type Object = serde_json::Map<String, serde_json::Value>;
 
@@ -113,6 +117,13 @@ pub struct Figures {
     /// The dead letters that have not been redriven. It is absent if the flow never had one, and null if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letters: Option<Option<u64>>,
+    /// The tables of a database whose snapshots run or wait beside the stream.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(!default)]
+    pub snapshots: Vec<FlowSnapshot>,
+    /// It is at most a minute old, and absent if the source is not a database or does not answer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_log: Option<FlowSourceLog>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

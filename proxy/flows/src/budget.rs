@@ -19,9 +19,16 @@ pub(crate) struct Budget {
     created_events: usize,
     created_bytes: usize,
     output_bytes: usize,
+    /// The size by which both limits are raised.
+    room: usize,
 }
 
 impl Budget {
+    /// The budget for an event of an outside source, which can be larger than a message. Each target can get it whole.
+    pub(crate) fn of_outside(event: &Event, targets: usize) -> Self {
+        Self { room: event.data.as_ref().map_or(0, |data| data.len()) * targets, ..Self::default() }
+    }
+
     /// Counts an event that a step created.
     pub(crate) fn create(&mut self, event: &Event) -> Result<(), Failure> {
         self.created_events += 1;
@@ -37,9 +44,9 @@ impl Budget {
     pub(crate) fn check(&self) -> Result<(), Failure> {
         let limit = if self.created_events > OUTPUT_EVENTS_MAX {
             format!("{OUTPUT_EVENTS_MAX} events")
-        } else if self.created_bytes > CREATED_BYTES_MAX {
+        } else if self.created_bytes > CREATED_BYTES_MAX + self.room {
             format!("{} MiB of intermediate events", CREATED_BYTES_MAX >> 20)
-        } else if self.output_bytes > OUTPUT_BYTES_MAX {
+        } else if self.output_bytes > OUTPUT_BYTES_MAX + self.room {
             format!("{} MiB of output for all targets", OUTPUT_BYTES_MAX >> 20)
         } else {
             return Ok(());

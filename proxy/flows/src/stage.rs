@@ -93,6 +93,9 @@ impl Stage {
                 let time_ms = stored_ms.max(late_before_ms);
                 let mut run =
                     Run::new(Stamp { time_ms, watermark_ms: late_before_ms, queue, offset });
+                if self.plan.source().outside.is_some() {
+                    run.budget = Budget::of_outside(&event, self.plan.targets().len());
+                }
                 let first_step = first_step.clamp(self.steps.start, self.steps.end);
                 if self.steps.end < self.plan.steps().len() {
                     self.pause.observe(stored_ms, late_before_ms, self.plan.options().idle_ms);

@@ -73,7 +73,9 @@ impl crate::Plan {
     /// Whether the target at `index` gets the source's events unchanged.
     pub fn passes_unchanged(&self, index: usize) -> bool {
         let target = &self.targets()[index];
-        self.steps().is_empty() && target.edits.is_none() && !target.target.config.contains_key("body")
+        self.steps().is_empty()
+            && target.edits.is_none()
+            && !target.target.config.contains_key("body")
     }
 
     /// Whether the flow waits instead of storing a dead letter. `target` has refused the event, if any has.

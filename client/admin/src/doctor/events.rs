@@ -97,7 +97,19 @@ pub fn flow_finding(flow: &Value) -> Option<Finding> {
     let subject = format!("flow {name}");
     let lag = status["lagSeconds"].as_f64().unwrap_or_default();
     let dead = status["deadLetters"].as_u64().unwrap_or_default();
+    let log = &status["sourceLog"];
     Some(match (status["state"].as_str()?, status["waiting"][0].as_str()) {
+        (state, None) if log["warning"].is_string() => {
+            let advice = format!(
+                "let the flow catch up, or delete it; `ferromq flow show {name}` has the details"
+            );
+            Finding::warning(
+                subject,
+                format!("is {state} and {}", log["warning"].as_str()?),
+                &advice,
+            )
+            .coded(Code::FlowSourceLog, json!({"flow": name, "bytes": log["bytes"]}))
+        }
         (state, Some(reason)) => {
             let advice = format!("fix the cause; `ferromq flow show {name}` has the details");
             Finding::problem(subject, format!("is {state}: {reason}"), &advice)
@@ -141,6 +153,7 @@ mod tests {
             (json!({"state": "running", "deadLetters": 1}), Some(Code::FlowDeadLetters)),
             (json!({"state": "starting"}), Some(Code::FlowUnassigned)),
             (json!({"state": "paused"}), Some(Code::FlowPaused)),
+            (json!({"state": "paused", "sourceLog": {"warning": "x"}}), Some(Code::FlowSourceLog)),
             (json!({"state": "waiting", "waiting": ["503"]}), Some(Code::FlowBlocked)),
         ] {
             let found = flow_finding(&json!({"name": "f", "status": status}));

@@ -156,6 +156,8 @@ pub enum FindingCode {
     FlowBehind,
     /// `flow`, `count`
     FlowDeadLetters,
+    /// `flow`, `bytes`
+    FlowSourceLog,
     /// `mirror`, `error`
     MirrorBlocked,
     /// `mirror`

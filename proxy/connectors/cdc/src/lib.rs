@@ -12,8 +12,8 @@ mod value;
 mod writer;
 
 pub use parameters::{
-    COLUMNS_EXCLUDED, ENVELOPE, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, UNKNOWN_FIELDS,
-    UnknownFields,
+    COLUMNS_EXCLUDED, ENVELOPE, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES,
+    TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, UNKNOWN_FIELDS, UnknownFields,
 };
 pub use pattern::TablePatterns;
 pub use plan::{Action, Destination, Plan, Statement};

@@ -47,13 +47,19 @@ pub(crate) fn write(table: &str, change: SchemaChange, shape: &Shape) -> Value {
 /// Reads the definition in the data of an event of the type `postgres.schema` or `mysql.schema`.
 pub fn read_schema(data: &[u8]) -> Option<Shape> {
     let message: Value = serde_json::from_slice(data).ok()?;
-    let (change, text) = (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
-    let names = |name: &str| change["table"][name].as_array()?.iter().map(text).collect();
+    let (change, text) =
+        (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
+    let names =
+        |name: &str| change["table"][name].as_array()?.iter().map(text).collect::<Option<Vec<_>>>();
     let column = |it: &Value| {
         Some(ColumnShape {
             name: text(&it["name"])?,
             type_name: text(&it["typeExpression"])?,
-            kind: KINDS.iter().find(|(_, name)| it["kind"] == *name).map(|it| it.0).unwrap_or_default(),
+            kind: KINDS
+                .iter()
+                .find(|(_, name)| it["kind"] == *name)
+                .map(|it| it.0)
+                .unwrap_or_default(),
             is_nullable: it["optional"].as_bool()?,
             fills_rows: false,
             loose_collation: text(&it["looseCollation"]),
@@ -63,7 +69,11 @@ pub fn read_schema(data: &[u8]) -> Option<Shape> {
         engine: text(&change["engine"])?,
         key: names("primaryKeyColumnNames")?,
         identity: names("identityColumnNames")?,
-        columns: change["table"]["columns"].as_array()?.iter().map(column).collect::<Option<_>>()?,
+        columns: change["table"]["columns"]
+            .as_array()?
+            .iter()
+            .map(column)
+            .collect::<Option<_>>()?,
     })
 }
 
@@ -91,12 +101,15 @@ fn keeps_values(old: &str, new: &str) -> bool {
     let (before, after) = (base_type(old), base_type(new));
     if before == after && !matches!(&*before, "enum" | "set" | "binary") {
         let (old, new) = (sizes(old), sizes(new));
-        return new.is_empty() || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
+        return new.is_empty()
+            || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
     }
     let rank = |ladder: &[&str], name: &str| ladder.iter().position(|it| *it == name);
     old == new
         || new.starts_with(&format!("{},", old.trim_end_matches(')'))) && before != "binary"
-        || LADDERS.iter().any(|it| rank(it, &before).zip(rank(it, &after)).is_some_and(|(a, b)| a < b))
+        || LADDERS
+            .iter()
+            .any(|it| rank(it, &before).zip(rank(it, &after)).is_some_and(|(a, b)| a < b))
 }
 
 /// A type without its lengths and labels.

@@ -129,7 +129,8 @@ impl Snapshots {
             self.held = None;
         }
         let removed = self.progress.jobs.iter().filter(|job| job.table == *table);
-        self.progress.finished = removed.map(|job| job.request).fold(self.progress.finished, i64::max);
+        self.progress.finished =
+            removed.map(|job| job.request).fold(self.progress.finished, i64::max);
         self.progress.jobs.retain(|job| job.table != *table);
         self.progress.shapes.remove(&hash([&table.0, &table.1]));
         self.shapes.remove(table);
@@ -138,7 +139,12 @@ impl Snapshots {
     /// Whether a copy may still lack rows of a table. An update of such a table must have all columns.
     pub fn is_pending(&self, table: &TableName) -> bool {
         let requested = self.requests.iter().filter(|it| it.number > self.progress.finished);
-        self.progress.jobs.iter().map(|job| &job.table).chain(requested.map(|it| &it.table)).any(|it| it == table)
+        self.progress
+            .jobs
+            .iter()
+            .map(|job| &job.table)
+            .chain(requested.map(|it| &it.table))
+            .any(|it| it == table)
     }
 
     /// Notes the definition of a table at the current place of the stream, and returns how it differs from the last one.
@@ -191,13 +197,16 @@ impl Snapshots {
         }
         let Some(target) = job.target.clone() else {
             let after = job.after.clone();
-            let truncates = after.is_none() && request.is_some_and(|it| it.removal == Removal::Truncation);
+            let truncates =
+                after.is_none() && request.is_some_and(|it| it.removal == Removal::Truncation);
             self.advanced = Some(job);
             return Ok(Some(Step::Page { after, truncates }));
         };
         let mut targets = self.copies.targets(&job.table, key).await?;
         let keys = match targets.contains(&target) {
-            true => self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?,
+            true => {
+                self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?
+            }
             false => Vec::new(),
         };
         job.after = keys.last().cloned();
@@ -223,7 +232,8 @@ impl Snapshots {
                 None => self.advanced = None,
             }
         }
-        let key = |(at, event): (usize, &Event)| Some((event.attribute(PARTITION_KEY)?.to_owned(), at));
+        let key =
+            |(at, event): (usize, &Event)| Some((event.attribute(PARTITION_KEY)?.to_owned(), at));
         self.held = Some(Held {
             subject: events.first().and_then(|event| event.subject.clone()),
             by_key: events.iter().enumerate().filter_map(key).collect(),
@@ -243,7 +253,9 @@ impl Snapshots {
 
     /// Notes an event that the stream passes on.
     pub fn observe(&mut self, event: &Event) {
-        let Some(held) = self.held.as_mut().filter(|it| it.subject == event.subject) else { return };
+        let Some(held) = self.held.as_mut().filter(|it| it.subject == event.subject) else {
+            return;
+        };
         if event.kind.ends_with(".truncate") {
             self.held = None;
         } else if let Some(at) = event.attribute(PARTITION_KEY).and_then(|it| held.by_key.get(it)) {
@@ -264,7 +276,10 @@ impl Snapshots {
         let first = self.progress.jobs.pop_front();
         match job {
             Some(job) => self.progress.jobs.push_front(job),
-            None => self.progress.finished = self.progress.finished.max(first.map_or(0, |it| it.request)),
+            None => {
+                self.progress.finished =
+                    self.progress.finished.max(first.map_or(0, |it| it.request))
+            }
         }
     }
 }

@@ -140,7 +140,9 @@ impl Catalog {
         };
         let Record { revision, paused, identity, snapshots, skips, .. } = record.clone();
         let compiled = plan
-            .map(|plan| Arc::new(Flow { plan, revision, paused, identity, follows: None, snapshots, skips }))
+            .map(|plan| {
+                Arc::new(Flow { plan, revision, paused, identity, follows: None, snapshots, skips })
+            })
             .map_err(|problem| format!("this proxy cannot run the flow: {}", problem.message));
         if let (Err(error), None) = (&compiled, same_definition) {
             warn!(flow = name, error, "cannot load a flow; retrying");

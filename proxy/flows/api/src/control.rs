@@ -63,7 +63,10 @@ impl Control {
             Rewind::Start => self.runner.reset(plan, old, Some(plan.source().start)).await,
             Rewind::To(start) => self.runner.reset(plan, old, Some(start)).await,
         };
-        let after = Record { identity: identity.map_err(refusal)?, ..before.next() };
+        let mut after = Record { identity: identity.map_err(refusal)?, ..before.next() };
+        if !matches!(to, Rewind::Current) {
+            after.snapshots.clear();
+        }
         if !records.write(name, &slot, Some(&after)).await? {
             return Err(self.store.records.contended(name));
         }

@@ -33,10 +33,37 @@ const SKIPPED: Metric = Metric::counter(
     "ferromq_flow_skipped_total",
     "Messages that retention deleted before the flow read them",
 );
+const LOG: Metric = Metric::gauge(
+    "ferromq_flow_source_log_bytes",
+    "Size of the part of a database's log that the flow still needs",
+)
+.in_unit(Unit::Bytes);
+const LOG_LEFT: Metric = Metric::gauge(
+    "ferromq_flow_source_log_left_seconds",
+    "Time until the database can delete a part of its log that the flow needs",
+)
+.in_unit(Unit::Seconds);
+const LOG_AT_RISK: Metric = Metric::gauge(
+    "ferromq_flow_source_log_at_risk",
+    "1 if the log that the flow needs is large or will soon be deleted",
+);
 
 /// All metrics of flows.
-pub const METRICS: &[Metric] =
-    &[LAG, TASKS, WAITING, PAUSED, STATE, READ, WRITTEN, DEAD, LATE, SKIPPED];
+pub const METRICS: &[Metric] = &[
+    LAG,
+    TASKS,
+    WAITING,
+    PAUSED,
+    STATE,
+    READ,
+    WRITTEN,
+    DEAD,
+    LATE,
+    SKIPPED,
+    LOG,
+    LOG_LEFT,
+    LOG_AT_RISK,
+];
 
 impl Flows {
     /// Adds the current values to `page`. A flow without tasks in this proxy reports zeros, because Prometheus cannot
@@ -65,6 +92,12 @@ impl Flows {
                 (&SKIPPED, skipped),
             ] {
                 page.metric(metric).add(&labels, value.cast_signed());
+            }
+            let Some(log) = metrics.and_then(|it| it.source_log.as_ref()) else { continue };
+            page.metric(&LOG).add(&labels, log.bytes.cast_signed());
+            page.metric(&LOG_AT_RISK).add(&labels, log.warning.is_some().into());
+            if let Some(seconds) = log.seconds_left {
+                page.metric(&LOG_LEFT).add(&labels, seconds.cast_signed());
             }
         }
     }

@@ -53,10 +53,11 @@ impl Flows {
     /// Runs this proxy's share of the flows until shutdown. While no flow exists, it only waits.
     pub async fn run(self: Arc<Self>) {
         let following = self.shutdown.run_until_cancelled(self.catalog.follow());
+        let watching = Box::pin(self.runner.clone().watch_logs());
         if self.runs_tasks {
-            tokio::join!(following, self.runner.clone().run());
+            tokio::join!(following, watching, self.runner.clone().run());
         } else {
-            following.await;
+            tokio::join!(following, watching);
         }
     }
 

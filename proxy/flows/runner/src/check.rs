@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::{Failed, PullResult};
-use connector::{CompiledTarget, Context, Finding};
-use events::rule::Target;
+use connector::{CompiledTarget, Context, Finding, SourceTable};
 use flow::api::Check;
 use flow::{Plan, Retention};
 use futures_util::future::join_all;
@@ -22,6 +21,8 @@ use crate::topology::refusal_of_stock;
 /// The period whose messages give the rate of a source, and the shortest one if the topic is younger.
 const RATE_PERIOD_MS: i64 = 3_600_000;
 const RATE_PERIOD_MS_MIN: i64 = 1000;
+/// The time for describing the tables of a database, before the targets are checked.
+const TABLES_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Tests the brokers, the source, the lookup topics and the targets of a plan. A draft has no identity.
 pub(crate) async fn check(
@@ -61,10 +62,16 @@ pub(crate) async fn check(
             ..warning("state", detail)
         });
     }
-    let targets: Vec<_> =
-        plan.targets().iter().map(|it| check_target(shared, context, plan, &it.target)).collect();
-    let (source, targets) =
-        tokio::join!(check_outside(shared, context, plan, identity), join_all(targets));
+    let tables = async {
+        let reading = limited(TABLES_TIMEOUT, source_tables(shared, context, plan, identity));
+        reading.await.ok().flatten().unwrap_or_default()
+    };
+    let targets = async {
+        let tables = tables.await;
+        let indexes = 0..plan.targets().len();
+        join_all(indexes.map(|index| check_target(shared, context, plan, index, &tables))).await
+    };
+    let (source, targets) = tokio::join!(check_outside(shared, context, plan, identity), targets);
     checks.extend(source.into_iter().chain(targets.into_iter().flatten()));
     checks
 }
@@ -107,6 +114,24 @@ async fn check_outside(
     };
     let findings = findings.unwrap_or_else(|reason| vec![Finding::error(reason)]);
     of_findings(format!("source `{}`", outside.kind), findings)
+}
+
+/// The tables that a flow copies. The check of the source reports why they cannot be read.
+async fn source_tables(
+    shared: &Shared,
+    context: &Arc<Context>,
+    plan: &Plan,
+    identity: Option<&Identity>,
+) -> Option<Vec<SourceTable>> {
+    plan.targets().iter().find(|it| flow::is_copy(&it.target))?;
+    let outside = Outside::open(&*shared.host, context, plan, identity)?.ok()?;
+    let database = outside.source.database()?;
+    let (mut session, mut tables) = (database.connect().await.ok()?, Vec::new());
+    for name in database.tables().await.ok()? {
+        let (shape, probe) = (session.shape(&name).await.ok()?, database.probe(&name));
+        tables.extend(shape.map(|shape| SourceTable { name, shape, probe }));
+    }
+    Some(tables)
 }
 
 async fn check_brokers(shared: &Shared, plan: &Plan) -> worker::Result<String> {
@@ -184,15 +209,30 @@ async fn check_target(
     shared: &Shared,
     context: &Arc<Context>,
     plan: &Plan,
-    target: &Target,
+    index: usize,
+    tables: &[SourceTable],
 ) -> Vec<Check> {
+    let target = &plan.targets()[index].target;
+    let is_copied = |it: &&SourceTable| {
+        flow::is_copy(target) && plan.passes_unchanged(index) && plan.may_select(index, &it.probe)
+    };
+    let tables: Vec<SourceTable> = tables.iter().filter(is_copied).cloned().collect();
     let subject = format!("target `{}`", target.name);
     let asking = async {
         let compiled = Arc::new(shared.host.compile_target(plan.name(), target)?);
         context.connection(&compiled).map_err(|error| error.message)?;
         let sink = (compiled.connector.open)(compiled.clone(), context.clone());
         let sink = sink.map_err(|invalid| invalid.reason)?;
-        let findings = limited(INSPECTION_TIMEOUT, sink.check()).await?;
+        let checking = async {
+            let mut findings = sink.check().await?;
+            if !tables.is_empty() && findings.iter().all(|it| it.is_warning) {
+                let mut more = sink.check_copies(&tables).await;
+                more.retain(|it| !findings.contains(it));
+                findings.append(&mut more);
+            }
+            Some(findings)
+        };
+        let findings = limited(INSPECTION_TIMEOUT, checking).await?;
         worker::Result::<_>::Ok((compiled, findings))
     };
     let outcome = match asking.await {

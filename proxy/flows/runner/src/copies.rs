@@ -80,13 +80,15 @@ impl Copies for TargetCopies {
             let Some((name, mut copies)) = slot.take().filter(|(name, _)| name == table) else {
                 return Err(SourceError::new(format!("the copies of {table} are not open")));
             };
-            let Some((copy, own)) = copies.iter_mut().find(|(copy, _)| copy.target == target) else {
+            let Some((copy, own)) = copies.iter_mut().find(|(copy, _)| copy.target == target)
+            else {
                 return Ok(Vec::new());
             };
             let after = after.map(|after| renamed(after, own));
             let selection = Selection { table: &copy.table, key: own, columns: own };
             let paging = copy.session.page(selection, after.as_deref(), count);
-            let page = outside::limited(INSPECTION_TIMEOUT, paging).await.map_err(SourceError::new)?;
+            let page =
+                outside::limited(INSPECTION_TIMEOUT, paging).await.map_err(SourceError::new)?;
             let page = page.map_err(|it| SourceError(format!("the target `{target}`: {it}")))?;
             *slot = (!page.is_empty()).then_some((name, copies));
             Ok(page.iter().map(|it| renamed(it, key)).collect())
@@ -96,41 +98,54 @@ impl Copies for TargetCopies {
 
 /// The source of a flow, if it captures the changes of a database.
 pub(crate) fn database(instance: &Instance) -> worker::Result<&dyn Database> {
-    let outside = instance.outside.as_ref().map(|it| it.as_ref().map_err(Clone::clone)).transpose()?;
+    let outside =
+        instance.outside.as_ref().map(|it| it.as_ref().map_err(Clone::clone)).transpose()?;
     outside.and_then(|it| it.source.database()).ok_or_else(|| {
         let name = instance.flow.plan.name();
         worker::Error::Invalid(format!("the source of the flow `{name}` is not a database"))
     })
 }
 
-pub(crate) fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>> {
+fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>> {
     let target = Arc::new(instance.compile_target(index)?);
     let sink = (target.connector.open)(target.clone(), instance.shared.context.clone());
-    Ok(sink.map_err(|it| format!("the target `{}` is unavailable: {}", target.target.name, it.reason))?)
+    Ok(sink.map_err(|it| {
+        format!("the target `{}` is unavailable: {}", target.target.name, it.reason)
+    })?)
 }
 
 /// Opens the existing copies of a table.
 pub(crate) async fn find(instance: &Instance, table: &TableName) -> worker::Result<Vec<Copy>> {
-    let (database, plan) = (database(instance)?, &instance.flow.plan);
-    let names = database.tables().await.map_err(|it| it.0)?;
     let mut copies = Vec::new();
-    for (index, target) in plan.targets().iter().enumerate() {
-        if !flow::is_copy(&target.target) {
-            continue;
+    for (index, target) in instance.flow.plan.targets().iter().enumerate() {
+        if flow::is_copy(&target.target) {
+            copies.extend(at_target(instance, index, table).await?);
         }
-        let probes = names.iter().map(|name| (name, database.probe(name)));
-        let (names, probes): (Vec<&TableName>, Vec<Event>) =
-            probes.filter(|(_, probe)| plan.may_select(index, probe)).unzip();
-        let Some(own) = names.iter().position(|it| *it == table) else { continue };
-        let (sink, target) = (open_sink(instance, index)?, target.target.name.clone());
-        let opened = sink.tables(&probes).await.map_err(|it| format!("the target `{target}`: {it}"))?;
-        let Some((tables, session)) = opened else { continue };
-        let Some(copy) = tables.get(own).cloned().flatten() else { continue };
-        let mut sharing = names.iter().zip(&tables).filter(|(_, it)| it.as_ref() == Some(&copy));
-        let shared_with = sharing.find(|(name, _)| **name != table).map(|(name, _)| (*name).clone());
-        copies.push(Copy { target, table: copy, shared_with, session });
     }
     Ok(copies)
+}
+
+/// Opens the copy of a table at the target with this index, if it has one.
+pub(crate) async fn at_target(
+    instance: &Instance,
+    index: usize,
+    table: &TableName,
+) -> worker::Result<Option<Copy>> {
+    let (database, plan) = (database(instance)?, &instance.flow.plan);
+    let names = database.tables().await.map_err(|it| it.0)?;
+    let (names, probes): (Vec<&TableName>, Vec<Event>) = names
+        .iter()
+        .map(|name| (name, database.probe(name)))
+        .filter(|(_, probe)| plan.may_select(index, probe))
+        .unzip();
+    let Some(own) = names.iter().position(|it| *it == table) else { return Ok(None) };
+    let (sink, target) = (open_sink(instance, index)?, plan.targets()[index].target.name.clone());
+    let opened = sink.tables(&probes).await.map_err(|it| format!("the target `{target}`: {it}"))?;
+    let Some((tables, session)) = opened else { return Ok(None) };
+    let Some(copy) = tables.get(own).cloned().flatten() else { return Ok(None) };
+    let mut sharing = names.iter().zip(&tables).filter(|(_, it)| it.as_ref() == Some(&copy));
+    let shared_with = sharing.find(|(name, _)| **name != table).map(|(name, _)| (*name).clone());
+    Ok(Some(Copy { target, table: copy, shared_with, session }))
 }
 
 pub(crate) fn setting<'t>(target: &'t Target, name: &str) -> Option<&'t Value> {

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use remoting::clock;
 
 use crate::draft::Draft;
+use crate::host::Skip;
 use crate::log::BrokerLog;
 use crate::meter::{PAUSE_MAX, TaskMeter};
 use crate::outside;
@@ -28,7 +29,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct Deliverer {
-    instance: Arc<Instance>,
+    pub(crate) instance: Arc<Instance>,
     meter: Arc<TaskMeter>,
     /// The index of the target in the plan.
     index: usize,
@@ -80,11 +81,12 @@ impl Deliverer {
     pub(crate) async fn deliver(&self, parcels: &[Parcel]) -> worker::Result<Vec<Draft>> {
         let opened = self.open()?;
         let (target, settings) = (&opened.target, &opened.target.target);
+        let (parcels, skipped) = self.without_skipped(parcels);
         let refusals = if target.connector.name == "rocketmq" {
             self.send(target, parcels).await
         } else if let Some(limits) = settings.batch {
             let mut refusals = Vec::new();
-            for group in target.split(parcels.iter().collect(), |parcel| parcel.delivery(1, None)) {
+            for group in target.split(parcels, |parcel| parcel.delivery(1, None)) {
                 refusals.extend(self.write_all(cut(group, limits.count, limits.bytes)).await);
             }
             refusals
@@ -99,7 +101,7 @@ impl Deliverer {
                 .concat()
                 .await
         };
-        self.dead_letters(refusals)
+        self.dead_letters(refusals, skipped)
     }
 
     /// Writes events of a stream as one batch, and returns a dead letter for each refusal. Returns `None` if the batch has
@@ -109,8 +111,11 @@ impl Deliverer {
         parcels: &[Parcel],
     ) -> worker::Result<Option<Vec<Draft>>> {
         let opened = self.open()?;
-        let mut groups = opened.target.split(parcels.iter().collect(), |it| it.delivery(1, None));
+        let (kept, skipped) = self.without_skipped(parcels);
+        let mut groups = opened.target.split(kept, |it| it.delivery(1, None));
+        groups.retain(|group| !group.is_empty());
         let refusals = match groups.len() {
+            0 => Vec::new(),
             1 => match self.write(groups.swap_remove(0)).await {
                 Ok(refusals) => refusals,
                 Err(reason) if parcels.len() == 1 => vec![(&parcels[0], reason.into())],
@@ -121,15 +126,54 @@ impl Deliverer {
             // The same range always has the same groups.
             _ => self.write_all(groups).await,
         };
-        self.dead_letters(refusals).map(Some)
+        self.dead_letters(refusals, skipped).map(Some)
     }
 
-    fn dead_letters(&self, refusals: Vec<Refusal<'_>>) -> worker::Result<Vec<Draft>> {
-        let dead_letter = |(parcel, reason): Refusal<'_>| {
-            let failure = Failure::of_target(self.name(), reason);
-            self.instance.dead_letter(&parcel.event, failure, parcel.envelope.origin)
+    /// Whether an event belongs to a table that was excluded while the event waited. A copy of it is no longer wanted.
+    pub(crate) fn is_excluded(&self, parcel: &Parcel) -> bool {
+        let database = self.instance.outside.iter().flatten().find_map(|it| it.source.database());
+        database.zip(parcel.event.subject.as_deref()).is_some_and(|(database, subject)| {
+            let target = &self.instance.flow.plan.targets()[self.index].target;
+            (self.guarantee == Guarantee::Positions || flow::is_copy(target))
+                && database.is_excluded(subject)
+        })
+    }
+
+    /// The requests of `flow skip` that cover the outbox message at this offset.
+    pub(crate) fn skips(&self, offset: i64) -> impl Iterator<Item = &Skip> {
+        let end = move |skip: &Skip| skip.ends.get(&self.spec.as_ref()?.name).copied();
+        self.instance
+            .flow
+            .skips
+            .iter()
+            .filter(move |skip| end(skip).is_some_and(|end| offset < end))
+    }
+
+    /// Separates the events whose subjects a user has skipped.
+    fn without_skipped<'p>(&self, parcels: &'p [Parcel]) -> (Vec<&'p Parcel>, Vec<&'p Parcel>) {
+        parcels.iter().partition(|parcel| {
+            let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
+            !skips.any(|skip| skip.subject.is_some() && skip.subject == parcel.event.subject)
+        })
+    }
+
+    fn dead_letters(
+        &self,
+        refusals: Vec<Refusal<'_>>,
+        skipped: Vec<&Parcel>,
+    ) -> worker::Result<Vec<Draft>> {
+        let dead_letter = |(parcel, reason): Refusal<'_>, is_skipped: bool| {
+            let (failure, origin) =
+                (Failure::of_target(self.name(), reason), parcel.envelope.origin);
+            let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
+            match is_skipped || skips.any(|skip| skip.subject.is_none()) {
+                true => Ok(self.instance.accepted_dead_letter(&parcel.event, failure, origin)),
+                false => self.instance.dead_letter(&parcel.event, failure, origin),
+            }
         };
-        refusals.into_iter().map(dead_letter).collect()
+        let skipped =
+            skipped.into_iter().map(|it| dead_letter((it, "skipped by `flow skip`".into()), true));
+        refusals.into_iter().map(|it| dead_letter(it, false)).chain(skipped).collect()
     }
 
     /// Returns the sink. It is opened again if the target's API destination has changed.
@@ -251,7 +295,11 @@ impl Deliverer {
     }
 
     /// Sends to topics of other clusters in batches, which keep the order of each queue.
-    async fn send<'p>(&self, target: &CompiledTarget, parcels: &'p [Parcel]) -> Vec<Refusal<'p>> {
+    async fn send<'p>(
+        &self,
+        target: &CompiledTarget,
+        parcels: Vec<&'p Parcel>,
+    ) -> Vec<Refusal<'p>> {
         let (context, mut refusals) = (&self.instance.shared.context, Vec::new());
         let mut by_topic: BTreeMap<_, (Vec<&Parcel>, Vec<_>)> = BTreeMap::new();
         for parcel in parcels {

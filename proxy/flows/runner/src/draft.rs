@@ -9,10 +9,14 @@ use protocol::properties::{self, name};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use serde::{Deserialize, Serialize};
 
+use crate::large;
+
 /// The property of a dead letter that describes the failure, as JSON.
 const FAILURE: &str = "EB_FLOW_FAILURE";
 /// The property of an outbox message that holds its [`Envelope`].
 const ENVELOPE: &str = "FLOW";
+/// The same for a part of a large event. Releases that cannot join parts find no envelope, and wait.
+const PART_ENVELOPE: &str = "FLOW_PART";
 /// The property that holds the parts of an event that its message cannot carry, as JSON.
 const REST: &str = "EB_FLOW_REST";
 /// The prefix that hides the original properties of an outbox message from the broker.
@@ -31,7 +35,7 @@ pub(crate) struct Draft {
     pub(crate) origin: Option<Origin>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Destination {
     /// A topic of this cluster. The topic of a bus is created if it is missing.
     Topic {
@@ -53,7 +57,7 @@ pub(crate) enum Destination {
 }
 
 /// The rule that selects a queue.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Choice {
     /// The queue that every producer chooses for this message group.
     Key(String),
@@ -116,7 +120,12 @@ pub(crate) fn wrap(tag: &str, envelope: &Envelope, inner: Entry) -> Entry {
     let address = format!("{name} {number} {queue} {offset} {}", inner.body.len());
     let mut outer = Vec::with_capacity(inner.properties.len() + 160);
     properties::append(&mut outer, name::TAGS, tag.as_bytes());
-    properties::append(&mut outer, ENVELOPE, address.as_bytes());
+    let is_part = properties::contains(&inner.properties, large::PART);
+    properties::append(
+        &mut outer,
+        if is_part { PART_ENVELOPE } else { ENVELOPE },
+        address.as_bytes(),
+    );
     for (name, value) in properties::pairs(&inner.properties) {
         for part in [&[INNER], name, &[properties::NAME_END], value, &[properties::VALUE_END]] {
             outer.extend_from_slice(part);
@@ -128,7 +137,8 @@ pub(crate) fn wrap(tag: &str, envelope: &Envelope, inner: Entry) -> Entry {
 
 /// Decodes a message of an outbox.
 pub(crate) fn unwrap(outer: &[u8], body: &Bytes) -> Option<(Envelope, Entry)> {
-    let mut words = properties::get_str(outer, ENVELOPE)?.split(' ');
+    let address = properties::get_str(outer, ENVELOPE);
+    let mut words = address.or_else(|| properties::get_str(outer, PART_ENVELOPE))?.split(' ');
     let (name, number) = (words.next()?.to_owned(), words.next()?.parse().ok()?);
     let origin: Origin = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
     let body = if words.next()? == "0" { Bytes::new() } else { body.clone() };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use connector::{CompiledTarget, Delivery, SinkError, TopicMessage};
+use connector::{CompiledTarget, Delivery, EVENT_BYTES_MAX, SinkError, TopicMessage};
 use events::event::Event;
 use events::event::message::{PARTITION_KEY, PLAIN};
 use flow::api::{Counts, Failure};
@@ -18,7 +18,7 @@ use crate::draft::{self, Choice, Destination, Draft, Origin};
 use crate::host::{Flow, is_inside};
 use crate::shared::{Instance, is_built_in};
 use crate::tally::Tally;
-use crate::{names, parcel, shuffle};
+use crate::{large, names, parcel, shuffle};
 
 #[derive(Debug)]
 pub(crate) struct Emitter {
@@ -152,8 +152,8 @@ impl Emitter {
         event: &Event,
         origin: Option<Origin>,
     ) -> worker::Result<()> {
+        let limit = self.bytes_max(index);
         let built = self.message(index, event, origin).await.and_then(|draft| {
-            let limit = self.instance.shared.settings.body_bytes_max;
             draft::check_size(&draft.entry, limit).map(|()| draft).map_err(SinkError::permanent)
         });
         let name = &self.instance.flow.plan.targets()[index].target.name;
@@ -167,7 +167,17 @@ impl Emitter {
                 }
                 let is_inside = self.targets[index].is_some();
                 self.counts.written += u64::from(is_inside);
-                self.push(draft, if is_inside { Subject::Written(index) } else { Subject::Other });
+                let body_bytes_max = self.instance.shared.settings.body_bytes_max;
+                if draft.entry.body.len() <= body_bytes_max {
+                    self.push(
+                        draft,
+                        if is_inside { Subject::Written(index) } else { Subject::Other },
+                    );
+                    return Ok(());
+                }
+                for entry in large::cut(&draft.entry, body_bytes_max) {
+                    self.push(Draft { to: draft.to.clone(), entry, origin }, Subject::Other);
+                }
                 Ok(())
             }
             Err(error) if error.is_retryable => {
@@ -175,6 +185,15 @@ impl Emitter {
             }
             Err(error) => self.dead_letter(event, Failure::of_target(name, error), origin),
         }
+    }
+
+    /// The size limit of an event for the target at `index`. Only an outside source has events that exceed a message.
+    fn bytes_max(&self, index: usize) -> usize {
+        let (plan, settings) = (&self.instance.flow.plan, &self.instance.shared.settings);
+        let may_exceed = plan.source().outside.is_some()
+            && !matches!(plan.targets()[index].target.kind.as_str(), "rocketmq" | "bus");
+        // The attributes need room too.
+        if may_exceed { EVENT_BYTES_MAX + (1 << 20) } else { settings.body_bytes_max }
     }
 
     /// Sends an event to a topic as it is.
@@ -267,7 +286,7 @@ impl Emitter {
             // Releases without connectors may read the outbox for their own types of targets.
             let may_pack =
                 plan.source().outside.is_some() || !is_built_in(&plan.targets()[index].target);
-            let entry = parcel::encode(event, may_pack, shared.settings.body_bytes_max);
+            let entry = parcel::encode(event, may_pack, self.bytes_max(index));
             let to = Destination::Outside {
                 index,
                 id: self.delivery_id(index, event, origin),

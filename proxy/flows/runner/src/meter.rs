@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use flow::api::Counts;
+use flow::api::{Counts, FlowSourceLog};
 use parking_lot::Mutex;
 use remoting::clock;
 use tokio::sync::watch;
@@ -32,6 +32,7 @@ pub(crate) struct FlowMeter {
     problems: AtomicUsize,
     tasks: Mutex<Vec<Weak<TaskMeter>>>,
     pub(crate) partitions: Mutex<Option<Listing>>,
+    pub(crate) source_log: Mutex<Option<FlowSourceLog>>,
 }
 
 /// The last answer of an outside source about its partitions.
@@ -109,6 +110,7 @@ impl FlowMeter {
                 + self.problems.load(Ordering::Relaxed),
             lag_seconds: lag_ms as f64 / 1000.0,
             state_bytes: self.state_bytes(),
+            source_log: self.source_log.lock().clone(),
         }
     }
 }

@@ -10,11 +10,11 @@ use protocol::properties::{self, name};
 use remoting::clock;
 
 use crate::batch::{Cursor, Job, Outcome};
-use crate::checkpoint::Work;
+use crate::checkpoint::{Position, Work};
 use crate::delivery::Deliverer;
 use crate::draft::{self, Choice, Destination, Draft, Envelope};
-use crate::input;
 use crate::parcel::Parcel;
+use crate::{input, journal, large, names};
 
 /// The number of events between two commits adapts so that delivering them takes about this long. A takeover repeats
 /// only these events.
@@ -90,7 +90,8 @@ impl TargetReader {
                 && it.held_memory < HELD_BYTES_MAX
         };
         while has_room(self)
-            && let Some((parcel, memory)) = next_parcel(&mut self.cursor, &self.tag)?
+            && let Some((parcel, memory)) =
+                next_parcel(&mut self.cursor, &self.tag, &self.deliverer).await?
         {
             self.held_bytes += parcel.bytes();
             self.held_memory += memory;
@@ -125,14 +126,52 @@ pub(crate) fn count(work: &mut Work, target: &str, events: usize, dead: usize) {
 }
 
 /// Returns the next event for the target with this tag, and an estimate of the memory that it needs.
-pub(crate) fn next_parcel(
+pub(crate) async fn next_parcel(
     cursor: &mut Cursor,
     tag: &str,
+    deliverer: &Deliverer,
 ) -> worker::Result<Option<(Parcel, usize)>> {
-    let Some(bytes) = next(cursor, tag) else { return Ok(None) };
-    let (envelope, entry) = open(&bytes)?;
-    let parcel = Parcel::new(envelope, &entry, cursor.work.positions[0].last);
-    Ok(Some((parcel, bytes.len() + size_of::<Parcel>())))
+    while let Some(bytes) = next(cursor, tag) {
+        let ((envelope, mut entry), mut memory) = (open(&bytes)?, bytes.len());
+        let position = &cursor.work.positions[0];
+        match large::place(&entry) {
+            Some((index, count)) if index + 1 < count => continue,
+            Some((index, _)) => {
+                entry.body =
+                    Box::pin(joined(deliverer, position, tag, (&envelope.name, index), &entry))
+                        .await?;
+                memory = entry.body.len();
+            }
+            None => {}
+        }
+        let parcel = Parcel::new(envelope, &entry, position.last);
+        if !deliverer.is_excluded(&parcel) {
+            return Ok(Some((parcel, memory + size_of::<Parcel>())));
+        }
+    }
+    Ok(None)
+}
+
+/// The body of a large event whose last part precedes a position. A skipped event can do with that part.
+async fn joined(
+    deliverer: &Deliverer,
+    position: &Position,
+    tag: &str,
+    parts: (&str, usize),
+    last: &Entry,
+) -> worker::Result<Bytes> {
+    let queue = names::parse_queue(&position.queue).ok_or_else(journal::damaged)?;
+    let (cluster, offset) = (&deliverer.instance.shared.local, position.offset - 1);
+    let earlier = match large::earlier(cluster, (&queue, tag), parts, offset).await {
+        Err(worker::Error::Invalid(_))
+            if deliverer.skips(offset).any(|it| it.subject.is_none()) =>
+        {
+            Vec::new()
+        }
+        found => found?,
+    };
+    let bodies: Vec<&[u8]> = earlier.iter().chain([last]).map(|it| &it.body[..]).collect();
+    Ok(bodies.concat().into())
 }
 
 /// Returns the next message with this tag. The broker compares only a hash, so it can also return other readers' messages.

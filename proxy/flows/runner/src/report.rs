@@ -1,6 +1,6 @@
 //! The information that a runner gives about flows. The parts that the HTTP API returns are in [`flow::api`].
 
-use flow::api::{Counts, State, StepCounts, TargetCounts, TaskStatus};
+use flow::api::{Counts, FlowSnapshot, FlowSourceLog, State, StepCounts, TargetCounts, TaskStatus};
 use serde::Serialize;
 
 /// The state of a flow in the whole cluster.
@@ -28,6 +28,8 @@ pub struct Status {
     /// The counts of each target. The list is empty unless `exactlyOnce` is true.
     pub targets: Vec<TargetCounts>,
     pub tasks: Vec<TaskStatus>,
+    pub snapshots: Vec<FlowSnapshot>,
+    pub source_log: Option<FlowSourceLog>,
 }
 
 /// The metrics of the tasks of one flow that run in this proxy.
@@ -40,4 +42,5 @@ pub struct Metrics {
     pub waiting_tasks: usize,
     pub lag_seconds: f64,
     pub state_bytes: u64,
+    pub source_log: Option<FlowSourceLog>,
 }

@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use backend::Backend;
 use bytes::Bytes;
-use connector::{Context, RequestPreview, SourceConnector};
+use connector::{Context, RequestPreview, SnapshotRequest, SourceConnector};
 use events::event::Event;
 use events::rule::Connection;
 use events::rule::Start;
-use flow::api::{Check, DeadLetter, FlowRedrive};
+use flow::api::{
+    Check, DeadLetter, FlowRedrive, FlowSnapshotPlan, FlowSnapshotRequest, FlowSourceLog,
+    FlowTableList, FlowVerification, FlowVerifyRequest,
+};
 use flow::{Evaluation, Plan};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::record::Record;
@@ -31,7 +35,10 @@ use crate::source::{Cluster, Source};
 use crate::standby::{Namesake, Snapshot, Translation, install, snapshot};
 use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
-use crate::{check, dead_letters, inspect, journal, leftovers, names, outside, status, supervisor};
+use crate::{
+    check, dead_letters, inspect, journal, leftovers, names, outside, snapshots, source_log,
+    status, supervisor, verify,
+};
 
 /// Runs flows. Without flows it starts no thread and sends no request.
 #[derive(Debug)]
@@ -342,6 +349,60 @@ impl Runner {
         count: usize,
     ) -> Result<(Vec<DeadLetter>, u64), Error> {
         Box::pin(dead_letters::list(&self.instance(flow), count)).await
+    }
+
+    /// The tables of a database that a flow reads and that match the patterns, and the targets that can be verified.
+    pub async fn tables(&self, flow: &Flow, patterns: &[String]) -> Result<FlowTableList, Error> {
+        let tables = Box::pin(snapshots::tables(&self.instance(flow), patterns)).await?;
+        let targets =
+            flow.plan.targets().iter().map(|it| &it.target).filter(|it| verify::is_comparable(it));
+        let tables = tables.iter().map(ToString::to_string).collect();
+        Ok(FlowTableList { tables, targets: targets.map(|it| it.name.clone()).collect() })
+    }
+
+    /// Returns the effects of a request, and the new value of [`Flow::snapshots`].
+    pub async fn plan_snapshots(
+        &self,
+        flow: &Flow,
+        request: &FlowSnapshotRequest,
+    ) -> Result<(FlowSnapshotPlan, Vec<SnapshotRequest>), Error> {
+        Box::pin(snapshots::plan(&self.instance(flow), request)).await
+    }
+
+    /// Compares the next part of a table with its copy.
+    pub async fn verify(
+        &self,
+        flow: &Flow,
+        request: &FlowVerifyRequest,
+    ) -> Result<FlowVerification, Error> {
+        let instance = self.instance(flow);
+        outside::limited(outside::INSPECTION_TIMEOUT, Box::pin(verify::verify(&instance, request)))
+            .await?
+    }
+
+    /// Asks the database that a flow reads about its log.
+    pub async fn source_log(&self, flow: &Flow) -> Option<FlowSourceLog> {
+        Box::pin(source_log::refresh(&self.instance(flow))).await
+    }
+
+    /// Keeps the figures about the logs of databases current, until shutdown.
+    pub async fn watch_logs(self: Arc<Self>) {
+        let watching = async {
+            let mut flows = self.flows.subscribe();
+            loop {
+                let is_outside = |flow: &Arc<Flow>| flow.plan.source().outside.is_some();
+                let Ok(current) =
+                    flows.wait_for(|it| it.iter().any(is_outside)).await.map(|it| it.clone())
+                else {
+                    return;
+                };
+                for flows in current.into_iter().filter(is_outside).collect::<Vec<_>>().chunks(16) {
+                    join_all(flows.iter().map(|flow| self.source_log(flow))).await;
+                }
+                tokio::time::sleep(source_log::PERIOD).await;
+            }
+        };
+        self.shutdown.run_until_cancelled(watching).await;
     }
 
     /// Gives each dead letter to the step or the target that has failed.

@@ -118,21 +118,37 @@ impl Instance {
         Some((names::queue_number(&queue), offset.parse().ok()?))
     }
 
-    /// Builds a dead letter. With `onError: stop`, an error becomes the reason for waiting instead.
+    /// Builds a dead letter. If the flow stops for errors, an error becomes the reason for waiting instead.
     pub(crate) fn dead_letter(
         &self,
         event: &Event,
         mut failure: Failure,
         origin: Option<Origin>,
     ) -> worker::Result<Draft> {
-        failure.position = self.position(origin).or(failure.position);
-        if failure.cause == "error" && self.flow.plan.stops_for(failure.target.as_deref()) {
-            return Err(Error::Invalid(stop_reason(&failure)));
+        // A source reports a gap as a dead letter only with `onGap: skip`.
+        let is_gap = failure.kind == "source" && event.kind.ends_with(".gap");
+        if failure.cause == "error"
+            && !is_gap
+            && self.flow.plan.stops_for(failure.target.as_deref())
+        {
+            failure.position = self.position(origin).or(failure.position);
+            return Err(Error::Invalid(stop_reason(&self.flow.plan, event, &failure)));
         }
+        Ok(self.accepted_dead_letter(event, failure, origin))
+    }
+
+    /// Builds a dead letter, whatever `onError` says.
+    pub(crate) fn accepted_dead_letter(
+        &self,
+        event: &Event,
+        mut failure: Failure,
+        origin: Option<Origin>,
+    ) -> Draft {
+        failure.position = self.position(origin).or(failure.position);
         let mut entry = draft::dead_letter(event, failure, self.shared.settings.body_bytes_max);
         let id = self.shared.context.services.message_id();
         properties::append(&mut entry.properties, name::UNIQ_KEY, id.as_bytes());
-        Ok(Draft { to: Destination::DeadLetters, entry, origin })
+        Draft { to: Destination::DeadLetters, entry, origin }
     }
 
     pub(crate) fn compile_target(&self, index: usize) -> worker::Result<CompiledTarget> {
@@ -150,8 +166,8 @@ pub(crate) fn is_built_in(target: &Target) -> bool {
     connector::CONNECTORS.iter().any(|connector| connector.name == target.kind)
 }
 
-/// The reason that a task shows when `onError: stop` keeps it from storing a dead letter.
-fn stop_reason(failure: &Failure) -> String {
+/// The reason that a task shows when it must not store a dead letter.
+fn stop_reason(plan: &flow::Plan, event: &Event, failure: &Failure) -> String {
     let subject = match (failure.step, &failure.target, &failure.topic) {
         (Some(step), ..) => format!("step {step} ({})", failure.kind),
         (None, Some(target), _) => format!("the target `{target}`"),
@@ -160,9 +176,22 @@ fn stop_reason(failure: &Failure) -> String {
     };
     let line = failure.line.map(|line| format!(" in line {line}")).unwrap_or_default();
     let position = failure.position.as_ref().map(|it| format!(" for the message `{it}`"));
+    let (position, reason) = (position.unwrap_or_default(), &failure.reason);
+    if plan.options().on_error == flow::OnError::Stop {
+        return format!(
+            "{subject} fails{line}{position}: {reason}; change the flow, or remove `onError: stop` to store a dead letter"
+        );
+    }
+    let row = event.attribute("partitionkey").or(event.subject.as_deref());
+    let row =
+        row.map_or(position, |it| format!(" for `{}`", it.chars().take(200).collect::<String>()));
+    let outside = plan.targets().iter().map(|it| &it.target).filter(|it| !crate::is_inside(it));
+    let way_out = match outside.into_iter().find(|it| Some(&it.name) == failure.target.as_ref()) {
+        Some(target) => format!("run `ferromq flow skip {} {}`", plan.name(), target.name),
+        None => "exclude the table, or set `onError: deadLetter`".to_owned(),
+    };
     format!(
-        "{subject} fails{line}{}: {}; change the flow, or remove `onError: stop` to store a dead letter",
-        position.unwrap_or_default(),
-        failure.reason
+        "{subject} fails{line}{row}: {reason}; the flow waits, because the copy would be wrong without this change; \
+         correct the cause, or {way_out}"
     )
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backend::Failed;
-use flow::api::{Counts, PartitionStatus, QueuePosition, State, TaskStatus};
+use flow::api::{Counts, FlowSnapshot, PartitionStatus, QueuePosition, State, TaskStatus};
 use futures_util::{StreamExt as _, stream};
 use remoting::clock;
 use worker::offsets;
@@ -15,7 +15,7 @@ use crate::shared::Instance;
 use crate::store::{Task, complete_positions};
 use crate::tally::Tally;
 use crate::topology::{Kind, Spec, Topology};
-use crate::{leftovers, names};
+use crate::{leftovers, names, snapshots};
 
 /// The number of tasks that are examined concurrently.
 const TASKS_AT_ONCE: usize = 32;
@@ -27,6 +27,7 @@ struct Examined {
     lag_messages: i64,
     has_started: bool,
     layouts: BTreeMap<String, Layout>,
+    snapshots: Vec<FlowSnapshot>,
 }
 
 pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
@@ -80,6 +81,8 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
         counts,
         steps,
         targets,
+        snapshots: tasks.iter().flat_map(|task| task.snapshots.clone()).collect(),
+        source_log: instance.meter.source_log.lock().clone(),
         tasks: tasks.into_iter().map(|task| task.status).collect(),
     }
 }
@@ -123,6 +126,7 @@ async fn examine(task: Task) -> Examined {
         lag_messages: 0,
         has_started: false,
         layouts: BTreeMap::new(),
+        snapshots: Vec::new(),
     };
     let failure = Box::pin(fill(&task, &mut examined)).await.err();
     // A task of this proxy also knows the reasons that it cannot store.
@@ -175,6 +179,7 @@ async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
 fn measure_partition(task: &Task, partition: &str, bookmark: Bookmark, examined: &mut Examined) {
     let Bookmark { position, is_at_end, stored_ms, backlog } = bookmark;
     let outside = task.instance.outside.iter().flatten().next().filter(|_| !position.is_empty());
+    examined.snapshots = snapshots::pending(&task.instance, &position);
     let backlog = backlog.or_else(|| is_at_end.then_some(0));
     let lag_ms = stored_ms.map_or(0, |stored_ms| clock::now_ms().saturating_sub(stored_ms).max(0));
     examined.lag_messages = backlog.map_or(0, |count| count.min(u32::MAX.into()).cast_signed());

@@ -61,7 +61,7 @@ impl StreamReader {
 
     pub(crate) async fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         self.cursor.backlog.extend(job.pulls);
-        self.fill()?;
+        self.fill().await?;
         if self.held.is_empty() {
             return Ok(self.cursor.finish(Vec::new(), job.is_last));
         }
@@ -92,14 +92,15 @@ impl StreamReader {
     }
 
     /// Reads events until they make a batch.
-    fn fill(&mut self) -> worker::Result<()> {
+    async fn fill(&mut self) -> worker::Result<()> {
         if self.held.is_empty() {
             self.held_since_ms = clock::now_ms();
             self.finished.clone_from(&self.cursor.work.positions[0]);
         }
         while self.planned.is_empty()
             && self.wants_more()
-            && let Some((parcel, memory)) = outbox::next_parcel(&mut self.cursor, &self.tag)?
+            && let Some((parcel, memory)) =
+                outbox::next_parcel(&mut self.cursor, &self.tag, &self.deliverer).await?
         {
             if self.held.is_empty() {
                 // The last range is finished if the next event lies beyond it.

@@ -19,6 +19,12 @@ pub(super) struct Change<'e> {
 
 impl<'e> Change<'e> {
     pub(super) fn read(view: &View<'e>) -> Result<Self, Failure> {
+        if view.event.attribute("snapshot") == Some("incremental") {
+            return Err(Failure::new(
+                "the event belongs to a new snapshot of its table, so this step may have counted its row before; if \
+                 the results are in doubt, reset the flow that reads the database and this one",
+            ));
+        }
         let json = if let DataForm::Json(json) = view.data() { json } else { "{}" };
         let member = |key| scan::members(json).find(|it| it.has_key(key)).map(|it| it.value);
         let [old, new] =

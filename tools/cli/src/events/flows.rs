@@ -1,6 +1,7 @@
 //! `ferromq flow`: its subcommands, and those of them that change a flow.
 
 pub(super) mod apply;
+mod copies;
 mod draft;
 pub(crate) mod exact;
 mod show;
@@ -101,6 +102,12 @@ enum Command {
         /// The name of the flow.
         name: String,
     },
+    /// Turn the waiting events that block a target into dead letters.
+    Skip(copies::SkipArgs),
+    /// Read tables of a database again beside their changes, and remove the rows that they lack from their copies.
+    Snapshot(copies::SnapshotArgs),
+    /// Compare the tables of a database with their copies in SQL targets, while both change.
+    Verify(copies::VerifyArgs),
     /// List the keys of a flow's stateful steps with their state.
     State {
         /// The name of the flow.
@@ -141,6 +148,9 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
         Command::Reset { name, to } => reset(server, name, to),
         Command::Delete { name, force } => delete(server, name, *force),
         Command::Redrive { name } => redrive(server, name),
+        Command::Skip(args) => copies::skip(server, args),
+        Command::Snapshot(args) => copies::snapshot(server, args),
+        Command::Verify(args) => copies::verify(server, args),
     }
 }
 

@@ -169,6 +169,24 @@ impl Control {
                 "the flow keeps its positions although `start` has changed; reset the flow to move them".to_owned(),
             );
         }
+        let excluded = |plan: &Plan| plan.source().outside.as_ref()?.config.get("exclude").cloned();
+        if excluded(&draft.plan).is_some_and(|it| Some(it) != excluded(&old.plan)) {
+            outcome.warnings.push(
+                "events of excluded tables that still wait for a SQL target or a copy are dropped"
+                    .to_owned(),
+            );
+        }
+        let mut targets = draft.plan.targets().iter().map(|it| &it.target);
+        if let Some(added) =
+            targets.find(|it| flow::is_copy(it) && !delivers_to(&old.plan, &it.name))
+            && !restarts
+            && draft.plan.source().outside.is_some()
+        {
+            outcome.warnings.push(format!(
+                "the target `{}` gets only later changes; `ferromq flow snapshot {name} '*'` gives it the existing rows",
+                added.name
+            ));
+        }
         let is_removed =
             |name: &str| delivers_to(&old.plan, name) && !delivers_to(&draft.plan, name);
         let removes_target = old.plan.targets().iter().any(|it| is_removed(&it.target.name));

@@ -121,7 +121,7 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
         let entry = flows.catalog.entry(name)?;
         let copies = copies(&entry.flow()?.plan).filter(|_| !matches!(to, Rewind::Current));
         losses.extend(copies.map(|target| {
-            format!("the deletions that the target `{target}` has not received (a new snapshot removes no rows there)")
+            format!("the deletions that the target `{target}` has not received (`ferromq flow snapshot` removes these rows afterwards)")
         }));
         return Ok(Json(FlowReset::DryRun(FlowLosses { losses })));
     }
@@ -146,8 +146,9 @@ pub(super) async fn redrive(flows: Arc<Flows>, call: Call) -> Answer<FlowRedrive
 
 /// The names of the targets that apply change events to a copy of a table.
 fn copies(plan: &flow::Plan) -> impl Iterator<Item = &str> {
-    let targets = plan.targets().iter().map(|it| &it.target);
-    let copies = targets
-        .filter(|it| it.config.get("mode").and_then(|it| it.constant()).as_deref() == Some("cdc"));
-    copies.map(|it| it.name.as_str())
+    plan.targets()
+        .iter()
+        .map(|it| &it.target)
+        .filter(|it| flow::is_copy(it))
+        .map(|it| it.name.as_str())
 }

@@ -64,7 +64,20 @@ fn identity(flows: &Flows, plan: &Plan) -> Option<Identity> {
 pub(super) async fn check(flows: Arc<Flows>, call: Call) -> Answer<FlowChecks> {
     let plan = plan(&flows, &call.request).await?;
     let drafts = request::connections(&call.request)?;
-    let checks = flows.runner.check(&plan, identity(&flows, &plan).as_ref(), &drafts).await;
+    let identity = identity(&flows, &plan);
+    let log = async {
+        let saved = flows.catalog.entry(plan.name()).ok().filter(|_| identity.is_some())?;
+        flows.runner.source_log(saved.flow().ok()?).await?.warning
+    };
+    let (mut checks, warning) =
+        tokio::join!(flows.runner.check(&plan, identity.as_ref(), &drafts), log);
+    checks.extend(warning.map(|it| flow::api::Check {
+        subject: "source log".to_owned(),
+        ok: true,
+        detail: format!("the flow {it}"),
+        warning: true,
+        fix: Some("let the flow catch up, or delete it".to_owned()),
+    }));
     Ok(Json(FlowChecks { ok: checks.iter().all(|check| check.ok), checks }))
 }
 

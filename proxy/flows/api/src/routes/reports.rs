@@ -73,6 +73,8 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
                 steps: status.steps,
                 targets: status.targets,
                 dead_letters,
+                snapshots: status.snapshots,
+                source_log: status.source_log,
             };
             (status.state, status.waiting, Some(figures), status.tasks)
         }

@@ -281,7 +281,15 @@ impl<'f> Sites<'f> {
 fn flow_of(pair: &Pair, record: &Record) -> Result<Flow> {
     let Record { revision, paused, identity, .. } = record.clone();
     let (snapshots, skips) = (Vec::new(), Vec::new());
-    Ok(Flow { plan: pair.plan.clone()?, revision, paused, identity, follows: None, snapshots, skips })
+    Ok(Flow {
+        plan: pair.plan.clone()?,
+        revision,
+        paused,
+        identity,
+        follows: None,
+        snapshots,
+        skips,
+    })
 }
 
 fn record(records: &ConfigStore, name: &str) -> Option<(Record, i64)> {

@@ -83,7 +83,15 @@ fn flow(id: &str, mut definition: Value) -> Flow {
     let plan = Plan::compile(&Definition::from_json(&definition.to_string()).unwrap()).unwrap();
     let identity = json!({"id": id, "startedMs": 0, "homes": [], "positionResets": 0, "stateResets": 0, "stateHomes": []});
     let identity = serde_json::from_value(identity).unwrap();
-    Flow { plan, revision: 1, paused: false, identity, follows: None, snapshots: Vec::new(), skips: Vec::new() }
+    Flow {
+        plan,
+        revision: 1,
+        paused: false,
+        identity,
+        follows: None,
+        snapshots: Vec::new(),
+        skips: Vec::new(),
+    }
 }
 
 fn name(queue: usize) -> String {

@@ -1,5 +1,6 @@
 //! Reads the shuffle and outbox messages that their readers have not finished, and adds them to a snapshot.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use backend::PullResult;
@@ -12,7 +13,7 @@ use crate::checkpoint::{Sender, Work};
 use crate::journal::{self, Message};
 use crate::shuffle::{self, Item};
 use crate::store::Task;
-use crate::{draft, names};
+use crate::{draft, large, names};
 
 /// The size of the messages in one snapshot.
 pub(super) const BYTES_MAX: usize = 64 << 20;
@@ -30,6 +31,7 @@ pub(super) async fn unread(
         let failed = |failed| format!("cannot read the queue `{}`: {failed}", position.queue);
         let end = offsets::max(&*cluster.backend()?, &queue).await.map_err(failed)?;
         let (mut offset, mut messages) = (position.offset.max(0), Vec::new());
+        let mut begun = HashSet::new();
         while offset < end {
             let pull = cluster.pull(&queue, offset, PULL_MESSAGES, tag.as_deref(), Duration::ZERO);
             let (records, next) = match pull.await.map_err(failed)? {
@@ -44,15 +46,26 @@ pub(super) async fn unread(
             *room = room.checked_sub(records.len()).ok_or_else(|| too_large(task))?;
             for record in topics::decode(&records).filter(|it| it.queue_offset < end) {
                 let found = properties::get_str(record.properties, name::TAGS);
-                if tag.is_none() || found == tag.as_deref() {
-                    messages.push(Message {
-                        topic: String::new(),
-                        queue: queue.id,
-                        properties: record.properties.to_vec(),
-                        body: records.slice_ref(record.body),
-                        origin: None,
-                    });
+                if tag.is_some() && found != tag.as_deref() {
+                    continue;
                 }
+                let (outer, mut entries) = (draft::entry_of(&record, &records), Vec::new());
+                // The position can lie between the parts of a large event.
+                if let Some((envelope, inner)) = draft::unwrap(&outer.properties, &outer.body)
+                    && let Some(((index, _), tag)) = large::place(&inner).zip(found)
+                    && begun.insert(envelope.name.clone())
+                {
+                    let parts = (envelope.name.as_str(), index);
+                    entries =
+                        large::earlier(cluster, (&queue, tag), parts, record.queue_offset).await?;
+                }
+                messages.extend(entries.into_iter().chain([outer]).map(|it| Message {
+                    topic: String::new(),
+                    queue: queue.id,
+                    properties: it.properties,
+                    body: it.body,
+                    origin: None,
+                }));
             }
             offset = next;
         }

@@ -56,7 +56,9 @@ impl Proxy {
                 plan,
                 revision: 1,
                 paused: false,
-                follows: None, snapshots: Vec::new(), skips: Vec::new(),
+                follows: None,
+                snapshots: Vec::new(),
+                skips: Vec::new(),
             }
         });
         self.run(creating.await.unwrap())

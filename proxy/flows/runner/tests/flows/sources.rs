@@ -49,7 +49,16 @@ targets:
         let plan = crate::proxy::plan(&definition);
         let identity = proxy.runner.create(&plan).await.unwrap();
         flows.push(
-            flow_runner::Flow { plan, identity, revision: 1, paused: false, follows: None, snapshots: Vec::new(), skips: Vec::new() }.into(),
+            flow_runner::Flow {
+                plan,
+                identity,
+                revision: 1,
+                paused: false,
+                follows: None,
+                snapshots: Vec::new(),
+                skips: Vec::new(),
+            }
+            .into(),
         );
     }
     proxy.runner.set_flows(flows);
@@ -116,8 +125,15 @@ targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]"
     let identity = proxy.runner.create(&plan).await.unwrap();
     let identity = proxy.runner.reset(&plan, &identity, Some(Start::Earliest)).await.unwrap();
     let group = format!("FLOW_GROUP_{}_1", identity.id);
-    let flow =
-        proxy.run(flow_runner::Flow { plan, identity, revision: 2, paused: false, follows: None, snapshots: Vec::new(), skips: Vec::new() });
+    let flow = proxy.run(flow_runner::Flow {
+        plan,
+        identity,
+        revision: 2,
+        paused: false,
+        follows: None,
+        snapshots: Vec::new(),
+        skips: Vec::new(),
+    });
     wait_until("the group has the position", async || {
         offsets::committed(&cluster.backend, &group, &queue).await.ok().flatten() == Some(3)
     })

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use flow::api::{
     Counts, DeadLetter, Failure, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey,
-    FlowKeyList, FlowList, TaskStatus,
+    FlowKeyList, FlowList, FlowSnapshot, TaskStatus,
 };
 use json::{Json, indented};
 
@@ -81,6 +81,13 @@ fn print_figures(it: &Figures) -> Result<()> {
         "events:     {read} read, {written} written, {dead} dead ({late} late), {skipped} skipped"
     ))?;
     say(&format!("state size: {} bytes", it.state_bytes))?;
+    for FlowSnapshot { table, rows } in &it.snapshots {
+        say(&format!("snapshot:   {table}, {rows} rows read"))?;
+    }
+    if let Some(log) = &it.source_log {
+        let plain = || format!("needs {} bytes of the database's log", log.bytes);
+        say(&format!("source log: the flow {}", log.warning.clone().unwrap_or_else(plain)))?;
+    }
     let guarantee = if it.exactly_once { "exactly once" } else { "at least once" };
     match &it.source_promise {
         Some(promise) => say(&format!("guarantee:  from the source: {promise}"))?,

@@ -1,0 +1,169 @@
+//! Prepares the requests for new snapshots of tables, and reports their progress.
+
+use std::sync::Arc;
+
+use connector::{Removal, SnapshotRequest, SnapshotStatus, TableName};
+use flow::api::{FlowRemoval, FlowSnapshot, FlowSnapshotPlan, FlowSnapshotRequest};
+use protocol::wildcard;
+use remoting::clock;
+use worker::Error;
+
+use crate::outside::{self, INSPECTION_TIMEOUT};
+use crate::shared::Instance;
+use crate::{copies, source_log};
+
+const KEYS_MAX: usize = 1000;
+/// The size limit of the requests that a flow stores, which is also a limit on their number.
+const STORED_BYTES_MAX: usize = 512 << 10;
+/// The copies of at most this many tables are examined for a plan.
+const EXAMINED_MAX: usize = 16;
+
+/// The tables that a flow reads and that match one of the patterns. A pattern without a dot matches in every namespace.
+pub(crate) async fn tables(
+    instance: &Instance,
+    patterns: &[String],
+) -> worker::Result<Vec<TableName>> {
+    let listing =
+        outside::limited(INSPECTION_TIMEOUT, copies::database(instance)?.tables()).await?;
+    let mut tables = listing.map_err(|it| it.0)?;
+    let matches = |pattern: &String, table: &TableName| {
+        wildcard::matches(pattern, &table.to_string()) || wildcard::matches(pattern, &table.1)
+    };
+    if let Some(pattern) = patterns.iter().find(|it| !tables.iter().any(|table| matches(it, table)))
+    {
+        let (name, pattern) = (instance.flow.plan.name(), pattern.escape_debug());
+        return Err(Error::Invalid(format!(
+            "the flow `{name}` reads no table `{pattern}`; check the name, and the source's `tables` and `exclude`"
+        )));
+    }
+    tables.retain(|table| patterns.is_empty() || patterns.iter().any(|it| matches(it, table)));
+    Ok(tables)
+}
+
+/// Returns the effects of a request, and all unfinished requests of the flow including the new ones.
+pub(crate) async fn plan(
+    instance: &Arc<Instance>,
+    request: &FlowSnapshotRequest,
+) -> worker::Result<(FlowSnapshotPlan, Vec<SnapshotRequest>)> {
+    let invalid = |reason: String| Err(Error::Invalid(reason));
+    let FlowSnapshotRequest { tables: patterns, keys, removal } = request;
+    if patterns.is_empty() || patterns.len() > 256 {
+        return invalid("`tables` must have 1 to 256 names".to_owned());
+    }
+    let tables = tables(instance, patterns).await?;
+    if keys.len() > KEYS_MAX || !keys.is_empty() && tables.len() > 1 {
+        return invalid(format!("`keys` can have at most {KEYS_MAX} keys, all of one table"));
+    }
+    if !keys.is_empty() {
+        let mut session = copies::database(instance)?.connect().await.map_err(|it| it.0)?;
+        let key = session.shape(&tables[0]).await.map_err(|it| it.0)?.unwrap_or_default().key;
+        if key.is_empty() || !keys.iter().all(|text| is_key(text, &key)) {
+            return invalid(format!(
+                "each of `keys` must be a JSON object with the members {key:?}"
+            ));
+        }
+    }
+    let removal = match removal {
+        FlowRemoval::Deletes => Removal::Deletes,
+        FlowRemoval::Truncation => Removal::Truncation,
+        FlowRemoval::None => Removal::None,
+    };
+    let finished =
+        status(instance, &source_log::position(instance).await?.unwrap_or_default()).finished;
+    let mut requests = instance.flow.snapshots.clone();
+    // The numbers follow the clock, so that they stay higher than those of a position from another site.
+    let last = requests.iter().map(|it| it.number).fold(finished.max(clock::now_ms()), i64::max);
+    requests.retain(|it| it.number > finished);
+    let new = tables.iter().cloned().zip(last + 1..);
+    requests.extend(new.map(|(table, number)| SnapshotRequest {
+        number,
+        table,
+        keys: keys.clone(),
+        removal,
+    }));
+    if serde_json::to_vec(&requests).map_or(0, |it| it.len()) > STORED_BYTES_MAX {
+        return invalid(format!(
+            "the unfinished requests for snapshots would exceed {} KiB; ask again when some have finished",
+            STORED_BYTES_MAX >> 10
+        ));
+    }
+    let mut plan = FlowSnapshotPlan {
+        tables: tables.iter().map(TableName::to_string).collect(),
+        ..Default::default()
+    };
+    if instance.flow.paused {
+        plan.warnings.push("the flow is paused; the snapshot begins when it is resumed".to_owned());
+    }
+    match removal {
+        Removal::Truncation => plan.losses.push(format!(
+            "all rows of {} in every target, until the snapshot has written them again",
+            plan.tables.join(", ")
+        )),
+        Removal::Deletes if keys.is_empty() => {
+            outside::limited(INSPECTION_TIMEOUT, describe_deletes(instance, &tables, &mut plan))
+                .await??;
+        }
+        _ => {}
+    }
+    Ok((plan, requests))
+}
+
+fn is_key(text: &str, columns: &[String]) -> bool {
+    let Ok(json::Value::Object(members)) = json::parse(text.as_bytes()).map(|it| it.value) else {
+        return false;
+    };
+    members.iter().map(|it| &*it.key).eq(columns)
+}
+
+async fn describe_deletes(
+    instance: &Instance,
+    tables: &[TableName],
+    plan: &mut FlowSnapshotPlan,
+) -> worker::Result<()> {
+    let mut swept = Vec::new();
+    for table in &tables[..tables.len().min(EXAMINED_MAX)] {
+        for copies::Copy { target, table: copy, shared_with, .. } in
+            copies::find(instance, table).await?
+        {
+            match shared_with {
+                Some(other) => plan.warnings.push(format!(
+                    "no rows are removed from {copy} at the target `{target}`, because it also has those of {other}"
+                )),
+                None => plan.losses.push(format!("the rows of {copy} at the target `{target}` that {table} lacks")),
+            }
+            swept.push(target);
+        }
+    }
+    if tables.len() > EXAMINED_MAX {
+        plan.losses.push(format!(
+            "such rows in the copies of {} more tables",
+            tables.len() - EXAMINED_MAX
+        ));
+    }
+    let targets = instance.flow.plan.targets().iter().map(|it| &it.target);
+    let others =
+        targets.filter(|it| flow::is_copy(it) && !matches!(it.kind.as_str(), "postgres" | "mysql"));
+    plan.warnings.extend(others.filter(|it| !swept.contains(&it.name)).map(|it| {
+        format!("the keys of the target `{}` cannot be listed, so it may keep deleted rows; a truncation removes them", it.name)
+    }));
+    Ok(())
+}
+
+/// The snapshots that run or wait at a position.
+pub(crate) fn pending(instance: &Instance, position: &str) -> Vec<FlowSnapshot> {
+    let SnapshotStatus { finished, mut tables } = status(instance, position);
+    for request in instance.flow.snapshots.iter().filter(|it| it.number > finished) {
+        if tables.iter().all(|(table, _)| *table != request.table) {
+            tables.push((request.table.clone(), 0));
+        }
+    }
+    tables
+        .into_iter()
+        .map(|(table, rows)| FlowSnapshot { table: table.to_string(), rows })
+        .collect()
+}
+
+fn status(instance: &Instance, position: &str) -> SnapshotStatus {
+    let database = copies::database(instance).ok().filter(|_| !position.is_empty());
+    database.map(|it| it.snapshots(position)).unwrap_or_default()
+}
