@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use events::event::Event;
+use flow_runner::{Flow, Skip};
 use serde_json::json;
 
 use crate::cluster::{Cluster, wait_until};
@@ -84,4 +85,56 @@ targets:
     written.sort_unstable();
     assert_eq!((written, status.counts.dead), (vec![0, 2, 3, 4], 1));
     assert!(sink.0.lock().rows.contains(&unusual));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_that_are_larger_than_a_message_arrive_whole_and_once() {
+    let (cluster, server) = (Cluster::start(1).await, server("large"));
+    let sizes = [10, 9 << 20, 4 << 20, 5 << 20, 10, 7 << 20];
+    let of = |number: usize| event(number, &json!(number.to_string().repeat(sizes[number])));
+    // The two tasks share an outbox, so their parts can alternate.
+    (0..6).for_each(|number| server.append(["a", "b"][number % 2], [of(number)]));
+    server.0.lock().hangs_at = Some("3".to_owned());
+    let first = Proxy::start(&cluster, "first");
+    let flow = first.create(&definition("large", "positions", "")).await;
+    wait_until("the sink hangs", async || server.0.lock().is_hanging).await;
+    drop(first);
+    let second = Proxy::start(&cluster, "second");
+    let flow = second.run(Flow::clone(&flow));
+    let status = second.wait_for(&flow, "all is done", |it| it.counts.written >= 6).await;
+    let mut rows = server.0.lock().rows.clone();
+    rows.sort_by(|one, other| one.id.cmp(&other.id));
+    assert!(rows == (0..6).map(of).collect::<Vec<_>>(), "{:?}", server.written());
+    assert_eq!((status.counts.written, status.counts.dead), (6, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_skip_covers_only_the_events_that_waited_when_it_was_requested() {
+    let (cluster, server) = (Cluster::start(1).await, server("skipped"));
+    let of = |number, subject: &str, data| Event {
+        subject: Some(subject.into()),
+        ..event(number, &json!(data))
+    };
+    server.append("0", [of(0, "a", "bad"), of(1, "b", "good"), of(2, "a", "good")]);
+    let proxy = Proxy::start(&cluster, "first");
+    let flow = proxy.create(&(definition("skipped", "positions", "") + "\nonError: stop")).await;
+    let status = proxy.wait_for_reason(&flow, "bad").await;
+    let task = status.tasks.iter().find(|it| it.name.starts_with("target/")).unwrap();
+    let skip = |subject: Option<&str>| Skip {
+        target: "t".into(),
+        subject: subject.map(Into::into),
+        ends: [(task.name.clone(), task.positions[0].end)].into(),
+    };
+    server.append("0", [of(3, "b", "good"), of(4, "a", "bad")]);
+    let flow = proxy.run(Flow {
+        revision: 2,
+        skips: vec![skip(None), skip(Some("b"))],
+        ..Flow::clone(&flow)
+    });
+    proxy
+        .wait_for(&flow, "the later refusal", |it| it.counts.written == 2 && !it.waiting.is_empty())
+        .await;
+    let (letters, _) = proxy.runner.dead_letters(&flow, 10).await.unwrap();
+    assert_eq!(letters.iter().map(|it| &*it.event.id).collect::<Vec<_>>(), ["0", "1"]);
+    assert_eq!(server.written(), [2, 3]);
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use flow_runner::Flow;
+use protocol::header::topic::CreateTopic;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, wait_until};
@@ -105,4 +106,25 @@ async fn a_redrive_reports_late_events_and_counts_none_twice() {
     let counts: Vec<_> =
         cluster.expect("out", 3).await.iter().map(|it| it["events"].clone()).collect();
     assert_eq!(counts, [3, 3, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_window_closes_while_the_queues_of_a_source_cannot_be_listed() {
+    let cluster = Cluster::start(1).await;
+    tokio::join!(cluster.create("in", 1), cluster.create("closed", 1), cluster.create("out", 1));
+    let proxy = Proxy::start(&cluster, "proxy");
+    let definition = counting("300ms", WINDOW);
+    let flow = proxy.create(&definition.replace("topic: in", "topic: [in, closed]")).await;
+    proxy.wait_for(&flow, "it runs", |it| it.state == flow::api::State::Running).await;
+    let set_readable = async |count| {
+        let request = CreateTopic { read_queue_nums: count, ..CreateTopic::plain("closed", 1) };
+        cluster.backend.ask("broker-0", &request, Vec::new()).await.unwrap();
+    };
+    set_readable(0).await;
+    proxy.wait_for_reason(&flow, "no readable queue").await;
+    cluster.send("in", [(0, at(0)), (0, at(5000))]).await;
+    proxy.wait_for_reason(&flow, "until the queues of the source can be listed").await;
+    assert_eq!(cluster.read("out").await.len(), 0);
+    set_readable(1).await;
+    assert_eq!(dead_of(&cluster, &proxy, &flow, 2).await, 0);
 }
