@@ -139,6 +139,13 @@ groups:
         annotations:
           summary: "The flow {{ $labels.flow }} has new dead letters"
           description: "Run ferromq flow dead {{ $labels.flow }}, fix the cause, and redrive them."
+      - alert: FerroMQFlowSourceLog
+        expr: max by (cluster, flow) (ferromq_flow_source_log_at_risk) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The database log that the flow {{ $labels.flow }} needs is large or will soon be deleted"
+          description: "Run ferromq flow show {{ $labels.flow }}. Let the flow catch up, or delete it."
       - alert: FerroMQMirrorStopped
         expr: sum by (cluster, mirror) (ferromq_mirror_stopped_topics) > 0
         for: 1m

@@ -134,7 +134,16 @@ tests:
         values: '0x20'
       - series: 'ferromq_flow_dead_total{flow="slow"}'
         values: '0x12 1x8'
+      - series: 'ferromq_flow_source_log_at_risk{flow="slow"}'
+        values: '1x20'
     alert_rule_test:
+      - eval_time: 16m
+        alertname: FerroMQFlowSourceLog
+        exp_alerts:
+          - exp_labels: {severity: ticket, flow: slow}
+            exp_annotations:
+              summary: "The database log that the flow slow needs is large or will soon be deleted"
+              description: "Run ferromq flow show slow. Let the flow catch up, or delete it."
       - eval_time: 9m
         alertname: FerroMQFlowWaits
       - eval_time: 16m

@@ -104,6 +104,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other">, Sentences> & Re
   ],
   flowBlocked: (v) => [`The flow ${v("flow")} is blocked`, v("error")],
   flowPaused: (v) => [`The flow ${v("flow")} is paused`, "It reads no events until it is resumed."],
+  flowSourceLog: (v, n) => [
+    `The flow ${v("flow")} is at risk at its database`,
+    `It needs ${bytes(n("bytes"))} of the database's log, which can fill the disk or be deleted soon.`,
+  ],
   flowUnassigned: (v) => [`The flow ${v("flow")} is not running`, "No proxy has taken its partitions."],
   flowBehind: (v, n) => [
     `The flow ${v("flow")} is behind`,

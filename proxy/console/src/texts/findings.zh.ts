@@ -77,6 +77,10 @@ const sentences: typeof en = {
   targetFailing: (v) => [`规则 ${v("rule")} 无法投递到目标`, `最近向“${v("target")}”的投递均失败：${v("error")}`],
   flowBlocked: (v) => [`数据流 ${v("flow")} 已阻塞`, `错误：${v("error")}`],
   flowPaused: (v) => [`数据流 ${v("flow")} 已暂停`, "恢复之前，它不会读取事件。"],
+  flowSourceLog: (v, n) => [
+    `数据流 ${v("flow")} 的数据库日志存在风险`,
+    `它还需要 ${bytes(n("bytes"))} 的数据库日志，这些日志可能占满磁盘，或即将被删除。`,
+  ],
   flowUnassigned: (v) => [`数据流 ${v("flow")} 没有运行`, "没有 Proxy 接管它的分区。"],
   flowBehind: (v, n) => [`数据流 ${v("flow")} 处理滞后`, `最早的未读事件已等待 ${duration(n("waitMs"))}。`],
   flowDeadLetters: (v, n) => [
