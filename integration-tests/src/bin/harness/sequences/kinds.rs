@@ -60,6 +60,16 @@ const PAIRS: Reader = Reader::Flow {
     steps: r#"[{"window": {"count": 2, "fields": {"numbers": {"collect": "$.data.number"}}}}]"#,
     open_max: 1,
 };
+/// Each message waits in the state for the watermark, and needs a row of the table to get out.
+const JOIN: Reader = Reader::Flow {
+    steps: r#"[{"join": {"left": {"when": {"pattern": {"data": {"key": ["one"]}}}, "key": "$.data.key"}, "right": {"when": {"pattern": {"data": {"key": ["one"]}}}, "key": "$.data.key"}, "into": "$.data.row", "onMissing": "drop"}}]"#,
+    open_max: 1,
+};
+/// Each message must be in the last result of exactly one total.
+const TOTALS: Reader = Reader::Flow {
+    steps: r#"[{"window": {"key": "$.data.isEven", "ttl": "1s", "emit": "1h", "fields": {"numbers": {"collect": "$.data.number"}}}}, {"filter": {"pattern": {"data": {"final": [true]}}}}]"#,
+    open_max: 0,
+};
 
 const fn kind(
     name: &'static str,
@@ -88,6 +98,8 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("static-flow", "-q 2 --static", PLAIN, &[("relaying", COPY)]),
     kind("stateful-flow", "-q 2", PLAIN, &[("chaining", CHAIN)]),
     kind("window", "-q 2", PLAIN, &[("pairing", PAIRS)]),
+    kind("join", "-q 2", PLAIN, &[("joining", JOIN)]),
+    kind("total", "-q 2", PLAIN, &[("summing", TOTALS)]),
     kind("archive", "-q 2", PLAIN, &[("auditing", Reader::Archive { has_pattern: false })]),
     kind("pattern-archive", "-q 2", PLAIN, &[("sampling", Reader::Archive { has_pattern: true })]),
 ];
