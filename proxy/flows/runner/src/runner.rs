@@ -14,7 +14,7 @@ use flow::api::{
     FlowTableList, FlowVerification, FlowVerifyRequest,
 };
 use flow::{Evaluation, Plan};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::record::Record;
@@ -98,7 +98,12 @@ impl Runner {
     }
 
     /// Runs this proxy's share of the tasks until shutdown. A proxy that does not call this takes no tasks.
-    pub async fn run(self: Arc<Self>) {
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        // With the box, the loops of the tasks are compiled in this crate, and not in that of the caller.
+        Box::pin(self.run_tasks())
+    }
+
+    async fn run_tasks(self: Arc<Self>) {
         let (backend, proxy_id) =
             (self.shared.context.backend.clone(), self.shared.settings.proxy_id.clone());
         let members = Members::new(backend, names::WORKERS, proxy_id, self.shutdown.clone());

@@ -32,6 +32,10 @@ use crate::threads::STUCK_SECONDS;
 use crate::topology::{Kind, Spec};
 use crate::{draft, input, names, wire};
 
+/// Each commit of shuffle records wakes every partition. So a task whose last pull had this size, which suggests a
+/// backlog, collects records for this long.
+const BACKLOG_BYTES_MIN: usize = 128 << 10;
+const COLLECTION_MS: i64 = 100;
 /// After this time, a task lets the other tasks of its thread run.
 const TURN: Duration = Duration::from_millis(2);
 /// After this time, a job ends so that its output can be committed.
@@ -88,6 +92,8 @@ pub(crate) struct Steps {
     batch_bytes: usize,
     /// Whether other flows write the source, so that the order within a queue does not show which events are late.
     is_mixed: bool,
+    /// While the source queue has a backlog, the time until which shuffle records are collected for one commit.
+    collects_until_ms: Option<i64>,
 }
 
 enum Role {
@@ -147,6 +153,7 @@ impl Steps {
             chunks_done: 0,
             batch_bytes: BATCH_BYTES.min(spec.lead(instance.state_bytes_max()).bytes_max as usize),
             is_mixed: false,
+            collects_until_ms: None,
             emitter: Emitter::new(
                 instance.clone(),
                 queue.id.unsigned_abs(),
@@ -174,6 +181,13 @@ impl Steps {
         }
         if !job.pulls.is_empty() || !job.chunks.is_empty() {
             self.received();
+        }
+        if let (Role::Source(_), Some(_), Some(pulled)) =
+            (&self.role, &self.reporter, job.pulls.last())
+        {
+            let until_ms =
+                self.collects_until_ms.unwrap_or_else(|| clock::now_ms() + COLLECTION_MS);
+            self.collects_until_ms = (pulled.bytes() >= BACKLOG_BYTES_MIN).then_some(until_ms);
         }
         self.cursor.backlog.extend(job.pulls);
         self.chunks.extend(job.chunks);
@@ -426,6 +440,13 @@ impl Steps {
     fn finish(&mut self, is_last: bool) -> Outcome {
         let now_ms = clock::now_ms();
         let is_full = self.is_full();
+        let is_pressing = is_full || is_last || self.failure.is_some();
+        self.collects_until_ms.take_if(|until_ms| {
+            is_pressing || !(1..=COLLECTION_MS).contains(&(*until_ms - now_ms))
+        });
+        if let wake_ms @ Some(_) = self.collects_until_ms {
+            return Outcome { wake_ms, ..self.cursor.outcome(None) };
+        }
         let report_ms = self.report(now_ms, is_full);
         let drafts = self.emitter.finish();
         self.cursor.is_dirty |= self.changes_bytes() > 0;
