@@ -82,6 +82,23 @@ impl Client {
         within(QUERY_TIMEOUT, self.flush()).await
     }
 
+    /// The next row of the statements that were started, or `None` when the server is ready for the next query.
+    pub(crate) async fn next_row(&mut self) -> Result<Option<Message>> {
+        loop {
+            match self.receive().await {
+                Ok(message) if message.tag == b'D' => return Ok(Some(message)),
+                Ok(message) if message.tag == b'Z' => return Ok(None),
+                Ok(_) => {}
+                Err(error) if error.code.is_empty() => return Err(error),
+                Err(error) => {
+                    // The session stays usable.
+                    let _ = within(QUERY_TIMEOUT, self.finish()).await;
+                    return Err(error);
+                }
+            }
+        }
+    }
+
     /// Sends the output and reads until the server is ready for the next query.
     pub(crate) async fn finish(&mut self) -> Result<Vec<Record>> {
         self.flush().await?;
@@ -275,6 +292,10 @@ impl Error {
 
     pub(crate) fn malformed() -> Self {
         Self::new("the server sent a message that does not follow PostgreSQL's protocol")
+    }
+
+    pub(crate) fn large_row() -> Self {
+        Self::new(format!("the text of a row is larger than {MESSAGE_BYTES_MAX} bytes"))
     }
 
     /// Reads an error response. `redact` removes secrets from its text.

@@ -7,11 +7,11 @@ use remoting::clock;
 
 use super::config::{Config, Session};
 use super::output::Output;
-use super::pgoutput::{Cell, RowChange, Transaction, Tuple};
+use super::pgoutput::{RowChange, Transaction, Tuple};
 use super::position::Lsn;
 use super::table::Table;
-use super::values::Converter;
 use crate::client::{Error, Record, Result, within};
+use crate::values::{Cell, Converter};
 
 /// The stream can have a transaction before other sessions see it, for example while it waits for a standby.
 const VISIBILITY_WAIT: Duration = Duration::from_secs(30);

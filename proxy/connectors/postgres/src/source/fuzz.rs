@@ -3,10 +3,10 @@
 use bytes::BytesMut;
 use cdc::{Envelope, Row};
 
-use super::pgoutput::{self, Cell, Output};
-use super::values::Converter;
+use super::pgoutput::{self, Output};
 use crate::client::{Error, Message, Record};
 use crate::types::Type;
+use crate::values::{Cell, Converter};
 
 /// Reads the messages of a server.
 pub fn messages(input: &[u8]) -> bool {

@@ -13,7 +13,6 @@ mod slot;
 mod snapshot;
 mod stream;
 mod table;
-mod values;
 
 use std::convert::Infallible;
 

@@ -7,8 +7,8 @@ use events::event::Event;
 
 use super::config::Config;
 use super::position::{Lsn, Position};
-use super::values::Converter;
 use crate::client::MESSAGE_BYTES_MAX;
+use crate::values::Converter;
 
 #[derive(Debug)]
 pub(super) struct Output {

@@ -4,6 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::position::Lsn;
 use crate::client::{Cursor, Error, Result};
+use crate::values::Cell;
 
 /// PostgreSQL counts time from the year 2000.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -71,14 +72,6 @@ pub(super) struct RowChange<'a> {
 pub(super) struct Tuple<'a> {
     pub(super) count: usize,
     cells: Cursor<'a>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cell<'a> {
-    Null,
-    /// A value that is stored outside its row (TOAST) and that the change has not touched.
-    Unchanged,
-    Text(&'a [u8]),
 }
 
 /// Parses the contents of a `CopyData` message.

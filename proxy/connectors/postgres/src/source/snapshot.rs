@@ -7,12 +7,11 @@ use remoting::clock;
 use super::catalog;
 use super::config::{Config, Session};
 use super::output::Output;
-use super::pgoutput::Cell;
 use super::position::Lsn;
 use super::slot;
 use super::table::Table;
-use super::values::Converter;
 use crate::client::{Cursor, Error, Message, Result};
+use crate::values::{Cell, Converter};
 
 /// A longer key does not fit into the position. A snapshot that resumes then repeats rows from an earlier key on.
 const KEY_BYTES_MAX: usize = 3000;

@@ -2,18 +2,25 @@
 
 use cdc::{Envelope, Row};
 
-use super::pgoutput::Cell;
 use crate::types::{Scalar, Type};
 
 /// PostgreSQL's limit for the dimensions of an array.
 const DIMENSIONS_MAX: usize = 6;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cell<'a> {
+    Null,
+    /// A value that is stored outside its row (TOAST) and that the change has not touched.
+    Unchanged,
+    Text(&'a [u8]),
+}
+
 #[derive(Debug)]
-pub(super) struct Converter {
+pub(crate) struct Converter {
     /// The number of decimal places that the type `money` has in this database.
     money_scale: usize,
     /// Whether a value was not UTF-8, which is possible in a database with the encoding `SQL_ASCII`.
-    pub(super) has_invalid_text: bool,
+    pub(crate) has_invalid_text: bool,
     bytes: Vec<u8>,
     element: Row,
     unquoted: String,
@@ -21,7 +28,7 @@ pub(super) struct Converter {
 }
 
 impl Converter {
-    pub(super) fn new(money_scale: usize) -> Self {
+    pub(crate) fn new(money_scale: usize) -> Self {
         Self {
             money_scale,
             has_invalid_text: false,
@@ -33,7 +40,7 @@ impl Converter {
     }
 
     /// Appends one column to `row`.
-    pub(super) fn push(&mut self, kind: Type, cell: Cell<'_>, row: &mut Row) {
+    pub(crate) fn push(&mut self, kind: Type, cell: Cell<'_>, row: &mut Row) {
         let bytes = match cell {
             Cell::Null => return row.null(),
             Cell::Unchanged => return row.absent(),

@@ -1,0 +1,320 @@
+//! The definition of a table in the catalog, and the queries that read its rows.
+
+use std::collections::BTreeSet;
+
+use cdc::{Field, TablePatterns, Value};
+use connector::{ColumnKind, ColumnShape, Shape, TableName};
+
+use crate::client::{Client, Error, Record, Result};
+use crate::sql::{identifier, list, literal};
+use crate::types::{Scalar, Type, base_of};
+
+/// The settings on which the text of values depends.
+pub(crate) const FORMATS: [(&str, &str); 7] = [
+    ("DateStyle", "ISO"),
+    ("TimeZone", "UTC"),
+    ("IntervalStyle", "iso_8601"),
+    ("extra_float_digits", "3"),
+    ("bytea_output", "hex"),
+    ("lc_monetary", "C"),
+    ("array_nulls", "on"),
+];
+
+/// A page ends behind the row with which its values of variable length reach this size.
+pub(crate) const PAGE_BYTES_MAX: usize = 2 << 20;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Definition {
+    pub(crate) oid: u32,
+    pub(crate) name: TableName,
+    pub(crate) shape: Shape,
+    /// One for each column of `shape`.
+    pub(crate) columns: Vec<Column>,
+    /// The quoted name, with `ONLY` if the rows of children are not read.
+    pub(crate) from: String,
+    /// The condition that selects the rows of the right children.
+    filter: String,
+    /// A statement that makes the comparison operators of the columns' types visible.
+    set_search_path: String,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Column {
+    pub(crate) kind: Type,
+    /// The type without its modifier.
+    cast: String,
+    /// The function that returns the size of a value without reading it, unless the size is fixed.
+    size: String,
+}
+
+impl Definition {
+    /// With the `patterns` of a source, the table has the columns and the children that this source reads.
+    pub(crate) async fn load(
+        client: &mut Client,
+        name: &TableName,
+        patterns: Option<&TablePatterns>,
+    ) -> Result<Option<Self>> {
+        let mut records = client.query(&columns_query(name, patterns.is_some())).await?;
+        let Some(first) = records.first() else { return Ok(None) };
+        let (oid, is_full, has_children) = (first.parsed(0)?, first.flag(1), first.flag(2));
+        let mut key: Vec<(u32, String)> =
+            records.iter().filter_map(|it| Some((it.parsed(4).ok()?, it.text(3)))).collect();
+        key.sort();
+        let key: Vec<String> = key.into_iter().map(|(_, name)| name).collect();
+        records.retain(|it| {
+            let column = it.text(3);
+            key.contains(&column)
+                || !patterns.is_some_and(|all| all.excludes_column(&name.0, &name.1, &column))
+        });
+        let (mut shapes, mut columns, mut schemas) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for record in &records {
+            let mut kind = Type::read(record, 5)?;
+            if let Ok(width) = record.parsed::<u16>(15) {
+                kind.scalar = Scalar::Bits(width.into());
+            }
+            shapes.push(column_shape(record)?);
+            columns.push(Column { kind, cast: record.text(9), size: record.text(14) });
+            schemas.insert(record.text(7));
+        }
+        let identity =
+            if is_full { shapes.iter().map(|it| it.name.clone()).collect() } else { key.clone() };
+        let shape = Shape { engine: "postgresql".to_owned(), key, identity, columns: shapes };
+        let mut from = format!("{}.{}", identifier(&name.0), identifier(&name.1));
+        let mut filter = "true".to_owned();
+        if has_children {
+            match children(client, oid, patterns).await?.as_slice() {
+                [] => from.insert_str(0, "ONLY "),
+                oids => filter = format!("t.tableoid = ANY ('{{{oid}, {}}}')", oids.join(", ")),
+            }
+        }
+        schemas.remove("pg_catalog");
+        let path = list(["pg_catalog".to_owned()].into_iter().chain(schemas));
+        let set_search_path = format!("SET LOCAL search_path = {path}");
+        Ok(Some(Self { oid, name: name.clone(), shape, columns, from, filter, set_search_path }))
+    }
+
+    /// The indexes of the columns with these names.
+    pub(crate) fn places(&self, names: &[String]) -> Result<Vec<usize>> {
+        let place = |name: &String| {
+            let found = self.shape.columns.iter().position(|it| it.name == *name);
+            found.ok_or_else(|| Error::new(format!("{} has no column `{name}`", self.name)))
+        };
+        names.iter().map(place).collect()
+    }
+
+    /// The text of each value of a key that is a JSON object. The key can come from another kind of database.
+    pub(crate) fn key_values(&self, key: &[usize], object: &str) -> Result<Vec<String>> {
+        let fields = cdc::parse_row(object.as_bytes()).map_err(Error::new)?;
+        let value = |(at, field): (&usize, &Field<'_>)| key_value(field, self.columns[*at].kind);
+        let values: Option<Vec<String>> = key.iter().zip(&fields).map(value).collect();
+        values.filter(|it| it.len() == key.len()).ok_or_else(|| Error {
+            code: "22000".to_owned(),
+            ..Error::new(format!("{object} is not a key of {}", self.name))
+        })
+    }
+
+    /// A query for all rows in the order of `key`, beginning behind `after` if that has values.
+    pub(crate) fn scan(&self, columns: &[usize], key: &[usize], after: &[String]) -> String {
+        let (names, rows) = (self.names(columns), self.range(key, after, &[]));
+        let order =
+            if key.is_empty() { String::new() } else { format!("ORDER BY {}", self.names(key)) };
+        format!("{}; SELECT {names} {rows} {order}", self.set_search_path)
+    }
+
+    /// The same for at most `count` rows. A last column counts the bytes up to and including each row.
+    pub(crate) fn page(
+        &self,
+        columns: &[usize],
+        key: &[usize],
+        after: &[String],
+        count: usize,
+    ) -> String {
+        let sized = columns.iter().filter(|at| !self.columns[**at].size.is_empty());
+        let sizes = sized.map(|at| {
+            format!(" + coalesce({}({}), 0)", self.columns[*at].size, self.names(&[*at]))
+        });
+        let size = format!("0::bigint{}", sizes.collect::<String>());
+        let all: Vec<usize> =
+            BTreeSet::from_iter(columns.iter().chain(key).copied()).into_iter().collect();
+        let (names, order, rows) =
+            (self.names(columns), self.names(key), self.range(key, after, &[]));
+        format!(
+            "{}; SET LOCAL enable_sort = off; SELECT {names}, ferromq_bytes FROM (
+               SELECT *, sum({size}) OVER (ORDER BY {order} ROWS UNBOUNDED PRECEDING) AS ferromq_bytes
+               FROM (SELECT {} {rows} ORDER BY {order} LIMIT {count}) t) t
+             WHERE ferromq_bytes - ({size}) < {PAGE_BYTES_MAX} ORDER BY {order}",
+            self.set_search_path,
+            self.names(&all),
+        )
+    }
+
+    /// A query with one row for each of `keys`: whether the table has it, the key's values, and `columns`.
+    pub(crate) fn lookup(&self, columns: &[usize], key: &[usize], keys: &[Vec<String>]) -> String {
+        let cast = |(value, at): (&String, &usize)| {
+            format!("{}::{}", literal(value), self.columns[*at].cast)
+        };
+        let values =
+            list(keys.iter().map(|it| format!("({})", list(it.iter().zip(key).map(cast)))));
+        let wanted = list((1..=key.len()).map(|number| format!("k.column{number}")));
+        format!(
+            "{}; SELECT t.tableoid IS NOT NULL, {wanted}{}{} FROM (VALUES {values}) k
+             LEFT JOIN {} t ON ({}) = ({wanted}) AND {}",
+            self.set_search_path,
+            if columns.is_empty() { "" } else { ", " },
+            self.names(columns),
+            self.from,
+            self.names(key),
+            self.filter,
+        )
+    }
+
+    /// A query for a checksum of the rows behind `after`, up to and including `until`.
+    pub(crate) fn checksum(
+        &self,
+        columns: &[usize],
+        key: &[usize],
+        after: &[String],
+        until: &[String],
+    ) -> String {
+        let hash = format!("sha256(convert_to(ROW({})::text, 'UTF8'))", self.names(columns));
+        format!(
+            "{}; SELECT concat(count(*), ':', sum(('x' || left(encode({hash}, 'hex'), 16))::bit(64)::bigint)) {}",
+            self.set_search_path,
+            self.range(key, after, until)
+        )
+    }
+
+    /// The columns' own collations apply.
+    fn range(&self, key: &[usize], after: &[String], until: &[String]) -> String {
+        let mut clause = format!("FROM {} t WHERE {}", self.from, self.filter);
+        for (operator, values) in [(">", after), ("<=", until)] {
+            if !values.is_empty() {
+                let values = list(values.iter().map(|value| literal(value)));
+                clause += &format!(" AND ({}) {operator} ({values})", self.names(key));
+            }
+        }
+        clause
+    }
+
+    fn names(&self, columns: &[usize]) -> String {
+        list(columns.iter().map(|at| format!("t.{}", identifier(&self.shape.columns[*at].name))))
+    }
+}
+
+/// Whether a source reads a child (`INHERITS`) under the name of its parent. A child that its patterns name is a table
+/// of its own, or is excluded.
+pub(crate) fn is_merged(patterns: &TablePatterns, schema: &str, name: &str) -> bool {
+    !patterns.matches(schema, name) && !patterns.excludes(&format!("{schema}.{name}"))
+}
+
+/// The OIDs of the descendants whose rows count as the table's.
+async fn children(
+    client: &mut Client,
+    oid: u32,
+    patterns: Option<&TablePatterns>,
+) -> Result<Vec<String>> {
+    let (mut merged, mut parents) = (Vec::new(), vec![oid.to_string()]);
+    while !parents.is_empty() {
+        let query = format!(
+            "SELECT c.oid, nspname, relname
+             FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = relnamespace
+             WHERE inhparent = ANY ('{{{}}}') AND relpersistence <> 't'",
+            parents.join(",")
+        );
+        let is_wanted = |it: &&Record| match patterns {
+            Some(patterns) => is_merged(patterns, &it.text(1), &it.text(2)),
+            // A target's rows stay in the parent, except in a hypertable.
+            None => it.text(1) == "_timescaledb_internal",
+        };
+        parents =
+            client.query(&query).await?.iter().filter(is_wanted).map(|it| it.text(0)).collect();
+        merged.extend(parents.iter().cloned());
+    }
+    Ok(merged)
+}
+
+/// With `is_source`, it leaves out the generated columns that replication does not send.
+fn columns_query(name: &TableName, is_source: bool) -> String {
+    format!(
+        "SET LOCAL search_path = pg_catalog;
+         SELECT c.oid, relreplident = 'f', relkind = 'r' AND relhassubclass, attname,
+           array_position(indkey[0:indnkeyatts - 1], attnum), base.oid, base.arrays, base.schema,
+           format_type(atttypid, atttypmod), format_type(atttypid, -1), attnotnull,
+           atthasdef OR atthasmissing OR attidentity <> '' OR y.typdefault IS NOT NULL,
+           (SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
+           (SELECT typname FROM pg_type WHERE oid = base.oid),
+           CASE WHEN base.arrays = 0 AND base.oid IN (17, 25, 1042, 1043) THEN 'octet_length'
+                WHEN attlen < 0 THEN 'pg_column_size' END,
+           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END
+         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
+           JOIN pg_type y ON y.oid = atttypid
+           LEFT JOIN LATERAL (
+             SELECT indkey, indnkeyatts FROM pg_index WHERE indrelid = c.oid AND indisvalid
+               AND (indisprimary OR (indisreplident AND relreplident = 'i')) ORDER BY indisprimary LIMIT 1) i ON true,
+           {}
+         WHERE nspname = {} AND relname = {} AND relkind IN ('r', 'p', 'v', 'f') AND attnum > 0 AND NOT attisdropped
+           AND (NOT {is_source} OR attgenerated = ''
+                OR (attgenerated = 's' AND current_setting('server_version_num')::int >= 180000))
+         ORDER BY attnum",
+        base_of("atttypid"),
+        literal(&name.0),
+        literal(&name.1),
+    )
+}
+
+fn column_shape(record: &Record) -> Result<ColumnShape> {
+    let kind = match record.text(13).as_str() {
+        _ if record.parsed::<u32>(6)? > 0 => ColumnKind::Json,
+        "bool" => ColumnKind::Boolean,
+        "bytea" => ColumnKind::Bytes,
+        "int2" | "int4" | "int8" | "oid" | "numeric" | "money" => ColumnKind::Number,
+        "float4" => ColumnKind::Float32,
+        "float8" => ColumnKind::Float64,
+        "json" | "jsonb" => ColumnKind::Json,
+        "bpchar" => ColumnKind::PaddedText,
+        "bit" | "varbit" => ColumnKind::Bits,
+        "date" | "time" | "timetz" | "timestamp" | "timestamptz" => ColumnKind::Time,
+        _ => ColumnKind::Text,
+    };
+    let collation = Some(record.text(12)).filter(|it| !it.is_empty());
+    Ok(ColumnShape {
+        name: record.text(3),
+        type_name: record.text(8),
+        kind,
+        is_nullable: !record.flag(10),
+        fills_rows: record.flag(11),
+        loose_collation: collation.or_else(|| Some(record.text(13)).filter(|it| it == "citext")),
+    })
+}
+
+/// PostgreSQL's text for a value in the form of Debezium's envelope, or `None` if no key can have it.
+fn key_value(field: &Field<'_>, kind: Type) -> Option<String> {
+    let text = field.value.text().filter(|it| !it.contains('\0'))?;
+    Some(match (&field.value, kind.scalar) {
+        (Value::Json(_), _) if kind.is_array => {
+            let json::Value::Array(items) = json::parse(text.as_bytes()).ok()?.value else {
+                return None;
+            };
+            let items = items.into_iter().map(|item| {
+                let item = Field { value: Value::of(item, text), ..field.clone() };
+                let is_array = matches!(item.value, Value::Json(_));
+                match key_value(&item, Type { is_array, ..kind }) {
+                    Some(nested) if is_array => nested,
+                    Some(it) => format!("\"{}\"", it.replace('\\', "\\\\").replace('"', "\\\"")),
+                    None => "NULL".to_owned(),
+                }
+            });
+            format!("{{{}}}", list(items))
+        }
+        _ if kind.is_array => text.to_owned(),
+        (_, Scalar::Bytes) => {
+            let digits = field.bytes().ok()?.into_iter().map(|byte| format!("{byte:02x}"));
+            ["\\x".to_owned()].into_iter().chain(digits).collect()
+        }
+        (Value::Bool(truth), Scalar::Bits(_) | Scalar::Number) => u8::from(*truth).to_string(),
+        (Value::Number(_), Scalar::Bits(width)) => {
+            format!("{:0width$b}", text.parse::<u64>().ok()?)
+        }
+        _ => text.to_owned(),
+    })
+}
