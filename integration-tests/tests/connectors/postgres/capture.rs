@@ -6,9 +6,9 @@ use super::server::{Postgres, save_flow, topic, wait_until_streaming, written};
 use crate::contract::USER;
 use crate::support::{Cluster, is_whole};
 
-const TABLE_PATH: &str = "$.data.source.table";
+pub(super) const TABLE_PATH: &str = "$.data.source.table";
 /// A value that is stored outside its row.
-const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
+pub(super) const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
 const ITEMS: &str = r#"CREATE TABLE items (region text COLLATE "und-x-icu", id int, body text NOT NULL, amount numeric,
       PRIMARY KEY (region, id)) PARTITION BY HASH (id);
     CREATE TABLE items_0 PARTITION OF items FOR VALUES WITH (MODULUS 2, REMAINDER 0);
@@ -28,7 +28,7 @@ pub(super) fn position(cluster: &Cluster, flow: &str) -> String {
     positions.filter_map(Value::as_str).collect()
 }
 
-fn digest(table: &str) -> String {
+pub(super) fn digest(table: &str) -> String {
     format!("SELECT count(*), sum(hashtextextended(t::text, 0)) FROM {table} t")
 }
 

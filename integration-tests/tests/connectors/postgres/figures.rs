@@ -9,6 +9,7 @@ use remoting::clock;
 use serde_json::json;
 
 use super::server::{Postgres, save_flow, topic, wait_until_streaming, written};
+use crate::contract::USER;
 use crate::support::{Cluster, profiled, run};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -77,6 +78,38 @@ fn snapshot() {
     println!(
         "snapshot of {} rows: {rate:.0} rows/s, {peak} MiB in the proxy (goal: at most 200)",
         10 * rows
+    );
+}
+
+#[test]
+#[ignore = "needs PostgreSQL, and an optimized program for meaningful figures"]
+fn delay() {
+    let (server, cluster, rows) = start(&["archive", "orders"], "unused");
+    server.admin("postgres", &format!("CREATE DATABASE copy OWNER {USER}"));
+    server.sql("copy", &format!("CREATE TABLE archive {COLUMNS}; CREATE TABLE orders {COLUMNS}"));
+    server.sql("shop", &fill("archive", 10 * rows));
+    let source = server.end("shop", json!({"tables": "public.*", "snapshot": false}));
+    save_flow(&cluster, "delay", &source, &[server.copying_target("$.data.source.table")]);
+    wait_until_streaming(&cluster, "delay");
+    cluster.ok("flow snapshot delay public.archive --keep-rows --yes", "");
+    let (started, mut longest, mut changes) = (clock::instant(), Duration::ZERO, 0);
+    let has = |table: &str, id: u64| {
+        assert!(started.elapsed() < TIME_LIMIT, "{}", cluster.status("delay"));
+        server.admin("copy", &format!("SELECT count(*) FROM {table} WHERE id = {id}")) == "1"
+    };
+    while changes == 0 || !has("archive", 10 * rows) {
+        changes += 1;
+        server.sql("shop", &format!("INSERT INTO orders VALUES ({changes})"));
+        let committed = clock::instant();
+        while !has("orders", changes) {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        longest = longest.max(committed.elapsed());
+    }
+    println!(
+        "snapshot of {} rows in {:.1?}: the longest delay of {changes} changes is {longest:.2?} (goal: at most 2 s)",
+        10 * rows,
+        started.elapsed()
     );
 }
 

@@ -2,6 +2,7 @@
 
 mod capture;
 mod figures;
+mod following;
 mod rare;
 pub(crate) mod server;
 mod writing;

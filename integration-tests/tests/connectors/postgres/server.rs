@@ -102,7 +102,7 @@ impl Postgres {
         command
     }
 
-    fn psql(&self, database: &str) -> Command {
+    pub(super) fn psql(&self, database: &str) -> Command {
         let mut command = self.client("psql", database);
         command.args(["-XqAt", "-v", "ON_ERROR_STOP=1"]);
         command

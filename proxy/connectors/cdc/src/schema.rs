@@ -47,13 +47,18 @@ pub(crate) fn write(table: &str, change: SchemaChange, shape: &Shape) -> Value {
 /// Reads the definition in the data of an event of the type `postgres.schema` or `mysql.schema`.
 pub fn read_schema(data: &[u8]) -> Option<Shape> {
     let message: Value = serde_json::from_slice(data).ok()?;
-    let (change, text) = (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
+    let (change, text) =
+        (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
     let names = |name: &str| change["table"][name].as_array()?.iter().map(text).collect();
     let column = |it: &Value| {
         Some(ColumnShape {
             name: text(&it["name"])?,
             type_name: text(&it["typeExpression"])?,
-            kind: KINDS.iter().find(|(_, name)| it["kind"] == *name).map(|it| it.0).unwrap_or_default(),
+            kind: KINDS
+                .iter()
+                .find(|(_, name)| it["kind"] == *name)
+                .map(|it| it.0)
+                .unwrap_or_default(),
             is_nullable: it["optional"].as_bool()?,
             fills_rows: false,
             loose_collation: text(&it["looseCollation"]),
@@ -63,7 +68,11 @@ pub fn read_schema(data: &[u8]) -> Option<Shape> {
         engine: text(&change["engine"])?,
         key: names("primaryKeyColumnNames")?,
         identity: names("identityColumnNames")?,
-        columns: change["table"]["columns"].as_array()?.iter().map(column).collect::<Option<_>>()?,
+        columns: change["table"]["columns"]
+            .as_array()?
+            .iter()
+            .map(column)
+            .collect::<Option<_>>()?,
     })
 }
 
@@ -91,12 +100,15 @@ fn keeps_values(old: &str, new: &str) -> bool {
     let (before, after) = (base_type(old), base_type(new));
     if before == after && !matches!(&*before, "enum" | "set" | "binary") {
         let (old, new) = (sizes(old), sizes(new));
-        return new.is_empty() || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
+        return new.is_empty()
+            || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
     }
     let rank = |ladder: &[&str], name: &str| ladder.iter().position(|it| *it == name);
     old == new
         || new.starts_with(&format!("{},", old.trim_end_matches(')'))) && before != "binary"
-        || LADDERS.iter().any(|it| rank(it, &before).zip(rank(it, &after)).is_some_and(|(a, b)| a < b))
+        || LADDERS
+            .iter()
+            .any(|it| rank(it, &before).zip(rank(it, &after)).is_some_and(|(a, b)| a < b))
 }
 
 /// A type without its lengths and labels.
@@ -104,5 +116,58 @@ fn base_type(name: &str) -> String {
     match name.split_once('(').zip(name.rsplit_once(')')) {
         Some(((first, _), (_, last))) => [first, last].concat(),
         None => name.to_owned(),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// `columns` has the form `id:int name:text=`, in which `=` marks a default. The first column is the key.
+    pub(crate) fn shape(columns: &str) -> Shape {
+        let column = |text: &str| {
+            let (name, type_name) = text.trim_end_matches('=').split_once(':').unwrap();
+            let (name, type_name) = (name.to_owned(), type_name.to_owned());
+            ColumnShape {
+                name,
+                type_name,
+                fills_rows: text.ends_with('='),
+                ..ColumnShape::default()
+            }
+        };
+        let columns: Vec<_> = columns.split(' ').map(column).collect();
+        let key = vec![columns[0].name.clone()];
+        Shape { engine: "postgresql".into(), identity: key.clone(), key, columns }
+    }
+
+    #[test]
+    fn only_changes_that_keep_all_values_need_no_snapshot() {
+        for (old, new, expected) in [
+            ("id:int", "id:int a:text", false),
+            ("id:int a:text", "id:bigint", false),
+            ("id:int a:varchar(5)", "id:int a:varchar(9)", false),
+            ("id:int a:varchar(5)", "id:int a:text", false),
+            ("id:int a:enum('x')", "id:int a:enum('x','y')", false),
+            ("id:int", "id:int a:text=", true),
+            ("id:int a:text", "id:int b:text", true),
+            ("id:int a:text", "a:text id:int", true),
+            ("id:int a:text", "id:int a:int", true),
+            ("id:int a:numeric(9,2)", "id:int a:numeric(9,1)", true),
+            ("id:int a:numeric", "id:int a:numeric(9,1)", true),
+            ("id:int a:enum('x','y')", "id:int a:enum('y','x')", true),
+        ] {
+            assert_eq!(changes_rows(&shape(old), &shape(new)), expected, "{old} to {new}");
+        }
+    }
+
+    #[test]
+    fn a_definition_is_read_back() {
+        let mut shape = shape("id:int name:varchar(20)");
+        (shape.columns[0].kind, shape.columns[1].loose_collation) =
+            (ColumnKind::Number, Some("ci".into()));
+        let message = json!({"tableChanges": write("shop.t", SchemaChange::Alter, &shape)});
+        assert_eq!(message["tableChanges"][0]["table"]["columns"][1]["typeName"], "VARCHAR");
+        assert_eq!(read_schema(message.to_string().as_bytes()), Some(shape));
+        assert_eq!(read_schema(b"{}"), None);
     }
 }

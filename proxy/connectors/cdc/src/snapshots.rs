@@ -6,15 +6,16 @@
 //! held event of its row, so it must have all columns. The events that [`Snapshots::release`] returns are then the rows
 //! as they are at that place of the stream. The source needs no write access for this.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use connector::{
     Copies, Reading, Removal, Shape, SnapshotRequest, SnapshotStatus, SourceError, TableName,
 };
 use events::event::Event;
 use events::event::message::PARTITION_KEY;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::schema::{self, SchemaChange};
 
@@ -31,7 +32,11 @@ pub struct Progress {
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     jobs: VecDeque<Job>,
     /// By a hash of its name, a hash of the last definition of each table.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        skip_serializing_if = "BTreeMap::is_empty",
+        serialize_with = "pack",
+        deserialize_with = "unpack"
+    )]
     shapes: BTreeMap<u32, u32>,
 }
 
@@ -129,16 +134,29 @@ impl Snapshots {
             self.held = None;
         }
         let removed = self.progress.jobs.iter().filter(|job| job.table == *table);
-        self.progress.finished = removed.map(|job| job.request).fold(self.progress.finished, i64::max);
+        self.progress.finished =
+            removed.map(|job| job.request).fold(self.progress.finished, i64::max);
         self.progress.jobs.retain(|job| job.table != *table);
         self.progress.shapes.remove(&hash([&table.0, &table.1]));
         self.shapes.remove(table);
     }
 
+    /// Forgets the definitions of all tables but these.
+    pub fn retain<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableName>) {
+        let names: HashSet<u32> = tables.into_iter().map(|it| hash([&it.0, &it.1])).collect();
+        self.progress.shapes.retain(|name, _| names.contains(name));
+        self.shapes.retain(|it, _| names.contains(&hash([&it.0, &it.1])));
+    }
+
     /// Whether a copy may still lack rows of a table. An update of such a table must have all columns.
     pub fn is_pending(&self, table: &TableName) -> bool {
         let requested = self.requests.iter().filter(|it| it.number > self.progress.finished);
-        self.progress.jobs.iter().map(|job| &job.table).chain(requested.map(|it| &it.table)).any(|it| it == table)
+        self.progress
+            .jobs
+            .iter()
+            .map(|job| &job.table)
+            .chain(requested.map(|it| &it.table))
+            .any(|it| it == table)
     }
 
     /// Notes the definition of a table at the current place of the stream, and returns how it differs from the last one.
@@ -153,8 +171,14 @@ impl Snapshots {
                     // The held rows can have the old columns.
                     self.held = None;
                 }
-                if self.has_copies && old.is_none_or(|old| schema::changes_rows(&old, shape)) {
-                    self.add(table, true);
+                if old.is_none_or(|old| schema::changes_rows(&old, shape)) {
+                    // The last key that was read can have other columns, or another place in the order.
+                    for job in self.progress.jobs.iter_mut().filter(|job| job.table == *table) {
+                        *job = Job::new(table.clone(), job.request, job.sweeps);
+                    }
+                    if self.has_copies {
+                        self.add(table, true);
+                    }
                 }
                 Some(SchemaChange::Alter)
             }
@@ -191,13 +215,16 @@ impl Snapshots {
         }
         let Some(target) = job.target.clone() else {
             let after = job.after.clone();
-            let truncates = after.is_none() && request.is_some_and(|it| it.removal == Removal::Truncation);
+            let truncates =
+                after.is_none() && request.is_some_and(|it| it.removal == Removal::Truncation);
             self.advanced = Some(job);
             return Ok(Some(Step::Page { after, truncates }));
         };
         let mut targets = self.copies.targets(&job.table, key).await?;
         let keys = match targets.contains(&target) {
-            true => self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?,
+            true => {
+                self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?
+            }
             false => Vec::new(),
         };
         job.after = keys.last().cloned();
@@ -223,7 +250,8 @@ impl Snapshots {
                 None => self.advanced = None,
             }
         }
-        let key = |(at, event): (usize, &Event)| Some((event.attribute(PARTITION_KEY)?.to_owned(), at));
+        let key =
+            |(at, event): (usize, &Event)| Some((event.attribute(PARTITION_KEY)?.to_owned(), at));
         self.held = Some(Held {
             subject: events.first().and_then(|event| event.subject.clone()),
             by_key: events.iter().enumerate().filter_map(key).collect(),
@@ -243,7 +271,9 @@ impl Snapshots {
 
     /// Notes an event that the stream passes on.
     pub fn observe(&mut self, event: &Event) {
-        let Some(held) = self.held.as_mut().filter(|it| it.subject == event.subject) else { return };
+        let Some(held) = self.held.as_mut().filter(|it| it.subject == event.subject) else {
+            return;
+        };
         if event.kind.ends_with(".truncate") {
             self.held = None;
         } else if let Some(at) = event.attribute(PARTITION_KEY).and_then(|it| held.by_key.get(it)) {
@@ -264,7 +294,10 @@ impl Snapshots {
         let first = self.progress.jobs.pop_front();
         match job {
             Some(job) => self.progress.jobs.push_front(job),
-            None => self.progress.finished = self.progress.finished.max(first.map_or(0, |it| it.request)),
+            None => {
+                self.progress.finished =
+                    self.progress.finished.max(first.map_or(0, |it| it.request))
+            }
         }
     }
 }
@@ -279,6 +312,20 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// Eight bytes for each table, in Base64, because a position has a size limit.
+fn pack<S: Serializer>(shapes: &BTreeMap<u32, u32>, out: S) -> Result<S::Ok, S::Error> {
+    let numbers = shapes.iter().flat_map(|(name, digest)| [name, digest]);
+    let bytes: Vec<u8> = numbers.flat_map(|it| it.to_be_bytes()).collect();
+    out.serialize_str(&BASE64_STANDARD.encode(bytes))
+}
+
+fn unpack<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<u32, u32>, D::Error> {
+    let bytes =
+        BASE64_STANDARD.decode(String::deserialize(input)?).map_err(serde::de::Error::custom)?;
+    let pairs = bytes.as_chunks().0.iter().map(|it| u64::from_be_bytes(*it));
+    Ok(pairs.map(|it| ((it >> 32) as u32, it as u32)).collect())
+}
+
 fn digest(shape: &Shape) -> u32 {
     hash(shape.columns.iter().flat_map(|it| [&it.name, &it.type_name]).chain(&shape.key))
 }
@@ -288,3 +335,6 @@ fn hash<'a>(parts: impl IntoIterator<Item = &'a String>) -> u32 {
     let bytes = parts.into_iter().flat_map(|part| part.bytes().chain([0]));
     bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
+
+#[cfg(test)]
+mod tests;

@@ -9,8 +9,8 @@ use futures_util::FutureExt;
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Of a larger message, only the first [`CUT_BYTES`] are kept.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Of a larger message, only the first [`CUT_BYTES`] are kept. Hexadecimal digits need half as much room again as Base64.
+pub(crate) const MESSAGE_BYTES_MAX: usize = connector::EVENT_BYTES_MAX / 2 * 3;
 const CUT_BYTES: usize = 1024;
 const READ_BYTES: usize = 128 * 1024;
 /// The size limit of all rows that [`Client::query`] returns.
@@ -294,8 +294,9 @@ impl Error {
         Self::new("the server sent a message that does not follow PostgreSQL's protocol")
     }
 
-    pub(crate) fn large_row() -> Self {
-        Self::new(format!("the text of a row is larger than {MESSAGE_BYTES_MAX} bytes"))
+    /// An error after which the session is still usable, as it is after one of the server.
+    pub(crate) fn passing(message: impl ToString) -> Self {
+        Self { code: "55000".to_owned(), ..Self::new(message) }
     }
 
     /// Reads an error response. `redact` removes secrets from its text.

@@ -21,7 +21,7 @@ pub(crate) const FORMATS: [(&str, &str); 7] = [
 ];
 
 /// A page ends behind the row with which its values of variable length reach this size.
-pub(crate) const PAGE_BYTES_MAX: usize = 2 << 20;
+pub(crate) const PAGE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Definition {
@@ -41,6 +41,7 @@ pub(crate) struct Definition {
 #[derive(Debug, Clone)]
 pub(crate) struct Column {
     pub(crate) kind: Type,
+    pub(crate) is_generated: bool,
     /// The type without its modifier.
     cast: String,
     /// The function that returns the size of a value without reading it, unless the size is fixed.
@@ -73,7 +74,8 @@ impl Definition {
                 kind.scalar = Scalar::Bits(width.into());
             }
             shapes.push(column_shape(record)?);
-            columns.push(Column { kind, cast: record.text(9), size: record.text(14) });
+            let (cast, size) = (record.text(9), record.text(14));
+            columns.push(Column { kind, is_generated: record.flag(16), cast, size });
             schemas.insert(record.text(7));
         }
         let identity =
@@ -93,11 +95,19 @@ impl Definition {
         Ok(Some(Self { oid, name: name.clone(), shape, columns, from, filter, set_search_path }))
     }
 
+    /// Reads only the rows that are stored in `member`, which is this table or one of its children.
+    pub(crate) fn restrict(&mut self, member: &TableName) {
+        if *member != self.name || self.filter != "true" {
+            self.from = format!("ONLY {}.{}", identifier(&member.0), identifier(&member.1));
+            self.filter = "true".to_owned();
+        }
+    }
+
     /// The indexes of the columns with these names.
     pub(crate) fn places(&self, names: &[String]) -> Result<Vec<usize>> {
         let place = |name: &String| {
             let found = self.shape.columns.iter().position(|it| it.name == *name);
-            found.ok_or_else(|| Error::new(format!("{} has no column `{name}`", self.name)))
+            found.ok_or_else(|| Error::passing(format!("{} has no column `{name}`", self.name)))
         };
         names.iter().map(place).collect()
     }
@@ -218,7 +228,7 @@ async fn children(
         let query = format!(
             "SELECT c.oid, nspname, relname
              FROM pg_inherits JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = relnamespace
-             WHERE inhparent = ANY ('{{{}}}') AND relpersistence <> 't'",
+             WHERE inhparent = ANY ('{{{}}}') AND relkind = 'r' AND relpersistence <> 't'",
             parents.join(",")
         );
         let is_wanted = |it: &&Record| match patterns {
@@ -245,11 +255,12 @@ fn columns_query(name: &TableName, is_source: bool) -> String {
            (SELECT typname FROM pg_type WHERE oid = base.oid),
            CASE WHEN base.arrays = 0 AND base.oid IN (17, 25, 1042, 1043) THEN 'octet_length'
                 WHEN attlen < 0 THEN 'pg_column_size' END,
-           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END
+           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END, attgenerated <> ''
          FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
            JOIN pg_type y ON y.oid = atttypid
            LEFT JOIN LATERAL (
              SELECT indkey, indnkeyatts FROM pg_index WHERE indrelid = c.oid AND indisvalid
+               AND (indimmediate OR NOT {is_source})
                AND (indisprimary OR (indisreplident AND relreplident = 'i')) ORDER BY indisprimary LIMIT 1) i ON true,
            {}
          WHERE nspname = {} AND relname = {} AND relkind IN ('r', 'p', 'v', 'f') AND attnum > 0 AND NOT attisdropped
@@ -262,9 +273,10 @@ fn columns_query(name: &TableName, is_source: bool) -> String {
     )
 }
 
-fn column_shape(record: &Record) -> Result<ColumnShape> {
-    let kind = match record.text(13).as_str() {
-        _ if record.parsed::<u32>(6)? > 0 => ColumnKind::Json,
+/// `base` is the name of a type without its domains.
+pub(crate) fn kind_of(base: &str, is_array: bool) -> ColumnKind {
+    match base {
+        _ if is_array => ColumnKind::Json,
         "bool" => ColumnKind::Boolean,
         "bytea" => ColumnKind::Bytes,
         "int2" | "int4" | "int8" | "oid" | "numeric" | "money" => ColumnKind::Number,
@@ -275,7 +287,11 @@ fn column_shape(record: &Record) -> Result<ColumnShape> {
         "bit" | "varbit" => ColumnKind::Bits,
         "date" | "time" | "timetz" | "timestamp" | "timestamptz" => ColumnKind::Time,
         _ => ColumnKind::Text,
-    };
+    }
+}
+
+fn column_shape(record: &Record) -> Result<ColumnShape> {
+    let kind = kind_of(&record.text(13), record.parsed::<u32>(6)? > 0);
     let collation = Some(record.text(12)).filter(|it| !it.is_empty());
     Ok(ColumnShape {
         name: record.text(3),

@@ -3,7 +3,9 @@
 use cdc::{Envelope, Row, TablePatterns};
 use connector::{Asked, Selection, Shape, TableName, Tables};
 
-use crate::client::{Client, Cursor, Error, Message, QUERY_TIMEOUT, Result, within};
+use crate::client::{
+    Client, Cursor, Error, MESSAGE_BYTES_MAX, Message, QUERY_TIMEOUT, Result, within,
+};
 use crate::definition::{Definition, FORMATS, PAGE_BYTES_MAX};
 use crate::values::{Cell, Converter};
 
@@ -187,7 +189,9 @@ pub(crate) async fn read(client: &mut Client, sql: &str, bytes_max: usize) -> Re
 
 pub(crate) fn cells(row: &Message) -> Result<Vec<Cell<'_>>> {
     if row.is_cut {
-        return Err(Error::large_row());
+        return Err(Error::passing(format!(
+            "the text of a row is larger than {MESSAGE_BYTES_MAX} bytes; list its large column in `excludeColumns`"
+        )));
     }
     let mut cursor = Cursor(&row.body);
     (0..cursor.u16()?).map(|_| Ok(cursor.value()?.map_or(Cell::Null, Cell::Text))).collect()

@@ -1,12 +1,14 @@
 //! Finds the tables that match a source's patterns, and the reasons why some cannot be read.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, HashMap};
 
-use connector::Finding;
+use connector::{Finding, TableName};
 
 use super::config::{Config, Session};
+use super::position::Mark;
 use crate::client::{Error, Record, Result};
-use crate::sql::{identifier, literal};
+use crate::definition::{Definition, is_merged};
+use crate::sql::{identifier, list, literal};
 
 /// The position lists all tables and has a size limit.
 const TABLES_MAX: usize = 1500;
@@ -14,8 +16,16 @@ const TABLES_MAX: usize = 1500;
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
     pub(super) oid: u32,
-    pub(super) schema: String,
-    pub(super) name: String,
+    pub(super) name: TableName,
+    /// The table under whose name the rows are read. That is this table, unless it is a child (`INHERITS`).
+    pub(super) root: u32,
+    pub(super) root_name: TableName,
+    /// The OID and the file of each partition, and of each child that is read under this name.
+    pub(super) parts: BTreeMap<u32, u32>,
+    pub(super) mark: Mark,
+    /// The sorted names of the key's columns.
+    pub(super) key: Vec<String>,
+    pub(super) has_full_identity: bool,
     /// The name with its schema, quoted for SQL.
     pub(super) qualified: String,
     pub(super) is_published: bool,
@@ -27,7 +37,7 @@ pub(super) struct Candidate {
 
 /// An expression for the index that identifies the rows of the `pg_class` row with this alias, or null. With
 /// `REPLICA IDENTITY FULL`, this is the primary key.
-pub(super) fn key_index(table: &str) -> String {
+fn key_index(table: &str) -> String {
     format!(
         "(SELECT indexrelid FROM pg_index WHERE indrelid = {table}.oid AND indisvalid AND indimmediate
             AND CASE {table}.relreplident WHEN 'i' THEN indisreplident WHEN 'n' THEN false ELSE indisprimary END)"
@@ -43,42 +53,117 @@ fn key_names(table: &str) -> String {
     )
 }
 
-/// The tables that match the patterns, sorted by name.
+/// The tables that match the patterns, and their children, sorted by name. The search locks no table.
 pub(super) async fn candidates(session: &mut Session, config: &Config) -> Result<Vec<Candidate>> {
-    let all = "SELECT c.oid, nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-        WHERE relkind IN ('r', 'p') AND NOT relispartition AND relpersistence <> 't' AND c.oid >= 16384
-          AND nspname <> 'information_schema'";
-    let mut oids = Vec::new();
-    for record in session.client.query(all).await? {
-        if config.patterns.matches(&record.text(1), &record.text(2)) {
-            oids.push(record.parsed::<u32>(0)?.to_string());
-        }
+    let all = "SELECT c.oid, nspname, relname, relispartition, relfilenode, inhparent
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace LEFT JOIN pg_inherits ON inhrelid = c.oid
+        WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND c.oid >= 16384
+          AND nspname <> 'information_schema' ORDER BY 1";
+    let all = session.client.query(all).await?;
+    let mut children: HashMap<u32, Vec<&Record>> = HashMap::new();
+    for (parent, record) in all.iter().filter_map(|it| Some((it.parsed(5).ok()?, it))) {
+        children.entry(parent).or_default().push(record);
     }
-    if oids.len() > TABLES_MAX {
+    let (mut roots, mut parts) = (BTreeMap::new(), HashMap::<u32, BTreeMap<u32, u32>>::new());
+    for record in all.iter().filter(|it| !it.flag(3)) {
+        let (root, name) = (record.parsed::<u32>(0)?, TableName(record.text(1), record.text(2)));
+        if !config.patterns.matches(&name.0, &name.1) {
+            continue;
+        }
+        let mut parents = vec![root];
+        while let Some(parent) = parents.pop() {
+            for child in children.get(&parent).into_iter().flatten() {
+                let oid = child.parsed(0)?;
+                if !child.flag(3) {
+                    if !is_merged(&config.patterns, &child.text(1), &child.text(2)) {
+                        continue;
+                    }
+                    roots.entry(oid).or_insert_with(|| (root, name.clone()));
+                }
+                parts.entry(root).or_default().insert(oid, child.parsed(4)?);
+                parents.push(oid);
+            }
+        }
+        roots.insert(root, (root, name));
+    }
+    if roots.len() > TABLES_MAX {
         return Err(Error::new(format!(
-            "{} tables match, but a source reads at most {TABLES_MAX}; divide them among several flows",
-            oids.len()
+            "{} tables and children of tables match, but a source reads at most {TABLES_MAX}; divide them among \
+             several flows, or list some in `exclude`",
+            roots.len()
         )));
     }
-    let records = session.client.query(&details(&oids.join(","), config, session.version)).await?;
-    records.iter().map(|record| candidate(record, config)).collect()
+    let query = details(&list(roots.keys().map(u32::to_string)), config, session.version);
+    let mut tables = Vec::new();
+    for record in session.client.query(&query).await? {
+        let oid = record.parsed(0)?;
+        let root = roots.remove(&oid).ok_or_else(Error::malformed)?;
+        tables.push(candidate(&record, config, root, parts.remove(&oid).unwrap_or_default())?);
+    }
+    check_children(&mut tables);
+    Ok(tables)
 }
 
-/// Divides tables into those that are read and the others. A table that is `known` needs no prerequisites.
+/// Divides tables into those that are read and those that are refused. A table that is `known` needs no prerequisites.
 pub(super) fn divide(
-    tables: &[Candidate],
+    tables: Vec<Candidate>,
     is_known: impl Fn(u32) -> bool,
-) -> (Vec<u32>, BTreeSet<u32>) {
-    let is_readable = |it: &&Candidate| {
-        it.defects.is_empty() && (it.prerequisites.is_empty() || is_known(it.oid))
-    };
-    let (readable, refused): (Vec<_>, Vec<_>) = tables.iter().partition(is_readable);
-    (readable.iter().map(|it| it.oid).collect(), refused.iter().map(|it| it.oid).collect())
+) -> (Vec<Candidate>, Vec<Candidate>) {
+    let is_readable =
+        |it: &Candidate| it.defects.is_empty() && (it.prerequisites.is_empty() || is_known(it.oid));
+    let (mut readable, refused): (Vec<_>, Vec<_>) = tables.into_iter().partition(is_readable);
+    readable.retain(|child| !refused.iter().any(|it| it.oid == child.root));
+    (readable, refused)
+}
+
+/// The first bytes of SHA-256. Positions store them.
+pub(super) fn hash(text: &str) -> u32 {
+    let hash = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    u32::from_be_bytes(*hash.as_ref().first_chunk().expect("32 bytes"))
+}
+
+pub(super) fn name_hash(name: &TableName, root: &TableName) -> u32 {
+    hash(&[&*name.0, &name.1, &root.0, &root.1].join("\0"))
 }
 
 impl Candidate {
     pub(super) fn findings(&self) -> impl Iterator<Item = &Finding> {
         self.defects.iter().chain(&self.prerequisites)
+    }
+
+    pub(super) fn is_child(&self) -> bool {
+        self.root != self.oid
+    }
+
+    /// The OIDs of the table and its parts.
+    pub(super) fn members(&self) -> impl Iterator<Item = u32> {
+        self.parts.keys().copied().chain([self.oid])
+    }
+
+    /// Returns `None` if the table has lost its name. A child has the columns of its root.
+    pub(super) async fn define(
+        &self,
+        session: &mut Session,
+        config: &Config,
+    ) -> Result<Option<Definition>> {
+        let found = Definition::load(&mut session.client, &self.root_name, Some(&config.patterns));
+        let mut found = found.await?.filter(|it| it.oid == self.root);
+        if let Some(definition) = found.as_mut().filter(|_| self.is_child()) {
+            definition.restrict(&self.name);
+        }
+        Ok(found)
+    }
+}
+
+fn check_children(tables: &mut [Candidate]) {
+    let keys: HashMap<_, _> = tables.iter().map(|it| (it.oid, it.key.clone())).collect();
+    for child in tables.iter_mut().filter(|it| it.is_child() && it.defects.is_empty()) {
+        let (table, root) = (&child.qualified, &child.root_name);
+        child.defects.extend(finding(
+            !child.has_full_identity && keys.get(&child.root) != Some(&child.key),
+            format!("the table {table} inherits from {root}, but has another key"),
+            format!("ALTER TABLE {table} REPLICA IDENTITY FULL;"),
+        ));
     }
 }
 
@@ -89,13 +174,21 @@ fn details(oids: &str, config: &Config, version: u32) -> String {
     let (unpublished, rejects_full) = if version >= 18 { ("'v'", true) } else { ("'s'", false) };
     let is_filtered =
         if version >= 15 { "prqual IS NOT NULL OR prattrs IS NOT NULL" } else { "false" };
-    // Unlike `pg_partition_tree`, the search for descendants locks no table.
+    let has_schema = match version {
+        15.. => {
+            "EXISTS (SELECT FROM pg_publication_namespace WHERE pnpubid = p.oid AND pnnspid = n.oid)"
+        }
+        _ => "false",
+    };
+    // `pg_partition_tree` and `pg_publication_tables` would wait for locked tables.
     format!(
         "WITH RECURSIVE descendants(root, inhrelid) AS (
            SELECT inhparent, inhrelid FROM pg_inherits WHERE inhparent = ANY ('{{{oids}}}')
            UNION ALL SELECT root, i.inhrelid FROM descendants d JOIN pg_inherits i ON i.inhparent = d.inhrelid)
          SELECT c.oid, nspname, relname, c.oid::regclass, quote_ident(current_user), quote_ident(nspname),
-           (nspname, relname) IN (SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = {publication}),
+           EXISTS (SELECT FROM pg_publication p WHERE pubname = {publication} AND (pubviaroot OR c.relkind = 'r')
+                     AND (puballtables OR {has_schema}
+                          OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = c.oid))),
            relpersistence = 'u',
            relreplident = 'f' OR {key} <> '{{}}',
            (SELECT part.oid::regclass FROM pg_class part WHERE c.relkind = 'p' AND part.relkind = 'r'
@@ -110,20 +203,48 @@ fn details(oids: &str, config: &Config, version: u32) -> String {
            has_table_privilege(c.oid, 'SELECT'), row_security_active(c.oid),
            (SELECT part.oid::regclass FROM pg_class part WHERE c.relkind = 'p' AND c.relreplident = 'f'
               AND part.oid IN (SELECT inhrelid FROM descendants WHERE root = c.oid)
-              AND part.relkind = 'r' AND part.relreplident <> 'f' AND {part_key} <> '{{}}' LIMIT 1)
-         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+              AND part.relkind = 'r' AND part.relreplident <> 'f' AND {part_key} <> '{{}}' LIMIT 1),
+           to_json({key}), relreplident = 'f', relfilenode, a.names, a.versions, a.dropped % 256, relnatts % 256
+         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, LATERAL (
+           SELECT json_agg(attname ORDER BY attnum) AS names, string_agg(xmin::text, ',' ORDER BY attnum) AS versions,
+             count(*) FILTER (WHERE attisdropped) AS dropped
+           FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0) a
          WHERE c.oid = ANY ('{{{oids}}}') ORDER BY nspname, relname"
     )
 }
 
-fn candidate(record: &Record, config: &Config) -> Result<Candidate> {
+fn candidate(
+    record: &Record,
+    config: &Config,
+    (root, root_name): (u32, TableName),
+    parts: BTreeMap<u32, u32>,
+) -> Result<Candidate> {
+    let names = |at| serde_json::from_str::<Vec<String>>(&record.text(at)).unwrap_or_default();
+    let (name, key, mut excluded) =
+        (TableName(record.text(1), record.text(2)), names(17), names(20));
+    excluded.retain(|it| config.patterns.excludes_column(&root_name.0, &root_name.1, it));
+    let mut defects = defects(record, config);
+    defects.extend(key.iter().find(|it| excluded.contains(it)).map(|column| {
+        Finding::error(format!(
+            "`excludeColumns` matches `{column}`, which belongs to the key of {name}; change the pattern"
+        ))
+    }));
+    // A change of the excluded columns counts as a rewrite, because copies lack their values.
+    let half = |at| hash(&format!("{}\0{}", record.text(at), excluded.join("\0"))).to_be_bytes();
+    let ([a, b, c, d], [e, f, ..], [g, h, ..]) =
+        (name_hash(&name, &root_name).to_be_bytes(), half(19), half(21));
     Ok(Candidate {
         oid: record.parsed(0)?,
-        schema: record.text(1),
-        name: record.text(2),
+        name,
+        root,
+        root_name,
+        parts,
+        mark: Mark([a, b, c, d, e, f, g, h, record.parsed(22)?, record.parsed(23)?]),
+        key,
+        has_full_identity: record.flag(18),
         qualified: record.text(3),
         is_published: record.flag(6),
-        defects: defects(record, config),
+        defects,
         prerequisites: prerequisites(record, config),
     })
 }

@@ -23,6 +23,12 @@ pub(super) async fn all(config: &Config) -> Result<Vec<Finding>> {
         });
     }
     match slot::find(&mut session, config).await {
+        Ok(Slot::Missing | Slot::Invalidated) if !config.owns_slot => findings.push(unusable_slot(config)),
+        Ok(Slot::Confirmed(_)) if !config.owns_slot => findings.push(Finding::warning(format!(
+            "the flow never drops the replication slot {}; drop it after you delete the flow, or it keeps the log",
+            config.slot
+        ))),
+        Err(error) if !config.owns_slot => findings.push(Finding::error(error.message)),
         Ok(Slot::Invalidated) => findings.push(
             Finding::error(format!(
                 "the server has invalidated the replication slot {}",
@@ -34,11 +40,48 @@ pub(super) async fn all(config: &Config) -> Result<Vec<Finding>> {
         Err(error) => findings.push(Finding::warning(error.message)),
     }
     findings.extend(tables(config, &catalog::candidates(&mut session, config).await?));
+    findings.extend(risks(&mut session, config).await?);
+    Ok(findings)
+}
+
+pub(super) fn unusable_slot(config: &Config) -> Finding {
+    Finding::error(format!(
+        "`slot` names {}, but the database {} has no such replication slot, or the server has invalidated it; create \
+         the slot, or remove `slot` and reset the flow",
+        config.slot,
+        config.endpoint.database()
+    ))
+}
+
+/// The settings that matter only when the flow is paused or the server fails.
+async fn risks(session: &mut Session, config: &Config) -> Result<Vec<Finding>> {
+    let query = "SELECT current_setting('max_slot_wal_keep_size') = '-1',
+        current_setting('synchronized_standby_slots', true) = '',
+        (SELECT string_agg(slot_name, ',') FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary)";
+    let (record, mut findings) = (session.client.query_one(query).await?, Vec::new());
+    if record.flag(0) {
+        let problem = format!(
+            "max_slot_wal_keep_size is unlimited, so the slot {} can fill the server's disk while the flow is paused \
+             or waits",
+            config.slot
+        );
+        let fix = "ALTER SYSTEM SET max_slot_wal_keep_size = '50GB'; SELECT pg_reload_conf(); -- choose a size that fits";
+        findings.push(Finding::warning(problem).fixed_by(fix));
+    }
+    if record.flag(1) && !record.text(2).is_empty() {
+        let problem = "synchronized_standby_slots is empty, so the flow can read changes that a standby lacks; after a \
+                       failover to that standby, the flow stops at a gap";
+        let slots = literal(&record.text(2));
+        let fix = format!(
+            "ALTER SYSTEM SET synchronized_standby_slots = {slots}; SELECT pg_reload_conf();"
+        );
+        findings.push(Finding::warning(problem).fixed_by(fix));
+    }
     Ok(findings)
 }
 
 pub(super) fn tables(config: &Config, tables: &[Candidate]) -> Vec<Finding> {
-    let names: Vec<_> = tables.iter().map(|it| (it.schema.as_str(), it.name.as_str())).collect();
+    let names: Vec<_> = tables.iter().map(|it| (it.name.0.as_str(), it.name.1.as_str())).collect();
     let unmatched = config.patterns.unmatched(&names).into_iter().map(|pattern| Finding {
         is_warning: !tables.is_empty(),
         ..Finding::error(format!(
@@ -97,7 +140,8 @@ pub(super) async fn server(session: &mut Session, config: &Config) -> Result<Vec
         ),
         _ => {}
     }
-    let (free, needed) = (record.parsed::<i64>(6)?, 1 + i64::from(config.takes_snapshots));
+    let (free, needed) =
+        (record.parsed::<i64>(6)?, 1 + i64::from(config.takes_snapshots && config.owns_slot));
     if free < needed {
         let problem = format!(
             "the source needs {needed} replication slots, but the server has room for {free}"
@@ -106,7 +150,7 @@ pub(super) async fn server(session: &mut Session, config: &Config) -> Result<Vec
     }
     if let Ok(process) = record.parsed::<u32>(7) {
         findings.push(Finding::warning(format!(
-            "the transaction of process {process} has run for more than a minute; a new slot or snapshot waits for it"
+            "the transaction of process {process} has run for more than a minute; a new slot or the first snapshot waits for it"
         )));
     }
     Ok(findings)

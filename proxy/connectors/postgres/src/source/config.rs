@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use cdc::{Envelope, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
+use cdc::{Format, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
 use connector::{Context, Parameter, SourceSetup, ValueKind};
 use events::rule::Invalid;
 
 use crate::client::{Client, Error, Result};
+use crate::definition::FORMATS;
 use crate::endpoint::{Endpoint, URL};
 use crate::{login, sql};
 
@@ -21,25 +22,41 @@ pub(super) const PUBLICATION: Parameter = Parameter::setting(
 )
 .checked(sql::check_name);
 
-/// These override the settings of the server, the database and the role. Names that a version lacks are skipped.
-const SESSION: &str = "
-    SELECT pg_catalog.set_config(name, wanted, false) FROM pg_catalog.pg_settings JOIN (VALUES
-      ('search_path', 'pg_catalog'), ('DateStyle', 'ISO'), ('TimeZone', 'UTC'), ('IntervalStyle', 'iso_8601'),
-      ('extra_float_digits', '3'), ('bytea_output', 'hex'), ('lc_monetary', 'C'), ('array_nulls', 'on'),
-      ('row_security', 'off'), ('quote_all_identifiers', 'off'), ('jit', 'off'), ('lock_timeout', '30s'),
-      ('default_transaction_read_only', 'off'), ('default_transaction_isolation', 'read committed'),
-      ('statement_timeout', '0'), ('transaction_timeout', '0'), ('idle_session_timeout', '0'),
-      ('idle_in_transaction_session_timeout', '0')) AS session(name, wanted) USING (name)";
+pub(super) const SLOT: Parameter = Parameter::setting(
+    "slot",
+    ValueKind::Text,
+    "An existing replication slot of the plugin `pgoutput`, such as Debezium's. The flow begins at its confirmed \
+     position without a snapshot, and never drops it. It needs `publication`.",
+)
+.checked(check_slot);
+
+/// With [`FORMATS`], these override the settings of the server, the database and the role.
+const SETTINGS: [(&str, &str); 11] = [
+    ("search_path", "pg_catalog"),
+    ("row_security", "off"),
+    ("quote_all_identifiers", "off"),
+    ("jit", "off"),
+    ("lock_timeout", "30s"),
+    ("default_transaction_read_only", "off"),
+    ("default_transaction_isolation", "read committed"),
+    ("statement_timeout", "0"),
+    ("transaction_timeout", "0"),
+    ("idle_session_timeout", "0"),
+    ("idle_in_transaction_session_timeout", "0"),
+];
 
 #[derive(Debug)]
 pub(super) struct Config {
     pub(super) setup: SourceSetup,
     pub(super) endpoint: Endpoint,
     pub(super) patterns: TablePatterns,
-    pub(super) envelope: Envelope,
+    pub(super) format: Format,
     pub(super) takes_snapshots: bool,
     pub(super) reports_truncations: bool,
+    pub(super) reports_schemas: bool,
     pub(super) slot: String,
+    /// Whether the flow creates and drops the slot.
+    pub(super) owns_slot: bool,
     pub(super) publication: String,
     /// Whether the flow creates, changes and drops the publication.
     pub(super) owns_publication: bool,
@@ -57,18 +74,20 @@ pub(super) struct Session {
 
 impl Config {
     pub(super) fn new(setup: SourceSetup, context: Arc<Context>) -> Result<Self, Invalid> {
-        let (settings, slot) = (&setup.settings, format!("ferromq_{}", setup.id));
-        let publication = settings.text(PUBLICATION.name);
+        let (settings, own) = (&setup.settings, format!("ferromq_{}", setup.id));
+        let (publication, slot) = (settings.text(PUBLICATION.name), settings.text(SLOT.name));
         let endpoint = Endpoint::parse(settings.required(URL.name)?);
         Ok(Self {
             endpoint: endpoint.map_err(|why| Invalid::new("config.url", why))?,
             patterns: TablePatterns::new(settings, Some("public"))?,
-            envelope: Envelope::of(settings),
+            format: Format::of(settings),
+            reports_schemas: settings.flag(SCHEMA_CHANGES.name),
             takes_snapshots: settings.flag(SNAPSHOT.name),
             reports_truncations: settings.flag(TRUNCATE.name),
             owns_publication: publication.is_none(),
-            publication: publication.unwrap_or(&slot).to_owned(),
-            slot,
+            publication: publication.unwrap_or(&own).to_owned(),
+            owns_slot: slot.is_none(),
+            slot: slot.unwrap_or(&own).to_owned(),
             setup,
             context,
         })
@@ -101,13 +120,35 @@ impl Config {
                 "the server is PostgreSQL {version}, but the source needs version {VERSION_MIN} or later"
             )));
         }
-        client.query(SESSION).await?;
+        // Names that a version lacks are skipped.
+        let settings =
+            SETTINGS.iter().chain(&FORMATS).map(|(name, it)| format!("('{name}', '{it}')"));
+        let settings = format!(
+            "SELECT pg_catalog.set_config(name, wanted, false)
+             FROM pg_catalog.pg_settings JOIN (VALUES {}) AS session(name, wanted) USING (name)",
+            sql::list(settings)
+        );
+        client.query(&settings).await?;
         if facts.text(1) == "SQL_ASCII" {
             // With UTF8, one invalid byte would end the stream again and again.
             client.query("SET client_encoding = SQL_ASCII").await?;
         }
         Ok(Session { client, version, money_scale: facts.parsed::<u8>(2)?.into() })
     }
+}
+
+impl Session {
+    /// Keeps a locked table from delaying the changes of the others.
+    pub(super) async fn limit_lock_waits(&mut self) -> Result<()> {
+        self.client.query("SET lock_timeout = '300ms'").await.map(drop)
+    }
+}
+
+fn check_slot(name: &str) -> Result<(), String> {
+    if !name.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'_')) {
+        return Err("the name of a slot has only lower-case letters, digits and `_`".to_owned());
+    }
+    sql::check_name(name)
 }
 
 fn digest(patterns: [Vec<String>; 2]) -> String {

@@ -1,21 +1,20 @@
 //! Turns the changes of rows in the stream into events.
 
-use std::time::Duration;
-
 use cdc::{Header, Op, Row};
 use remoting::clock;
 
 use super::config::{Config, Session};
 use super::output::Output;
 use super::pgoutput::{RowChange, Transaction, Tuple};
-use super::position::Lsn;
+use super::position::{Due, Lsn};
 use super::table::Table;
-use crate::client::{Error, Record, Result, within};
+use super::visibility;
+use crate::client::{Error, Result};
+use crate::tables;
 use crate::values::{Cell, Converter};
 
 /// The stream can have a transaction before other sessions see it, for example while it waits for a standby.
-const VISIBILITY_WAIT: Duration = Duration::from_secs(30);
-const VISIBILITY_PAUSE: Duration = Duration::from_millis(5);
+const VISIBILITY_ATTEMPTS: u32 = 6000;
 
 #[derive(Debug)]
 pub(super) struct Decoder {
@@ -25,6 +24,17 @@ pub(super) struct Decoder {
     log: String,
     /// The last transaction that other sessions are known to see.
     visible: Option<Lsn>,
+    has_copies: bool,
+}
+
+/// The result of reading the values that a change lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Completion {
+    Done,
+    /// A later change has deleted the row or changed its key.
+    NoRow,
+    /// The table is locked, or it has been altered since the change.
+    Unreadable,
 }
 
 /// The place of one change.
@@ -44,19 +54,20 @@ impl Place {
 
 impl Decoder {
     pub(super) fn new(config: &Config, money_scale: usize) -> Self {
-        let (before, after) = (Row::new(config.envelope), Row::new(config.envelope));
+        let (before, after) = (Row::new(config.format.envelope), Row::new(config.format.envelope));
         Self {
             converter: Converter::new(money_scale),
             before,
             after,
             log: String::new(),
             visible: None,
+            has_copies: config.setup.has_copies,
         }
     }
 
     pub(super) fn truncation(&mut self, table: &mut Table, place: Place, output: &mut Output) {
         self.converter.has_invalid_text = false;
-        let id = place.id(&format!("-t{}", table.relation.oid));
+        let id = place.id(&format!("-t{}", table.oid));
         self.emit(Op::Truncate, id, false, table, place, output);
     }
 
@@ -69,29 +80,50 @@ impl Decoder {
         place: Place,
         output: &mut Output,
     ) -> Result<()> {
-        if change.old.iter().chain(&change.new).any(|tuple| tuple.count != table.types.len()) {
+        if change
+            .old
+            .iter()
+            .chain(&change.new)
+            .any(|tuple| tuple.count != table.layout.identity.len())
+        {
             return Err(Error::malformed());
         }
         self.converter.has_invalid_text = false;
         if change.old.is_some() {
-            convert(&mut self.converter, table, old_cells(table, &change), &mut self.before);
+            let cells = table.layout.project(old_cells(table, &change));
+            convert(&mut self.converter, table, cells, &mut self.before);
         }
         let Some(new) = &change.new else {
             self.emit(Op::Delete, place.id(""), true, table, place, output);
             return Ok(());
         };
         convert(&mut self.converter, table, new_cells(table, &change, new), &mut self.after);
-        if change.old.is_none() || !table.writer.is_key_changed(&self.before, &self.after) {
-            let op = if change.is_insert { Op::Insert } else { Op::Update };
-            self.emit(op, place.id(""), change.is_old_complete, table, place, output);
-            return Ok(());
-        }
-        if (0..table.types.len()).any(|at| self.after.get(at).is_none()) {
+        let is_moved =
+            change.old.is_some() && table.writer.is_key_changed(&self.before, &self.after);
+        // A consumer has no earlier row with a new key, or before the table's snapshot has ended.
+        let is_partial = (0..table.types.len()).any(|at| self.after.get(at).is_none());
+        let is_pending = is_partial && is_pending(table, output);
+        let mut completion = Completion::Done;
+        if is_pending || is_partial && is_moved {
             let cells: Vec<_> = new_cells(table, &change, new).collect();
-            Box::pin(self.complete(session, table, &cells, place.transaction)).await?;
+            let completing = self.complete(session, table, &cells, place.transaction, is_pending);
+            completion = Box::pin(completing).await?;
         }
-        self.emit(Op::Delete, place.id("-d"), true, table, place, output);
-        self.emit(Op::Insert, place.id(""), false, table, place, output);
+        if is_moved {
+            self.emit(Op::Delete, place.id("-d"), true, table, place, output);
+        }
+        if completion != Completion::Done {
+            if self.has_copies {
+                // A copy would get nulls. A later change or the snapshot has the whole row, if it still exists.
+                if completion == Completion::Unreadable || !is_pending {
+                    output.renew(table.root, Due::Stale);
+                }
+                return Ok(());
+            }
+            output.snapshots.discard();
+        }
+        let op = if change.is_insert || is_moved { Op::Insert } else { Op::Update };
+        self.emit(op, place.id(""), change.is_old_complete && !is_moved, table, place, output);
         Ok(())
     }
 
@@ -114,56 +146,57 @@ impl Decoder {
         let changed_ms = place.transaction.committed_ms;
         let header = Header { op, id, changed_ms, now_ms: clock::now_ms(), log: &self.log };
         let after = matches!(op, Op::Insert | Op::Update).then_some(&self.after);
-        output.push(
-            table.writer.event(header, has_before.then_some(&self.before), after),
-            &self.converter,
-        );
+        let event = table.writer.event(header, has_before.then_some(&self.before), after);
+        output.push_change(table, event, self.converter.has_invalid_text);
         output.chunk.stored_ms = Some(changed_ms);
     }
 
-    /// Reads the unchanged large values of a row whose key has changed, because a consumer has no earlier row with the
-    /// new key. If the row has changed again, later events correct the result.
+    /// Reads the unchanged large values of a row. If the row has changed again, later events correct the result.
     async fn complete(
         &mut self,
         session: &mut Session,
         table: &Table,
         cells: &[Cell<'_>],
         transaction: Transaction,
-    ) -> Result<()> {
-        let text = |at: &usize| match cells[*at] {
-            Cell::Text(bytes) => String::from_utf8(bytes.to_vec()).ok(),
-            _ => None,
+        is_pending: bool,
+    ) -> Result<Completion> {
+        let Some(query) = table.query_for_unchanged(cells) else {
+            return Ok(Completion::Unreadable);
         };
-        let key: Option<Vec<String>> = table.key.iter().map(text).collect();
-        let Some(key) = key.filter(|_| !table.from.is_empty()) else { return Ok(()) };
         if self.visible != Some(transaction.commit) {
-            let waited =
-                within(VISIBILITY_WAIT, wait_until_visible(session, transaction.xid)).await;
-            waited.map_err(|error| {
-                error.during("wait for a committed transaction to become visible")
-            })?;
+            visibility::wait(session, &mut vec![transaction.xid], VISIBILITY_ATTEMPTS).await?;
             self.visible = Some(transaction.commit);
         }
-        let missing = (0..cells.len()).filter(|at| cells[*at] == Cell::Unchanged);
-        let record = match session.client.query(&table.select(missing, "=", &key)).await {
-            Ok(mut records) => records.pop().unwrap_or_default(),
+        let wait = if is_pending { "1ms" } else { "30s" };
+        let query = format!("SET LOCAL lock_timeout = '{wait}'; {query}");
+        let rows = match tables::read(&mut session.client, &query, 1).await {
+            Ok(rows) => rows,
             // The table or a column has been dropped, renamed or given another type since the change.
-            Err(error) if matches!(error.code.as_str(), "42P01" | "42703" | "3F000" | "22P02") => {
-                Record::default()
+            Err(error)
+                if matches!(error.code.as_str(), "42P01" | "42703" | "3F000" | "22P02")
+                    || is_pending && error.code == "55P03" =>
+            {
+                return Ok(Completion::Unreadable);
             }
-            Err(error) => {
-                return Err(error.during("read the large values of a row whose key has changed"));
-            }
+            Err(error) => return Err(error.during("read the unchanged large values of a row")),
         };
-        let mut found =
-            record.0.iter().map(|value| value.as_deref().map_or(Cell::Null, Cell::Text));
+        let Some(row) = rows.first().filter(|it| tables::is_found(it)) else {
+            return Ok(Completion::NoRow);
+        };
+        let mut found = tables::cells(row)?.into_iter().skip(1 + table.shape.key.len());
         let cells = cells.iter().map(|cell| match cell {
             Cell::Unchanged => found.next().unwrap_or(Cell::Unchanged),
             known => *known,
         });
         convert(&mut self.converter, table, cells, &mut self.after);
-        Ok(())
+        Ok(Completion::Done)
     }
+}
+
+fn is_pending(table: &Table, output: &Output) -> bool {
+    let mut names = table.child.iter().chain([&table.name]);
+    [table.oid, table.root].iter().any(|oid| output.position.due.contains_key(oid))
+        || names.any(|name| output.snapshots.is_pending(name))
 }
 
 fn convert<'a>(
@@ -180,11 +213,11 @@ fn convert<'a>(
 
 /// The old values, without the nulls that stand for columns outside the key.
 fn old_cells<'a>(table: &Table, change: &RowChange<'a>) -> impl Iterator<Item = Cell<'a>> {
-    let cells = change.old.clone().into_iter().flatten().zip(&table.relation.columns);
+    let cells = change.old.clone().into_iter().flatten().zip(&table.layout.identity);
     let is_complete = change.is_old_complete;
     cells.map(
-        move |(cell, column)| {
-            if is_complete || column.is_identity { cell } else { Cell::Unchanged }
+        move |(cell, is_identity)| {
+            if is_complete || *is_identity { cell } else { Cell::Unchanged }
         },
     )
 }
@@ -196,20 +229,8 @@ fn new_cells<'a>(
     new: &Tuple<'a>,
 ) -> impl Iterator<Item = Cell<'a>> {
     let mut old = old_cells(table, change);
-    new.clone().map(move |cell| match (cell, old.next()) {
+    table.layout.project(new.clone().map(move |cell| match (cell, old.next()) {
         (Cell::Unchanged, Some(old @ Cell::Text(_))) => old,
         _ => cell,
-    })
-}
-
-async fn wait_until_visible(session: &mut Session, xid: u32) -> Result<()> {
-    // The stream has only the low half of the id. The whole id is the one nearest to the snapshot's.
-    let query = format!(
-        "SELECT txid_visible_in_snapshot(newest + ({xid} - newest)::bit(32)::int, snapshot)
-         FROM txid_current_snapshot() snapshot, txid_snapshot_xmax(snapshot) newest"
-    );
-    while !session.client.query_one(&query).await?.flag(0) {
-        tokio::time::sleep(VISIBILITY_PAUSE).await;
-    }
-    Ok(())
+    }))
 }

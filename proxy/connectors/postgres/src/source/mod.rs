@@ -3,25 +3,36 @@
 mod catalog;
 mod check;
 mod config;
+mod database;
 mod decoder;
 pub mod fuzz;
+mod incremental;
 mod output;
 mod pgoutput;
 mod position;
 mod prepare;
+mod scan;
+mod selection;
 mod slot;
 mod snapshot;
 mod stream;
 mod table;
+mod visibility;
 
 use std::convert::Infallible;
 
-use cdc::{ENVELOPE, SNAPSHOT, TABLES, TABLES_EXCLUDED, TRUNCATE, TablePatterns};
-use connector::{Finding, Outlet, Reading, Source, SourceConnector, SourceError};
+use cdc::{
+    COLUMNS_EXCLUDED, ENVELOPE, KEYS, SCHEMA_CHANGES, SNAPSHOT, Snapshots, TABLES, TABLES_EXCLUDED,
+    TOMBSTONES, TRUNCATE, TablePatterns,
+};
+use connector::{
+    Database, Finding, Outlet, Reading, Settings, Source, SourceConnector, SourceError,
+};
 use events::event::Event;
+use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 
-use self::config::{Config, PUBLICATION};
+use self::config::{Config, PUBLICATION, SLOT};
 use self::output::Output;
 use self::position::Position;
 use crate::client::Result;
@@ -37,14 +48,19 @@ pub const SOURCE: SourceConnector = SourceConnector {
         URL,
         TABLES.with_example("public.*"),
         TABLES_EXCLUDED,
+        COLUMNS_EXCLUDED,
         SNAPSHOT,
         ENVELOPE,
+        KEYS,
+        TOMBSTONES,
         TRUNCATE,
+        SCHEMA_CHANGES,
         PUBLICATION,
+        SLOT,
     ],
-    identifying: &[URL.name, PUBLICATION.name],
+    identifying: &[URL.name, PUBLICATION.name, SLOT.name],
     credentials: CREDENTIALS,
-    check: |settings| TablePatterns::new(settings, Some("public")).map(drop),
+    check: check_settings,
     open: |setup, context| Ok(Box::new(Postgres(Config::new(setup, context)?))),
 };
 
@@ -72,7 +88,9 @@ impl Source for Postgres {
     fn remove(&self) -> BoxFuture<'_, Result<(), SourceError>> {
         Box::pin(async {
             let mut session = self.0.connect().await?;
-            slot::drop_slot(&mut session, &self.0).await?;
+            if self.0.owns_slot {
+                slot::drop_slot(&mut session, &self.0).await?;
+            }
             if self.0.owns_publication {
                 slot::drop_publication(&mut session, &self.0).await?;
             }
@@ -83,21 +101,39 @@ impl Source for Postgres {
     fn describe(&self, position: &str) -> String {
         Position::parse(position).map_or_else(|_| position.to_owned(), |it| it.describe())
     }
+
+    fn database(&self) -> Option<&dyn Database> {
+        Some(&self.0)
+    }
 }
 
-/// Each round begins when the set of tables has changed.
+fn check_settings(settings: &Settings) -> Result<(), Invalid> {
+    if settings.text(SLOT.name).is_some() && settings.text(PUBLICATION.name).is_none() {
+        let reason = "`slot` needs the publication that was used with it, because a slot cannot decode changes that \
+                      are older than its publication";
+        return Err(Invalid::new("config.publication", reason));
+    }
+    TablePatterns::new(settings, Some("public")).map(drop)
+}
+
+/// A new round begins when the stream cannot follow a change of the catalog.
 async fn read(config: &Config, reading: Reading, outlet: Outlet) -> Result<Infallible> {
-    let position = reading.position.as_deref().map(Position::parse).transpose()?;
-    let mut output = Output::new(outlet, position.unwrap_or_default());
+    let position =
+        reading.position.as_deref().map(Position::parse).transpose()?.unwrap_or_default();
+    let snapshots = Snapshots::new(position.snapshots.clone(), &reading, config.setup.has_copies);
+    let mut output = Output::new(config, outlet, position, snapshots);
     loop {
         let mut session = config.connect_for_replication().await?;
-        Box::pin(prepare::prepare(&mut session, config, &mut output, reading.skips_gaps)).await?;
+        let tables =
+            Box::pin(prepare::prepare(&mut session, config, &mut output, reading.skips_gaps))
+                .await?;
         if !output.position.pending.is_empty() {
             output.send().await;
-            Box::pin(snapshot::read(session, config, &mut output)).await?;
+            Box::pin(snapshot::read(session, config, &tables, &mut output)).await?;
             session = config.connect_for_replication().await?;
         }
-        Box::pin(stream::read(session.client, config, &mut output)).await?;
+        Box::pin(stream::read(session.client, config, tables, &mut output)).await?;
+        output.snapshots.discard();
         output.send().await;
     }
 }

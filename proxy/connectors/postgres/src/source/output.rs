@@ -1,51 +1,147 @@
 //! Collects events into chunks, and tracks which place in the log the flow has committed.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use cdc::{Header, Op, SchemaChange, Snapshots};
 use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, Outlet};
 use events::event::Event;
+use remoting::clock;
 
 use super::config::Config;
-use super::position::{Lsn, Position};
+use super::position::{Due, Lsn, Position};
+use super::table::Table;
 use crate::client::MESSAGE_BYTES_MAX;
-use crate::values::Converter;
+
+/// A shorter wait is not shown to users.
+const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) struct Output {
     pub(super) outlet: Outlet,
     /// The position behind the events in `chunk`.
     pub(super) position: Position,
+    pub(super) snapshots: Snapshots,
+    /// Whether a table has become due at a place of the log that the stream may not have reached.
+    pub(super) is_unsettled: bool,
+    /// The reasons why tables are not read, as of the last search of the catalog.
+    pub(super) problems: Vec<String>,
+    reports_truncations: bool,
+    reports_schemas: bool,
+    /// The number of ids that [`Self::unique_id`] has returned.
+    ids: u64,
     pub(super) chunk: Chunk,
     bytes: usize,
-    commits: Commits,
+    /// Whether `chunk` has a page of a snapshot, and the numbers of the last two chunks that had one.
+    has_page: bool,
+    pub(super) pages: [u64; 2],
+    pub(super) commits: Commits,
     /// The number and the place of each chunk that was sent and is not known to be committed.
     unconfirmed: VecDeque<(u64, Lsn)>,
     committed: Lsn,
 }
 
 impl Output {
-    pub(super) fn new(outlet: Outlet, position: Position) -> Self {
+    pub(super) fn new(
+        config: &Config,
+        outlet: Outlet,
+        position: Position,
+        snapshots: Snapshots,
+    ) -> Self {
         let (commits, unconfirmed) = (outlet.commits(), VecDeque::new());
         Self {
             outlet,
             position,
+            snapshots,
+            is_unsettled: true,
+            problems: Vec::new(),
+            reports_truncations: config.reports_truncations,
+            reports_schemas: config.reports_schemas,
+            ids: 0,
             chunk: Chunk::default(),
             bytes: 0,
+            has_page: false,
+            pages: [0; 2],
             commits,
             unconfirmed,
             committed: Lsn(0),
         }
     }
 
-    /// Adds an event whose values `converter` has converted.
-    pub(super) fn push(&mut self, event: Event, converter: &Converter) {
+    pub(super) fn push(&mut self, event: Event, has_invalid_text: bool) {
         self.bytes += event.data.as_ref().map_or(0, |data| data.len());
-        if converter.has_invalid_text {
+        if has_invalid_text {
             let reason = "the row has text that is not UTF-8, which this event has in the form of a binary value";
             self.chunk.rejected.push((event, reason.to_owned()));
         } else {
             self.chunk.events.push(event);
         }
+    }
+
+    /// Adds an event, and the tombstone that follows it.
+    pub(super) fn push_change(&mut self, table: &Table, event: Event, has_invalid_text: bool) {
+        let tombstone = table.writer.tombstone(&event).filter(|_| !has_invalid_text);
+        self.snapshots.observe(&event);
+        self.push(event, has_invalid_text);
+        self.chunk.events.extend(tombstone);
+    }
+
+    /// Adds the events that the snapshots have held.
+    pub(super) fn release(&mut self) {
+        for event in self.snapshots.release() {
+            self.push(event, false);
+            self.has_page = true;
+        }
+    }
+
+    /// Whether the flow keeps up with the pages of snapshots. A change would have to wait behind all of them.
+    pub(super) fn takes_page(&self) -> bool {
+        !self.has_page && self.commits.latest() >= self.pages[0]
+    }
+
+    /// Notes the definition that a table has at the position, and reports it if it is new.
+    pub(super) fn describe(&mut self, table: &Table, changed_ms: i64) {
+        if let Some(change) = self.snapshots.describe(&table.name, table.noted_shape()) {
+            self.announce(table, change, changed_ms);
+        }
+    }
+
+    pub(super) fn announce(&mut self, table: &Table, change: SchemaChange, changed_ms: i64) {
+        if self.reports_schemas {
+            let log = format!(",\"txId\":null,\"lsn\":{}", self.position.lsn.0);
+            let (id, now_ms) = (self.unique_id(), clock::now_ms());
+            let header = Header { op: Op::Read, id, changed_ms, now_ms, log: &log };
+            self.push(table.writer.schema(header, change, table.noted_shape()), false);
+        }
+    }
+
+    /// An id for events that have no place of their own in the log.
+    pub(super) fn unique_id(&mut self) -> String {
+        self.ids += 1;
+        format!("{:X}-i{:X}.{}", self.position.lsn.0, clock::now_ms(), self.ids)
+    }
+
+    /// Notes that a table needs a snapshot.
+    pub(super) fn renew(&mut self, oid: u32, due: Due) {
+        if self.position.tables.contains_key(&oid) {
+            let known = self.position.due.entry(oid).or_insert(due);
+            if due == Due::Replaced {
+                *known = if self.reports_truncations { due } else { Due::Stale };
+            }
+            self.is_unsettled = true;
+        }
+    }
+
+    /// Shows a reason for waiting while `work` takes long.
+    pub(super) async fn explain<T>(&self, reason: &str, work: impl Future<Output = T>) -> T {
+        let mut work = Box::pin(work);
+        if let Ok(done) = tokio::time::timeout(SILENT_WAIT, &mut work).await {
+            return done;
+        }
+        self.outlet.set_waiting(Some(reason.to_owned()));
+        let done = work.await;
+        self.outlet.set_waiting(None);
+        done
     }
 
     /// Adds a dead letter about a table.
@@ -56,8 +152,9 @@ impl Output {
     }
 
     pub(super) fn reject_large_row(&mut self, config: &Config, id: String, table: &str) {
-        let reason =
-            format!("a row of {table} is larger than {MESSAGE_BYTES_MAX} bytes and was not read");
+        let reason = format!(
+            "the text of a row of {table} is larger than {MESSAGE_BYTES_MAX} bytes and was not read"
+        );
         self.reject(config, id, table, reason);
     }
 
@@ -71,9 +168,13 @@ impl Output {
 
     pub(super) async fn send(&mut self) {
         self.position.compact();
+        self.position.snapshots.clone_from(self.snapshots.progress());
         let chunk = Chunk { position: self.position.to_text(), ..std::mem::take(&mut self.chunk) };
         self.bytes = 0;
         let number = self.outlet.send(chunk).await;
+        if std::mem::take(&mut self.has_page) {
+            self.pages = [self.pages[1], number];
+        }
         self.unconfirmed.push_back((number, self.position.lsn));
         self.committed();
     }

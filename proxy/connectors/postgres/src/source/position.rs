@@ -4,9 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use cdc::Progress;
+use connector::POSITION_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Error, Result};
+
+/// The number of names that are remembered of tables that are no longer read.
+pub(super) const FORMER_MAX: usize = 200;
 
 /// A place in the write-ahead log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -23,29 +29,99 @@ pub(super) struct Position {
     /// The OID of each table that is read, and the place of its snapshot, which includes all earlier commits. The place
     /// is 0 before the snapshot begins, and again when `lsn` has passed it.
     pub(super) tables: BTreeMap<u32, Lsn>,
-    /// The tables whose snapshots are not complete, in the order in which they are read.
+    /// The tables whose first snapshots are not complete, in the order in which they are read.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) pending: Vec<u32>,
     /// The name and the value of each key column in the last row that was read of the first pending table.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) after: Vec<(String, String)>,
-    /// The tables that match but cannot be read. A dead letter has reported each of them.
+    /// The tables that match but cannot be read. Each of them has been reported.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) refused: BTreeSet<u32>,
     /// With `snapshot: false`, a digest of the patterns by which `tables` was selected.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) patterns: String,
+    /// The timeline to which `lsn` belongs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) timeline: Option<u32>,
+    #[serde(default, skip_serializing_if = "Progress::is_empty")]
+    pub(super) snapshots: Progress,
+    /// The tables whose snapshots beside the stream have yet to begin.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) due: BTreeMap<u32, Due>,
+    /// For each table with partitions or children, the highest OID among them and a hash of their files.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) parts: BTreeMap<u32, (u32, u32)>,
+    /// The hash of the name, and the OID, of tables that are no longer read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) former: Vec<(u32, u32)>,
+    /// One for each of `tables`, or none.
+    #[serde(skip)]
+    pub(super) marks: BTreeMap<u32, Mark>,
+    /// The marks in the order of `tables`, in Base64.
+    #[serde(default, rename = "marks", skip_serializing_if = "String::is_empty")]
+    pub(super) packed_marks: String,
+}
+
+/// The reason why a table needs a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Due {
+    /// No row has been read under its name. Its changes are left out until the snapshot, which includes them.
+    New,
+    /// Another table had its name. A truncation precedes its rows, and its changes are left out until then.
+    Replaced,
+    /// Its rows have changed without events.
+    Stale,
+}
+
+/// Hashes of a table's entries in the catalog: four bytes for its name, two for its file and two for the versions of its
+/// columns. The low bytes of the numbers of its dropped columns and of all its columns follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Mark(pub(super) [u8; 10]);
+
+impl Mark {
+    pub(super) fn name(self) -> u32 {
+        u32::from_be_bytes([self.0[0], self.0[1], self.0[2], self.0[3]])
+    }
+
+    /// Whether `ALTER TABLE` has rewritten the table or exchanged a column. `VACUUM FULL` changes only the file.
+    pub(super) fn is_rewritten_since(self, old: Self) -> bool {
+        let differs = |part: std::ops::Range<usize>| self.0[part.clone()] != old.0[part];
+        differs(4..6) && differs(6..8) || differs(8..9) && differs(9..10)
+    }
 }
 
 impl Position {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        serde_json::from_str(text).map_err(|error| {
+        let invalid = |error: &dyn fmt::Display| {
             Error::new(format!("the stored position is invalid ({error}); reset the flow"))
-        })
+        };
+        let mut position: Self = serde_json::from_str(text).map_err(|it| invalid(&it))?;
+        let bytes = BASE64_STANDARD.decode(&position.packed_marks).map_err(|it| invalid(&it))?;
+        let marks = bytes.as_chunks().0.iter().map(|it| Mark(*it));
+        position.marks = position.tables.keys().copied().zip(marks).collect();
+        Ok(position)
     }
 
-    pub(super) fn to_text(&self) -> String {
-        serde_json::to_string(self).expect("a position has only text and numbers")
+    pub(super) fn to_text(&mut self) -> String {
+        let bytes: Vec<u8> = self.marks.values().flat_map(|mark| mark.0).collect();
+        self.packed_marks = BASE64_STANDARD.encode(bytes);
+        let write = |it: &Self| serde_json::to_string(it).expect("only text and numbers");
+        let text = write(self);
+        if text.len() <= POSITION_BYTES_MAX {
+            return text;
+        }
+        // With more than a thousand tables, the marks may not fit while many of them wait for snapshots.
+        self.packed_marks.clear();
+        write(self)
+    }
+
+    /// Notes that rows have been read under a name that its table no longer has.
+    pub(super) fn remember(&mut self, name: u32, oid: u32) {
+        self.former.retain(|it| it.0 != name);
+        self.former.insert(0, (name, oid));
+        self.former.truncate(FORMER_MAX);
     }
 
     pub(super) fn describe(&self) -> String {
@@ -72,16 +148,13 @@ impl Position {
     }
 
     /// Makes these the tables that are read.
-    pub(super) fn select(&mut self, tables: &[u32], takes_snapshots: bool) {
+    pub(super) fn select(&mut self, tables: &[u32], keeps_pending: bool) {
         let (first, selected) = (self.pending.first().copied(), BTreeSet::from_iter(tables));
-        self.tables.retain(|oid, _| selected.contains(oid));
-        self.pending.retain(|oid| takes_snapshots && selected.contains(oid));
-        for oid in tables {
-            if !self.tables.contains_key(oid) {
-                self.tables.insert(*oid, Lsn(0));
-                self.pending.extend(takes_snapshots.then_some(oid));
-            }
-        }
+        let since = |oid: &u32| (*oid, self.tables.get(oid).copied().unwrap_or_default());
+        self.tables = tables.iter().map(since).collect();
+        self.pending.retain(|oid| keeps_pending && selected.contains(oid));
+        self.due.retain(|oid, _| selected.contains(oid));
+        self.parts.retain(|oid, _| selected.contains(oid));
         if self.pending.first().copied() != first {
             self.after.clear();
         }
@@ -112,7 +185,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_does_not_change() {
-        let position = Position::parse(STORED).unwrap();
+        let mut position = Position::parse(STORED).unwrap();
         assert_eq!(position.to_text(), STORED);
         assert_eq!(
             (position.lsn.to_string(), "1/16B9748".parse()),
@@ -124,11 +197,18 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_form_with_snapshots_beside_the_stream_does_not_change() {
+        let stored = r#"{"system":"1","lsn":16,"row":0,"tables":{"7":0},"timeline":2,"snapshots":{"finished":3},"due":{"7":"replaced"},"parts":{"7":[9,5]},"former":[[4,6]],"marks":"AAAAAQIDBAUGBw=="}"#;
+        let mut position = Position::parse(stored).unwrap();
+        assert_eq!((position.marks[&7].name(), position.to_text().as_str()), (1, stored));
+    }
+
+    #[test]
     fn the_last_key_is_kept_only_for_its_own_table() {
         let mut position = Position::parse(STORED).unwrap();
         position.select(&[1, 16390, 16400], true);
-        assert_eq!((&position.pending, position.after.len()), (&vec![16390, 16400, 1], 1));
+        assert_eq!((&position.pending, position.after.len()), (&vec![16390, 16400], 1));
         position.select(&[1, 16400], true);
-        assert_eq!((&position.pending, position.after.len()), (&vec![16400, 1], 0));
+        assert_eq!((&position.pending, position.after.len()), (&vec![16400], 0));
     }
 }

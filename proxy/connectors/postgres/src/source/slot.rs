@@ -10,6 +10,8 @@ use crate::sql::{identifier, list, literal};
 
 /// A new slot waits this long for each transaction that was running when its creation began.
 const CREATION_WAIT: Duration = Duration::from_secs(600);
+pub(super) const SLOT_WAIT: &str = "the snapshot or the new replication slot waits until the running transactions \
+    of all databases of the server have ended; see `backend_xid` in pg_stat_activity";
 const DROP_ATTEMPTS: u32 = 20;
 const DROP_PAUSE: Duration = Duration::from_millis(100);
 const OBJECT_IN_USE: &str = "55006";
@@ -18,6 +20,10 @@ const OBJECT_IN_USE: &str = "55006";
 #[derive(Debug, Clone)]
 pub(super) struct ServerState {
     pub(super) system: String,
+    pub(super) timeline: u32,
+    /// The place at which the server's history leaves the position's timeline, if that is not the current one. It is 0 if
+    /// the history does not include that timeline.
+    pub(super) fork: Option<Lsn>,
     /// The end of the log.
     pub(super) end: Lsn,
     pub(super) slot: Slot,
@@ -35,22 +41,43 @@ pub(super) enum Slot {
 
 impl ServerState {
     /// Needs a session for replication.
-    pub(super) async fn read(session: &mut Session, config: &Config) -> Result<Self> {
+    pub(super) async fn read(
+        session: &mut Session,
+        config: &Config,
+        position: &Position,
+    ) -> Result<Self> {
         let identity = session.client.query_one("IDENTIFY_SYSTEM").await?;
         let query =
             format!("SELECT FROM pg_publication WHERE pubname = {}", literal(&config.publication));
         let has_publication = !session.client.query(&query).await?.is_empty();
         let slot = find(session, config).await?;
-        Ok(Self { system: identity.text(0), end: identity.parsed(2)?, slot, has_publication })
+        let (system, timeline, end) = (identity.text(0), identity.parsed(1)?, identity.parsed(2)?);
+        let fork = match position.timeline.filter(|own| *own != timeline) {
+            Some(own) if own < timeline => {
+                let history = format!("TIMELINE_HISTORY {timeline}");
+                Some(fork(&session.client.query_one(&history).await?.text(1), own))
+            }
+            other => other.map(|_| Lsn(0)),
+        };
+        Ok(Self { system, timeline, fork, end, slot, has_publication })
     }
 
     /// The reason why the server cannot provide all changes behind a position.
     pub(super) fn gap(&self, position: &Position, slot: &str) -> Option<String> {
         let lsn = position.lsn;
+        // A snapshot can have rows from a later place than the stream.
+        let read =
+            position.tables.values().map(|since| (*since, 0)).fold((lsn, position.row), Ord::max);
         Some(match self.slot {
             _ if self.system != position.system => format!(
                 "the URL leads to another server: its system identifier is {}, not {}",
                 self.system, position.system
+            ),
+            _ if self.fork.is_some_and(|fork| (fork, 0) < read) => format!(
+                "after a failover or a recovery, the server is on timeline {} and lacks the log after {} that the flow \
+                 has read",
+                self.timeline,
+                self.fork.unwrap_or_default()
             ),
             Slot::Missing => format!("the replication slot {slot} no longer exists"),
             Slot::Invalidated => {
@@ -74,13 +101,42 @@ impl ServerState {
     }
 }
 
+/// Each line of a history has a timeline and the place at which the next one begins.
+fn fork(history: &str, timeline: u32) -> Lsn {
+    let end = history.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        (words.next()?.parse() == Ok(timeline)).then(|| words.next()?.parse().ok())?
+    });
+    end.unwrap_or_default()
+}
+
+/// A place behind all commits that a session can see. Unlike the flushed log, it includes asynchronous commits.
+pub(super) async fn mark(session: &mut Session) -> Result<Lsn> {
+    let mark = session.client.query_one("SELECT pg_current_wal_insert_lsn()").await?.parsed(0)?;
+    flush_to(session, mark).await.map(|()| mark)
+}
+
+/// The stream has only the flushed log, and an idle server flushes only up to its last commit. A transaction that has an
+/// id ends with a commit record, although it changes nothing and needs no rights.
+pub(super) async fn flush_to(session: &mut Session, mark: Lsn) -> Result<()> {
+    let query = format!("SELECT txid_current() WHERE pg_current_wal_flush_lsn() < '{mark}'");
+    session.client.query(&query).await.map(drop)
+}
+
 pub(super) async fn find(session: &mut Session, config: &Config) -> Result<Slot> {
     let query = format!(
-        "SELECT confirmed_flush_lsn, wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL
+        "SELECT confirmed_flush_lsn, wal_status = 'lost' OR to_jsonb(s) ->> 'invalidation_reason' IS NOT NULL,
+           plugin
          FROM pg_replication_slots s WHERE slot_name = {} AND database = current_database()",
         literal(&config.slot)
     );
     let Some(record) = session.client.query(&query).await?.pop() else { return Ok(Slot::Missing) };
+    if record.text(2) != "pgoutput" {
+        let (slot, plugin) = (&config.slot, record.text(2));
+        return Err(Error::new(format!(
+            "the replication slot {slot} has the plugin `{plugin}`, but `slot` must name one of `pgoutput`"
+        )));
+    }
     if record.flag(1) {
         return Ok(Slot::Invalidated);
     }
@@ -105,7 +161,7 @@ pub(super) async fn begin_snapshot(session: &mut Session, config: &Config) -> Re
     session.client.query("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
     create_slot(
         session,
-        &format!("{}_{process} TEMPORARY LOGICAL pgoutput USE_SNAPSHOT", config.slot),
+        &format!("ferromq_{}_{process} TEMPORARY LOGICAL pgoutput USE_SNAPSHOT", config.setup.id),
     )
     .await
 }
@@ -156,12 +212,12 @@ pub(super) async fn create_publication(session: &mut Session, config: &Config) -
         .map_err(|it| it.during("create the publication"))
 }
 
-/// Makes the flow's publication contain exactly these tables.
+/// Makes the flow's publication contain exactly these tables. Returns the errors of single tables, such as locked ones.
 pub(super) async fn publish(
     session: &mut Session,
     config: &Config,
-    tables: &[&Candidate],
-) -> Result<()> {
+    tables: &[Candidate],
+) -> Result<Vec<(String, Error)>> {
     let name = identifier(&config.publication);
     let query = format!(
         "SELECT prrelid::regclass FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
@@ -173,14 +229,28 @@ pub(super) async fn publish(
     let removed = removed.iter().map(|record| ("DROP", record.text(0)));
     let added = tables.iter().filter(|it| !it.is_published).map(|it| ("ADD", it.qualified.clone()));
     // Each table has its own transaction, so that no lock is held while another is awaited.
+    let mut failures = Vec::new();
     for (action, table) in removed.chain(added).collect::<Vec<_>>() {
-        let changed = session
-            .client
-            .query(&format!("ALTER PUBLICATION {name} {action} TABLE ONLY {table}"))
-            .await;
-        changed.map_err(|error| error.during(&format!("change the publication of {table}")))?;
+        let statement = format!("ALTER PUBLICATION {name} {action} TABLE ONLY {table}");
+        if let Err(error) = session.client.query(&statement).await {
+            let error = error.during(&format!("change the publication of {table}"));
+            if error.code.is_empty() {
+                return Err(error);
+            }
+            failures.push((table, error));
+        }
     }
-    Ok(())
+    Ok(failures)
+}
+
+/// Makes the stream look up again which tables are published. Older minor releases can go on omitting a table
+/// that a transaction was changing while it was published.
+pub(super) async fn refresh_publication(session: &mut Session, config: &Config) -> Result<()> {
+    let name = identifier(&config.publication);
+    let statement = format!(
+        "SET LOCAL synchronous_commit = off; ALTER PUBLICATION {name} SET (publish = 'insert, update, delete, truncate')"
+    );
+    session.client.query(&statement).await.map(drop)
 }
 
 pub(super) async fn drop_publication(session: &mut Session, config: &Config) -> Result<()> {
@@ -193,6 +263,8 @@ fn only_a_slot_at_or_before_the_position_of_the_same_server_has_no_gap() {
     let position = Position { system: "7".into(), lsn: Lsn(50), ..Position::default() };
     let good = ServerState {
         system: "7".into(),
+        timeline: 3,
+        fork: Some(fork("1\t0/10\tno recovery target specified\n\n2\t0/32\tbefore 2026", 2)),
         end: Lsn(50),
         slot: Slot::Confirmed(Lsn(50)),
         has_publication: true,
@@ -200,6 +272,7 @@ fn only_a_slot_at_or_before_the_position_of_the_same_server_has_no_gap() {
     assert_eq!(good.gap(&position, "s"), None);
     for (state, reason) in [
         (ServerState { system: "8".into(), ..good.clone() }, "another server"),
+        (ServerState { fork: Some(Lsn(49)), ..good.clone() }, "timeline 3"),
         (ServerState { slot: Slot::Missing, ..good.clone() }, "slot s no longer exists"),
         (ServerState { slot: Slot::Invalidated, ..good.clone() }, "invalidated"),
         (ServerState { slot: Slot::Confirmed(Lsn(51)), ..good.clone() }, "ahead"),

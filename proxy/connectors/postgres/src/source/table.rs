@@ -1,177 +1,220 @@
-//! The columns and the key of a table, and the queries that read its rows.
-
-use std::collections::BTreeSet;
+//! The columns and the key that the events of a table have.
 
 use cdc::{Column, Writer};
+use connector::{ColumnShape, Shape, TableName};
 
-use super::catalog::key_index;
+use super::catalog::Candidate;
 use super::config::{Config, Session};
 use super::pgoutput::{Attribute, Relation};
 use crate::client::{Error, Result};
-use crate::sql::{identifier, list, literal};
+use crate::definition::{Definition, kind_of};
+use crate::sql::list;
 use crate::types::{Type, base_of};
+use crate::values::Cell;
 
 #[derive(Debug)]
 pub(super) struct Table {
-    pub(super) relation: Relation,
-    pub(super) writer: Writer,
+    pub(super) oid: u32,
+    /// The OID and the name of the table to which the events belong.
+    pub(super) root: u32,
+    pub(super) name: TableName,
+    /// The table's own name, if it is read under that of a parent.
+    pub(super) child: Option<TableName>,
+    pub(super) shape: Shape,
     pub(super) types: Vec<Type>,
-    /// The indexes of the key's columns, in the order of the key. A table with `REPLICA IDENTITY FULL` may have none.
-    pub(super) key: Vec<usize>,
-    /// What follows `FROM` to read the table under its current name. It is empty if the table has been dropped.
-    pub(super) from: String,
-    /// A statement that makes the comparison operators of the key's types visible.
-    set_search_path: String,
+    pub(super) writer: Writer,
+    pub(super) layout: Layout,
+    /// What the catalog has now, unless the table is no longer read.
+    pub(super) definition: Option<Definition>,
+    /// Whether the table is still read under `name`.
+    pub(super) is_selected: bool,
+    /// Whether the output has noted `shape`.
+    pub(super) is_described: bool,
+}
+
+/// The columns of a row in the stream.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    /// For each of them, whether it belongs to the replica identity.
+    pub(super) identity: Vec<bool>,
+    /// The index of each column of the events, unless the columns are the same.
+    places: Option<Vec<usize>>,
+}
+
+impl Layout {
+    pub(super) fn project<'a>(
+        &self,
+        mut cells: impl Iterator<Item = Cell<'a>>,
+    ) -> impl Iterator<Item = Cell<'a>> {
+        let all: Vec<_> = if self.places.is_some() { cells.by_ref().collect() } else { Vec::new() };
+        cells.chain(self.places.iter().flatten().map(move |at| all[*at]))
+    }
 }
 
 impl Table {
-    /// Describes a table as it is in the catalog.
-    pub(super) async fn current(
-        session: &mut Session,
+    pub(super) fn new(
         config: &Config,
         oid: u32,
-    ) -> Result<Option<Self>> {
-        let sent = if session.version >= 18 { "'', 's'" } else { "''" };
-        let query = format!(
-            "SELECT nspname, relname, attname, atttypid, atttypmod
-             FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
-             WHERE c.oid = {oid} AND attnum > 0 AND NOT attisdropped AND attgenerated IN ({sent}) ORDER BY attnum"
-        );
-        let records = session.client.query(&query).await?;
-        let Some(first) = records.first() else { return Ok(None) };
-        let mut columns = Vec::new();
-        for record in &records {
-            let (type_oid, type_modifier) = (record.parsed(3)?, record.parsed(4)?);
-            columns.push(Attribute {
-                name: record.text(2),
-                is_identity: true,
-                type_oid,
-                type_modifier,
-            });
-        }
-        let relation = Relation {
-            oid,
-            schema: first.text(0),
-            name: first.text(1),
-            has_full_identity: true,
-            columns,
+        name: TableName,
+        shape: Shape,
+        types: Vec<Type>,
+    ) -> Self {
+        let column = |(it, kind): (&ColumnShape, &Type)| Column {
+            name: it.name.clone(),
+            type_name: it.type_name.clone(),
+            sql_type: kind.sql_type,
+            is_key: shape.key.contains(&it.name),
         };
-        Self::of(session, config, relation).await.map(Some)
-    }
-
-    /// Completes the description that the stream has given.
-    pub(super) async fn of(
-        session: &mut Session,
-        config: &Config,
-        relation: Relation,
-    ) -> Result<Self> {
-        let (from, key) = source_and_key(session, &relation).await?;
-        let query = format!(
-            "SELECT base.oid, base.arrays, base.schema, format_type(type, modifier)
-             FROM unnest('{{{}}}'::oid[], '{{{}}}'::int[]) WITH ORDINALITY AS columns(type, modifier, number), {}
-             ORDER BY number",
-            list(relation.columns.iter().map(|it| it.type_oid.to_string())),
-            list(relation.columns.iter().map(|it| it.type_modifier.to_string())),
-            base_of("type"),
-        );
-        let records = session.client.query(&query).await?;
-        if records.len() != relation.columns.len() {
-            return Err(Error::malformed());
-        }
-        let (mut types, mut columns, mut schemas) = (Vec::new(), Vec::new(), BTreeSet::new());
-        for (at, (attribute, record)) in relation.columns.iter().zip(&records).enumerate() {
-            let (kind, is_key) = (Type::read(record, 0)?, key.contains(&at));
-            let name = attribute.name.clone();
-            columns.push(Column {
-                name,
-                type_name: record.text(3),
-                sql_type: kind.sql_type,
-                is_key,
-            });
-            types.push(kind);
-            schemas.extend(
-                Some(record.text(2)).filter(|it| is_key && !it.is_empty() && it != "pg_catalog"),
-            );
-        }
         let table = cdc::Table {
             kind: "postgres",
             connector: "postgresql",
             flow: config.setup.flow.clone(),
             source: config.endpoint.uri(),
             database: config.endpoint.database().to_owned(),
-            schema: Some(relation.schema.clone()),
-            name: relation.name.clone(),
-            columns,
+            schema: Some(name.0.clone()),
+            name: name.1.clone(),
+            columns: shape.columns.iter().zip(&types).map(column).collect(),
         };
-        let path = list(["pg_catalog".to_owned()].into_iter().chain(schemas));
-        let set_search_path = format!("SET LOCAL search_path = {path}");
-        Ok(Self {
-            relation,
-            writer: Writer::new(table, config.envelope),
+        Self {
+            oid,
+            root: oid,
+            name,
+            child: None,
+            shape,
             types,
-            key,
-            from,
-            set_search_path,
-        })
-    }
-
-    pub(super) fn key_names(&self) -> impl Iterator<Item = &String> {
-        self.key.iter().map(|at| &self.relation.columns[*at].name)
-    }
-
-    /// A query for the rows in the order of the key, beginning behind the key `after` if it has values.
-    pub(super) fn scan(&self, after: &[String]) -> String {
-        let mut query = self.select(0..self.types.len(), ">", after);
-        if !self.key.is_empty() {
-            query += &format!(" ORDER BY {}", list(self.key_names().map(|name| identifier(name))));
+            writer: Writer::new(table, config.format),
+            layout: Layout::default(),
+            definition: None,
+            is_selected: false,
+            is_described: false,
         }
-        query
     }
 
-    /// A query for some columns of the rows whose keys compare with `key`. The columns' own collations apply.
-    pub(super) fn select(
-        &self,
-        columns: impl Iterator<Item = usize>,
-        operator: &str,
-        key: &[String],
-    ) -> String {
-        let columns = list(columns.map(|at| identifier(&self.relation.columns[at].name)));
-        let query = format!("{}; SELECT {columns} FROM {}", self.set_search_path, self.from);
-        if key.is_empty() {
-            return query;
+    /// Describes a table as it is in the catalog.
+    pub(super) fn current(config: &Config, definition: &Definition) -> Self {
+        let types = definition.columns.iter().map(|it| it.kind).collect();
+        Self::new(config, definition.oid, definition.name.clone(), definition.shape.clone(), types)
+    }
+
+    /// Completes the description that the stream has given. `own` is the table with its OID, if that is still read.
+    pub(super) async fn of(
+        session: &mut Session,
+        config: &Config,
+        relation: &Relation,
+        own: Option<&Candidate>,
+    ) -> Result<Self> {
+        let mut name = TableName(relation.schema.clone(), relation.name.clone());
+        let (child, client) = (own.filter(|it| it.is_child()), &mut session.client);
+        let mut definition = match own {
+            Some(own) => own.define(session, config).await?,
+            None => Definition::load(client, &name, Some(&config.patterns)).await?,
         }
-        let names = list(self.key_names().map(|name| identifier(name)));
-        format!(
-            "{query} WHERE ({names}) {operator} ({})",
-            list(key.iter().map(|value| literal(value)))
-        )
+        .filter(|it| child.is_some() || it.oid == relation.oid);
+        let current = definition.as_ref().map(|it| it.shape.clone()).unwrap_or_default();
+        let mut places: Vec<usize> = (0..relation.columns.len()).collect();
+        if let Some(child) = child {
+            name = child.root_name.clone();
+            let all = Definition::load(&mut session.client, &child.name, None).await?;
+            let rank = |at: &usize| {
+                current.columns.iter().position(|it| it.name == relation.columns[*at].name)
+            };
+            let is_in_child = |at: &usize| {
+                all.as_ref()
+                    .is_some_and(|it| it.shape.column(&relation.columns[*at].name).is_some())
+            };
+            places.retain(|at| rank(at).is_some() || !is_in_child(at) || definition.is_none());
+            places.sort_by_key(|at| rank(at).unwrap_or(usize::MAX));
+        }
+        let key = key(relation, &current);
+        places.retain(|at| {
+            let column = &relation.columns[*at].name;
+            key.contains(column) || !config.patterns.excludes_column(&name.0, &name.1, column)
+        });
+        let attributes: Vec<_> = places.iter().map(|at| &relation.columns[*at]).collect();
+        let (columns, types) = columns(session, &attributes, &current).await?;
+        let all = || columns.iter().map(|it| it.name.clone()).collect();
+        let identity = if relation.has_full_identity { all() } else { key.clone() };
+        let shape = Shape { engine: "postgresql".to_owned(), key, identity, columns };
+        let mut table = Self::new(config, relation.oid, name, shape, types);
+        if let Some((definition, own)) = definition.as_mut().zip(own) {
+            definition.restrict(&own.name);
+        }
+        table.root = child.map_or(table.oid, |it| it.root);
+        table.child = child.map(|it| it.name.clone());
+        table.is_selected = own.is_some_and(|it| it.root_name == table.name);
+        table.definition = definition;
+        table.layout = Layout {
+            identity: relation.columns.iter().map(|it| it.is_identity).collect(),
+            places: Some(places).filter(|it| !it.iter().copied().eq(0..relation.columns.len())),
+        };
+        Ok(table)
+    }
+
+    /// The definition that the output notes. A publication can leave out generated columns, which snapshots have.
+    pub(super) fn noted_shape(&self) -> &Shape {
+        let is_same = |it: &&Definition| {
+            let sent = it.shape.columns.iter().zip(&it.columns).filter(|(_, it)| !it.is_generated);
+            it.shape.key == self.shape.key && sent.map(|(it, _)| it).eq(&self.shape.columns)
+        };
+        self.definition.as_ref().filter(is_same).map_or(&self.shape, |it| &it.shape)
+    }
+
+    /// A [`Definition::lookup`] of the values that a changed row lacks, if the table still has their columns.
+    pub(super) fn query_for_unchanged(&self, cells: &[Cell<'_>]) -> Option<String> {
+        let (definition, columns) =
+            (self.definition.as_ref()?, || self.shape.columns.iter().zip(cells));
+        let value = |name: &String| match columns().find(|(it, _)| it.name == *name)?.1 {
+            Cell::Text(bytes) => String::from_utf8(bytes.to_vec()).ok(),
+            _ => None,
+        };
+        let values: Vec<String> = self.shape.key.iter().map(value).collect::<Option<_>>()?;
+        let missing = columns().filter(|(_, cell)| **cell == Cell::Unchanged);
+        let missing: Vec<String> = missing.map(|(it, _)| it.name.clone()).collect();
+        let key = definition.places(&self.shape.key).ok().filter(|it| !it.is_empty())?;
+        Some(definition.lookup(&definition.places(&missing).ok()?, &key, &[values]))
     }
 }
 
-async fn source_and_key(
+/// Only the catalog knows the order of the key, and the key of a table with `REPLICA IDENTITY FULL`.
+fn key(relation: &Relation, current: &Shape) -> Vec<String> {
+    let marked = relation.columns.iter().filter(|it| it.is_identity);
+    let marked: Vec<String> = marked.map(|it| it.name.clone()).collect();
+    match (current.key.iter().all(|it| marked.contains(it)), relation.has_full_identity) {
+        (true, is_full) if is_full || marked.len() == current.key.len() => current.key.clone(),
+        (_, true) => Vec::new(),
+        (_, false) => marked,
+    }
+}
+
+async fn columns(
     session: &mut Session,
-    relation: &Relation,
-) -> Result<(String, Vec<usize>)> {
+    attributes: &[&Attribute],
+    current: &Shape,
+) -> Result<(Vec<ColumnShape>, Vec<Type>)> {
     let query = format!(
-        "SELECT CASE relkind WHEN 'p' THEN '' ELSE 'ONLY ' END || format('%I.%I', nspname, relname), attname
-         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-           LEFT JOIN pg_index ON indexrelid = {}
-           LEFT JOIN unnest(indkey[0:indnkeyatts - 1]) WITH ORDINALITY AS key(attnum, number) ON true
-           LEFT JOIN pg_attribute a ON attrelid = c.oid AND a.attnum = key.attnum
-         WHERE c.oid = {} ORDER BY number",
-        key_index("c"),
-        relation.oid
+        "SELECT base.oid, base.arrays, format_type(type, modifier), (SELECT typname FROM pg_type WHERE oid = base.oid)
+         FROM unnest('{{{}}}'::oid[], '{{{}}}'::int[]) WITH ORDINALITY AS columns(type, modifier, number), {}
+         ORDER BY number",
+        list(attributes.iter().map(|it| it.type_oid.to_string())),
+        list(attributes.iter().map(|it| it.type_modifier.to_string())),
+        base_of("type"),
     );
     let records = session.client.query(&query).await?;
-    let columns = &relation.columns;
-    let key: Option<Vec<usize>> = if relation.has_full_identity {
-        // The stream marks every column, so only the catalog knows the key.
-        records
-            .iter()
-            .map(|record| columns.iter().position(|it| it.name == record.text(1)))
-            .collect()
-    } else {
-        Some((0..columns.len()).filter(|at| columns[*at].is_identity).collect())
-    };
-    Ok((records.first().map(|record| record.text(0)).unwrap_or_default(), key.unwrap_or_default()))
+    if records.len() != attributes.len() {
+        return Err(Error::malformed());
+    }
+    let (mut columns, mut types) = (Vec::new(), Vec::new());
+    for (attribute, record) in attributes.iter().zip(&records) {
+        let (kind, now) = (Type::read(record, 0)?, current.column(&attribute.name));
+        columns.push(ColumnShape {
+            name: attribute.name.clone(),
+            type_name: record.text(2),
+            kind: kind_of(&record.text(3), kind.is_array),
+            is_nullable: now.is_none_or(|it| it.is_nullable),
+            fills_rows: now.is_none_or(|it| it.fills_rows),
+            loose_collation: now.and_then(|it| it.loose_collation.clone()),
+        });
+        types.push(kind);
+    }
+    Ok((columns, types))
 }

@@ -1,0 +1,118 @@
+//! Tables that are replaced, altered or divided.
+
+use serde_json::json;
+
+use super::Case;
+use crate::support::printed;
+
+fn create(tables: &[&str]) -> String {
+    tables.iter().map(|it| format!("CREATE TABLE {it} (id int PRIMARY KEY, n int);")).collect()
+}
+
+fn fill(tables: &[&str]) -> String {
+    tables.iter().map(|it| format!("INSERT INTO {it} VALUES (1, 1), (2, 2), (3, 3);")).collect()
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_follows_tables_that_are_replaced_while_the_flow_is_behind() {
+    let tables = ["swapped", "recreated", "a", "b", "away", "late", "emptied"];
+    let case = Case::start(&create(&tables), &fill(&tables), json!({"tables": tables}));
+    for truncates in [true, false] {
+        case.save(json!({"tables": tables, "truncate": truncates}));
+        case.sql(&format!(
+            "{} {}",
+            tables.map(|it| format!("DELETE FROM {it};")).concat(),
+            fill(&tables)
+        ));
+        case.wait_until_equal(&tables);
+        case.behind(&format!(
+            "UPDATE swapped SET n = 5; INSERT INTO swapped VALUES (4, 4); {} INSERT INTO staged VALUES (1, 7);
+             BEGIN; DROP TABLE swapped; ALTER TABLE staged RENAME TO swapped; COMMIT;
+             DROP TABLE recreated, late; {} INSERT INTO recreated SELECT generate_series(2, 5000);
+             DELETE FROM a WHERE id = 1; ALTER TABLE a RENAME TO c; ALTER TABLE b RENAME TO a; ALTER TABLE c RENAME TO b;
+             ALTER TABLE away RENAME TO hidden; DELETE FROM hidden WHERE id = 2; ALTER TABLE hidden RENAME TO away;
+             TRUNCATE emptied",
+            create(&["staged"]),
+            create(&["recreated"]),
+        ));
+        case.wait_until_equal(&["swapped", "recreated", "a", "b", "away", "emptied"]);
+        case.sql(&format!("{} INSERT INTO late VALUES (9, 9)", create(&["late"])));
+        case.wait_until_equal(&["late"]);
+    }
+    assert_eq!(case.cluster.json("flow dead copy"), json!([]));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_gets_the_values_that_alter_table_writes_to_an_idle_table() {
+    let tables = ["added", "renamed", "rewritten", "exchanged", "unkeyed"];
+    let case = Case::start(&create(&tables), &fill(&tables), json!({"tables": "public.*"}));
+    case.wait_until_equal(&tables);
+    case.server
+        .sql("copy", "ALTER TABLE added ADD note text; ALTER TABLE renamed DROP n, ADD m int");
+    case.sql(
+        "ALTER TABLE added ADD note text DEFAULT 'x'; ALTER TABLE renamed RENAME n TO m;
+         ALTER TABLE rewritten ALTER n TYPE int USING n * 100; ALTER TABLE exchanged DROP n, ADD n int;
+         ALTER TABLE unkeyed DROP CONSTRAINT unkeyed_pkey",
+    );
+    case.cluster.wait_for_reason("copy", "public.unkeyed has no primary key");
+    case.wait_until_equal(&tables);
+    case.sql("DELETE FROM unkeyed WHERE id = 2; ALTER TABLE unkeyed ADD PRIMARY KEY (id)");
+    case.wait_until_equal(&["unkeyed"]);
+    case.wait_until_running();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_follows_partitions_and_a_new_empty_one_causes_no_snapshot() {
+    let tables = ["attached", "detached", "truncated", "brief", "grown"];
+    let divide = |it: &str| {
+        format!(
+            "DROP TABLE {it}; CREATE TABLE {it} (id int PRIMARY KEY, n int) PARTITION BY LIST (id);
+             CREATE TABLE {it}_1 PARTITION OF {it} FOR VALUES IN (1);
+             CREATE TABLE {it}_2 PARTITION OF {it} FOR VALUES IN (2, 3);"
+        )
+    };
+    let rows = tables.map(divide).concat() + &fill(&tables);
+    let case = Case::start(&create(&tables), &rows, json!({"tables": tables}));
+    case.wait_until_equal(&tables);
+    // A snapshot would remove this row.
+    case.server.sql("copy", "INSERT INTO grown VALUES (99)");
+    case.behind(
+        "BEGIN; CREATE TABLE loaded (LIKE attached); INSERT INTO loaded VALUES (4, 4);
+         ALTER TABLE attached ATTACH PARTITION loaded FOR VALUES IN (4); COMMIT;
+         ALTER TABLE detached DETACH PARTITION detached_2; TRUNCATE truncated_1;
+         CREATE TABLE brief_4 PARTITION OF brief FOR VALUES IN (4); INSERT INTO brief VALUES (4); DROP TABLE brief_4;
+         CREATE TABLE grown_4 PARTITION OF grown FOR VALUES IN (4); INSERT INTO grown VALUES (4)",
+    );
+    case.wait_until_equal(&tables[..4]);
+    super::wait_until_streaming(&case.cluster, "copy");
+    assert_eq!(case.server.sql("copy", "SELECT id FROM grown WHERE id > 3 ORDER BY 1"), "4\n99");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn children_are_read_under_the_name_and_with_the_columns_of_their_parent() {
+    let rows =
+        "CREATE TABLE first (extra text, n int, id int PRIMARY KEY); ALTER TABLE first INHERIT t;
+        INSERT INTO first VALUES ('x', 10, 10), ('y', 11, 11); INSERT INTO t VALUES (1, 1)";
+    let case = Case::start(&create(&["t"]), rows, json!({"tables": "t"}));
+    case.wait_until_equal(&["t"]);
+    case.sql(
+        "UPDATE t SET n = n + 1; DELETE FROM t WHERE id = 11; CREATE TABLE keyless () INHERITS (t);
+         CREATE TABLE second (PRIMARY KEY (id)) INHERITS (first); INSERT INTO second VALUES ('z', 20, 20)",
+    );
+    case.wait_until_equal(&["t"]);
+    let fix = "ALTER TABLE public.keyless REPLICA IDENTITY FULL;";
+    case.cluster.wait_for_reason("copy", fix);
+    assert!(printed(&case.cluster.run("flow check copy", "")).contains(fix));
+    for statements in [
+        format!("INSERT INTO keyless VALUES (30, 30); {fix}"),
+        "TRUNCATE ONLY first; DROP TABLE second".to_owned(),
+        "TRUNCATE t; INSERT INTO keyless VALUES (31, 31)".to_owned(),
+    ] {
+        case.sql(&statements);
+        case.wait_until_equal(&["t"]);
+    }
+}

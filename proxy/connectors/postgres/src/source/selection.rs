@@ -1,0 +1,168 @@
+//! Makes the publication and the position follow the catalog, and decides which tables need a snapshot.
+
+use std::collections::BTreeMap;
+
+use connector::Finding;
+
+use super::catalog::{self, Candidate};
+use super::config::{Config, Session};
+use super::output::Output;
+use super::position::{Due, FORMER_MAX, Position};
+use super::slot;
+use crate::client::Result;
+use crate::sql::list;
+
+/// Whether the publication no longer has a table that is read.
+pub(super) fn is_lost(table: &Candidate, position: &Position) -> bool {
+    !table.is_published && table.defects.is_empty() && position.tables.contains_key(&table.oid)
+}
+
+/// Publishes and returns the tables that can be read. The others must not stop the flow, because its slot would then keep
+/// the log. With `is_first`, the position is empty.
+pub(super) async fn select(
+    session: &mut Session,
+    config: &Config,
+    output: &mut Output,
+    tables: Vec<Candidate>,
+    is_first: bool,
+) -> Result<Vec<Candidate>> {
+    let (mut tables, refused) =
+        catalog::divide(tables, |oid| output.position.tables.contains_key(&oid));
+    output.problems.clear();
+    if config.owns_publication {
+        for (table, error) in slot::publish(session, config, &tables).await? {
+            if is_first {
+                return Err(error);
+            }
+            let failed = tables.iter().find(|it| it.qualified == table).map(|it| it.oid);
+            tables.retain(|it| ![Some(it.oid), Some(it.root)].contains(&failed));
+            output.problems.push(error.message);
+        }
+    }
+    report(config, output, &refused);
+    // A new table is published only after its first rows may have been written, so it always needs a snapshot.
+    let patterns = if config.takes_snapshots { String::new() } else { config.patterns_digest() };
+    let are_tables_new = output.position.patterns == patterns;
+    output.position.patterns = patterns;
+    let needs_snapshot = |table: &Candidate| {
+        config.takes_snapshots || are_tables_new && (config.owns_publication || table.is_child())
+    };
+    let dues = if is_first {
+        Vec::new()
+    } else {
+        renamed(config, &mut output.position, &tables, needs_snapshot)
+    };
+    let (position, oids) = (&mut output.position, Vec::from_iter(tables.iter().map(|it| it.oid)));
+    position.select(&oids, config.takes_snapshots || are_tables_new);
+    if is_first && config.takes_snapshots && (config.owns_slot || config.setup.resets > 0) {
+        position.pending = oids;
+    }
+    let marks = tables.iter().map(|it| (it.oid, it.mark)).collect();
+    let marks = std::mem::replace(&mut position.marks, marks);
+    for (oid, due) in dues {
+        output.position.due.remove(&oid);
+        output.renew(oid, due);
+    }
+    for table in &tables {
+        let is_rewritten =
+            marks.get(&table.oid).is_some_and(|old| table.mark.is_rewritten_since(*old));
+        let is_known = marks.contains_key(&table.oid);
+        let has_other_parts =
+            note_parts(session, table, is_known, &tables, &mut output.position).await?;
+        if config.setup.has_copies && (is_rewritten || has_other_parts) {
+            output.renew(table.root, Due::Stale);
+        }
+    }
+    output.snapshots.retain(tables.iter().map(|it| &it.name));
+    Ok(tables)
+}
+
+fn report(config: &Config, output: &mut Output, refused: &[Candidate]) {
+    for table in refused {
+        let reasons: Vec<_> = table.findings().map(Finding::to_string).collect();
+        let reason = format!("the flow does not read {}: {}", table.qualified, reasons.join(" "));
+        if config.setup.has_copies {
+            output.problems.push(reason);
+        } else if !output.position.refused.contains(&table.oid) {
+            let id = format!("{:X}-t{}", output.position.lsn.0, table.oid);
+            output.reject(config, id, &table.qualified, reason);
+        }
+    }
+    output.position.refused = refused.iter().map(|it| it.oid).collect();
+}
+
+/// The snapshots of the tables that are new, or have a new name.
+fn renamed(
+    config: &Config,
+    position: &mut Position,
+    tables: &[Candidate],
+    needs_snapshot: impl Fn(&Candidate) -> bool,
+) -> Vec<(u32, Due)> {
+    let names: BTreeMap<u32, u32> = tables.iter().map(|it| (it.oid, it.mark.name())).collect();
+    let mut former: BTreeMap<u32, u32> = position.former.iter().copied().collect();
+    let has_forgotten = former.len() == FORMER_MAX
+        || position.marks.is_empty() && position.tables.keys().any(|it| !names.contains_key(it));
+    for (oid, mark) in position.marks.clone() {
+        if names.get(&oid) != Some(&mark.name()) {
+            former.insert(mark.name(), oid);
+            position.remember(mark.name(), oid);
+        }
+    }
+    let mut dues = Vec::new();
+    for table in tables {
+        let (name, is_known) = (table.mark.name(), position.tables.contains_key(&table.oid));
+        if is_known && position.marks.get(&table.oid).is_none_or(|it| it.name() == name) {
+            continue;
+        }
+        let (is_needed, has_copies) = (needs_snapshot(table), config.setup.has_copies);
+        let due = match former.get(&name) {
+            _ if table.is_child() => is_needed.then_some(Due::New),
+            Some(oid) if *oid != table.oid => Some(Due::Replaced),
+            Some(_) => (is_needed || has_copies).then_some(Due::Stale),
+            None if has_forgotten && has_copies => Some(Due::Stale),
+            None => (is_needed || is_known && has_copies).then_some(Due::New),
+        };
+        dues.extend(due.map(|due| (table.oid, due)));
+        position.former.retain(|it| it.0 != name);
+    }
+    dues
+}
+
+/// Whether a partition or a child was removed, truncated or rewritten, or a partition with rows was attached.
+async fn note_parts(
+    session: &mut Session,
+    table: &Candidate,
+    is_known: bool,
+    tables: &[Candidate],
+    position: &mut Position,
+) -> Result<bool> {
+    let hash = |last: u32| {
+        catalog::hash(&list(table.parts.range(..=last).map(|(oid, file)| format!("{oid}:{file}"))))
+    };
+    let old = match table.parts.last_key_value() {
+        Some((last, _)) => position.parts.insert(table.oid, (*last, hash(*last))),
+        None => position.parts.remove(&table.oid),
+    };
+    if old.is_some_and(|(last, known)| hash(last) != known) {
+        return Ok(true);
+    }
+    // A new child gets a snapshot of its own.
+    let last = old.map_or(0, |it| it.0);
+    let is_new = |oid: &&u32| is_known && **oid > last && !tables.iter().any(|it| it.oid == **oid);
+    let added = list(table.parts.keys().filter(is_new).map(u32::to_string));
+    if added.is_empty() {
+        return Ok(false);
+    }
+    // `ATTACH PARTITION` updates the catalog rows of all columns. `PARTITION OF` writes them with those of the system
+    // columns, and the stream has every row of such a partition.
+    let query = format!(
+        "SELECT FROM pg_attribute s WHERE attrelid = ANY ('{{{added}}}') AND attnum = -1 AND CASE
+           WHEN EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = s.attrelid AND a.attnum > 0
+                          AND NOT a.attisdropped AND a.xmin = s.xmin AND a.cmin = s.cmin) THEN false
+           ELSE pg_relation_size(attrelid) > 0 END"
+    );
+    match session.client.query(&query).await {
+        Err(error) if error.code.is_empty() => Err(error),
+        attached => Ok(!attached.is_ok_and(|it| it.is_empty())),
+    }
+}
