@@ -49,7 +49,8 @@ pub fn read_schema(data: &[u8]) -> Option<Shape> {
     let message: Value = serde_json::from_slice(data).ok()?;
     let (change, text) =
         (message.get("tableChanges")?.get(0)?, |it: &Value| it.as_str().map(str::to_owned));
-    let names = |name: &str| change["table"][name].as_array()?.iter().map(text).collect();
+    let names =
+        |name: &str| change["table"][name].as_array()?.iter().map(text).collect::<Option<Vec<_>>>();
     let column = |it: &Value| {
         Some(ColumnShape {
             name: text(&it["name"])?,
