@@ -101,8 +101,12 @@ fn keeps_values(old: &str, new: &str) -> bool {
     let (before, after) = (base_type(old), base_type(new));
     if before == after && !matches!(&*before, "enum" | "set" | "binary") {
         let (old, new) = (sizes(old), sizes(new));
+        // In MySQL, a time without a precision has no fraction.
         return new.is_empty()
-            || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
+            && (old.is_empty() || !matches!(&*before, "datetime" | "timestamp" | "time"))
+            || !old.is_empty()
+                && !new.is_empty()
+                && old.iter().zip(&new).all(|(old, new)| old <= new);
     }
     let rank = |ladder: &[&str], name: &str| ladder.iter().position(|it| *it == name);
     old == new
@@ -153,6 +157,7 @@ pub(crate) mod tests {
             ("id:int a:text", "id:int b:text", true),
             ("id:int a:text", "a:text id:int", true),
             ("id:int a:text", "id:int a:int", true),
+            ("id:int a:datetime(6)", "id:int a:datetime", true),
             ("id:int a:numeric(9,2)", "id:int a:numeric(9,1)", true),
             ("id:int a:numeric", "id:int a:numeric(9,1)", true),
             ("id:int a:enum('x','y')", "id:int a:enum('y','x')", true),

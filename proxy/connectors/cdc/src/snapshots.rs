@@ -322,7 +322,7 @@ fn pack<S: Serializer>(shapes: &BTreeMap<u32, u32>, out: S) -> Result<S::Ok, S::
 fn unpack<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<u32, u32>, D::Error> {
     let bytes =
         BASE64_STANDARD.decode(String::deserialize(input)?).map_err(serde::de::Error::custom)?;
-    let pairs = bytes.as_chunks().0.iter().map(|it| u64::from_be_bytes(*it));
+    let pairs = bytes.as_chunks::<8>().0.iter().map(|it| u64::from_be_bytes(*it));
     Ok(pairs.map(|it| ((it >> 32) as u32, it as u32)).collect())
 }
 

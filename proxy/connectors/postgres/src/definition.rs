@@ -57,7 +57,7 @@ impl Definition {
     ) -> Result<Option<Self>> {
         let mut records = client.query(&columns_query(name, patterns.is_some())).await?;
         let Some(first) = records.first() else { return Ok(None) };
-        let (oid, is_full, has_children) = (first.parsed(0)?, first.flag(1), first.flag(2));
+        let (oid, is_full, has_children) = (first.parsed::<u32>(0)?, first.flag(1), first.flag(2));
         let mut key: Vec<(u32, String)> =
             records.iter().filter_map(|it| Some((it.parsed(4).ok()?, it.text(3)))).collect();
         key.sort();

@@ -73,7 +73,7 @@ pub(super) async fn candidates(session: &mut Session, config: &Config) -> Result
         let mut parents = vec![root];
         while let Some(parent) = parents.pop() {
             for child in children.get(&parent).into_iter().flatten() {
-                let oid = child.parsed(0)?;
+                let oid: u32 = child.parsed(0)?;
                 if !child.flag(3) {
                     if !is_merged(&config.patterns, &child.text(1), &child.text(2)) {
                         continue;
@@ -96,7 +96,7 @@ pub(super) async fn candidates(session: &mut Session, config: &Config) -> Result
     let query = details(&list(roots.keys().map(u32::to_string)), config, session.version);
     let mut tables = Vec::new();
     for record in session.client.query(&query).await? {
-        let oid = record.parsed(0)?;
+        let oid: u32 = record.parsed(0)?;
         let root = roots.remove(&oid).ok_or_else(Error::malformed)?;
         tables.push(candidate(&record, config, root, parts.remove(&oid).unwrap_or_default())?);
     }

@@ -60,7 +60,10 @@ pub(super) struct Incremental<'a> {
 enum Awaited {
     Definitions(Vec<Table>),
     /// The events that [`cdc::Snapshots`] holds, and their table.
-    Step(Box<Table>),
+    Step {
+        table: Box<Table>,
+        is_last_page: bool,
+    },
     Whole(Box<Whole>),
 }
 
@@ -184,9 +187,9 @@ impl<'a> Incremental<'a> {
             Awaited::Definitions(tables) => {
                 tables.iter().for_each(|table| output.describe(table, clock::now_ms()));
             }
-            Awaited::Step(table) => {
+            Awaited::Step { table, is_last_page } => {
                 output.describe(&table, clock::now_ms());
-                output.release();
+                output.release(is_last_page);
             }
             Awaited::Whole(mut whole) => {
                 whole.scan.begin(output, whole.truncates);
@@ -220,9 +223,10 @@ impl<'a> Incremental<'a> {
             self.settled = slot::mark(session).await?;
             self.arrive(output)?;
         }
-        let is_due = |oid| output.position.due.contains_key(oid);
-        let may_try =
-            |oid| self.settled == Lsn(0) && !self.failures.get(&oid).is_some_and(|it| it.is_recent);
+        let is_due = |oid: &u32| output.position.due.contains_key(oid);
+        let may_try = |oid: u32| {
+            self.settled == Lsn(0) && !self.failures.get(&oid).is_some_and(|it| it.is_recent)
+        };
         let has_room = output.snapshots.progress().status().tables.len() < JOBS_MAX;
         // The snapshot of a table includes its children.
         let due = tables.iter().find(|it| {
@@ -373,6 +377,7 @@ impl<'a> Incremental<'a> {
         if scan.table.shape.key != key {
             return Err(Error::passing("the table's key has changed"));
         }
+        let is_page = matches!(step, Step::Page { .. });
         let (events, last_key) = match step {
             Step::Page { after, truncates } => {
                 let started = clock::instant();
@@ -395,8 +400,9 @@ impl<'a> Incremental<'a> {
         };
         session.client.query("COMMIT").await?;
         slot::flush_to(session, mark).await?;
+        let is_last_page = is_page && last_key.is_none();
         output.snapshots.hold(events, last_key);
-        self.awaited = Some((mark, Awaited::Step(Box::new(scan.table))));
+        self.awaited = Some((mark, Awaited::Step { table: Box::new(scan.table), is_last_page }));
         Ok(())
     }
 

@@ -33,7 +33,9 @@ pub(super) struct Output {
     pub(super) chunk: Chunk,
     bytes: usize,
     /// Whether `chunk` has a page of a snapshot, and the numbers of the last two chunks that had one.
-    has_page: bool,
+    pub(super) has_page: bool,
+    /// Whether that page is the last one of its table.
+    is_last_page: bool,
     pub(super) pages: [u64; 2],
     pub(super) commits: Commits,
     /// The number and the place of each chunk that was sent and is not known to be committed.
@@ -61,6 +63,7 @@ impl Output {
             chunk: Chunk::default(),
             bytes: 0,
             has_page: false,
+            is_last_page: false,
             pages: [0; 2],
             commits,
             unconfirmed,
@@ -87,7 +90,8 @@ impl Output {
     }
 
     /// Adds the events that the snapshots have held.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release(&mut self, is_last_page: bool) {
+        (self.has_page, self.is_last_page) = (is_last_page, is_last_page);
         for event in self.snapshots.release() {
             self.push(event, false);
             self.has_page = true;
@@ -173,7 +177,8 @@ impl Output {
         self.bytes = 0;
         let number = self.outlet.send(chunk).await;
         if std::mem::take(&mut self.has_page) {
-            self.pages = [self.pages[1], number];
+            // The keys of a copy are read after the last page, and must include those of all earlier events.
+            self.pages = [if self.is_last_page { number } else { self.pages[1] }, number];
         }
         self.unconfirmed.push_back((number, self.position.lsn));
         self.committed();

@@ -99,7 +99,7 @@ impl Position {
         };
         let mut position: Self = serde_json::from_str(text).map_err(|it| invalid(&it))?;
         let bytes = BASE64_STANDARD.decode(&position.packed_marks).map_err(|it| invalid(&it))?;
-        let marks = bytes.as_chunks().0.iter().map(|it| Mark(*it));
+        let marks = bytes.as_chunks::<10>().0.iter().map(|it| Mark(*it));
         position.marks = position.tables.keys().copied().zip(marks).collect();
         Ok(position)
     }

@@ -51,7 +51,8 @@ impl ServerState {
             format!("SELECT FROM pg_publication WHERE pubname = {}", literal(&config.publication));
         let has_publication = !session.client.query(&query).await?.is_empty();
         let slot = find(session, config).await?;
-        let (system, timeline, end) = (identity.text(0), identity.parsed(1)?, identity.parsed(2)?);
+        let (system, timeline, end) =
+            (identity.text(0), identity.parsed::<u32>(1)?, identity.parsed(2)?);
         let fork = match position.timeline.filter(|own| *own != timeline) {
             Some(own) if own < timeline => {
                 let history = format!("TIMELINE_HISTORY {timeline}");
@@ -105,7 +106,7 @@ impl ServerState {
 fn fork(history: &str, timeline: u32) -> Lsn {
     let end = history.lines().find_map(|line| {
         let mut words = line.split_whitespace();
-        (words.next()?.parse() == Ok(timeline)).then(|| words.next()?.parse().ok())?
+        (words.next()?.parse::<u32>() == Ok(timeline)).then(|| words.next()?.parse::<Lsn>().ok())?
     });
     end.unwrap_or_default()
 }

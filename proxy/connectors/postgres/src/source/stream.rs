@@ -132,7 +132,11 @@ impl Stream<'_> {
             let is_behind = self.output.commits.latest() < page;
             let (can_read, can_work) = (self.can_read(), self.can_work());
             let is_at_end = self.is_at_end && !self.incremental.is_busy(self.output);
-            let has_news = is_due || self.output.count() > 0 || (is_at_end && !sent_at_end);
+            let has_news = is_due
+                || self.output.has_page
+                || self.output.is_full()
+                || self.output.count() > 0
+                || (is_at_end && !sent_at_end);
             tokio::select! {
                 biased;
                 _ = ticks.tick() => {
@@ -301,7 +305,7 @@ impl Stream<'_> {
         }
         let Some(Some(table)) = self.tables.get_mut(&oid) else { return Ok(false) };
         let is_left_out =
-            |oid| self.output.position.due.get(oid).is_some_and(|it| *it != Due::Stale);
+            |oid: &u32| self.output.position.due.get(oid).is_some_and(|it| *it != Due::Stale);
         if is_deferred || table.is_selected && [oid, table.root].iter().any(is_left_out) {
             return Ok(is_deferred);
         }
