@@ -109,7 +109,7 @@ fn unreadable_rows_are_dead_letters_and_a_given_publication_stays() {
     let fill = |id: u32| {
         format!(
             r"SET client_encoding = SQL_ASCII;
-              INSERT INTO t VALUES ({id}, E'\xff'), ({id} + 1, repeat('x', 17000000)), ({id} + 2, repeat('x', 9000000)),
+              INSERT INTO t VALUES ({id}, E'\xff'), ({id} + 1, repeat('x', 101000000)), ({id} + 2, repeat('x', 9000000)),
                 ({id} + 3, 'fine')"
         )
     };

@@ -81,7 +81,15 @@ pub fn read_schema(data: &[u8]) -> Option<Shape> {
 pub(crate) fn changes_rows(old: &Shape, new: &Shape) -> bool {
     // A renamed column looks like a dropped one and a new one.
     let has_lost_column = old.columns.iter().any(|it| new.column(&it.name).is_none());
+    // Only their order shows that columns have exchanged names. PostgreSQL adds columns only at the end.
+    let places =
+        new.columns.iter().map(|column| old.columns.iter().position(|it| it.name == column.name));
+    let is_in_order = match new.engine.as_str() {
+        "postgresql" => places.map(|it| it.unwrap_or(usize::MAX)).is_sorted(),
+        _ => places.flatten().is_sorted(),
+    };
     old.key != new.key
+        || !is_in_order
         || new.columns.iter().any(|column| match old.column(&column.name) {
             Some(before) => !keeps_values(&before.type_name, &column.type_name),
             None => column.fills_rows || has_lost_column,
@@ -156,6 +164,8 @@ pub(crate) mod tests {
             ("id:int", "id:int a:text=", true),
             ("id:int a:text", "id:int b:text", true),
             ("id:int a:text", "a:text id:int", true),
+            ("id:int a:text b:text", "id:int b:text a:text", true),
+            ("id:int a:text", "id:int b:text a:text", true),
             ("id:int a:text", "id:int a:int", true),
             ("id:int a:datetime(6)", "id:int a:datetime", true),
             ("id:int a:numeric(9,2)", "id:int a:numeric(9,1)", true),

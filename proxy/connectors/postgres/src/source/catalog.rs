@@ -107,10 +107,10 @@ pub(super) async fn candidates(session: &mut Session, config: &Config) -> Result
 /// Divides tables into those that are read and those that are refused. A table that is `known` needs no prerequisites.
 pub(super) fn divide(
     tables: Vec<Candidate>,
-    is_known: impl Fn(u32) -> bool,
+    is_known: impl Fn(&Candidate) -> bool,
 ) -> (Vec<Candidate>, Vec<Candidate>) {
     let is_readable =
-        |it: &Candidate| it.defects.is_empty() && (it.prerequisites.is_empty() || is_known(it.oid));
+        |it: &Candidate| it.defects.is_empty() && (it.prerequisites.is_empty() || is_known(it));
     let (mut readable, refused): (Vec<_>, Vec<_>) = tables.into_iter().partition(is_readable);
     readable.retain(|child| !refused.iter().any(|it| it.oid == child.root));
     (readable, refused)

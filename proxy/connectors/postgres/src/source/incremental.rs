@@ -3,6 +3,7 @@
 //! Each piece of work reads the database as it is now, and notes the end of the log as its mark. Its result takes effect
 //! when the stream arrives at that mark. The stream therefore catches up between any two pieces.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
@@ -225,7 +226,7 @@ impl<'a> Incremental<'a> {
         }
         let is_due = |oid: &u32| output.position.due.contains_key(oid);
         let may_try = |oid: u32| {
-            self.settled == Lsn(0) && !self.failures.get(&oid).is_some_and(|it| it.is_recent)
+            self.settled == Lsn(0) && self.failures.get(&oid).is_none_or(|it| !it.is_recent)
         };
         let has_room = output.snapshots.progress().status().tables.len() < JOBS_MAX;
         // The snapshot of a table includes its children.
@@ -353,11 +354,11 @@ impl<'a> Incremental<'a> {
         if output.position.due.contains_key(&table.root) {
             return Err(Error::passing("another snapshot of the table has yet to begin"));
         }
-        if !self.writers.contains_key(&table.oid) {
+        if let Entry::Vacant(writers) = self.writers.entry(table.oid) {
             // An earlier stream can have passed on a commit that still waits for a standby.
             let query = "SELECT current_setting('synchronous_standby_names') = ''";
             let is_alone = session.client.query_one(query).await?.flag(0);
-            self.writers.insert(table.oid, is_alone.then(Vec::new));
+            writers.insert(is_alone.then(Vec::new));
         }
         visibility::check_writers(
             session,

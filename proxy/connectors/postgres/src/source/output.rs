@@ -173,7 +173,7 @@ impl Output {
     pub(super) async fn send(&mut self) {
         self.position.compact();
         self.position.snapshots.clone_from(self.snapshots.progress());
-        let chunk = Chunk { position: self.position.to_text(), ..std::mem::take(&mut self.chunk) };
+        let chunk = Chunk { position: self.position.encode(), ..std::mem::take(&mut self.chunk) };
         self.bytes = 0;
         let number = self.outlet.send(chunk).await;
         if std::mem::take(&mut self.has_page) {

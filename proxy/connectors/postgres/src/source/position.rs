@@ -104,7 +104,7 @@ impl Position {
         Ok(position)
     }
 
-    pub(super) fn to_text(&mut self) -> String {
+    pub(super) fn encode(&mut self) -> String {
         let bytes: Vec<u8> = self.marks.values().flat_map(|mark| mark.0).collect();
         self.packed_marks = BASE64_STANDARD.encode(bytes);
         let write = |it: &Self| serde_json::to_string(it).expect("only text and numbers");
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn the_stored_form_does_not_change() {
         let mut position = Position::parse(STORED).unwrap();
-        assert_eq!(position.to_text(), STORED);
+        assert_eq!(position.encode(), STORED);
         assert_eq!(
             (position.lsn.to_string(), "1/16B9748".parse()),
             ("1/16B9748".into(), Ok(position.lsn))
@@ -200,7 +200,7 @@ mod tests {
     fn the_stored_form_with_snapshots_beside_the_stream_does_not_change() {
         let stored = r#"{"system":"1","lsn":16,"row":0,"tables":{"7":0},"timeline":2,"snapshots":{"finished":3},"due":{"7":"replaced"},"parts":{"7":[9,5]},"former":[[4,6]],"marks":"AAAAAQIDBAUGBw=="}"#;
         let mut position = Position::parse(stored).unwrap();
-        assert_eq!((position.marks[&7].name(), position.to_text().as_str()), (1, stored));
+        assert_eq!((position.marks[&7].name(), position.encode().as_str()), (1, stored));
     }
 
     #[test]

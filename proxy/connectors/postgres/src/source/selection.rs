@@ -26,8 +26,10 @@ pub(super) async fn select(
     tables: Vec<Candidate>,
     is_first: bool,
 ) -> Result<Vec<Candidate>> {
-    let (mut tables, refused) =
-        catalog::divide(tables, |oid| output.position.tables.contains_key(&oid));
+    let (mut tables, refused) = catalog::divide(tables, |table| {
+        output.position.tables.contains_key(&table.oid)
+            && (table.is_published || config.owns_publication)
+    });
     output.problems.clear();
     if config.owns_publication {
         for (table, error) in slot::publish(session, config, &tables).await? {

@@ -300,8 +300,7 @@ impl Stream<'_> {
             return Ok(false);
         }
         if !self.tables.contains_key(&oid) {
-            let table = Box::pin(self.resolve(oid)).await?;
-            self.tables.insert(oid, table);
+            Box::pin(self.resolve(oid)).await?;
         }
         let Some(Some(table)) = self.tables.get_mut(&oid) else { return Ok(false) };
         let is_left_out =
@@ -320,7 +319,7 @@ impl Stream<'_> {
     }
 
     /// Decides whether the changes of a table are read, by the name that it had when they were made.
-    async fn resolve(&mut self, oid: u32) -> Result<Option<Table>> {
+    async fn resolve(&mut self, oid: u32) -> Result<()> {
         let relation = self.relations.get(&oid).ok_or_else(Error::malformed)?.clone();
         let name = TableName(relation.schema.clone(), relation.name.clone());
         let matches = self.config.patterns.matches(&name.0, &name.1);
@@ -338,14 +337,17 @@ impl Stream<'_> {
                 self.output.renew(oid, Due::Stale);
             }
             if !matches || self.output.position.refused.contains(&oid) {
-                return Ok(None);
+                self.tables.insert(oid, None);
+                return Ok(());
             }
             match self.selected.iter().find(|it| it.name == name) {
                 Some(successor) => self.output.renew(successor.oid, Due::Replaced),
                 None => self.output.position.remember(catalog::name_hash(&name, &name), oid),
             }
         }
-        Table::of(&mut self.session, self.config, &relation, own).await.map(Some)
+        let table = Table::of(&mut self.session, self.config, &relation, own).await?;
+        self.tables.insert(oid, Some(table));
+        Ok(())
     }
 
     /// A partition that was created and removed between two searches of the catalog leaves its rows in the copies.
