@@ -6,15 +6,16 @@
 //! held event of its row, so it must have all columns. The events that [`Snapshots::release`] returns are then the rows
 //! as they are at that place of the stream. The source needs no write access for this.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use connector::{
     Copies, Reading, Removal, Shape, SnapshotRequest, SnapshotStatus, SourceError, TableName,
 };
 use events::event::Event;
 use events::event::message::PARTITION_KEY;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::schema::{self, SchemaChange};
 
@@ -31,7 +32,11 @@ pub struct Progress {
     #[serde(skip_serializing_if = "VecDeque::is_empty")]
     jobs: VecDeque<Job>,
     /// By a hash of its name, a hash of the last definition of each table.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(
+        skip_serializing_if = "BTreeMap::is_empty",
+        serialize_with = "pack",
+        deserialize_with = "unpack"
+    )]
     shapes: BTreeMap<u32, u32>,
 }
 
@@ -136,6 +141,13 @@ impl Snapshots {
         self.shapes.remove(table);
     }
 
+    /// Forgets the definitions of all tables but these.
+    pub fn retain<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableName>) {
+        let names: HashSet<u32> = tables.into_iter().map(|it| hash([&it.0, &it.1])).collect();
+        self.progress.shapes.retain(|name, _| names.contains(name));
+        self.shapes.retain(|it, _| names.contains(&hash([&it.0, &it.1])));
+    }
+
     /// Whether a copy may still lack rows of a table. An update of such a table must have all columns.
     pub fn is_pending(&self, table: &TableName) -> bool {
         let requested = self.requests.iter().filter(|it| it.number > self.progress.finished);
@@ -159,8 +171,14 @@ impl Snapshots {
                     // The held rows can have the old columns.
                     self.held = None;
                 }
-                if self.has_copies && old.is_none_or(|old| schema::changes_rows(&old, shape)) {
-                    self.add(table, true);
+                if old.is_none_or(|old| schema::changes_rows(&old, shape)) {
+                    // The last key that was read can have other columns, or another place in the order.
+                    for job in self.progress.jobs.iter_mut().filter(|job| job.table == *table) {
+                        *job = Job::new(table.clone(), job.request, job.sweeps);
+                    }
+                    if self.has_copies {
+                        self.add(table, true);
+                    }
                 }
                 Some(SchemaChange::Alter)
             }
@@ -294,6 +312,20 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
+/// Eight bytes for each table, in Base64, because a position has a size limit.
+fn pack<S: Serializer>(shapes: &BTreeMap<u32, u32>, out: S) -> Result<S::Ok, S::Error> {
+    let numbers = shapes.iter().flat_map(|(name, digest)| [name, digest]);
+    let bytes: Vec<u8> = numbers.flat_map(|it| it.to_be_bytes()).collect();
+    out.serialize_str(&BASE64_STANDARD.encode(bytes))
+}
+
+fn unpack<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<u32, u32>, D::Error> {
+    let bytes =
+        BASE64_STANDARD.decode(String::deserialize(input)?).map_err(serde::de::Error::custom)?;
+    let pairs = bytes.as_chunks::<8>().0.iter().map(|it| u64::from_be_bytes(*it));
+    Ok(pairs.map(|it| ((it >> 32) as u32, it as u32)).collect())
+}
+
 fn digest(shape: &Shape) -> u32 {
     hash(shape.columns.iter().flat_map(|it| [&it.name, &it.type_name]).chain(&shape.key))
 }
@@ -303,3 +335,6 @@ fn hash<'a>(parts: impl IntoIterator<Item = &'a String>) -> u32 {
     let bytes = parts.into_iter().flat_map(|part| part.bytes().chain([0]));
     bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
+
+#[cfg(test)]
+mod tests;
