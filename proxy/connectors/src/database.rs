@@ -81,6 +81,9 @@ pub struct SnapshotStatus {
 
 /// The tables of a flow's SQL targets in the mode `cdc`.
 pub trait Copies: Send + Sync {
+    /// Waits briefly until the targets have written most of the rows that they were given. An error means that they have not.
+    fn await_room(&self) -> Asked<'_, ()>;
+
     /// The names of the targets that have a copy of this table and of no other table, and identify its rows by `key`.
     fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>>;
 

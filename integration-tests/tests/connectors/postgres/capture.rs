@@ -8,7 +8,8 @@ use crate::support::{Cluster, is_whole};
 
 pub(super) const TABLE_PATH: &str = "$.data.source.table";
 /// A value that is stored outside its row.
-pub(super) const LARGE: &str = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
+pub(super) const LARGE: &str =
+    "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 400) n)";
 const ITEMS: &str = r#"CREATE TABLE items (region text COLLATE "und-x-icu", id int, body text NOT NULL, amount numeric,
       PRIMARY KEY (region, id)) PARTITION BY HASH (id);
     CREATE TABLE items_0 PARTITION OF items FOR VALUES WITH (MODULUS 2, REMAINDER 0);

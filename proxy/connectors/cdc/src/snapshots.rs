@@ -213,6 +213,7 @@ impl Snapshots {
             self.advanced = None;
             return Ok(Some(Step::Keys { keys: request.keys.clone(), writes_rows: true }));
         }
+        self.copies.await_room().await?;
         let Some(target) = job.target.clone() else {
             let after = job.after.clone();
             let truncates =

@@ -1,15 +1,22 @@
 //! The tables in which the SQL targets of a flow keep copies of the tables of its source.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use connector::{Asked, Copies, Database, Selection, Sink, SourceError, TableName, Tables};
 use events::event::Event;
-use events::rule::{Parameter, Target};
-use serde_json::Value;
+use remoting::clock;
 use tokio::sync::Mutex;
 
+use crate::backlog::Backlog;
 use crate::outside::{self, INSPECTION_TIMEOUT};
 use crate::shared::Instance;
+
+/// A snapshot reads on while at most this many events wait for a copy, because every change must wait behind them.
+const BACKLOG_EVENTS_MAX: i64 = 4096;
+/// The source's changes wait meanwhile, so it gives up after this time and asks again later.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// The copy of one table at one target.
 #[derive(Debug)]
@@ -27,13 +34,45 @@ pub(crate) struct TargetCopies {
     instance: Arc<Instance>,
     /// The table that was asked for last, and its copies, each with the names that the key's columns have there.
     opened: Mutex<Option<(TableName, Vec<Keyed>)>>,
+    /// The backlog of all copies, and that which must be delivered before the first keys of a copy are read.
+    backlog: Mutex<Option<Backlog>>,
+    earlier: Mutex<Option<Backlog>>,
 }
 
 type Keyed = (Copy, Vec<String>);
 
 impl TargetCopies {
     pub(crate) fn new(instance: Arc<Instance>) -> Self {
-        Self { instance, opened: Mutex::default() }
+        Self {
+            instance,
+            opened: Mutex::default(),
+            backlog: Mutex::default(),
+            earlier: Mutex::default(),
+        }
+    }
+
+    /// Waits for room behind the events of the copies, or with `is_whole` until those that wait now are delivered.
+    async fn await_backlog(&self, is_whole: bool) -> worker::Result<()> {
+        let (mut slot, started) =
+            (if is_whole { &self.earlier } else { &self.backlog }.lock().await, clock::instant());
+        let mut backlog = match slot.take() {
+            Some(backlog) => backlog,
+            None => Backlog::of(&self.instance, None).await,
+        };
+        let room = BACKLOG_EVENTS_MAX * self.instance.flow.plan.targets().len() as i64;
+        while !if is_whole {
+            backlog.has_passed_first_ends().await?
+        } else {
+            backlog.length().await? <= room
+        } {
+            if started.elapsed() > BACKLOG_TIMEOUT {
+                *slot = Some(backlog);
+                return Err("a target has yet to write earlier events".into());
+            }
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+        *slot = Some(backlog).filter(|_| !is_whole);
+        Ok(())
     }
 
     async fn open(&self, table: &TableName, key: &[String]) -> worker::Result<Vec<Keyed>> {
@@ -50,6 +89,10 @@ impl TargetCopies {
 }
 
 impl Copies for TargetCopies {
+    fn await_room(&self) -> Asked<'_, ()> {
+        Box::pin(async { self.await_backlog(false).await.map_err(SourceError::new) })
+    }
+
     fn targets<'a>(&'a self, table: &'a TableName, key: &'a [String]) -> Asked<'a, Vec<String>> {
         Box::pin(async move {
             let mut opened = self.opened.lock().await;
@@ -75,6 +118,10 @@ impl Copies for TargetCopies {
         count: usize,
     ) -> Asked<'a, Vec<String>> {
         Box::pin(async move {
+            if after.is_none() {
+                // An event that still waits can add a row that the source no longer has.
+                self.await_backlog(true).await.map_err(SourceError::new)?;
+            }
             let mut slot = self.opened.lock().await;
             // The sessions are kept only if they have answered, and have more to tell.
             let Some((name, mut copies)) = slot.take().filter(|(name, _)| name == table) else {
@@ -146,13 +193,6 @@ pub(crate) async fn at_target(
     let mut sharing = names.iter().zip(&tables).filter(|(_, it)| it.as_ref() == Some(&copy));
     let shared_with = sharing.find(|(name, _)| **name != table).map(|(name, _)| (*name).clone());
     Ok(Some(Copy { target, table: copy, shared_with, session }))
-}
-
-pub(crate) fn setting<'t>(target: &'t Target, name: &str) -> Option<&'t Value> {
-    match target.config.get(name)? {
-        Parameter::Constant(value) => Some(value),
-        Parameter::Made(_) => None,
-    }
 }
 
 /// The column to which a target writes a field. If no name is equal, the case of ASCII letters is ignored.

@@ -4,6 +4,7 @@
 //! conditional group append. [`Runner`] is the entry point.
 
 mod ahead;
+mod backlog;
 mod batch;
 mod brokers;
 mod census;

@@ -6,16 +6,16 @@
 mod pair;
 mod values;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use flow::api::{FlowVerification, FlowVerifyRequest, State, TaskStatus};
+use flow::api::{FlowVerification, FlowVerifyRequest};
 use remoting::clock;
 use serde::{Deserialize, Serialize};
 use worker::Error;
 
 use self::pair::{Pair, Side};
+use crate::backlog::Backlog;
 use crate::shared::Instance;
 use crate::{copies, snapshots, source_log, status};
 
@@ -181,38 +181,29 @@ async fn await_delivery(
     request: &FlowVerifyRequest,
 ) -> worker::Result<Option<String>> {
     let database = copies::database(instance)?;
-    let (mark, prefix) =
-        (database.mark().await.map_err(|it| it.0)?, format!("target/{}/", request.target));
-    let mut ends = HashMap::new();
+    let mark = database.mark().await.map_err(|it| it.0)?;
+    let (mut backlog, prefix) =
+        (Backlog::of(instance, Some(&request.target)).await, format!("target/{}/", request.target));
     loop {
-        let has_passed =
-            source_log::position(instance).await?.is_some_and(|it| database.has_passed(&it, &mark));
-        let status = Box::pin(status::status(instance)).await;
-        if status.snapshots.iter().any(|it| it.table == request.table) {
+        let position = source_log::position(instance).await?.unwrap_or_default();
+        if snapshots::pending(instance, &position).iter().any(|it| it.table == request.table) {
             return Ok(Some("a snapshot of the table is in progress".to_owned()));
         }
-        let mut tasks = status.tasks;
-        tasks.retain(|task| task.name.starts_with(&prefix));
-        if has_passed && has_delivered(&tasks, &mut ends) {
+        if !position.is_empty()
+            && database.has_passed(&position, &mark)
+            && backlog.has_passed_first_ends().await?
+        {
             return Ok(None);
         }
-        match (status.state, tasks.into_iter().find_map(|task| task.waiting)) {
-            (State::Paused, _) => return Ok(Some("the flow is paused".to_owned())),
-            (_, Some(reason)) => return Ok(Some(format!("the flow waits: {reason}"))),
-            _ => {}
+        if instance.flow.paused {
+            return Ok(Some("the flow is paused".to_owned()));
+        }
+        let mut tasks = Box::pin(status::status(instance)).await.tasks.into_iter();
+        if let Some(reason) =
+            tasks.find_map(|task| task.waiting.filter(|_| task.name.starts_with(&prefix)))
+        {
+            return Ok(Some(format!("the flow waits: {reason}")));
         }
         tokio::time::sleep(POLL_PERIOD).await;
     }
-}
-
-/// Whether the tasks of a target have finished the events that their outboxes had at the first call.
-fn has_delivered(tasks: &[TaskStatus], ends: &mut HashMap<String, i64>) -> bool {
-    let mut is_done = true;
-    for task in tasks {
-        let Some(queue) = task.positions.first() else { return false };
-        let end = *ends.entry(task.name.clone()).or_insert(queue.end);
-        // An outbox also has the events of other targets, so a task without a lag has finished its own.
-        is_done &= queue.offset >= end || task.lag_seconds == 0.0 && task.waiting.is_none();
-    }
-    is_done
 }

@@ -10,6 +10,10 @@ use crate::schema::tests::shape;
 struct TwoCopies;
 
 impl Copies for TwoCopies {
+    fn await_room(&self) -> Asked<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn targets<'a>(&'a self, _: &'a TableName, _: &'a [String]) -> Asked<'a, Vec<String>> {
         Box::pin(async { Ok(vec!["b".into(), "a".into()]) })
     }
