@@ -52,6 +52,12 @@ impl TableName {
     }
 }
 
+impl From<&connector::TableName> for TableName {
+    fn from(name: &connector::TableName) -> Self {
+        Self { database: name.0.clone(), table: name.1.clone() }
+    }
+}
+
 impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.database, self.table)
@@ -117,6 +123,32 @@ impl Kind {
             Err(_) => Ipv4Addr::from(<[u8; 4]>::try_from(value).ok()?).to_string(),
         })
     }
+}
+
+/// Writes an invalid value as bytes, and then returns the reason for a dead letter.
+pub(crate) fn fill<V: AsRef<[u8]>>(
+    row: &mut Row,
+    columns: &[Column],
+    values: &[Option<V>],
+) -> Option<String> {
+    let mut fault = None;
+    row.clear();
+    for (column, value) in columns.iter().zip(values) {
+        let Some(value) = value else {
+            row.null();
+            continue;
+        };
+        if column.kind.write(value.as_ref(), row).is_none() {
+            row.bytes(value.as_ref());
+            let form = if row.envelope() == Envelope::Canal { "ISO 8859-1" } else { "Base64" };
+            fault = Some(format!(
+                "the value of the column `{}` is not valid for its type or character set; this event has its \
+                 bytes in {form}",
+                column.name
+            ));
+        }
+    }
+    fault
 }
 
 pub(crate) fn unsupported(what: &str) -> String {

@@ -6,8 +6,10 @@ mod column;
 pub mod fuzz;
 mod hex;
 mod schema;
+mod select;
 mod session;
 mod source;
+mod tables;
 mod target;
 
 pub use source::SOURCE;

@@ -1,5 +1,8 @@
 //! Reads the definition of a table from `information_schema`.
 
+use cdc::TablePatterns;
+use connector::{ColumnKind, ColumnShape, Shape};
+
 use crate::charset::Charset;
 use crate::column::{Column, Kind, TableName, unsupported};
 use crate::session::{Failure, Session};
@@ -35,6 +38,16 @@ pub(crate) struct Definition {
     pub is_generated: bool,
     /// Whether an insert must give a value.
     pub is_required: bool,
+    pub is_nullable: bool,
+    /// Whether the existing rows get a value other than null when the column is added.
+    pub fills_rows: bool,
+}
+
+/// The columns of a table, and the names of those of its key in the order of their index.
+#[derive(Debug, Clone)]
+pub(crate) struct Table {
+    pub columns: Vec<Definition>,
+    pub key: Vec<String>,
 }
 
 /// The columns in their order. A table that does not exist, or that the account cannot see, has none.
@@ -45,13 +58,14 @@ pub(crate) async fn columns(
     let sql = format!(
         "SELECT COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, CHARACTER_SET_NAME, COLLATION_NAME, NUMERIC_PRECISION, \
          COALESCE(NUMERIC_SCALE, DATETIME_PRECISION), COLUMN_KEY, EXTRA, \
-         IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL \
+         IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL, IS_NULLABLE, \
+         COLUMN_DEFAULT <> 'NULL' OR COLUMN_DEFAULT IS NOT NULL AND VERSION() NOT LIKE '%MariaDB%' \
          FROM information_schema.COLUMNS {OF_TABLE} ORDER BY ORDINAL_POSITION"
     );
     let rows = session.select(&sql, &[&name.database, &name.table]).await?;
-    let definition = |row: [String; 10]| {
-        let [name, data_type, column_type, charset, collation, precision, scale, key, extra, lacks] =
-            row;
+    let definition = |row: [String; 12]| {
+        let [name, data_type, column_type, charset, collation, precision, scale, rest @ ..] = row;
+        let [key, extra, lacks, nullable, has_default] = rest;
         let is_generated =
             extra.contains("VIRTUAL GENERATED") || extra.contains("STORED GENERATED");
         Definition {
@@ -65,6 +79,8 @@ pub(crate) async fn columns(
             is_key: key == "PRI",
             is_generated,
             is_required: lacks == "1" && !is_generated && !extra.contains("auto_increment"),
+            is_nullable: nullable == "YES",
+            fills_rows: nullable != "YES" || has_default == "1" || is_generated,
         }
     };
     Ok(rows.into_iter().map(definition).collect())
@@ -91,7 +107,109 @@ pub(crate) async fn is_versioned(session: &mut Session, name: &TableName) -> Res
     Ok(rows.iter().any(|[kind]| kind == "SYSTEM VERSIONED"))
 }
 
+impl Table {
+    /// Returns `None` if the table does not exist, or if the account cannot see it.
+    pub(crate) async fn read(
+        session: &mut Session,
+        name: &TableName,
+    ) -> Result<Option<Self>, Failure> {
+        let columns = columns(session, name).await?;
+        let marked: Vec<&String> =
+            columns.iter().filter(|it| it.is_key).map(|it| &it.name).collect();
+        let is_key = |index: &Vec<String>| {
+            index.len() == marked.len() && index.iter().all(|it| marked.contains(&it))
+        };
+        let key = unique_indexes(session, name).await?.into_iter().find(is_key).unwrap_or_default();
+        Ok((!columns.is_empty()).then_some(Self { columns, key }))
+    }
+
+    /// Removes the columns that `excludeColumns` names.
+    pub(crate) fn exclude(
+        &mut self,
+        name: &TableName,
+        patterns: &TablePatterns,
+    ) -> Result<(), String> {
+        let is_excluded =
+            |column: &str| patterns.excludes_column(&name.database, &name.table, column);
+        self.columns.retain(|it| !is_excluded(&it.name));
+        self.key.iter().find(|it| is_excluded(it)).map_or(Ok(()), |it| Err(excluded_key(it)))
+    }
+
+    pub(crate) fn shape(&self, is_mariadb: bool) -> Shape {
+        Shape {
+            engine: if is_mariadb { "mariadb" } else { "mysql" }.to_owned(),
+            key: self.key.clone(),
+            identity: self.columns.iter().map(|it| it.name.clone()).collect(),
+            columns: self.columns.iter().map(Definition::shape).collect(),
+        }
+    }
+}
+
+pub(crate) fn excluded_key(column: &str) -> String {
+    format!(
+        "`excludeColumns` names the column `{column}`, which is part of the key; remove it from that list"
+    )
+}
+
 impl Definition {
+    fn shape(&self) -> ColumnShape {
+        let kind = match self.kind() {
+            Ok(Kind::Integer | Kind::Decimal) => ColumnKind::Number,
+            Ok(Kind::Float) => ColumnKind::Float32,
+            Ok(Kind::Double) => ColumnKind::Float64,
+            Ok(Kind::Flag) => ColumnKind::Boolean,
+            Ok(Kind::Bits) => ColumnKind::Bits,
+            Ok(Kind::Date | Kind::Time | Kind::DateTime | Kind::Timestamp) => ColumnKind::Time,
+            Ok(Kind::Binary) => ColumnKind::Bytes,
+            Ok(Kind::Json | Kind::Geometry) => ColumnKind::Json,
+            _ if self.data_type == "char" => ColumnKind::PaddedText,
+            _ => ColumnKind::Text,
+        };
+        let is_loose = |it: &String| !it.is_empty() && !it.ends_with("_bin") && it != "binary";
+        ColumnShape {
+            name: self.name.clone(),
+            type_name: self.column_type.clone(),
+            kind,
+            is_nullable: self.is_nullable,
+            fills_rows: self.fills_rows,
+            loose_collation: Some(self.collation.clone()).filter(is_loose),
+        }
+    }
+
+    /// The labels of an `ENUM` or a `SET`. The server doubles a quote in them, and escapes four other characters.
+    pub(crate) fn labels(&self) -> Vec<String> {
+        let (mut labels, mut letters) = (Vec::new(), self.column_type.chars().peekable());
+        while letters.any(|it| it == '\'') {
+            let mut label = String::new();
+            while let Some(letter) = letters.next() {
+                label.push(match letter {
+                    '\'' if letters.next_if_eq(&'\'').is_none() => break,
+                    '\\' => match letters.next() {
+                        Some('0') => '\0',
+                        Some('n') => '\n',
+                        Some('r') => '\r',
+                        other => other.unwrap_or(letter),
+                    },
+                    _ => letter,
+                });
+            }
+            labels.push(label);
+        }
+        labels
+    }
+
+    /// The number by which the server sorts a value of an `ENUM` or a `SET`.
+    pub(crate) fn label_number(&self, text: &str) -> Option<u64> {
+        let labels = self.labels();
+        let place = |text: &str| labels.iter().position(|it| it == text).map(|at| at as u32);
+        match self.data_type.as_str() {
+            "enum" => place(text).map(|at| u64::from(at) + 1).or(text.is_empty().then_some(0)),
+            _ => text
+                .split_terminator(',')
+                .try_fold(0, |bits, it| Some(bits | 1_u64.checked_shl(place(it)?)?)),
+        }
+    }
+
     pub(crate) fn is_geometry(&self) -> bool {
         GEOMETRIES.contains(&self.data_type.as_str())
     }

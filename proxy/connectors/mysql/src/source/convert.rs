@@ -1,11 +1,11 @@
 //! Turns the rows of one table into change events.
 
-use cdc::{Envelope, Header, Op, Row, Writer};
+use cdc::{Header, Op, Row, Writer};
 use connector::percent_encode;
 use events::event::Event;
 
 use super::capture::Capture;
-use crate::column::{Column, TableName};
+use crate::column::{Column, TableName, fill};
 
 /// An event, and the reason why it is a dead letter, if it is one.
 pub(super) type Record = (Event, Option<String>);
@@ -75,26 +75,4 @@ impl Converter {
         }
         vec![(self.writer.event(header, before, after), new_fault.or(old_fault))]
     }
-}
-
-/// Writes an invalid value as bytes, and then returns the reason for a dead letter.
-fn fill<V: AsRef<[u8]>>(row: &mut Row, columns: &[Column], values: &[Option<V>]) -> Option<String> {
-    let mut fault = None;
-    row.clear();
-    for (column, value) in columns.iter().zip(values) {
-        let Some(value) = value else {
-            row.null();
-            continue;
-        };
-        if column.kind.write(value.as_ref(), row).is_none() {
-            row.bytes(value.as_ref());
-            let form = if row.envelope() == Envelope::Canal { "ISO 8859-1" } else { "Base64" };
-            fault = Some(format!(
-                "the value of the column `{}` is not valid for its type or character set; this event has its \
-                 bytes in {form}",
-                column.name
-            ));
-        }
-    }
-    fault
 }

@@ -4,7 +4,7 @@ mod check;
 mod positions;
 mod sink;
 mod table;
-mod value;
+pub(crate) mod value;
 mod write;
 
 use cdc::{KEY, MODE, UNKNOWN_FIELDS};

@@ -9,7 +9,7 @@ use crate::schema::Definition;
 const DOUBLE_DIGITS_MAX: usize = 17;
 
 /// The error says what the column needs. The server checks everything that it would not alter silently.
-pub(super) fn bind(column: &Definition, field: &Field<'_>) -> Result<Value, String> {
+pub(crate) fn bind(column: &Definition, field: &Field<'_>) -> Result<Value, String> {
     let Some(text) = field.value.text() else { return Ok(Value::NULL) };
     let needs = |what: &str| {
         format!(
