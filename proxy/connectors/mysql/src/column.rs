@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use base64::Engine;
 use cdc::{Envelope, Row, sql_type};
+use connector::ColumnKind;
 use serde::{Deserialize, Serialize};
 
 use crate::charset::Charset;
@@ -47,6 +48,11 @@ pub(crate) enum Kind {
 }
 
 impl TableName {
+    /// Whether this is the other table, or its database.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self.database == other.database && (self.table.is_empty() || self.table == other.table)
+    }
+
     pub(crate) fn quoted(&self) -> String {
         format!("{}.{}", quote(&self.database), quote(&self.table))
     }
@@ -58,6 +64,12 @@ impl From<&connector::TableName> for TableName {
     }
 }
 
+impl From<&TableName> for connector::TableName {
+    fn from(name: &TableName) -> Self {
+        Self(name.database.clone(), name.table.clone())
+    }
+}
+
 impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.database, self.table)
@@ -65,6 +77,21 @@ impl fmt::Display for TableName {
 }
 
 impl Column {
+    pub(crate) fn comparison(&self) -> ColumnKind {
+        match self.kind {
+            Kind::Integer | Kind::Decimal => ColumnKind::Number,
+            Kind::Float => ColumnKind::Float32,
+            Kind::Double => ColumnKind::Float64,
+            Kind::Flag => ColumnKind::Boolean,
+            Kind::Bits => ColumnKind::Bits,
+            Kind::Date | Kind::Time | Kind::DateTime | Kind::Timestamp => ColumnKind::Time,
+            Kind::Binary => ColumnKind::Bytes,
+            Kind::Json | Kind::Geometry => ColumnKind::Json,
+            Kind::Text(_) if self.type_name == "char" => ColumnKind::PaddedText,
+            Kind::Text(_) | Kind::Uuid | Kind::Inet => ColumnKind::Text,
+        }
+    }
+
     pub(crate) fn sql_type(&self) -> i32 {
         match (self.kind, self.type_name.as_str()) {
             (Kind::Integer, "tinyint") => sql_type::TINYINT,

@@ -6,7 +6,7 @@ use crate::binlog::cursor::Cursor;
 use crate::binlog::gtid::GtidSet;
 use crate::binlog::rows::{RowEvent, image};
 use crate::binlog::statement::Statement;
-use crate::binlog::table_map::{Dialect, TableMap, head};
+use crate::binlog::table_map::{Dialect, Hints, TableMap, head};
 
 /// One collation for each way in which text is decoded.
 const COLLATIONS: [(usize, &str); 7] = [
@@ -28,7 +28,8 @@ pub fn rows(
     check: fn(&str),
 ) -> Option<()> {
     let charsets = COLLATIONS.into_iter().map(|(id, name)| (id, name.to_owned())).collect();
-    let map = TableMap::parse(head(map).ok()?.2, &Dialect { is_mariadb, charsets }).ok()?;
+    let map =
+        TableMap::parse(head(map).ok()?.2, &Dialect { is_mariadb, charsets }, &Hints::NONE).ok()?;
     let images = RowEvent::of(event_type)?.images(event, &map).ok()?;
     let (mut input, mut row) = (Cursor(&images), Row::new(Envelope::Debezium));
     while !input.is_empty() {
@@ -49,7 +50,7 @@ pub fn json(document: &[u8]) -> Option<String> {
 
 /// Classifies the statement of a query event.
 pub fn statement(event: &[u8], is_compressed: bool) -> bool {
-    Statement::of_event(event, 0, is_compressed).is_ok()
+    Statement::of_event(event, 0, is_compressed, &Dialect::default()).is_ok()
 }
 
 /// The normal form of a set of GTIDs.

@@ -1,12 +1,14 @@
 //! Reads the definition of a table from `information_schema`.
 
 use cdc::TablePatterns;
-use connector::{ColumnKind, ColumnShape, Shape};
+use connector::{ColumnShape, Shape};
 
 use crate::charset::Charset;
 use crate::column::{Column, Kind, TableName, unsupported};
 use crate::session::{Failure, Session};
 
+/// The kind of a table that keeps the history of its rows, which MariaDB logs as if it were current rows.
+pub(crate) const VERSIONED: &str = "SYSTEM VERSIONED";
 const OF_TABLE: &str = "WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
 const GEOMETRIES: &[&str] = &[
     "geometry",
@@ -48,6 +50,10 @@ pub(crate) struct Definition {
 pub(crate) struct Table {
     pub columns: Vec<Definition>,
     pub key: Vec<String>,
+    /// Such as `BASE TABLE` or `VIEW`.
+    pub kind: String,
+    /// The server can keep this many hidden columns for indexes. They follow the other columns in the binlog.
+    pub hidden: usize,
 }
 
 /// The columns in their order. A table that does not exist, or that the account cannot see, has none.
@@ -100,13 +106,6 @@ pub(crate) async fn unique_indexes(
     Ok(indexes.map(|index| index.iter().map(|[_, column]| column.clone()).collect()).collect())
 }
 
-/// Whether the table keeps the history of its rows, which MariaDB logs as if it were current rows.
-pub(crate) async fn is_versioned(session: &mut Session, name: &TableName) -> Result<bool, Failure> {
-    let sql = format!("SELECT TABLE_TYPE FROM information_schema.TABLES {OF_TABLE}");
-    let rows = session.select::<1>(&sql, &[&name.database, &name.table]).await?;
-    Ok(rows.iter().any(|[kind]| kind == "SYSTEM VERSIONED"))
-}
-
 impl Table {
     /// Returns `None` if the table does not exist, or if the account cannot see it.
     pub(crate) async fn read(
@@ -120,29 +119,48 @@ impl Table {
             index.len() == marked.len() && index.iter().all(|it| marked.contains(&it))
         };
         let key = unique_indexes(session, name).await?.into_iter().find(is_key).unwrap_or_default();
-        Ok((!columns.is_empty()).then_some(Self { columns, key }))
+        let sql = format!(
+            "SELECT TABLE_TYPE, (SELECT SUM(COLUMN_NAME IS NULL OR INDEX_TYPE = 'HASH' AND SEQ_IN_INDEX = 1) \
+             FROM information_schema.STATISTICS {OF_TABLE}) FROM information_schema.TABLES {OF_TABLE}"
+        );
+        let (database, table) = (name.database.as_str(), name.table.as_str());
+        let found = session.select(&sql, &[database, table, database, table]).await?.pop();
+        let found = found.filter(|_| !columns.is_empty());
+        Ok(found.map(|[kind, hidden]| Self {
+            columns,
+            key,
+            kind,
+            hidden: hidden.parse().unwrap_or(0),
+        }))
+    }
+
+    pub(crate) fn column(&self, name: &str) -> Option<&Definition> {
+        self.columns.iter().find(|it| it.name == name)
     }
 
     /// Removes the columns that `excludeColumns` names.
-    pub(crate) fn exclude(
-        &mut self,
+    pub(crate) fn without_excluded(
+        mut self,
         name: &TableName,
         patterns: &TablePatterns,
-    ) -> Result<(), String> {
+    ) -> Result<Self, String> {
         let is_excluded =
             |column: &str| patterns.excludes_column(&name.database, &name.table, column);
+        if let Some(column) = self.key.iter().find(|it| is_excluded(it)) {
+            return Err(excluded_key(column));
+        }
         self.columns.retain(|it| !is_excluded(&it.name));
-        self.key.iter().find(|it| is_excluded(it)).map_or(Ok(()), |it| Err(excluded_key(it)))
+        Ok(self)
     }
 
     pub(crate) fn shape(&self, is_mariadb: bool) -> Shape {
-        Shape {
-            engine: if is_mariadb { "mariadb" } else { "mysql" }.to_owned(),
-            key: self.key.clone(),
-            identity: self.columns.iter().map(|it| it.name.clone()).collect(),
-            columns: self.columns.iter().map(Definition::shape).collect(),
-        }
+        shape(is_mariadb, self.key.clone(), self.columns.iter().map(Definition::shape).collect())
     }
+}
+
+pub(crate) fn shape(is_mariadb: bool, key: Vec<String>, columns: Vec<ColumnShape>) -> Shape {
+    let engine = if is_mariadb { "mariadb" } else { "mysql" }.to_owned();
+    Shape { engine, key, identity: columns.iter().map(|it| it.name.clone()).collect(), columns }
 }
 
 pub(crate) fn excluded_key(column: &str) -> String {
@@ -152,19 +170,8 @@ pub(crate) fn excluded_key(column: &str) -> String {
 }
 
 impl Definition {
-    fn shape(&self) -> ColumnShape {
-        let kind = match self.kind() {
-            Ok(Kind::Integer | Kind::Decimal) => ColumnKind::Number,
-            Ok(Kind::Float) => ColumnKind::Float32,
-            Ok(Kind::Double) => ColumnKind::Float64,
-            Ok(Kind::Flag) => ColumnKind::Boolean,
-            Ok(Kind::Bits) => ColumnKind::Bits,
-            Ok(Kind::Date | Kind::Time | Kind::DateTime | Kind::Timestamp) => ColumnKind::Time,
-            Ok(Kind::Binary) => ColumnKind::Bytes,
-            Ok(Kind::Json | Kind::Geometry) => ColumnKind::Json,
-            _ if self.data_type == "char" => ColumnKind::PaddedText,
-            _ => ColumnKind::Text,
-        };
+    pub(crate) fn shape(&self) -> ColumnShape {
+        let kind = self.column().map(|it| it.comparison()).unwrap_or_default();
         let is_loose = |it: &String| !it.is_empty() && !it.ends_with("_bin") && it != "binary";
         ColumnShape {
             name: self.name.clone(),

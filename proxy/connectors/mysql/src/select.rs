@@ -86,7 +86,13 @@ impl Select {
         format!("({})", cases.join(" OR "))
     }
 
-    pub(crate) fn equal(&self, literals: &[String]) -> String {
+    /// The condition for the rows with these keys.
+    pub(crate) fn any<'k>(&self, keys: impl Iterator<Item = &'k Vec<String>>) -> String {
+        let cases: Vec<String> = keys.map(|it| self.equal(it)).collect();
+        if cases.is_empty() { "FALSE".to_owned() } else { cases.join(" OR ") }
+    }
+
+    fn equal(&self, literals: &[String]) -> String {
         let parts =
             self.key.iter().zip(literals).map(|(at, it)| format!("{} = {it}", self.name(*at)));
         format!("({})", parts.collect::<Vec<_>>().join(" AND "))
@@ -110,19 +116,37 @@ impl Select {
         self.key_labels().zip(values).collect()
     }
 
-    /// The literals of a key that is given as a JSON object, or `None` if the columns cannot hold it.
+    /// The key of a row, for the id of its event.
+    pub(crate) fn key_text(&self, row: &RawRow) -> String {
+        let values = row.iter().skip(self.columns.len()).flatten().map(|it| hex::encode(it));
+        values.collect::<Vec<_>>().join("-")
+    }
+
+    /// The literals of a key that is given as a JSON object, or `None` if the columns cannot hold it. The spellings that
+    /// different databases have for one value give the same literal.
     pub(crate) fn literals(&self, key: &str) -> Option<Vec<String>> {
         let mut fields =
             cdc::parse_row(key.as_bytes()).ok().filter(|it| it.len() == self.key.len())?;
         fields.iter_mut().for_each(|it| it.envelope = Some(cdc::Envelope::Debezium));
         let literal = |(index, field): (&usize, &cdc::Field<'_>)| {
             let (definition, column) = (&self.definitions[*index], &self.columns[*index]);
-            let bytes = match bind(definition, field).ok()? {
+            let mut bytes = match bind(definition, field).ok()? {
                 Value::NULL => return None,
                 Value::Bytes(bytes) => bytes,
                 Value::Double(number) => format!("{number:e}").into_bytes(),
                 number => number.as_sql(true).into_bytes(),
             };
+            let has_fraction = matches!(
+                column.kind,
+                Kind::Decimal | Kind::Time | Kind::DateTime | Kind::Timestamp
+            ) && bytes.contains(&b'.');
+            while bytes
+                .pop_if(|it| {
+                    has_fraction && *it == b'0' || column.type_name == "char" && *it == b' '
+                })
+                .is_some()
+            {}
+            bytes.pop_if(|it| has_fraction && *it == b'.');
             let Definition { charset, collation, .. } = definition;
             match column.kind {
                 _ if is_labelled(column) => {

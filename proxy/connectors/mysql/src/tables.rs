@@ -11,6 +11,8 @@ use crate::session::{Failure, RawRow, Session};
 /// Text arrives in the character set of its column, as in the binlog.
 pub(crate) const READER_VARIABLES: &str =
     "character_set_results = NULL, sql_mode = '', max_sort_length = 4096, wait_timeout = 3600";
+/// With the server's default, a read could take locks or see uncommitted rows.
+pub(crate) const READER_ISOLATION: &str = "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ";
 const PAGE_BYTES_MAX: usize = 8 << 20;
 /// With many more keys in one statement, the server would scan the table.
 pub(crate) const KEYS_PER_STATEMENT: usize = 500;
@@ -40,7 +42,7 @@ impl Tables for Reader {
                 return Ok(None);
             };
             if let Some(patterns) = &self.patterns {
-                table.exclude(&name, patterns).map_err(SourceError)?;
+                table = table.without_excluded(&name, patterns).map_err(SourceError)?;
             }
             Ok(Some(table.shape(version.contains("MariaDB"))))
         })
@@ -67,9 +69,9 @@ impl Tables for Reader {
     ) -> Asked<'a, Vec<String>> {
         Box::pin(async move {
             let (select, mut found) = (self.select(selection).await?, Vec::new());
-            let cases = keys.iter().filter_map(|key| Some(select.equal(&select.literals(key)?)));
-            for cases in cases.collect::<Vec<_>>().chunks(KEYS_PER_STATEMENT) {
-                let sql = select.rows(&cases.join(" OR "), cases.len());
+            let keys: Vec<_> = keys.iter().filter_map(|key| select.literals(key)).collect();
+            for keys in keys.chunks(KEYS_PER_STATEMENT) {
+                let sql = select.rows(&select.any(keys.iter()), keys.len());
                 let (rows, _) = self.session.page(&sql, usize::MAX).await?;
                 found.extend(rows.iter().map(|row| object(&select, selection.columns, row)));
             }
@@ -97,6 +99,7 @@ impl Reader {
     async fn select(&mut self, selection: Selection<'_>) -> Result<Select, Failure> {
         if !self.is_set_up {
             self.session.run(&format!("SET {READER_VARIABLES}, lock_wait_timeout = 5")).await?;
+            self.session.run(READER_ISOLATION).await?;
             self.is_set_up = true;
         }
         let name = TableName::from(selection.table);
@@ -119,7 +122,7 @@ fn range(select: &Select, key: Option<&str>, is_until: bool) -> Result<String, S
 }
 
 /// An invalid value is written as bytes, as in a dead letter.
-fn object(select: &Select, names: &[String], values: &RawRow) -> String {
+pub(crate) fn object(select: &Select, names: &[String], values: &RawRow) -> String {
     let (mut row, mut out) = (Row::new(Envelope::Debezium), String::from("{"));
     crate::column::fill(&mut row, &select.columns, values);
     for (index, name) in names.iter().enumerate() {

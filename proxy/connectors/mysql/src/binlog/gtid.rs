@@ -1,4 +1,4 @@
-//! A set of MySQL's global transaction identifiers.
+//! The global transaction identifiers of MySQL and of MariaDB.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,6 +12,11 @@ const TAG_BYTES_MAX: usize = 32;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct GtidSet(BTreeMap<String, Vec<(u64, u64)>>);
+
+/// MariaDB's position: for each domain, the server and the number of its last transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct Domains(pub BTreeMap<u32, (u32, u64)>);
 
 impl GtidSet {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
@@ -57,6 +62,16 @@ impl GtidSet {
         }
     }
 
+    pub(crate) fn contains(&self, other: &Self) -> bool {
+        other.0.iter().all(|(origin, ranges)| {
+            let own = self.0.get(origin).map_or(&[][..], Vec::as_slice);
+            ranges.iter().all(|(first, last)| {
+                own.get(own.partition_point(|(_, to)| to < last))
+                    .is_some_and(|(from, _)| from <= first)
+            })
+        })
+    }
+
     /// The text of each origin with its ranges.
     pub(crate) fn entries(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(origin, ranges)| {
@@ -89,6 +104,51 @@ impl From<GtidSet> for String {
     }
 }
 
+impl Domains {
+    /// Reads a list such as `0-1-5,1-2-9`, in which a domain can occur several times.
+    pub(crate) fn list(text: &str) -> Option<Vec<(u32, (u32, u64))>> {
+        let gtid = |text: &str| {
+            let (domain, rest) = text.split_once('-')?;
+            let (server, number) = rest.split_once('-')?;
+            Some((domain.parse().ok()?, (server.parse().ok()?, number.parse().ok()?)))
+        };
+        text.split(',').map(str::trim).filter(|it| !it.is_empty()).map(gtid).collect()
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        Some(Self(Self::list(text)?.into_iter().collect()))
+    }
+
+    pub(crate) fn contains(&self, other: &Self) -> bool {
+        other
+            .0
+            .iter()
+            .all(|(domain, (_, number))| self.0.get(domain).is_some_and(|it| it.1 >= *number))
+    }
+}
+
+impl fmt::Display for Domains {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let gtids =
+            self.0.iter().map(|(domain, (server, number))| format!("{domain}-{server}-{number}"));
+        f.write_str(&gtids.collect::<Vec<_>>().join(","))
+    }
+}
+
+impl TryFrom<String> for Domains {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text).ok_or_else(|| format!("`{text}` is not a list of GTIDs"))
+    }
+}
+
+impl From<Domains> for String {
+    fn from(gtids: Domains) -> Self {
+        gtids.to_string()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -100,6 +160,8 @@ mod tests {
         set.add("b", 4, 4);
         set.extend(&GtidSet::parse("a:1-2,b:blue:3").unwrap());
         assert_eq!(set.to_string(), "a:1-2:7,b:1-5:9,b:blue:1-3");
+        let contains = |text| set.contains(&GtidSet::parse(text).unwrap());
+        assert!(contains("b:2-5:9") && !contains("b:5-9") && !contains("c:1"));
         assert_eq!(GtidSet::parse("").unwrap().to_string(), "");
         assert!(GtidSet::parse("a:1-x").is_err());
     }

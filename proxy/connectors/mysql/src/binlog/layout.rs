@@ -47,6 +47,16 @@ pub(crate) enum Layout {
 }
 
 impl Layout {
+    pub(crate) fn skip<'a>(&'a self, input: &mut Cursor<'a>) -> Decoded<()> {
+        match self {
+            Self::Compressed { prefix } | Self::Json { prefix } => {
+                input.prefixed(*prefix).map(drop)
+            }
+            Self::Enum { bytes, .. } => input.take(*bytes).map(drop),
+            _ => self.read(input).map(drop),
+        }
+    }
+
     pub(crate) fn read<'a>(&'a self, input: &mut Cursor<'a>) -> Decoded<Cow<'a, [u8]>> {
         let text = match self {
             Self::Signed(bytes) => input.signed(*bytes)?.to_string(),

@@ -1,6 +1,7 @@
 //! Decodes the contents of binlog events, without I/O.
 
 pub(crate) mod cursor;
+pub(crate) mod ddl;
 pub(crate) mod gtid;
 pub(crate) mod json;
 pub(crate) mod layout;
@@ -8,3 +9,4 @@ mod packed;
 pub(crate) mod rows;
 pub(crate) mod statement;
 pub(crate) mod table_map;
+mod tokens;

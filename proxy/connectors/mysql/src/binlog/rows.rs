@@ -64,8 +64,11 @@ pub(crate) fn image<'a>(input: &mut Cursor<'a>, map: &'a TableMap) -> Decoded<Im
     let nulls = input.take(map.layouts.len().div_ceil(8))?;
     let mut values = Vec::with_capacity(map.columns.len());
     for (index, (layout, is_visible)) in map.layouts.iter().enumerate() {
-        let value = if is_set(nulls, index) { None } else { Some(layout.read(input)?) };
-        values.extend(is_visible.then_some(value));
+        match (is_set(nulls, index), is_visible) {
+            (true, _) => values.extend(is_visible.then_some(None)),
+            (false, true) => values.push(Some(layout.read(input)?)),
+            (false, false) => layout.skip(input)?,
+        }
     }
     Ok(values)
 }
@@ -77,7 +80,7 @@ fn is_set(bits: &[u8], index: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::binlog::table_map::{Dialect, head};
+    use crate::binlog::table_map::{Dialect, Hints, head};
 
     /// MariaDB 10.11 wrote these events for a table with UUID, INET6, INET4, YEAR, BIT, POINT, ENUM, INT UNSIGNED, a
     /// VARCHAR in GBK, and a TEXT with a unique key.
@@ -95,7 +98,8 @@ mod tests {
     fn decode(map: &[u8], rows: &[u8]) -> Decoded<Vec<(String, Vec<u8>)>> {
         let charsets = [(63, "binary"), (28, "gbk"), (8, "latin1")];
         let charsets = charsets.into_iter().map(|(id, name)| (id, name.to_owned())).collect();
-        let map = TableMap::parse(head(map)?.2, &Dialect { is_mariadb: true, charsets })?;
+        let map =
+            TableMap::parse(head(map)?.2, &Dialect { is_mariadb: true, charsets }, &Hints::NONE)?;
         let images = RowEvent::of(23).expect("a row event").images(rows, &map)?;
         let values = image(&mut Cursor(&images), &map)?;
         let values = values.into_iter().map(|it| it.unwrap_or_default().into_owned());

@@ -1,9 +1,13 @@
 //! Classifies the statements in a binlog by their first words, and finds the tables that they change.
 
 use super::cursor::{Cursor, Decoded};
+use super::ddl::{self, Effect};
+use super::table_map::Dialect;
+use super::tokens::{Token, names, tokens, until};
+use crate::charset::Charset;
 use crate::column::TableName;
 
-/// Only the beginning of a statement is examined.
+/// Only the beginning of a statement is examined, unless it defines tables.
 const EXAMINED_BYTES_MAX: usize = 64 * 1024;
 const MODIFIERS: &[&str] = &[
     "LOW_PRIORITY",
@@ -36,31 +40,37 @@ pub(crate) enum Statement {
     Truncate(TableName),
     /// The statement was logged instead of its rows. It may have changed these tables, or any table.
     Write(Option<Vec<TableName>>),
-    /// Anything else, such as `ALTER TABLE`.
+    Define(Vec<(TableName, Effect)>),
     Other,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Token {
-    Word(String),
-    Quoted(String),
-    Sign(char),
 }
 
 impl Statement {
     /// Decodes a query event. `extra` is the number of additional bytes in the fixed part of its type.
-    pub(crate) fn of_event(event: &[u8], extra: usize, is_compressed: bool) -> Decoded<Self> {
+    pub(crate) fn of_event(
+        event: &[u8],
+        extra: usize,
+        is_compressed: bool,
+        dialect: &Dialect,
+    ) -> Decoded<Self> {
         let mut input = Cursor(event);
         input.take(8)?;
         let database_length = input.byte()?;
         input.take(2)?;
         let variables_length = input.little(2)? as usize;
-        input.take(extra + variables_length)?;
+        input.take(extra)?;
+        let collation = client_collation(Cursor(input.take(variables_length)?));
+        let charset = collation.and_then(|it| Charset::named(dialect.charsets.get(&it)?).ok());
         let database = String::from_utf8_lossy(input.take(database_length.into())?);
         input.take(1)?;
         let sql = input.rest(is_compressed)?;
-        let sql = String::from_utf8_lossy(&sql[..sql.len().min(EXAMINED_BYTES_MAX)]);
-        Ok(Self::parse(&sql, &database))
+        let parse = |sql: &[u8]| {
+            let text = charset.and_then(|it| it.decode(sql));
+            Self::parse(&text.unwrap_or_else(|| String::from_utf8_lossy(sql)), &database)
+        };
+        Ok(match parse(&sql[..sql.len().min(EXAMINED_BYTES_MAX)]) {
+            Self::Define(_) if sql.len() > EXAMINED_BYTES_MAX => parse(&sql),
+            statement => statement,
+        })
     }
 
     fn parse(sql: &str, database: &str) -> Self {
@@ -102,94 +112,23 @@ impl Statement {
                 let modifiers = &rest[..rest.len() - object.len()];
                 if modifiers.iter().any(|it| it.is("TABLE")) { write(object) } else { Self::Other }
             }
-            _ => Self::Other,
+            verb => ddl::effects(verb, rest, database).map_or(Self::Other, Self::Define),
         }
     }
 }
 
-impl Token {
-    fn is(&self, keyword: &str) -> bool {
-        matches!(self, Self::Word(word) if word.eq_ignore_ascii_case(keyword))
-    }
-
-    fn name(&self) -> Option<&str> {
-        match self {
-            Self::Word(name) | Self::Quoted(name) => Some(name),
-            Self::Sign(_) => None,
+/// The collation of the statement's text. At most four other status variables precede it.
+fn client_collation(mut variables: Cursor<'_>) -> Option<usize> {
+    loop {
+        match variables.byte().ok()? {
+            0 | 3 => variables.take(4),
+            1 => variables.take(8),
+            6 => variables.prefixed(1),
+            4 => return variables.little(2).ok().map(|it| it as usize),
+            _ => return None,
         }
+        .ok()?;
     }
-}
-
-/// The tokens before the first of the keywords that is outside parentheses.
-fn until<'t>(tokens: &'t [Token], keywords: &[&str]) -> &'t [Token] {
-    let mut depth = 0;
-    let end = tokens.iter().position(|token| {
-        depth += i32::from(*token == Token::Sign('(')) - i32::from(*token == Token::Sign(')'));
-        depth == 0 && keywords.iter().any(|word| token.is(word))
-    });
-    &tokens[..end.unwrap_or(tokens.len())]
-}
-
-/// Everything that could be the name of a table.
-fn names(mut tokens: &[Token], database: &str) -> Vec<TableName> {
-    let mut names = Vec::new();
-    while let Some((first, rest)) = tokens.split_first() {
-        tokens = rest;
-        let Some(first) = first.name() else { continue };
-        let (database, table) = match rest {
-            [Token::Sign('.'), Token::Word(table) | Token::Quoted(table), rest @ ..] => {
-                tokens = rest;
-                (first, table.as_str())
-            }
-            _ => (database, first),
-        };
-        names.push(TableName { database: database.to_owned(), table: table.to_owned() });
-    }
-    names
-}
-
-fn tokens(mut sql: &str) -> Vec<Token> {
-    let is_letter = |it: char| it.is_ascii_alphanumeric() || "_$".contains(it) || !it.is_ascii();
-    let mut tokens = Vec::new();
-    while let Some(first) = sql.chars().next() {
-        let behind = |end: &str| sql.split_once(end).map_or("", |(_, rest)| rest);
-        let is_dashes =
-            sql.strip_prefix("--").is_some_and(|it| it.starts_with(char::is_whitespace));
-        sql = if let Some(code) = sql.strip_prefix("/*!").or_else(|| sql.strip_prefix("/*M!")) {
-            code.trim_start_matches(|it: char| it.is_ascii_digit())
-        } else if sql.starts_with("/*") {
-            behind("*/")
-        } else if first == '#' || is_dashes {
-            behind("\n")
-        } else if let Some(rest) = sql.strip_prefix("*/") {
-            rest
-        } else if let '`' | '"' | '\'' = first {
-            let (text, rest) = quoted(&sql[1..], first);
-            tokens.push(if first == '\'' { Token::Sign(first) } else { Token::Quoted(text) });
-            rest
-        } else if is_letter(first) {
-            let (word, rest) = sql.split_at(sql.find(|it| !is_letter(it)).unwrap_or(sql.len()));
-            tokens.push(Token::Word(word.to_owned()));
-            rest
-        } else {
-            tokens.extend((!first.is_whitespace()).then_some(Token::Sign(first)));
-            &sql[1..]
-        };
-    }
-    tokens
-}
-
-/// Returns the text up to the closing quote, and what follows it.
-fn quoted(sql: &str, quote: char) -> (String, &str) {
-    let (mut text, mut letters) = (String::new(), sql.chars());
-    while let Some(letter) = letters.next() {
-        if letter == quote && !letters.as_str().starts_with(quote) {
-            break;
-        }
-        let is_escape = letter == quote || (letter == '\\' && quote == '\'');
-        text.extend(if is_escape { letters.next() } else { Some(letter) });
-    }
-    (text, letters.as_str())
 }
 
 #[cfg(test)]
@@ -214,8 +153,10 @@ mod tests {
             ("CREATE TABLE IF NOT EXISTS t AS SELECT 1", write("d", "t")),
             ("SELECT `d`.`f`()", Statement::Write(None)),
             ("CREATE VIEW v AS SELECT 1", Statement::Other),
-            ("CREATE TABLE t (a INT COMMENT 'select')", Statement::Other),
-            ("ALTER TABLE t ADD b INT", Statement::Other),
+            (
+                "CREATE TABLE t (a INT COMMENT 'select')",
+                Statement::Define(vec![(name("d", "t"), Effect::Create { replaces: false })]),
+            ),
             ("ROLLBACK TO `One`", Statement::RollbackTo("one".into())),
             ("XA COMMIT X'61',X'',1", Statement::XaCommit("X'61',X'',1".into())),
             ("", Statement::Other),

@@ -6,10 +6,13 @@ use super::cursor::{Cursor, Decoded, malformed};
 use super::layout::Layout;
 use crate::charset::Charset;
 use crate::column::{Column, Kind, TableName, unsupported};
+use crate::schema::{Definition, Table, excluded_key};
 
 const COLUMNS_MAX: usize = 4096 + 64;
-const NO_METADATA: &str =
-    "the binlog has no column names, because `binlog_row_metadata` was not FULL";
+const NO_DEFINITION: &str =
+    "the binlog has no column names, and the account cannot see the table; grant SELECT on it";
+const OTHER_DEFINITION: &str =
+    "the binlog has no column names, and the current columns do not fit its rows";
 
 // The numbers of the optional fields.
 const SIGNEDNESS: u8 = 1;
@@ -29,12 +32,25 @@ pub(crate) struct Dialect {
     pub charsets: HashMap<usize, String>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+/// What a table map does not say.
+pub(crate) struct Hints<'a> {
+    /// The current definition. If the map has no names, this must be the one with which the rows were written.
+    pub table: Option<&'a Table>,
+    /// Whether `table` can have further columns at its end.
+    pub is_appended: bool,
+    /// Whether `YEAR` has a bit of signedness. MySQL writes it since 8.0.22.
+    pub signs_years: bool,
+    pub is_excluded: &'a (dyn Fn(&str) -> bool + Sync),
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct TableMap {
-    /// The columns of a row image, each with whether users can see it.
+    /// The columns of a row image, each with whether events have it.
     pub layouts: Vec<(Layout, bool)>,
-    /// The columns that users can see.
+    /// The columns that events have.
     pub columns: Vec<Column>,
+    /// For each of them, the part of its type in parentheses.
+    pub sizes: Vec<String>,
     /// The primary key, as indexes into `columns`.
     pub key: Vec<usize>,
 }
@@ -52,23 +68,63 @@ pub(crate) fn head(event: &[u8]) -> Decoded<(u64, TableName, &[u8])> {
     Ok((id, name, input.0))
 }
 
+type Fields<'a> = HashMap<u8, Cursor<'a>>;
+
+/// Whether the server has logged the names of the columns, and with them everything else that rows need.
+pub(crate) fn has_names(body: &[u8]) -> bool {
+    split(body).is_ok_and(|(.., fields)| fields.contains_key(&NAMES))
+}
+
+/// The types of the columns, their metadata, and the optional fields.
+fn split(body: &[u8]) -> Decoded<(&[u8], Cursor<'_>, Fields<'_>)> {
+    let mut input = Cursor(body);
+    let (types, metadata) = (input.counted()?, Cursor(input.counted()?));
+    if types.is_empty() || types.len() > COLUMNS_MAX {
+        return Err(malformed());
+    }
+    input.take(types.len().div_ceil(8))?;
+    let mut fields = HashMap::new();
+    while !input.is_empty() {
+        fields.insert(input.byte()?, Cursor(input.counted()?));
+    }
+    Ok((types, metadata, fields))
+}
+
+impl Hints<'_> {
+    pub(crate) const NONE: Self =
+        Self { table: None, is_appended: false, signs_years: true, is_excluded: &|_| false };
+
+    /// The definition for a map without names, which has `count` columns.
+    fn definition(&self, count: usize) -> Decoded<&Table> {
+        let table = self.table.ok_or(NO_DEFINITION)?;
+        let visible = table.columns.len();
+        let fits = count <= visible + table.hidden && (count >= visible || self.is_appended);
+        fits.then_some(table).ok_or_else(|| OTHER_DEFINITION.to_owned())
+    }
+
+    /// The servers add columns for long unique keys and for indexes on expressions. Early releases of MySQL 8.0 gave them
+    /// a hash as their name.
+    fn is_hidden(&self, name: &str, dialect: &Dialect) -> bool {
+        let is_hash = name.len() == 32 && name.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_suspect = match dialect.is_mariadb {
+            true => name.starts_with("DB_ROW_HASH_"),
+            false => is_hash || name.starts_with("!hidden!"),
+        };
+        is_suspect && self.table.and_then(|it| it.column(name)).is_none()
+    }
+}
+
 impl TableMap {
-    pub(crate) fn parse(body: &[u8], dialect: &Dialect) -> Decoded<Self> {
-        let mut input = Cursor(body);
-        let (types, metadata) = (input.counted()?, Cursor(input.counted()?));
-        if types.is_empty() || types.len() > COLUMNS_MAX {
-            return Err(malformed());
-        }
-        input.take(types.len().div_ceil(8))?;
-        let mut fields = HashMap::new();
-        while !input.is_empty() {
-            fields.insert(input.byte()?, Cursor(input.counted()?));
-        }
+    pub(crate) fn parse(body: &[u8], dialect: &Dialect, hints: &Hints<'_>) -> Decoded<Self> {
+        let (types, metadata, fields) = split(body)?;
         let field = |number: u8| fields.get(&number).copied().unwrap_or(Cursor(&[]));
-        let mut names = *fields.get(&NAMES).ok_or(NO_METADATA)?;
+        let table =
+            (!fields.contains_key(&NAMES)).then(|| hints.definition(types.len())).transpose()?;
+        let hidden = Definition::default();
         let mut reader = ColumnReader {
             dialect,
             metadata,
+            signs_years: hints.signs_years,
             signs: field(SIGNEDNESS).0,
             numbers: 0,
             texts: Collations::new(field(DEFAULT_CHARSET), field(DEFAULT_CHARSET + 1))?,
@@ -78,37 +134,76 @@ impl TableMap {
             )?,
             enums: field(ENUM_LABELS),
             sets: field(SET_LABELS),
+            definition: None,
+            is_visible: true,
+            size: String::new(),
         };
-        let mut map = Self { layouts: Vec::new(), columns: Vec::new(), key: Vec::new() };
-        for column_type in types {
-            let name = String::from_utf8_lossy(names.counted()?).into_owned();
+        let (mut map, mut logged_names, mut names) = (Self::default(), field(NAMES), Vec::new());
+        for (index, column_type) in types.iter().enumerate() {
+            reader.definition = table.map(|it| it.columns.get(index).unwrap_or(&hidden));
+            let name = match reader.definition {
+                Some(definition) => definition.name.clone(),
+                None => String::from_utf8_lossy(logged_names.counted()?).into_owned(),
+            };
+            reader.is_visible =
+                !(name.is_empty() || hints.is_hidden(&name, dialect) || (hints.is_excluded)(&name));
             let (layout, kind) =
                 reader.next(*column_type).map_err(|why| format!("column `{name}`: {why}"))?;
-            // The servers add such columns for long unique keys and for indexes on expressions.
-            let hidden = if dialect.is_mariadb { "DB_ROW_HASH_" } else { "!hidden!" };
-            let is_visible = !name.starts_with(hidden);
-            let type_name = type_name(*column_type, &layout, kind);
-            map.layouts.push((layout, is_visible));
-            map.columns.extend(is_visible.then_some(Column { name, kind, type_name }));
-        }
-        for (mut key, has_prefixes) in [(field(KEY), false), (field(KEY_WITH_PREFIXES), true)] {
-            while !key.is_empty() {
-                if map.key.len() == map.columns.len() {
-                    return Err(malformed());
-                }
-                let index = key.count()?;
-                map.layouts
-                    .get(index)
-                    .filter(|(_, is_visible)| *is_visible)
-                    .ok_or_else(malformed)?;
-                map.key.push(map.layouts[..index].iter().filter(|(_, it)| *it).count());
-                if has_prefixes {
-                    key.count()?;
-                }
+            let size = std::mem::take(&mut reader.size);
+            if reader.is_visible {
+                let logged = Column {
+                    name: name.clone(),
+                    kind,
+                    type_name: type_name(*column_type, &layout, kind),
+                };
+                // MariaDB logs `UUID`, `INET4` and `INET6` as `BINARY`.
+                let current = hints.table.and_then(|it| it.column(&name)?.column().ok());
+                let (column, size) = match current {
+                    Some(it)
+                        if matches!(it.kind, Kind::Uuid | Kind::Inet)
+                            && matches!(layout, Layout::Bytes { width: 4 | 16, .. }) =>
+                    {
+                        (it, String::new())
+                    }
+                    Some(it) if table.is_some() && it.type_name != logged.type_name => {
+                        return Err(OTHER_DEFINITION.to_owned());
+                    }
+                    _ => (logged, size),
+                };
+                map.columns.push(column);
+                map.sizes.push(size);
             }
+            map.layouts.push((layout, reader.is_visible));
+            names.push(name);
+        }
+        let key = table.map_or_else(|| logged_key(&fields, &names), |it| Ok(it.key.clone()))?;
+        for name in key {
+            let place = map.columns.iter().position(|it| it.name == name);
+            let why = || if (hints.is_excluded)(&name) { excluded_key(&name) } else { malformed() };
+            map.key.push(place.filter(|_| map.key.len() < map.columns.len()).ok_or_else(why)?);
         }
         Ok(map)
     }
+}
+
+fn logged_key(fields: &Fields<'_>, names: &[String]) -> Decoded<Vec<String>> {
+    let mut key = Vec::new();
+    for (field, has_prefixes) in [(KEY, false), (KEY_WITH_PREFIXES, true)] {
+        let mut input = fields.get(&field).copied().unwrap_or(Cursor(&[]));
+        while !input.is_empty() {
+            key.push(
+                names
+                    .get(input.count()?)
+                    .filter(|_| key.len() < names.len())
+                    .ok_or_else(malformed)?
+                    .clone(),
+            );
+            if has_prefixes {
+                input.count()?;
+            }
+        }
+    }
+    Ok(key)
 }
 
 /// The collations of successive columns: either a default with exceptions, or a list.
@@ -150,11 +245,19 @@ struct ColumnReader<'a> {
     labels: Collations<'a>,
     enums: Cursor<'a>,
     sets: Cursor<'a>,
+    signs_years: bool,
+    /// The definition of the current column, if it replaces the optional fields.
+    definition: Option<&'a Definition>,
+    /// If events lack the current column, only the length of its values matters.
+    is_visible: bool,
+    size: String,
 }
 
 impl ColumnReader<'_> {
     fn next(&mut self, column_type: u8) -> Decoded<(Layout, Kind)> {
-        let is_unsigned = matches!(column_type, 1..=5 | 8 | 9 | 13 | 246) && self.is_unsigned()?;
+        let has_sign =
+            matches!(column_type, 1..=5 | 8 | 9 | 246) || column_type == 13 && self.signs_years;
+        let is_unsigned = has_sign && self.is_unsigned()?;
         let integer = |bytes| {
             let layout = if is_unsigned { Layout::Unsigned(bytes) } else { Layout::Signed(bytes) };
             (layout, Kind::Integer)
@@ -170,35 +273,50 @@ impl ColumnReader<'_> {
             5 => self.metadata.byte().map(|_| (Layout::Double, Kind::Double))?,
             246 => {
                 let (precision, scale) = (self.metadata.byte()?, self.metadata.byte()?);
+                self.size = format!("({precision},{scale})");
                 (Layout::Decimal { precision, scale }, Kind::Decimal)
             }
             16 => {
                 let bits = usize::from(self.at_most(7)?) + 8 * usize::from(self.at_most(8)?);
+                self.size = format!("({bits})");
                 (Layout::Bits(bits.div_ceil(8)), if bits == 1 { Kind::Flag } else { Kind::Bits })
             }
             10 => (Layout::Date, Kind::Date),
-            17 => (Layout::Timestamp(self.at_most(6)?), Kind::Timestamp),
-            18 => (Layout::DateTime(self.at_most(6)?), Kind::DateTime),
-            19 => (Layout::Time(self.at_most(6)?), Kind::Time),
-            15 => {
-                let prefix = if self.metadata.little(2)? > 255 { 2 } else { 1 };
-                (Layout::Bytes { prefix, width: 0 }, self.text()?)
+            17 => (Layout::Timestamp(self.digits()?), Kind::Timestamp),
+            18 => (Layout::DateTime(self.digits()?), Kind::DateTime),
+            19 => (Layout::Time(self.digits()?), Kind::Time),
+            15 | 141 => {
+                let length = self.metadata.little(2)? as usize;
+                let prefix = if length > 255 { 2 } else { 1 };
+                let layout = if column_type == 15 {
+                    Layout::Bytes { prefix, width: 0 }
+                } else {
+                    Layout::Compressed { prefix }
+                };
+                (layout, self.text(Some(length))?)
             }
-            252 => (Layout::Bytes { prefix: self.at_most(4)?.into(), width: 0 }, self.text()?),
+            252 => (Layout::Bytes { prefix: self.at_most(4)?.into(), width: 0 }, self.text(None)?),
             245 => (Layout::Json { prefix: self.at_most(4)?.into() }, Kind::Json),
             255 => {
                 if self.dialect.is_mariadb {
-                    self.text()?;
+                    self.text(None)?;
                 }
                 (Layout::Bytes { prefix: self.at_most(4)?.into(), width: 0 }, Kind::Geometry)
             }
             254 => self.fixed()?,
-            7 | 11 | 12 => return Err(unsupported("the old storage format of times")),
-            140 => (Layout::Compressed { prefix: self.at_most(4)?.into() }, self.text()?),
-            141 => {
-                let prefix = if self.metadata.little(2)? > 255 { 2 } else { 1 };
-                (Layout::Compressed { prefix }, self.text()?)
+            20 if !self.is_visible => self.array()?,
+            // In MariaDB, the length of these types depends on details that the binlog lacks.
+            7 | 11 | 12 if !self.is_visible && !self.dialect.is_mariadb => {
+                integer(if column_type == 7 {
+                    4
+                } else if column_type == 11 {
+                    3
+                } else {
+                    8
+                })
             }
+            7 | 11 | 12 => return Err(unsupported("the old storage format of times")),
+            140 => (Layout::Compressed { prefix: self.at_most(4)?.into() }, self.text(None)?),
             other => return Err(unsupported(&format!("the type number {other}"))),
         })
     }
@@ -207,10 +325,7 @@ impl ColumnReader<'_> {
     fn fixed(&mut self) -> Decoded<(Layout, Kind)> {
         let (real_type, length) = (self.metadata.byte()?, usize::from(self.metadata.byte()?));
         if let 247 | 248 = real_type {
-            let charset = Charset::named(self.labels.next(self.dialect)?)?;
-            let list = if real_type == 247 { &mut self.enums } else { &mut self.sets };
-            let labels = (0..list.count()?).map(|_| list.counted().map(<[u8]>::to_vec));
-            let labels = labels.collect::<Decoded<_>>()?;
+            let (charset, labels) = self.labels(real_type == 247)?;
             let layout = match real_type {
                 247 => Layout::Enum { bytes: length, labels },
                 _ => Layout::Set { bytes: length, labels, comma: charset.comma() },
@@ -219,19 +334,72 @@ impl ColumnReader<'_> {
         }
         // Two bits of a length above 255 are stored, inverted, in the type.
         let length = length | usize::from(!real_type & 0x30) << 4;
-        let kind = self.text()?;
+        let kind = self.text(Some(length))?;
         let width = if kind == Kind::Binary { length } else { 0 };
         Ok((Layout::Bytes { prefix: if length > 255 { 2 } else { 1 }, width }, kind))
     }
 
-    fn text(&mut self) -> Decoded<Kind> {
-        match self.texts.next(self.dialect)? {
-            "binary" => Ok(Kind::Binary),
-            name => Charset::named(name).map(Kind::Text),
+    fn labels(&mut self, is_enum: bool) -> Decoded<(Charset, Vec<Vec<u8>>)> {
+        if let Some(definition) = self.definition {
+            let labels = definition.labels();
+            let is_wide = matches!(
+                definition.charset.as_str(),
+                "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030"
+            );
+            if self.is_visible && is_wide && labels.iter().any(|it| it.contains('?')) {
+                return Err("the binlog has no labels, and the server lists one with `?`, which can stand for another character".to_owned());
+            }
+            return Ok((
+                Charset::named("utf8mb4")?,
+                labels.into_iter().map(String::into_bytes).collect(),
+            ));
+        }
+        let charset = self.labels.next(self.dialect)?;
+        let charset = Charset::named(if self.is_visible { charset } else { "binary" })?;
+        let list = if is_enum { &mut self.enums } else { &mut self.sets };
+        let labels = (0..list.count()?).map(|_| list.counted().map(<[u8]>::to_vec));
+        Ok((charset, labels.collect::<Decoded<_>>()?))
+    }
+
+    /// The hidden column of a multi-valued index. Its metadata is the type of the elements, and their metadata.
+    fn array(&mut self) -> Decoded<(Layout, Kind)> {
+        let length = match self.metadata.byte()? {
+            15 => 3,
+            246 => 2,
+            17..=19 => 1,
+            _ => 0,
+        };
+        self.metadata.take(length).map(|_| (Layout::Bytes { prefix: 4, width: 0 }, Kind::Binary))
+    }
+
+    /// `bytes` is the limit of a type that has a length.
+    fn text(&mut self, bytes: Option<usize>) -> Decoded<Kind> {
+        let charset = match self.definition {
+            Some(definition) => definition.charset.as_str(),
+            None => self.texts.next(self.dialect)?,
+        };
+        let unit = match charset {
+            "utf8mb4" => 4,
+            "utf8mb3" | "utf8" => 3,
+            _ => 1,
+        };
+        self.size = bytes.map(|it| format!("({})", it / unit)).unwrap_or_default();
+        match charset {
+            name if self.is_visible && !matches!(name, "" | "binary") => {
+                Charset::named(name).map(Kind::Text)
+            }
+            _ => Ok(Kind::Binary),
         }
     }
 
+    fn digits(&mut self) -> Decoded<u8> {
+        self.at_most(6).inspect(|digits| self.size = format!("({digits})"))
+    }
+
     fn is_unsigned(&mut self) -> Decoded<bool> {
+        if let Some(definition) = self.definition {
+            return Ok(definition.column_type.contains("unsigned"));
+        }
         let byte = self.signs.get(self.numbers / 8).ok_or_else(malformed)?;
         let is_unsigned = byte & (0x80 >> (self.numbers % 8)) != 0;
         self.numbers += 1;

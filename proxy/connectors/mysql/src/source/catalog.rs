@@ -1,85 +1,161 @@
-//! Remembers the captured tables that the binlog has described.
+//! Remembers the captured tables that the binlog has described, and assigns row events to them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
+use connector::Shape;
+use mysql_async::binlog::events::Event;
 use parking_lot::Mutex;
 
 use super::capture::Capture;
 use super::convert::Converter;
+use super::definitions::{CACHED_TABLES_MAX, Definitions};
 use super::facts::Facts;
-use super::transaction::Captured;
-use crate::binlog::layout::Layout;
-use crate::binlog::table_map::{self, TableMap};
-use crate::column::{Kind, TableName};
-use crate::schema;
+use super::log::{Item, Log};
+use super::transaction::{Captured, Change, Content, Step};
+use crate::binlog::cursor::{Cursor, Decoded};
+use crate::binlog::ddl::Columns;
+use crate::binlog::rows::RowEvent;
+use crate::binlog::table_map::{self, Hints, TableMap};
+use crate::column::{Column, Kind, TableName};
+use crate::schema::{Table, VERSIONED};
 use crate::session::Failure;
 
-const CACHED_TABLES_MAX: usize = 4096;
 const SEQUENCE_COLUMNS: &str = "next_not_cached_value minimum_value maximum_value start_value increment cache_size \
     cycle_option cycle_count";
 
-/// A captured table, or the reason why its rows cannot be read.
-pub(super) type Described = Result<Arc<Captured>, String>;
+#[derive(Clone)]
+enum Described {
+    Captured(Arc<Captured>),
+    Ignored,
+    /// The binlog has no column names, and the table has been altered since.
+    Outdated(TableName),
+    Unreadable(String),
+}
 
 pub(super) struct Catalog<'a> {
+    pub definitions: Definitions<'a>,
     capture: &'a Capture,
     facts: &'a Facts,
-    /// The tables of the current transaction by their numbers, with `None` for those that are not captured.
-    numbered: HashMap<u64, Option<Described>>,
+    transaction: String,
+    /// The tables of the current transaction by their numbers.
+    numbered: HashMap<u64, Described>,
     /// The last description of each table, which the binlog repeats for each statement.
-    cache: HashMap<TableName, (Vec<u8>, Described)>,
+    cache: HashMap<TableName, (Vec<u8>, bool, Described)>,
 }
 
 impl<'a> Catalog<'a> {
     pub(super) fn new(capture: &'a Capture, facts: &'a Facts) -> Self {
-        Self { capture, facts, numbered: HashMap::new(), cache: HashMap::new() }
+        let (definitions, transaction) = (Definitions::new(capture, facts), String::new());
+        Self {
+            definitions,
+            capture,
+            facts,
+            transaction,
+            numbered: HashMap::new(),
+            cache: HashMap::new(),
+        }
     }
 
-    pub(super) fn begin_transaction(&mut self) {
-        self.numbered.clear();
+    /// Like [`Log::next`], but table maps and row events are turned into steps.
+    pub(super) async fn next(&mut self, log: &mut Log<'_>) -> Result<Item, Failure> {
+        loop {
+            let item = log.next().await?;
+            match &item {
+                Item::TableMap(event) => self.describe(log, event.data()).await?,
+                Item::Rows(event) => self.assign(log, event).map_err(Failure::new)?,
+                Item::Begin(id) => {
+                    self.transaction.clone_from(id);
+                    self.numbered.clear();
+                    return Ok(item);
+                }
+                Item::Step(Step::Change(Change { content: Content::Ddl(name, _), .. })) => {
+                    self.cache.retain(|it, _| !name.includes(it));
+                    self.definitions.forget(name);
+                    return Ok(item);
+                }
+                _ => return Ok(item),
+            }
+        }
     }
 
-    pub(super) fn forget_definitions(&mut self) {
-        self.cache.clear();
+    fn assign(&self, log: &mut Log<'_>, event: &Event) -> Decoded<()> {
+        let table = self.numbered.get(&Cursor(event.data()).little(6)?);
+        match (table, RowEvent::of(event.header().event_type_raw())) {
+            (Some(Described::Ignored), _) => {}
+            (Some(Described::Captured(table)), Some(kind)) => {
+                log.change(event, Content::Rows(table.clone(), kind, event.data().to_vec()));
+            }
+            (Some(Described::Captured(table)), None) => {
+                let cause = "`binlog_row_value_options` was PARTIAL_JSON";
+                log.unreadable(
+                    event,
+                    &format!("an update of {} is partial, because {cause}", table.name),
+                );
+            }
+            (Some(Described::Outdated(name)), _) => {
+                log.change(event, Content::Outdated(name.clone()))
+            }
+            (Some(Described::Unreadable(reason)), _) => log.unreadable(event, reason),
+            (None, _) => log.unreadable(event, "a row event refers to no table"),
+        }
+        Ok(())
     }
 
-    /// Returns `None` if the table is not captured.
-    pub(super) fn table(&self, number: u64) -> Option<Described> {
-        let unknown = || Some(Err("a row event refers to no table".to_owned()));
-        self.numbered.get(&number).cloned().unwrap_or_else(unknown)
-    }
-
-    /// A table of which only the name is known.
-    pub(super) fn named(&self, name: &TableName) -> Arc<Captured> {
-        self.captured(name, TableMap { layouts: Vec::new(), columns: Vec::new(), key: Vec::new() })
-    }
-
-    pub(super) async fn describe(&mut self, event: &[u8]) -> Result<(), Failure> {
+    async fn describe(&mut self, log: &mut Log<'_>, event: &[u8]) -> Result<(), Failure> {
         let (number, name, body) = table_map::head(event).map_err(Failure::new)?;
         let described = match self.cache.get(&name) {
-            Some((known, described)) if known == body => Some(described.clone()),
+            Some((known, signs_years, described))
+                if known == body && *signs_years == log.signs_years =>
+            {
+                described.clone()
+            }
             _ if self.capture.captures(&name) => {
-                let map = match TableMap::parse(body, &self.facts.dialect) {
-                    Ok(map) => Box::pin(self.complete(&name, map)).await?,
-                    Err(reason) => Err(reason),
-                };
-                if map.as_ref().is_ok_and(|map| self.is_sequence(map)) {
-                    self.numbered.insert(number, None);
-                    return Ok(());
-                }
-                let described = map.map(|map| self.captured(&name, map));
-                let described = described.map_err(|reason| format!("table {name}: {reason}"));
+                let described = Box::pin(self.read(log, &name, body)).await?;
                 if self.cache.len() >= CACHED_TABLES_MAX {
                     self.cache.clear();
                 }
-                self.cache.insert(name, (body.to_vec(), described.clone()));
-                Some(described)
+                self.cache.insert(name, (body.to_vec(), log.signs_years, described.clone()));
+                described
             }
-            _ => None,
+            _ => Described::Ignored,
         };
         self.numbered.insert(number, described);
         Ok(())
+    }
+
+    async fn read(
+        &mut self,
+        log: &mut Log<'_>,
+        name: &TableName,
+        body: &[u8],
+    ) -> Result<Described, Failure> {
+        let (table, later) = match table_map::has_names(body) {
+            true => (self.definitions.current(name, &log.boundary).await?, Columns::Kept),
+            false => self.definitions.compared(name, &log.boundary, &self.transaction).await?,
+        };
+        let is_appended = later == Columns::Appended;
+        if later == Columns::Changed
+            || is_appended && table.as_ref().is_some_and(|it| it.hidden > 0)
+        {
+            return Ok(Described::Outdated(name.clone()));
+        }
+        let is_excluded = |column: &str| {
+            self.capture.patterns.excludes_column(&name.database, &name.table, column)
+        };
+        let table = table.as_deref();
+        let hints =
+            Hints { table, is_appended, signs_years: log.signs_years, is_excluded: &is_excluded };
+        Ok(match TableMap::parse(body, &self.facts.dialect, &hints) {
+            // MariaDB logs such a table as one with a longer key.
+            Ok(_) if table.is_some_and(|it| it.kind == VERSIONED) => Described::Unreadable(
+                format!("table {name}: system-versioned tables are not supported"),
+            ),
+            Ok(map) if self.is_sequence(&map) => Described::Ignored,
+            Ok(map) => Described::Captured(Arc::new(self.captured(name, map, table))),
+            Err(reason) => Described::Unreadable(format!("table {name}: {reason}")),
+        })
     }
 
     /// MariaDB logs the state of a sequence as a row of a table.
@@ -88,41 +164,47 @@ impl<'a> Catalog<'a> {
         self.facts.dialect.is_mariadb && map.key.is_empty() && names.eq(SEQUENCE_COLUMNS.split(' '))
     }
 
-    /// MariaDB logs `UUID`, `INET4` and `INET6` as `BINARY`, and a system-versioned table as one with a longer key.
-    /// Only the current definition of the table can tell them apart.
-    async fn complete(
-        &self,
-        name: &TableName,
-        mut map: TableMap,
-    ) -> Result<Result<TableMap, String>, Failure> {
-        let layouts = map.layouts.iter().filter(|(_, is_visible)| *is_visible);
-        let is_ambiguous = |layout: &Layout| matches!(layout, Layout::Bytes { width: 4 | 16, .. });
-        let ambiguous: Vec<bool> = layouts.map(|(layout, _)| is_ambiguous(layout)).collect();
-        let has_period = map.layouts.iter().filter(|it| it.0 == Layout::Timestamp(6)).count() >= 2;
-        if !self.facts.dialect.is_mariadb || !(has_period || ambiguous.contains(&true)) {
-            return Ok(Ok(map));
-        }
-        let mut session = self.capture.connect().await?;
-        if schema::is_versioned(&mut session, name).await? {
-            return Ok(Err("system-versioned tables are not supported".to_owned()));
-        }
-        let current = schema::columns(&mut session, name).await?;
-        for (column, _) in
-            map.columns.iter_mut().zip(ambiguous).filter(|(_, is_ambiguous)| *is_ambiguous)
-        {
-            let found =
-                current.iter().find(|it| it.name == column.name).and_then(|it| it.column().ok());
-            if let Some(found) = found.filter(|it| matches!(it.kind, Kind::Uuid | Kind::Inet)) {
-                *column = found;
-            }
-        }
-        Ok(Ok(map))
-    }
-
-    fn captured(&self, name: &TableName, map: TableMap) -> Arc<Captured> {
-        let (is_mariadb, columns) = (self.facts.dialect.is_mariadb, map.columns.clone());
+    fn captured(&self, name: &TableName, map: TableMap, table: Option<&Table>) -> Captured {
+        let is_mariadb = self.facts.dialect.is_mariadb;
         let converter =
-            Mutex::new(Converter::new(self.capture, is_mariadb, name, columns, &map.key));
-        Arc::new(Captured { name: name.to_string(), map, converter })
+            Converter::new(self.capture, is_mariadb, name, map.columns.clone(), &map.key);
+        Captured {
+            name: name.to_string(),
+            table: name.clone(),
+            shape: shape(&map, table, is_mariadb),
+            is_announced: AtomicBool::new(false),
+            map,
+            converter: Mutex::new(converter),
+        }
+    }
+}
+
+/// The binlog has few details of a column, so they come from the current table if that still has the column.
+fn shape(map: &TableMap, table: Option<&Table>, is_mariadb: bool) -> Shape {
+    let describe = |(column, size): (&Column, &String)| {
+        let current = table.and_then(|it| it.column(&column.name));
+        let current =
+            current.filter(|it| it.column().is_ok_and(|it| it.type_name == column.type_name));
+        current.map_or_else(|| logged(column, size), |it| it.shape())
+    };
+    let key: Vec<String> = map.key.iter().map(|at| map.columns[*at].name.clone()).collect();
+    let mut columns: Vec<_> = map.columns.iter().zip(&map.sizes).map(describe).collect();
+    columns.iter_mut().for_each(|it| it.is_nullable &= !key.contains(&it.name));
+    crate::schema::shape(is_mariadb, key, columns)
+}
+
+fn logged(column: &Column, size: &str) -> connector::ColumnShape {
+    let type_name = match (column.kind, column.type_name.as_str()) {
+        (Kind::Text(_), "enum") => "varchar(255)".to_owned(),
+        (Kind::Text(_), "set") => "text".to_owned(),
+        (_, name) => format!("{name}{size}"),
+    };
+    let kind = column.comparison();
+    connector::ColumnShape {
+        name: column.name.clone(),
+        type_name,
+        kind,
+        is_nullable: true,
+        ..Default::default()
     }
 }

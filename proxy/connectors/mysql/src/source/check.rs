@@ -4,8 +4,8 @@ use connector::Finding;
 
 use super::capture::Capture;
 use super::facts::Facts;
+use super::layout::{KEYLESS, Layout};
 use super::log::Log;
-use super::snapshot::{KEYLESS, Layout};
 use crate::column::TableName;
 use crate::session::{Failure, Session, quote, quote_account};
 
@@ -22,12 +22,12 @@ struct Check<'a> {
 }
 
 pub(super) async fn check(capture: &Capture) -> Result<Vec<Finding>, Failure> {
-    let mut session = capture.connect().await?;
+    let mut session = capture.session().await?;
     let facts = Facts::read(&mut session).await?;
     let [account] = session.one("SELECT CURRENT_USER()", &[]).await?;
     let (account, findings) = (quote_account(&account), facts.wrong_settings());
     let mut check = Check { capture, facts: &facts, session, account, findings };
-    let (tables, unmatched) = capture.tables(&mut check.session).await?;
+    let (tables, unmatched) = capture.list_tables(&mut check.session).await?;
     if facts.variable("log_bin") == "ON" {
         check.binlog(&tables).await?;
         check.risky_settings().await;
@@ -37,12 +37,26 @@ pub(super) async fn check(capture: &Capture) -> Result<Vec<Finding>, Failure> {
         check.table(table).await?;
         check.cascades(table).await;
     }
+    if capture.start.is_some()
+        && let Err(failure) = Box::pin(check.start()).await
+    {
+        // A flow that has a position no longer needs this place.
+        check
+            .findings
+            .push(Finding::warning(format!("a new flow cannot begin: {}", failure.message)));
+    }
     Ok(check.findings)
 }
 
 impl Check<'_> {
     fn grant(&self, privilege: &str, object: &str) -> String {
         format!("GRANT {privilege} ON {object} TO {};", self.account)
+    }
+
+    async fn start(&mut self) -> Result<(), Failure> {
+        let position = super::start::position(self.capture, self.facts, &mut self.session).await?;
+        let gap = self.facts.gap(&mut self.session, &position.at, &[]).await?;
+        gap.map_or(Ok(()), |gap| Err(Failure::new(gap.reason)))
     }
 
     async fn binlog(&mut self, tables: &[TableName]) -> Result<(), Failure> {
@@ -90,12 +104,16 @@ impl Check<'_> {
         let mut warn = |problem: &str, fix: String| {
             self.findings.push(Finding::warning(problem).fixed_by(fix))
         };
-        let retention = facts.variable("binlog_expire_logs_seconds").parse().unwrap_or(0);
-        if (1..RETENTION_SECONDS_MIN).contains(&retention) {
+        if let Some(retention) = facts.retention_seconds().filter(|it| *it < RETENTION_SECONDS_MIN)
+        {
             let problem = format!(
                 "the server purges its binlog after {retention} s, so a longer outage causes a gap"
             );
             warn(&problem, facts.setting("binlog_expire_logs_seconds", "604800"));
+        }
+        if !matches!(facts.variable("binlog_row_metadata"), "" | "FULL") {
+            let problem = "the binlog has no column names, so changes cannot be read if their table is altered before the flow has reached them";
+            warn(problem, facts.setting("binlog_row_metadata", "'FULL'"));
         }
         if facts.variable("binlog_transaction_compression") == "ON" {
             let problem = "the server compresses transactions, so the proxy needs memory for a whole transaction";
@@ -131,10 +149,11 @@ impl Check<'_> {
     }
 
     async fn table(&mut self, table: &TableName) -> Result<(), Failure> {
-        let finding = match Layout::read(&mut self.session, table).await {
-            Ok(layout) if !layout.key.is_empty() => return Ok(()),
-            Ok(_) => {
-                let finding = match self.capture.takes_snapshot {
+        let layout = Layout::begin(self.capture, self.facts, &mut self.session, table).await;
+        let finding = match layout.map(|it| it.is_none_or(|it| !it.shape.key.is_empty())) {
+            Ok(true) => return self.session.run("COMMIT").await,
+            Ok(false) => {
+                let finding = match self.capture.takes_snapshot && self.capture.start.is_none() {
                     true => Finding::error(format!("{table}: {KEYLESS}")),
                     false => Finding::warning(format!(
                         "{table} has no primary key, so all its events have one key"
@@ -150,7 +169,7 @@ impl Check<'_> {
             Err(failure) => Finding::error(format!("{table}: {}", failure.message)),
         };
         self.findings.push(finding);
-        Ok(())
+        self.session.run("COMMIT").await
     }
 
     /// The servers hide their list of constraints from an account that can only read.
@@ -160,7 +179,7 @@ impl Check<'_> {
         let cascades = |line: &str| line.contains(" CASCADE") || line.contains(" SET NULL");
         if definition.lines().any(|line| line.contains(" FOREIGN KEY ") && cascades(line)) {
             self.findings.push(Finding::warning(format!(
-                "{table} has a cascading foreign key; the binlog lacks the rows that a cascade deletes or updates"
+                "{table} has a cascading foreign key; the binlog lacks the rows that a cascade deletes or updates, so a copy can differ; let the application change these rows, or run `ferromq flow verify --repair` regularly"
             )));
         }
     }

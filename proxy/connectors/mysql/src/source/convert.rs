@@ -1,18 +1,19 @@
 //! Turns the rows of one table into change events.
 
-use cdc::{Header, Op, Row, Writer};
+use cdc::{Envelope, Header, Op, Row, Writer};
 use connector::percent_encode;
 use events::event::Event;
 
 use super::capture::Capture;
-use crate::column::{Column, TableName, fill};
+use crate::column::{Column, Kind, TableName, fill};
+use crate::session::RawRow;
 
 /// An event, and the reason why it is a dead letter, if it is one.
 pub(super) type Record = (Event, Option<String>);
 
 #[derive(Debug)]
 pub(super) struct Converter {
-    writer: Writer,
+    pub writer: Writer,
     columns: Vec<Column>,
     before: Row,
     after: Row,
@@ -47,16 +48,49 @@ impl Converter {
             name: name.table.clone(),
             columns: columns.iter().enumerate().map(describe).collect(),
         };
-        let row = Row::new(capture.envelope);
+        let row = Row::new(capture.format.envelope);
         Self {
-            writer: Writer::new(table, capture.envelope),
+            writer: Writer::new(table, capture.format),
             columns,
             before: row.clone(),
             after: row,
         }
     }
 
-    /// Returns one record, or a delete and an insert if an update has changed the key.
+    /// For events without a row.
+    pub(super) fn named(capture: &Capture, is_mariadb: bool, name: &TableName) -> Self {
+        Self::new(capture, is_mariadb, name, Vec::new(), &[])
+    }
+
+    /// A row of a snapshot beside the stream.
+    pub(super) fn incremental(&mut self, header: Header<'_>, values: &RawRow) -> Record {
+        let fault = fill(&mut self.after, &self.columns, values);
+        (self.writer.incremental(header, &self.after), fault)
+    }
+
+    /// The delete of a row that only a copy has. `key` is a JSON object with the values of the columns `places`.
+    pub(super) fn stale(&mut self, header: Header<'_>, places: &[usize], key: &str) -> Vec<Record> {
+        let fields = cdc::parse_row(key.as_bytes()).unwrap_or_default();
+        let row = &mut self.before;
+        row.clear();
+        for (index, column) in self.columns.iter().enumerate() {
+            let Some(field) =
+                places.iter().position(|it| *it == index).and_then(|at| fields.get(at))
+            else {
+                row.absent();
+                continue;
+            };
+            match (field.bytes(), field.value.text()) {
+                (Ok(bytes), _) if column.kind == Kind::Binary => row.bytes(&bytes),
+                (_, Some(text)) if row.envelope() == Envelope::Canal => row.text(text),
+                _ => row.raw(|out| field.value.write(out)),
+            }
+        }
+        let event = self.writer.incremental(header, &self.before);
+        self.with_tombstone(vec![(event, None)])
+    }
+
+    /// Returns one record, or a delete and an insert if an update has changed the key. A tombstone can follow a delete.
     pub(super) fn records<V: AsRef<[u8]>>(
         &mut self,
         header: Header<'_>,
@@ -68,11 +102,20 @@ impl Converter {
         let (before, after) = (before.map(|_| &self.before), after.map(|_| &self.after));
         if header.op == Op::Update && self.writer.is_key_changed(&self.before, &self.after) {
             let delete = Header { op: Op::Delete, id: format!("{}/old", header.id), ..header };
-            return vec![
+            let records = vec![
                 (self.writer.event(delete, before, None), old_fault),
                 (self.writer.event(Header { op: Op::Insert, ..header }, None, after), new_fault),
             ];
+            return self.with_tombstone(records);
         }
-        vec![(self.writer.event(header, before, after), new_fault.or(old_fault))]
+        let event = self.writer.event(header, before, after);
+        self.with_tombstone(vec![(event, new_fault.or(old_fault))])
+    }
+
+    fn with_tombstone(&self, mut records: Vec<Record>) -> Vec<Record> {
+        if let Some(tombstone) = self.writer.tombstone(&records[0].0) {
+            records.insert(1, (tombstone, None));
+        }
+        records
     }
 }

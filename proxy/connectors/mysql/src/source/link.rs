@@ -10,7 +10,7 @@ use mysql_async::{BinlogStream, BinlogStreamRequest, Sid};
 
 use super::capture::Capture;
 use super::facts::FIRST_OFFSET;
-use super::position::Boundary;
+use super::position::{Boundary, FileOffset};
 use crate::session::{Failure, limited};
 
 /// The server sends a heartbeat after each second without events. MariaDB sends its own types of events only to a
@@ -27,11 +27,19 @@ pub(super) struct Link {
 impl Link {
     /// The protocol has no offsets above 4 GiB. For such an offset, the stream begins at the start of the file.
     pub(super) async fn open(capture: &Capture, at: &Boundary) -> Result<Self, Failure> {
-        let mut session = capture.connect().await?;
+        let mut session = capture.session().await?;
         session.run(REPLICA_VARIABLES).await?;
         // A server disconnects a replica when another one with the same id connects, also after a takeover.
         let request = BinlogStreamRequest::new(rand::random::<u32>() | 1 << 31);
         let request = match at {
+            Boundary::File(FileOffset { server, gtids: Some(gtids), .. }) if server.is_empty() => {
+                session
+                    .run(&format!(
+                        "SET @slave_connect_state = '{gtids}', @slave_gtid_strict_mode = 1"
+                    ))
+                    .await?;
+                request.with_pos(FIRST_OFFSET)
+            }
             Boundary::File(file) => {
                 let offset = u32::try_from(file.offset).map_or(FIRST_OFFSET, u64::from);
                 request.with_filename(file.name.as_bytes()).with_pos(offset)

@@ -7,12 +7,12 @@ use mysql_async::binlog::events::{Event, GtidEvent};
 use remoting::clock;
 
 use super::capture::Capture;
-use super::catalog::Catalog;
-use super::facts::{FIRST_OFFSET, Facts, file_number};
+use super::facts::{FIRST_OFFSET, Facts};
 use super::link::{Link, is_intact};
-use super::position::{Boundary, FileOffset};
+use super::position::{Boundary, FileOffset, file_number};
 use super::transaction::{Change, Content, Step};
 use crate::binlog::cursor::{Cursor, Decoded};
+use crate::binlog::ddl::Effect;
 use crate::binlog::rows::RowEvent;
 use crate::binlog::statement::Statement;
 use crate::column::TableName;
@@ -41,6 +41,8 @@ const COMPRESSED_QUERY: u8 = 165;
 /// transaction (40), and its events follow.
 const WITHOUT_EFFECT: &[u8] =
     &[3, 5, 9, 11, 13, 14, 17, 28, 29, 35, 36, 37, 40, 160, 161, 163, 164];
+/// The events that a server writes between transactions: its stop, lists of GTIDs, checkpoints and encryption.
+const BETWEEN_TRANSACTIONS: &[u8] = &[3, 35, 161, 163, 164];
 const FLAG_IGNORABLE: u16 = 0x80;
 /// A reader that waits for the server behind an event of this age counts as up to date.
 const RECENT_MS: i64 = 2000;
@@ -50,8 +52,10 @@ pub(super) enum Item {
     Begin(String),
     Step(Step),
     End(Outcome),
-    /// A new file begins. A transaction without an end was cut off by a crash, and was never committed.
-    NewFile,
+    TableMap(Box<Event>),
+    Rows(Box<Event>),
+    /// The boundary has moved without a transaction. One that has no end was cut off by a crash, and was never committed.
+    Advanced,
     /// The next call waits for the server.
     Drained {
         is_recent: bool,
@@ -74,6 +78,8 @@ pub(super) enum Outcome {
 struct Group {
     /// The origin and the number of MySQL's GTID.
     gtid: Option<(String, u64)>,
+    /// The domain, the server and the number of MariaDB's GTID.
+    domain: Option<(u32, (u32, u64))>,
     /// The GTID of either server as JSON.
     label: String,
     /// Without `BEGIN`, a transaction ends with its first statement.
@@ -86,12 +92,16 @@ pub(super) struct Log<'a> {
     capture: &'a Capture,
     facts: &'a Facts,
     link: Link,
-    catalog: Catalog<'a>,
     /// The place behind the last event.
-    file: FileOffset,
+    pub file: FileOffset,
+    /// The time of the last event.
+    pub last_ms: i64,
+    /// Whether the server that wrote the current file gives `YEAR` a bit of signedness.
+    pub signs_years: bool,
+    /// While MariaDB is read by GTIDs, it leaves out transactions up to this place, so that an offset is no position.
+    skips_until: Option<FileOffset>,
     group: Option<Group>,
     items: VecDeque<Item>,
-    last_ms: i64,
     is_drained: bool,
 }
 
@@ -111,39 +121,50 @@ impl<'a> Log<'a> {
         facts: &'a Facts,
         at: &Boundary,
     ) -> Result<Self, Failure> {
-        let mut link = Link::open(capture, at).await?;
-        let mut file =
-            if let Boundary::File(file) = at { file.clone() } else { FileOffset::default() };
-        file.created = loop {
+        let (mut boundary, mut skips_until) = (at.clone(), None);
+        let mut file = facts.file("", FIRST_OFFSET);
+        match &mut boundary {
+            Boundary::File(at) if at.gtids.is_some() && at.server != facts.identity() => {
+                at.server.clear();
+                skips_until = Some(facts.written(&mut capture.session().await?).await?);
+            }
+            Boundary::File(at) => file = facts.file(&at.name, at.offset),
+            Boundary::Gtids(_) => {}
+        }
+        let mut link = Link::open(capture, &boundary).await?;
+        let description = loop {
             let event = link.receive().await?;
             match event.header().event_type_raw() {
-                FORMAT_DESCRIPTION => break event.header().timestamp(),
-                ROTATE if matches!(at, Boundary::Gtids(_)) => {
-                    file.name = rotated_name(event.data())
-                }
+                FORMAT_DESCRIPTION => break event,
+                ROTATE if file.name.is_empty() => file.name = rotated_name(event.data()),
                 _ => {}
             }
         };
+        file.created = description.header().timestamp();
         let mut passed = if file.offset > u32::MAX.into() { FIRST_OFFSET } else { file.offset };
         while passed < file.offset {
             passed = end_offset(passed, link.receive().await?.header().log_pos());
         }
-        Ok(Self {
-            boundary: if let Boundary::File(_) = at {
-                Boundary::File(file.clone())
-            } else {
-                at.clone()
-            },
+        let mut log = Self {
+            boundary,
             capture,
             facts,
             link,
-            catalog: Catalog::new(capture, facts),
             file,
+            last_ms: 0,
+            signs_years: signs_years(description.data()),
+            skips_until,
             group: None,
             items: VecDeque::new(),
-            last_ms: 0,
             is_drained: false,
-        })
+        };
+        log.move_boundary();
+        Ok(log)
+    }
+
+    /// Whether all items before [`Self::boundary`] have been returned, and none behind it.
+    pub(super) fn is_between_transactions(&self) -> bool {
+        self.group.is_none() && self.items.is_empty()
     }
 
     pub(super) async fn next(&mut self) -> Result<Item, Failure> {
@@ -162,10 +183,7 @@ impl<'a> Log<'a> {
                 }
             };
             self.is_drained = false;
-            let read = match event {
-                Ok(event) => self.read(event).await,
-                Err(failure) => Err(failure),
-            };
+            let read = event.and_then(|event| self.read(event));
             let place = |file: &FileOffset| {
                 format!("cannot read the binlog at {}:{}", file.name, file.offset)
             };
@@ -173,7 +191,7 @@ impl<'a> Log<'a> {
         }
     }
 
-    async fn read(&mut self, event: Event) -> Result<(), Failure> {
+    fn read(&mut self, event: Event) -> Result<(), Failure> {
         let header = event.header();
         let kind = header.event_type_raw();
         if let HEARTBEAT | HEARTBEAT_V2 = kind {
@@ -187,61 +205,54 @@ impl<'a> Log<'a> {
         self.file.offset = end_offset(self.file.offset, header.log_pos());
         self.last_ms = i64::from(header.timestamp()) * 1000;
         match kind {
-            TABLE_MAP => self.catalog.describe(event.data()).await,
-            _ => self.interpret(&event).map_err(Failure::new),
+            TABLE_MAP => self.items.push_back(Item::TableMap(Box::new(event))),
+            kind if kind == PARTIAL_UPDATE || RowEvent::of(kind).is_some() => {
+                self.items.push_back(Item::Rows(Box::new(event)))
+            }
+            _ => self.interpret(&event).map_err(Failure::new)?,
         }
+        Ok(())
     }
 
     fn interpret(&mut self, event: &Event) -> Decoded<()> {
         let (header, data) = (event.header(), event.data());
+        let dialect = &self.facts.dialect;
         match header.event_type_raw() {
             ROTATE => (self.file.name, self.file.offset) = (rotated_name(data), FIRST_OFFSET),
             FORMAT_DESCRIPTION => {
                 (self.file.created, self.group) = (header.timestamp(), None);
-                if let Boundary::File(file) = &mut self.boundary {
-                    *file = self.file.clone();
-                }
-                self.items.push_back(Item::NewFile);
+                self.signs_years = signs_years(data);
+                self.move_boundary();
+                self.items.push_back(Item::Advanced);
+            }
+            kind if self.group.is_none() && BETWEEN_TRANSACTIONS.contains(&kind) => {
+                self.move_boundary();
+                self.items.push_back(Item::Advanced);
             }
             GTID | TAGGED_GTID => {
                 let gtid = event.read_event::<GtidEvent>().map_err(|error| error.to_string())?;
                 let tag = gtid.tag().map(|tag| format!(":{}", tag.as_str())).unwrap_or_default();
                 let (origin, number) = (hex::uuid(&gtid.sid()) + &tag, gtid.gno());
                 let label = format!("\"{origin}:{number}\"");
-                self.begin(Group { gtid: Some((origin, number)), label, has_begun: false })?;
+                self.begin(Group { gtid: Some((origin, number)), label, ..Group::anonymous() })?;
             }
             ANONYMOUS_GTID => self.begin(Group::anonymous())?,
             MARIADB_GTID => {
                 let mut input = Cursor(data);
                 let (number, domain, flags) = (input.little(8)?, input.little(4)?, input.byte()?);
                 let label = format!("\"{domain}-{}-{number}\"", header.server_id());
-                self.begin(Group { gtid: None, label, has_begun: flags & 1 == 0 })?;
+                let domain = Some((domain as u32, (header.server_id(), number)));
+                self.begin(Group { gtid: None, domain, label, has_begun: flags & 1 == 0 })?;
             }
             XID => self.end(Outcome::Commit),
             XA_PREPARE if Cursor(data).byte()? == 0 => self.end(Outcome::Prepare),
             XA_PREPARE => self.end(Outcome::Commit),
-            QUERY => self.statement(event, Statement::of_event(data, 0, false)?),
-            COMPRESSED_QUERY => self.statement(event, Statement::of_event(data, 0, true)?),
-            EXECUTE_LOAD => self.statement(event, Statement::of_event(data, 13, false)?),
+            QUERY => self.statement(event, Statement::of_event(data, 0, false, dialect)?),
+            COMPRESSED_QUERY => self.statement(event, Statement::of_event(data, 0, true, dialect)?),
+            EXECUTE_LOAD => self.statement(event, Statement::of_event(data, 13, false, dialect)?),
             INCIDENT => {
                 self.unreadable(event, "the server reports that it has failed to log changes");
                 self.end_unless_begun();
-            }
-            kind if kind == PARTIAL_UPDATE || RowEvent::of(kind).is_some() => {
-                match (self.catalog.table(Cursor(data).little(6)?), RowEvent::of(kind)) {
-                    (None, _) => {}
-                    (Some(Ok(table)), Some(kind)) => {
-                        self.change(event, Content::Rows(table, kind, data.to_vec()))
-                    }
-                    (Some(Ok(table)), None) => {
-                        let cause = "`binlog_row_value_options` was PARTIAL_JSON";
-                        self.unreadable(
-                            event,
-                            &format!("an update of {} is partial, because {cause}", table.name),
-                        );
-                    }
-                    (Some(Err(reason)), _) => self.unreadable(event, &reason),
-                }
             }
             kind if WITHOUT_EFFECT.contains(&kind) || header.flags_raw() & FLAG_IGNORABLE != 0 => {}
             kind => {
@@ -255,14 +266,15 @@ impl<'a> Log<'a> {
     fn statement(&mut self, event: &Event, statement: Statement) {
         let (capture, folds_case) =
             (self.capture, self.facts.variable("lower_case_table_names") == "1");
-        let captured = |mut name: TableName| {
+        let fold = |name: &mut TableName| {
             if folds_case {
-                name = TableName {
-                    database: name.database.to_lowercase(),
-                    table: name.table.to_lowercase(),
-                };
+                (name.database, name.table) =
+                    (name.database.to_lowercase(), name.table.to_lowercase());
             }
-            capture.captures(&name).then_some(name)
+        };
+        let captured = |mut name: TableName| {
+            fold(&mut name);
+            (name.table.is_empty() || capture.captures(&name)).then_some(name)
         };
         match statement {
             Statement::Begin => self.open_group().has_begun = true,
@@ -275,7 +287,7 @@ impl<'a> Log<'a> {
             Statement::RollbackTo(name) => self.step(Step::RollbackTo(name)),
             Statement::Truncate(name) => {
                 if let Some(name) = captured(name).filter(|_| capture.reports_truncation) {
-                    self.change(event, Content::Truncate(self.catalog.named(&name)));
+                    self.change(event, Content::Truncate(name));
                 }
             }
             Statement::Write(tables) => {
@@ -291,7 +303,17 @@ impl<'a> Log<'a> {
                     );
                 }
             }
-            Statement::Other => self.catalog.forget_definitions(),
+            Statement::Define(effects) => {
+                for (name, mut effect) in effects {
+                    if let Effect::RenameTo(other) | Effect::RenameFrom(other) = &mut effect {
+                        fold(other);
+                    }
+                    if let Some(name) = captured(name) {
+                        self.change(event, Content::Ddl(name, effect));
+                    }
+                }
+            }
+            Statement::Other => {}
         }
         self.end_unless_begun();
     }
@@ -307,11 +329,14 @@ impl<'a> Log<'a> {
 
     fn start(&mut self, group: Group) {
         let FileOffset { name, created, offset, .. } = &self.file;
-        self.items.push_back(Item::Begin(match &group.gtid {
-            Some((origin, number)) => format!("{origin}:{number}"),
-            None => format!("{created}:{name}:{offset}"),
-        }));
-        self.catalog.begin_transaction();
+        // With GTIDs, a transaction has the same id on every server.
+        let has_domains = matches!(&self.boundary, Boundary::File(file) if file.gtids.is_some());
+        self.items.push_back(Item::Begin(
+            match group.gtid.is_some() || has_domains && group.domain.is_some() {
+                true => group.label.trim_matches('"').to_owned(),
+                false => format!("{created}:{name}:{offset}"),
+            },
+        ));
         self.group = Some(group);
     }
 
@@ -328,7 +353,7 @@ impl<'a> Log<'a> {
         self.items.push_back(Item::Step(step));
     }
 
-    fn change(&mut self, event: &Event, content: Content) {
+    pub(super) fn change(&mut self, event: &Event, content: Content) {
         let mut log = format!(",\"server_id\":{},\"gtid\":", event.header().server_id());
         log.push_str(&self.open_group().label);
         log.push_str(",\"file\":");
@@ -337,7 +362,7 @@ impl<'a> Log<'a> {
         self.step(Step::Change(Change { content, changed_ms: self.last_ms, log }));
     }
 
-    fn unreadable(&mut self, event: &Event, reason: &str) {
+    pub(super) fn unreadable(&mut self, event: &Event, reason: &str) {
         let reason = format!("at {}:{}, {reason}", self.file.name, self.start_offset(event));
         self.change(event, Content::Unreadable(reason));
     }
@@ -355,19 +380,42 @@ impl<'a> Log<'a> {
 
     fn end(&mut self, outcome: Outcome) {
         self.open_group();
-        match (&mut self.boundary, self.group.take().and_then(|group| group.gtid)) {
-            (Boundary::File(file), _) => file.offset = self.file.offset,
-            (Boundary::Gtids(set), Some((origin, number))) => set.add(&origin, number, number),
-            (Boundary::Gtids(_), None) => {}
+        match (&mut self.boundary, self.group.take()) {
+            (Boundary::Gtids(set), Some(Group { gtid: Some((origin, number)), .. })) => {
+                set.add(&origin, number, number)
+            }
+            (Boundary::File(FileOffset { gtids: Some(gtids), .. }), Some(group)) => {
+                gtids.0.extend(group.domain)
+            }
+            _ => {}
         }
+        self.move_boundary();
         self.items.push_back(Item::End(outcome));
+    }
+
+    fn move_boundary(&mut self) {
+        let Boundary::File(at) = &mut self.boundary else { return };
+        at.name.clone_from(&self.file.name);
+        (at.created, at.offset) = (self.file.created, self.file.offset);
+        if let Some(end) = self.skips_until.take_if(|end| at.order() >= end.order()) {
+            at.server = end.server;
+        }
     }
 }
 
 impl Group {
     fn anonymous() -> Self {
-        Self { gtid: None, label: "null".to_owned(), has_begun: false }
+        Self { gtid: None, domain: None, label: "null".to_owned(), has_begun: false }
     }
+}
+
+/// Reads the version of the server in the description of a file.
+fn signs_years(description: &[u8]) -> bool {
+    let version = String::from_utf8_lossy(description.get(2..52).unwrap_or_default());
+    let patch = version
+        .strip_prefix("8.0.")
+        .and_then(|it| it.split(|it: char| !it.is_ascii_digit()).next());
+    !patch.is_some_and(|it| it.parse().is_ok_and(|it: u32| it < 22))
 }
 
 /// An event has only the lowest 32 bits of the offset behind it, or 0 if it is artificial or part of another event.

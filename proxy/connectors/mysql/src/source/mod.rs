@@ -4,18 +4,24 @@ mod capture;
 mod catalog;
 mod check;
 mod convert;
+mod database;
+mod ddl;
+mod definitions;
 mod facts;
+mod incremental;
+mod layout;
 mod link;
 mod log;
 mod output;
 mod position;
 mod snapshot;
+mod start;
 mod stream;
 mod transaction;
 
 use std::convert::Infallible;
 
-use connector::{Finding, Outlet, Reading, Source, SourceConnector, SourceError};
+use connector::{Database, Finding, Outlet, Reading, Source, SourceConnector, SourceError};
 use events::event::Event;
 use futures_util::future::BoxFuture;
 
@@ -26,6 +32,10 @@ use self::position::Position;
 use self::snapshot::Snapshot;
 use self::stream::Stream;
 use crate::session::CREDENTIALS;
+
+/// With more tables, their definitions would fill the position. Copies then get a new snapshot after more kinds of
+/// `ALTER TABLE`.
+const TRACKED_TABLES_MAX: usize = 1000;
 
 pub const SOURCE: SourceConnector = SourceConnector {
     name: "mysql",
@@ -48,7 +58,7 @@ impl Source for Capture {
                 Ok(started) => started,
                 Err(error) => return error,
             };
-            let mut output = Output::new(outlet, position, reading.skips_gaps);
+            let mut output = Output::new(self, facts.dialect.is_mariadb, reading, outlet, position);
             let Err(error) = Box::pin(read(self, &facts, &mut output)).await;
             output.close().await;
             error
@@ -63,7 +73,7 @@ impl Source for Capture {
 
     fn sample(&self, count: usize) -> BoxFuture<'_, Result<Vec<Event>, SourceError>> {
         Box::pin(async move {
-            let mut session = self.connect().await?;
+            let mut session = self.session().await?;
             let facts = Facts::read(&mut session).await?;
             Snapshot { capture: self, facts: &facts, session: &mut session }.sample(count).await
         })
@@ -72,10 +82,14 @@ impl Source for Capture {
     fn describe(&self, position: &str) -> String {
         Position::parse(position).map_or_else(|_| position.to_owned(), |it| it.to_string())
     }
+
+    fn database(&self) -> Option<&dyn Database> {
+        Some(self)
+    }
 }
 
 async fn start(capture: &Capture, stored: Option<&str>) -> Result<(Facts, Position), SourceError> {
-    let mut session = capture.connect().await?;
+    let mut session = capture.session().await?;
     let facts = Facts::read(&mut session).await?;
     let wrong: Vec<String> = facts.wrong_settings().iter().map(Finding::to_string).collect();
     if !wrong.is_empty() {
@@ -83,22 +97,26 @@ async fn start(capture: &Capture, stored: Option<&str>) -> Result<(Facts, Positi
     }
     let position = match stored {
         Some(text) => Position::parse(text).map_err(SourceError)?,
-        None => Position::new(facts.end(&mut session).await?),
+        None => start::position(capture, &facts, &mut session).await?,
     };
     Ok((facts, position))
 }
 
-async fn read(
-    capture: &Capture,
-    facts: &Facts,
-    output: &mut Output,
+async fn read<'a>(
+    capture: &'a Capture,
+    facts: &'a Facts,
+    output: &mut Output<'a>,
 ) -> Result<Infallible, SourceError> {
     let mut log = Stream::new(capture, facts, output).open().await?;
+    let (tables, _) = capture.list_tables(&mut capture.session().await?).await?;
+    output.tracks_shapes =
+        capture.reports_schemas || capture.has_copies && tables.len() <= TRACKED_TABLES_MAX;
+    output.tables.extend(tables.into_iter().map(|name| (name, None)));
     let position = &output.position;
     if position.snapshot.is_some() || position.copied.as_ref() != Some(&capture.selection) {
         // The binlog was opened only to learn, before a long snapshot, whether it can be read.
         drop(log);
-        let mut session = capture.connect().await?;
+        let mut session = capture.session().await?;
         Box::pin(Snapshot { capture, facts, session: &mut session }.run(output)).await?;
         log = Stream::new(capture, facts, output).open().await?;
     }

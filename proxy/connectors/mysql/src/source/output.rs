@@ -1,15 +1,21 @@
 //! Collects events into chunks, and passes each chunk on with the current position.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use cdc::{Header, Op, SchemaChange, Snapshots};
 use connector::{
-    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, POSITION_BYTES_MAX, SourceError,
+    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, POSITION_BYTES_MAX, Reading, Shape,
+    SourceError,
 };
 use events::event::Event;
 use remoting::clock;
 
-use super::convert::Record;
+use super::capture::Capture;
+use super::convert::{Converter, Record};
 use super::position::Position;
+use crate::column::TableName;
+use crate::schema::Table;
 
 /// A position without events is passed on at most this often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -17,10 +23,19 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Output {
+pub(super) struct Output<'a> {
     /// Whenever a method of this type waits, the position must be behind exactly the added events.
     pub position: Position,
-    pub skips_gaps: bool,
+    pub snapshots: Snapshots,
+    /// Whether the position remembers the definitions of tables.
+    pub tracks_shapes: bool,
+    /// The tables that are known to exist, each with its last definition if that was noted since the start.
+    pub tables: HashMap<TableName, Option<Shape>>,
+    capture: &'a Capture,
+    is_mariadb: bool,
+    reading: Reading,
+    /// The number of schema events since the start.
+    described: u64,
     outlet: Outlet,
     chunk: Chunk,
     bytes: usize,
@@ -29,15 +44,107 @@ pub(super) struct Output {
     was_at_end: bool,
 }
 
-impl Output {
-    pub(super) fn new(outlet: Outlet, position: Position, skips_gaps: bool) -> Self {
-        let (chunk, sent_at) = (Chunk::default(), clock::instant());
-        Self { position, skips_gaps, outlet, chunk, bytes: 0, sent: 0, sent_at, was_at_end: false }
+impl<'a> Output<'a> {
+    pub(super) fn new(
+        capture: &'a Capture,
+        is_mariadb: bool,
+        reading: Reading,
+        outlet: Outlet,
+        position: Position,
+    ) -> Self {
+        Self {
+            snapshots: Snapshots::new(position.snapshots.clone(), &reading, capture.has_copies),
+            position,
+            tracks_shapes: false,
+            tables: HashMap::new(),
+            capture,
+            is_mariadb,
+            reading,
+            described: 0,
+            outlet,
+            chunk: Chunk::default(),
+            bytes: 0,
+            sent: 0,
+            sent_at: clock::instant(),
+            was_at_end: false,
+        }
+    }
+
+    pub(super) fn set_waiting(&self, reason: Option<String>) {
+        self.outlet.set_waiting(reason);
+    }
+
+    pub(super) fn is_requested(&self, name: &TableName) -> bool {
+        self.reading.snapshots.iter().any(|it| it.table == name.into())
+    }
+
+    /// Notes the definition of a table, and writes its event if it has changed or if a snapshot begins.
+    pub(super) fn describe(
+        &mut self,
+        name: &TableName,
+        shape: &Shape,
+        begins_snapshot: bool,
+    ) -> Option<SchemaChange> {
+        self.tables.insert(name.clone(), self.tracks_shapes.then(|| shape.clone()));
+        let change =
+            self.tracks_shapes.then(|| self.snapshots.describe(&name.into(), shape)).flatten();
+        let published = change.or_else(|| begins_snapshot.then_some(SchemaChange::Create));
+        if let Some(published) = published.filter(|_| self.capture.reports_schemas) {
+            let now_ms = clock::now_ms();
+            self.described += 1;
+            let id = format!("schema-{now_ms}-{}", self.described);
+            let header = Header { op: Op::Read, id, changed_ms: now_ms, now_ms, log: "" };
+            let event = Converter::named(self.capture, self.is_mariadb, name)
+                .writer
+                .schema(header, published, shape);
+            self.add(vec![(event, None)], self.chunk.stored_ms.unwrap_or(now_ms));
+        }
+        change
+    }
+
+    pub(super) fn describe_table(
+        &mut self,
+        name: &TableName,
+        table: &Table,
+    ) -> Option<SchemaChange> {
+        let table = table.clone().without_excluded(name, &self.capture.patterns).ok()?;
+        self.describe(name, &table.shape(self.is_mariadb), false)
+    }
+
+    /// Notes the columns of rows from the binlog, unless the last definition has them. The first snapshot is ahead of
+    /// the stream, and older rows must not look as if a column had been dropped.
+    pub(super) fn describe_rows(&mut self, name: &TableName, shape: &Shape) {
+        let base =
+            |it: &connector::ColumnShape| it.type_name.split(['(', ' ']).next().map(str::to_owned);
+        let fits = |known: &Shape| {
+            known.key == shape.key
+                && shape.columns.iter().all(|it| known.column(&it.name).map(base) == Some(base(it)))
+        };
+        if !self.tables.get(name).and_then(Option::as_ref).is_some_and(fits) {
+            self.describe(name, shape, false);
+        }
+    }
+
+    /// Notes that a table or a database no longer exists.
+    pub(super) fn remove(&mut self, name: &TableName) {
+        let removed = self.tables.extract_if(|it, _| name.includes(it)).map(|(it, _)| it);
+        for name in removed.chain([name.clone()]) {
+            self.position.gone.insert(&name, "");
+            self.snapshots.remove(&(&name).into());
+        }
+    }
+
+    pub(super) fn truncate(&mut self, name: &TableName, header: Header<'_>) {
+        let changed_ms = header.changed_ms;
+        let event =
+            Converter::named(self.capture, self.is_mariadb, name).writer.event(header, None, None);
+        self.add(vec![(event, None)], changed_ms);
     }
 
     pub(super) fn add(&mut self, records: Vec<Record>, stored_ms: i64) {
         self.chunk.stored_ms = Some(stored_ms);
         for (event, fault) in records {
+            self.snapshots.observe(&event);
             self.bytes += event.data.as_ref().map_or(0, |data| data.bytes().len());
             match fault {
                 Some(reason) => self.chunk.rejected.push((event, reason)),
@@ -53,7 +160,7 @@ impl Output {
         id: String,
         reason: &str,
     ) -> Result<(), SourceError> {
-        if !self.skips_gaps {
+        if !self.reading.skips_gaps {
             return Err(SourceError(format!(
                 "changes are missing: {reason}; reset the flow to take a new snapshot, or set `onGap: skip` to \
                  continue without them"
@@ -81,11 +188,13 @@ impl Output {
     }
 
     pub(super) async fn flush(&mut self, is_at_end: bool) -> Result<(), SourceError> {
+        self.position.snapshots.clone_from(self.snapshots.progress());
         let position = self.position.text();
         if position.len() > POSITION_BYTES_MAX {
             return Err(SourceError(format!(
                 "the position has {} bytes, and the limit is {POSITION_BYTES_MAX}; it lists {} prepared XA \
-                 transactions, and the tables of a partly read transaction",
+                 transactions, the tables of a partly read transaction, and those with a definition or a pending \
+                 snapshot; divide the tables among several flows",
                 position.len(),
                 self.position.prepared.len()
             )));

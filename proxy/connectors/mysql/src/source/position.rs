@@ -1,12 +1,15 @@
 //! The stored position of a source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::binlog::gtid::GtidSet;
+use crate::binlog::gtid::{Domains, GtidSet};
 use crate::column::TableName;
+
+/// The size limit of the names in [`Gone`].
+const GONE_BYTES_MAX: usize = 12 * 1024;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
@@ -23,7 +26,20 @@ pub(super) struct Position {
     pub copied: Option<Selection>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<Progress>,
+    /// The snapshots beside the stream.
+    #[serde(default, skip_serializing_if = "cdc::Progress::is_empty")]
+    pub snapshots: cdc::Progress,
+    #[serde(default, skip_serializing_if = "Gone::is_empty")]
+    pub gone: Gone,
+    /// The place of `at` in the files of one server, if `at` has GTIDs. It only serves to measure the unread binlog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<FileOffset>,
 }
+
+/// The databases, tables and columns that were dropped or renamed, and whose contents a copy can still have. Names that do
+/// not apply are empty. An entry without any name means that others were forgotten.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Gone(BTreeSet<[String; 3]>);
 
 /// A place in the binlog between two transactions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,13 +51,16 @@ pub(super) enum Boundary {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileOffset {
-    /// MySQL's `server_uuid`, or MariaDB's `server_id`.
+    /// MySQL's `server_uuid`, or MariaDB's `server_id`. It is empty while only `gtids` say where to continue.
     pub server: String,
     pub name: String,
     /// The time at which the file was created, in seconds, or 0 if it is not known yet. It tells a file from an earlier
     /// one with the same name.
     pub created: u32,
     pub offset: u64,
+    /// The same place in MariaDB's GTIDs, by which another server can continue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gtids: Option<Domains>,
 }
 
 /// The place of the rows of a prepared XA transaction.
@@ -65,12 +84,78 @@ pub(super) struct Progress {
     pub table: Option<TableName>,
     /// The columns of the key with their types, each with its value in the last copied row, in hexadecimal.
     pub key: Vec<(String, String)>,
+    /// The number of copied rows of `table`.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub rows: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+pub(super) fn file_number(name: &str) -> Option<u64> {
+    name.rsplit_once('.')?.1.parse().ok()
+}
+
+impl Boundary {
+    /// Whether all transactions before the other place are also before this one.
+    pub(super) fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Gtids(own), Self::Gtids(other)) => own.contains(other),
+            (Self::File(own), Self::File(other))
+                if own.server == other.server && !own.server.is_empty() =>
+            {
+                own.order() >= other.order()
+            }
+            (Self::File(own), Self::File(other)) => own
+                .gtids
+                .as_ref()
+                .zip(other.gtids.as_ref())
+                .is_some_and(|(own, other)| own.contains(other)),
+            _ => false,
+        }
+    }
+}
+
+impl FileOffset {
+    pub(super) fn order(&self) -> (Option<u64>, u64) {
+        (file_number(&self.name), self.offset)
+    }
+}
+
+impl Gone {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, name: &TableName, column: &str) {
+        self.0.insert([name.database.clone(), name.table.clone(), column.to_owned()]);
+        if self.0.iter().flatten().map(|it| it.len() + 4).sum::<usize>() > GONE_BYTES_MAX {
+            self.0 = BTreeSet::from([Default::default()]);
+        }
+    }
+
+    /// Removes an entry, and returns whether it was there.
+    pub(super) fn take(&mut self, name: &TableName, column: &str) -> bool {
+        self.0.remove(&[name.database.clone(), name.table.clone(), column.to_owned()])
+    }
+
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.0.contains(&<[String; 3]>::default())
+    }
+
+    /// Whether a table without an entry of its own can have existed before.
+    pub(super) fn may_have(&self, name: &TableName) -> bool {
+        self.is_incomplete()
+            || self.0.contains(&[name.database.clone(), String::new(), String::new()])
+    }
 }
 
 impl Position {
     pub(super) fn new(at: Boundary) -> Self {
         let (partial, prepared) = (BTreeMap::new(), BTreeMap::new());
-        Self { at, partial, prepared, copied: None, snapshot: None }
+        let (snapshots, gone) = Default::default();
+        Self { at, partial, prepared, copied: None, snapshot: None, snapshots, gone, file: None }
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -98,6 +183,9 @@ impl fmt::Display for Boundary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Gtids(set) => write!(f, "GTIDs {set}"),
+            Self::File(FileOffset { server, gtids: Some(gtids), .. }) if server.is_empty() => {
+                write!(f, "GTIDs {gtids}")
+            }
             Self::File(file) => write!(f, "{}:{}", file.name, file.offset),
         }
     }
@@ -117,6 +205,10 @@ mod tests {
             (
                 r#"{"at":{"gtids":"3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9"},"partial":{"3e11fa47-71ca-11e1-9e33-c80aa9429562:10":{"shop.orders":2048}},"prepared":{"X'61',X'',1":{"at":{"gtids":"3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7"},"transaction":"3e11fa47-71ca-11e1-9e33-c80aa9429562:8"}},"copied":{"tables":["shop.*"],"exclude":["shop.log"]}}"#,
                 "GTIDs 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-9",
+            ),
+            (
+                r#"{"at":{"file":{"server":"","name":"","created":0,"offset":4,"gtids":"0-1-5,1-2-9"}},"gone":[["shop","orders",""]]}"#,
+                "GTIDs 0-1-5,1-2-9",
             ),
         ];
         for (text, description) in golden {

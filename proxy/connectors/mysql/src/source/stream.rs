@@ -2,28 +2,41 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 
 use cdc::{Header, Op};
 use connector::SourceError;
 use remoting::clock;
 
 use super::capture::Capture;
+use super::catalog::Catalog;
 use super::convert::{Record, source_uri};
+use super::ddl;
+use super::definitions::CACHED_TABLES_MAX;
 use super::facts::{Facts, Gap};
+use super::incremental::Incremental;
 use super::log::{Item, Log, Outcome};
 use super::output::Output;
 use super::position::{Boundary, Prepared};
 use super::transaction::{BUFFER_BYTES_MAX, Captured, Change, Content, Step, Transaction};
 use crate::binlog::cursor::{Cursor, Decoded};
-use crate::binlog::rows::{self, Operation};
+use crate::binlog::ddl::{Columns, Effect};
+use crate::binlog::rows::{self, Operation, RowEvent};
+use crate::column::TableName;
 
 /// The changes that cannot be read are counted like the rows of a table with this name.
 const UNREADABLE: &str = "";
+/// The same for truncations and other statements.
+const STATEMENTS: &str = ".";
+/// The error of a server that cannot send the binlog from the requested place.
+const CANNOT_SEND: u16 = 1236;
 
 pub(super) struct Stream<'a, 'o> {
     capture: &'a Capture,
     facts: &'a Facts,
-    output: &'o mut Output,
+    output: &'o mut Output<'a>,
+    catalog: Catalog<'a>,
+    incremental: Incremental<'a>,
     /// Prepared XA transactions, while they fit into [`BUFFER_BYTES_MAX`] together. The others are read again.
     prepared: HashMap<String, Transaction>,
 }
@@ -36,27 +49,38 @@ struct Emission<'a> {
 }
 
 impl<'a, 'o> Stream<'a, 'o> {
-    pub(super) fn new(capture: &'a Capture, facts: &'a Facts, output: &'o mut Output) -> Self {
-        Self { capture, facts, output, prepared: HashMap::new() }
+    pub(super) fn new(capture: &'a Capture, facts: &'a Facts, output: &'o mut Output<'a>) -> Self {
+        let (catalog, incremental) =
+            (Catalog::new(capture, facts), Incremental::new(capture, facts));
+        Self { capture, facts, output, catalog, incremental, prepared: HashMap::new() }
     }
 
     /// Opens the binlog at the position, or behind a gap if the flow skips gaps.
     pub(super) async fn open(&mut self) -> Result<Log<'a>, SourceError> {
         let at = self.output.position.at.clone();
-        let log = match self.open_at(&at).await? {
+        let mut log = match self.open_at(&at).await? {
             Ok(log) => log,
             Err(gap) => {
                 let next = match gap.next {
                     Some(next) => next,
-                    None => self.facts.end(&mut self.capture.connect().await?).await?,
+                    None => self.facts.end(&mut self.capture.session().await?).await?,
                 };
                 let log = Log::open(self.capture, self.facts, &next).await?;
                 let id = format!("gap-{}", clock::now_ms());
                 self.output.gap(&source_uri(self.capture, ""), id, &gap.reason)?;
                 self.output.position.partial.clear();
+                self.output.position.file = None;
                 log
             }
         };
+        // The ids of transactions change with this, so none may be partly read.
+        if let Boundary::File(file) = &mut log.boundary
+            && self.facts.dialect.is_mariadb
+            && file.gtids.is_none()
+            && self.output.position.partial.is_empty()
+        {
+            file.gtids = self.facts.domains(&mut self.capture.session().await?, file).await?;
+        }
         self.output.position.at = log.boundary.clone();
         self.output.flush(false).await?;
         Ok(log)
@@ -64,19 +88,29 @@ impl<'a, 'o> Stream<'a, 'o> {
 
     pub(super) async fn run(&mut self, mut log: Log<'a>) -> Result<Infallible, SourceError> {
         let mut transaction = Transaction::default();
+        let mut survey = Box::pin(self.read_definitions()).await?;
         loop {
-            match log.next().await? {
+            match self.catalog.next(&mut log).await? {
                 Item::Begin(id) => transaction = Transaction::new(id),
                 Item::Step(step) => transaction.add(step).map_err(SourceError)?,
                 Item::End(outcome) => {
                     self.end(std::mem::take(&mut transaction), outcome).await?;
-                    self.output.position.at = log.boundary.clone();
+                    self.pass(&log);
                 }
-                Item::NewFile => self.output.position.at = log.boundary.clone(),
+                Item::Advanced => self.pass(&log),
                 Item::Drained { is_recent } => {
                     self.output.pause(is_recent && transaction.count == 0).await?;
                 }
                 Item::Heartbeat => self.output.pause(true).await?,
+                Item::TableMap(_) | Item::Rows(_) => {}
+            }
+            if log.is_between_transactions() {
+                if survey.take_if(|mark| log.boundary.covers(mark)).is_some() {
+                    for (name, table) in self.catalog.definitions.settled(&log.boundary) {
+                        self.output.describe_table(&name, &table);
+                    }
+                }
+                self.incremental.advance(self.output).await?;
             }
             if self.output.is_due() {
                 self.output.flush(false).await?;
@@ -84,12 +118,56 @@ impl<'a, 'o> Stream<'a, 'o> {
         }
     }
 
+    /// Reads the definitions early, because a table can be altered before its first change is read. Returns the place at
+    /// which they are to be noted.
+    async fn read_definitions(&mut self) -> Result<Option<Boundary>, SourceError> {
+        let output = &mut *self.output;
+        if !output.tracks_shapes && self.facts.variable("binlog_row_metadata") == "FULL" {
+            return Ok(None);
+        }
+        for name in output.tables.keys().take(CACHED_TABLES_MAX / 2) {
+            let table = self.catalog.definitions.current(name, &output.position.at).await?;
+            if let Some(Ok(table)) =
+                table.map(|it| (*it).clone().without_excluded(name, &self.capture.patterns))
+            {
+                output.snapshots.recall(&name.into(), &table.shape(self.facts.dialect.is_mariadb));
+            }
+        }
+        Ok(Some(self.facts.mark(&mut self.capture.session().await?, &output.position.at).await?))
+    }
+
+    fn pass(&mut self, log: &Log<'_>) {
+        let position = &mut self.output.position;
+        position.at = log.boundary.clone();
+        // With GTIDs, the server sends the start of a file again.
+        let is_known = position.file.as_ref().is_some_and(|it| {
+            it.server == log.file.server
+                && (it.created == 0 || it.created >= log.file.created)
+                && it.order() >= log.file.order()
+        });
+        if matches!(position.at, Boundary::Gtids(_)) && !is_known {
+            position.file = Some(log.file.clone());
+        }
+    }
+
     async fn open_at(&mut self, at: &Boundary) -> Result<Result<Log<'a>, Gap>, SourceError> {
-        if let Some(gap) = self.facts.gap(&mut self.capture.connect().await?, at).await? {
+        let partly_read: Vec<String> = self.output.position.partial.keys().cloned().collect();
+        if let Some(gap) =
+            self.facts.gap(&mut self.capture.session().await?, at, &partly_read).await?
+        {
             return Ok(Err(gap));
         }
-        let log = Log::open(self.capture, self.facts, at).await?;
-        if matches!(at, Boundary::File(file) if file.created != 0) && log.boundary != *at {
+        let is_foreign = matches!(at, Boundary::File(file) if file.server != self.facts.identity());
+        let log = match Log::open(self.capture, self.facts, at).await {
+            Err(failure) if is_foreign && failure.code == Some(CANNOT_SEND) => {
+                return Ok(Err(Gap { reason: failure.message, next: None }));
+            }
+            opened => opened?,
+        };
+        if !is_foreign
+            && matches!(at, Boundary::File(file) if file.created != 0)
+            && log.boundary != *at
+        {
             let reason =
                 format!("this is another server, or its binlog was reset: {at} is in a new file");
             return Ok(Err(Gap { reason, next: None }));
@@ -149,7 +227,7 @@ impl<'a, 'o> Stream<'a, 'o> {
             }
         };
         let mut transaction = Transaction::new(place.transaction.clone());
-        while let Some(step) = next_step(&mut log).await? {
+        while let Some(step) = next_step(&mut self.catalog, &mut log).await? {
             transaction.add(step).map_err(SourceError)?;
         }
         drop(log);
@@ -174,7 +252,7 @@ impl<'a, 'o> Stream<'a, 'o> {
         let mut log =
             self.find(at, &transaction.id).await?.map_err(|gap| SourceError(gap.reason))?;
         let mut number = 0;
-        while let Some(step) = next_step(&mut log).await? {
+        while let Some(step) = next_step(&mut self.catalog, &mut log).await? {
             let Step::Change(change) = step else { continue };
             if transaction.keeps(number) {
                 self.emit(emission, &change).await?;
@@ -208,13 +286,23 @@ impl<'a, 'o> Stream<'a, 'o> {
         emission: &mut Emission<'_>,
         change: &Change,
     ) -> Result<(), SourceError> {
-        let table = match &change.content {
-            Content::Rows(table, ..) | Content::Truncate(table) => table,
+        let (table, rows) = match &change.content {
+            Content::Rows(table, kind, event) => (table, (*kind, &event[..])),
+            Content::Truncate(name) => {
+                return Box::pin(self.statement(emission, change, name, None)).await;
+            }
+            Content::Ddl(name, effect) => {
+                return Box::pin(self.statement(emission, change, name, Some(effect))).await;
+            }
+            Content::Outdated(name) => return self.outdated(emission, name),
             Content::Unreadable(reason) => return self.unreadable(emission, reason),
         };
+        if !table.is_announced.swap(true, Ordering::Relaxed) {
+            self.output.describe_rows(&table.table, &table.shape);
+        }
         let first = emission.counts.get(&table.name).copied().unwrap_or(0);
         let done = self.done(emission.id, &table.name);
-        let rows = match convert(emission.id, table, change, first, done) {
+        let rows = match convert(emission.id, table, change, rows, first, done) {
             Ok(rows) => rows,
             Err(reason) => {
                 return self.unreadable(emission, &format!("table {}: {reason}", table.name));
@@ -230,6 +318,70 @@ impl<'a, 'o> Stream<'a, 'o> {
             if self.output.is_full() {
                 self.output.flush(false).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Applies a statement to one table. It is a truncation unless it has another `effect`.
+    async fn statement(
+        &mut self,
+        emission: &mut Emission<'_>,
+        change: &Change,
+        name: &TableName,
+        effect: Option<&Effect>,
+    ) -> Result<(), SourceError> {
+        let number =
+            *emission.counts.entry(STATEMENTS.to_owned()).and_modify(|it| *it += 1).or_insert(1);
+        if number <= self.done(emission.id, STATEMENTS) {
+            return Ok(());
+        }
+        let end = if effect.is_some() { format!("replaced-{number}") } else { "0".to_owned() };
+        let id = format!("{}/{}/{end}", emission.id, name.to_string().escape_debug());
+        let log = format!("{},\"row\":0", change.log);
+        let header = Header {
+            op: Op::Truncate,
+            id,
+            changed_ms: change.changed_ms,
+            now_ms: clock::now_ms(),
+            log: &log,
+        };
+        match effect {
+            None => self.output.truncate(name, header),
+            Some(effect) => {
+                let mut table = None;
+                let exists = !matches!(effect, Effect::Drop | Effect::RenameTo(_));
+                if exists && self.output.tracks_shapes {
+                    let found = self
+                        .catalog
+                        .definitions
+                        .compared(name, &self.output.position.at, emission.id)
+                        .await?;
+                    table =
+                        found.0.filter(|it| found.1 == Columns::Kept && it.kind == "BASE TABLE");
+                }
+                if exists {
+                    self.output.tables.entry(name.clone()).or_default();
+                }
+                self.incremental.forget(name, self.output);
+                ddl::apply(self.capture, name, effect, table.as_deref(), header, self.output);
+            }
+        }
+        self.set_done(emission.id, STATEMENTS, number);
+        Ok(())
+    }
+
+    /// A snapshot replaces these changes. Only with a copy can it also find the deleted rows.
+    fn outdated(&mut self, emission: &Emission<'_>, name: &TableName) -> Result<(), SourceError> {
+        let Capture { has_copies, takes_snapshot, .. } = *self.capture;
+        if !has_copies {
+            let reason = format!(
+                "the binlog has no column names, and {name} was altered or dropped after the transaction {}",
+                emission.id
+            );
+            self.unreadable(emission, &reason)?;
+        }
+        if has_copies || takes_snapshot {
+            self.output.snapshots.add(&name.into(), has_copies);
         }
         Ok(())
     }
@@ -255,13 +407,16 @@ impl<'a, 'o> Stream<'a, 'o> {
 }
 
 /// Returns `None` at the end of the transaction.
-async fn next_step(log: &mut Log<'_>) -> Result<Option<Step>, SourceError> {
+async fn next_step(
+    catalog: &mut Catalog<'_>,
+    log: &mut Log<'_>,
+) -> Result<Option<Step>, SourceError> {
     loop {
-        match log.next().await? {
+        match catalog.next(log).await? {
             Item::Step(step) => return Ok(Some(step)),
             Item::End(_) => return Ok(None),
-            Item::Drained { .. } | Item::Heartbeat => {}
-            Item::Begin(_) | Item::NewFile => {
+            Item::Drained { .. } | Item::Heartbeat | Item::TableMap(_) | Item::Rows(_) => {}
+            Item::Begin(_) | Item::Advanced => {
                 return Err(SourceError::new("a transaction has no end"));
             }
         }
@@ -274,24 +429,21 @@ fn convert(
     id: &str,
     table: &Captured,
     change: &Change,
+    (kind, event): (RowEvent, &[u8]),
     first: u64,
     done: u64,
 ) -> Decoded<Vec<Vec<Record>>> {
     let (mut converter, now_ms) = (table.converter.lock(), clock::now_ms());
     let prefix = format!("{id}/{}", table.name.escape_debug());
     let mut rows = Vec::new();
-    let images = match &change.content {
-        Content::Rows(_, kind, event) => Some((kind.operation, kind.images(event, &table.map)?)),
-        _ => None,
-    };
-    let mut input = Cursor(images.as_ref().map_or(&[][..], |(_, bytes)| &bytes[..]));
-    while !input.is_empty() || (images.is_none() && rows.is_empty()) {
+    let images = kind.images(event, &table.map)?;
+    let mut input = Cursor(&images);
+    while !input.is_empty() {
         let mut image = || rows::image(&mut input, &table.map).map(Some);
-        let (op, before, after) = match &images {
-            Some((Operation::Insert, _)) => (Op::Insert, None, image()?),
-            Some((Operation::Update, _)) => (Op::Update, image()?, image()?),
-            Some((Operation::Delete, _)) => (Op::Delete, image()?, None),
-            None => (Op::Truncate, None, None),
+        let (op, before, after) = match kind.operation {
+            Operation::Insert => (Op::Insert, None, image()?),
+            Operation::Update => (Op::Update, image()?, image()?),
+            Operation::Delete => (Op::Delete, image()?, None),
         };
         let number = first + rows.len() as u64;
         if number < done {

@@ -3,12 +3,16 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
+use connector::Shape;
 use parking_lot::Mutex;
 
 use super::convert::Converter;
+use crate::binlog::ddl::Effect;
 use crate::binlog::rows::RowEvent;
 use crate::binlog::table_map::TableMap;
+use crate::column::TableName;
 
 /// The changes of a larger transaction are not kept. They are read a second time after its commit.
 pub(super) const BUFFER_BYTES_MAX: usize = 8 << 20;
@@ -19,6 +23,10 @@ const SAVEPOINTS_MAX: usize = 65_536;
 #[derive(Debug)]
 pub(super) struct Captured {
     pub name: String,
+    pub table: TableName,
+    pub shape: Shape,
+    /// Whether `shape` has been compared with the last known definition.
+    pub is_announced: AtomicBool,
     pub map: TableMap,
     pub converter: Mutex<Converter>,
 }
@@ -34,7 +42,10 @@ pub(super) struct Change {
 #[derive(Debug)]
 pub(super) enum Content {
     Rows(Arc<Captured>, RowEvent, Vec<u8>),
-    Truncate(Arc<Captured>),
+    Truncate(TableName),
+    Ddl(TableName, Effect),
+    /// Rows without column names, of a table that has been altered since.
+    Outdated(TableName),
     /// The reason why a change cannot be read.
     Unreadable(String),
 }
