@@ -79,6 +79,27 @@ impl Case<'_> {
         })
     }
 
+    /// A flow that only writes to the topic, with these further parameters of its source.
+    pub(super) fn topic_flow(&self, config: &Value) -> Value {
+        let mut flow = self.flow();
+        flow["targets"].as_array_mut().unwrap().remove(0);
+        flow["source"]["config"]
+            .as_object_mut()
+            .unwrap()
+            .extend(config.as_object().unwrap().clone());
+        flow
+    }
+
+    /// Runs statements that the flow reads only after the last of them.
+    pub(super) fn while_paused(&self, statements: &str) {
+        self.cluster.ok(&format!("flow pause {}", self.name), "");
+        self.cluster
+            .wait(self.name, "the pause", || self.cluster.status(self.name)["state"] == "paused");
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        self.sql(statements);
+        self.cluster.ok(&format!("flow resume {}", self.name), "");
+    }
+
     pub(super) fn save(&self, flow: &Value) {
         self.cluster.apply(&json!({"flows": [flow]}).to_string());
     }
@@ -104,6 +125,16 @@ impl Case<'_> {
         };
         let events = self.events(expected.split(' ').count());
         assert_eq!(events.iter().map(summary).collect::<Vec<_>>().join(" "), expected);
+    }
+
+    /// Waits for an event with this new row.
+    #[track_caller]
+    pub(super) fn expect_row(&self, row: &Value) {
+        let is_row =
+            |data: &Vec<u8>| serde_json::from_slice::<Value>(data).unwrap()["after"] == *row;
+        self.cluster.wait(self.name, &row.to_string(), || {
+            self.cluster.read_bytes(self.name).iter().any(is_row)
+        });
     }
 
     /// Waits until a query has the same result in both databases.

@@ -12,7 +12,7 @@ use crate::support::is_whole;
 const PROXY_BYTES_MAX: u64 = 200 << 20;
 
 /// A query for the numbers from 0 to below `count`, in the column `n`.
-fn numbers(count: u64) -> String {
+pub(super) fn numbers(count: u64) -> String {
     let digit = (0..10).map(|it| format!("SELECT {it} d")).collect::<Vec<_>>().join(" UNION ALL ");
     let places = 0..=(count - 1).ilog10();
     let sum: Vec<String> =
@@ -58,7 +58,7 @@ pub(super) fn a_snapshot_pages_through_keys_of_all_types(case: &Case<'_>) {
     assert_eq!(case.events(310 * keys.len()).len(), 310 * keys.len());
 }
 
-fn random_statements(random: &mut StdRng, rows: u64) -> String {
+pub(super) fn random_statements(random: &mut StdRng, rows: u64) -> String {
     let statement = |_| {
         let (id, other) = (random.random_range(0..rows), random.random_range(0..2 * rows));
         match random.random_range(0..5) {
@@ -75,7 +75,7 @@ fn random_statements(random: &mut StdRng, rows: u64) -> String {
 }
 
 /// Ends the random writes, also if the test fails.
-struct Stop<'t>(&'t AtomicBool);
+pub(super) struct Stop<'t>(pub(super) &'t AtomicBool);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {

@@ -20,6 +20,21 @@ pub(super) enum Flavor {
     MariaDb,
     MySql,
     MySqlWithGtids,
+    /// It logs no column names.
+    MySql57,
+    /// Release 8.0.20, which logs no sign for `YEAR`.
+    MySql80,
+}
+
+impl Flavor {
+    fn program(self, name: &str) -> PathBuf {
+        let folder = match self {
+            Self::MySql57 => "mysql57",
+            Self::MySql80 => "mysql80",
+            _ => "mysql",
+        };
+        installed(&format!("{folder}/bin/{name}"))
+    }
 }
 
 pub(super) struct Database {
@@ -42,13 +57,14 @@ impl Database {
             ),
             _ => {
                 let options = match flavor {
-                    Flavor::MySql => "--mysqlx=OFF",
+                    Flavor::MySql | Flavor::MySql80 => "--mysqlx=OFF",
+                    Flavor::MySql57 => "--gtid-mode=ON --enforce-gtid-consistency=ON",
                     _ => "--mysqlx=OFF --gtid-mode=ON --enforce-gtid-consistency=ON",
                 };
                 (
-                    installed("mysql/bin/mysqld"),
+                    flavor.program("mysqld"),
                     "--initialize-insecure",
-                    installed("mysql/bin/mysqld"),
+                    flavor.program("mysqld"),
                     options,
                 )
             }
@@ -59,7 +75,8 @@ impl Database {
         command.args([
             "--log-bin=b",
             "--server-id=1",
-            "--binlog-row-metadata=FULL",
+            "--loose-binlog-row-metadata=FULL",
+            "--log-slave-updates",
             "--bind-address=127.0.0.1",
         ]);
         command.args([
@@ -104,7 +121,7 @@ impl Database {
 
     fn client(&self) -> Command {
         let program =
-            if self.is_mariadb() { "mariadb".into() } else { installed("mysql/bin/mysql") };
+            if self.is_mariadb() { "mariadb".into() } else { self.flavor.program("mysql") };
         let mut command = Command::new(program);
         command.args([
             "--no-defaults",

@@ -1,7 +1,7 @@
 //! Every column type, through the snapshot, the binlog and the target.
 
 use super::case::Case;
-use super::server::members;
+use super::server::{Flavor, members};
 
 /// A type, and for each of two rows a literal and its JSON.
 type Type = (&'static str, [(&'static str, &'static str); 2]);
@@ -82,7 +82,11 @@ const MYSQL: &[Type] = &[
 
 /// Fills a table before the flow exists and again after its snapshot. Returns the types and the four events.
 fn pass(case: &Case<'_>, flow: &serde_json::Value) -> (Vec<Type>, Vec<Vec<u8>>) {
-    let types = [COMMON, if case.database.is_mariadb() { MARIADB } else { MYSQL }].concat();
+    let mut types = [COMMON, if case.database.is_mariadb() { MARIADB } else { MYSQL }].concat();
+    if matches!(case.database.flavor, Flavor::MySql57 | Flavor::MySql80) {
+        // MySQL 5.7 prints the number 2.0 in JSON as 2.
+        types.retain(|it| !it.0.contains("INVISIBLE") && !it.1[0].0.contains("2.0"));
+    }
     let list = |item: &dyn Fn(usize, &Type) -> String| {
         types.iter().enumerate().map(|(index, it)| item(index, it)).collect::<Vec<_>>().join(", ")
     };
