@@ -28,6 +28,7 @@ const CONCURRENT: &[Scenario] = &[
     ("migration", snapshots::an_online_migration_causes_no_truncation),
     ("options", definitions::events_have_the_chosen_columns_keys_and_schemas),
     ("hidden", definitions::hidden_columns_are_left_out),
+    ("verified", snapshots::verify_finds_and_repairs_rows_by_keys_of_all_types),
     ("sessions", target::a_session_ends_without_a_warning),
     ("upserts", target::upserts_keep_absent_columns_and_alter_nothing),
 ];
@@ -40,6 +41,7 @@ const EXCLUSIVE: &[Scenario] = &[
     ("starts", takeover::a_flow_starts_at_a_given_place),
     ("purged", binlog::a_purged_or_reset_binlog_is_a_gap),
     ("random_writes", copy::a_copy_equals_its_source_despite_kills),
+    ("large_row", snapshots::a_row_of_sixteen_mebibytes_arrives_whole),
 ];
 /// These scenarios need a server that logs no column names.
 const NAMELESS: &[Scenario] = &[

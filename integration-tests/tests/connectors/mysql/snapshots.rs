@@ -100,6 +100,43 @@ pub(super) fn an_online_migration_causes_no_truncation(case: &Case<'_>) {
     assert!(!has_truncation(case));
 }
 
+pub(super) fn verify_finds_and_repairs_rows_by_keys_of_all_types(case: &Case<'_>) {
+    let name = case.name;
+    case.create(
+        "t",
+        "e enum('z', 'a''s'), k varchar(9) charset gbk, d decimal(9, 2), m datetime(3), b varbinary(9), f float, \
+         PRIMARY KEY (e, k, d, m, b)",
+    );
+    let values = "1 + n % 2, ELT(1 + n % 3, 'a', 'B', '中'), n, '2026-01-01 00:00:10.5', UNHEX(HEX(n)), n / 7";
+    case.sql(&format!("INSERT INTO t SELECT {values} FROM {}", numbers(3000)));
+    start(case, &["t"]);
+    let sum = "SELECT count(*), sum(crc32(concat_ws('|', e, hex(k), d, m, hex(b), f))) FROM t";
+    case.expect_copy(sum);
+    let damage = format!(
+        "USE {name}_copy; DELETE FROM t WHERE d = 7; UPDATE t SET f = 0 WHERE d = 8; UPDATE t SET d = -1 WHERE d = 9"
+    );
+    for command in [format!("flow verify {name} --repair"), format!("flow snapshot {name} {name}.t --yes")] {
+        case.cluster.ok(&format!("flow verify {name}"), "");
+        case.sql(&damage);
+        assert!(!case.cluster.run(&format!("flow verify {name}"), "").status.success());
+        case.cluster.run(&command, "");
+        case.expect_copy(sum);
+    }
+}
+
+pub(super) fn a_row_of_sixteen_mebibytes_arrives_whole(case: &Case<'_>) {
+    case.sql("SET GLOBAL max_allowed_packet = 134217728");
+    case.create("t", "id int PRIMARY KEY, a int, b longblob");
+    case.sql("INSERT INTO t VALUES (1, 0, repeat(X'00ff', 8 << 20))");
+    let mut flow = case.flow();
+    flow["targets"].as_array_mut().unwrap().pop();
+    case.save(&flow);
+    for statement in ["DO 0", "UPDATE t SET a = 1"] {
+        case.sql(statement);
+        case.expect_copy("SELECT id, a, crc32(b) FROM t");
+    }
+}
+
 pub(super) fn a_locked_table_does_not_stop_the_stream(case: &Case<'_>) {
     case.create("t", COLUMNS);
     case.create("u", COLUMNS);
