@@ -115,7 +115,9 @@ pub(super) fn verify_finds_and_repairs_rows_by_keys_of_all_types(case: &Case<'_>
     let damage = format!(
         "USE {name}_copy; DELETE FROM t WHERE d = 7; UPDATE t SET f = 0 WHERE d = 8; UPDATE t SET d = -1 WHERE d = 9"
     );
-    for command in [format!("flow verify {name} --repair"), format!("flow snapshot {name} {name}.t --yes")] {
+    for command in
+        [format!("flow verify {name} --repair"), format!("flow snapshot {name} {name}.t --yes")]
+    {
         case.cluster.ok(&format!("flow verify {name}"), "");
         case.sql(&damage);
         assert!(!case.cluster.run(&format!("flow verify {name}"), "").status.success());

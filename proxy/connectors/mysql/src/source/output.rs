@@ -1,6 +1,6 @@
 //! Collects events into chunks, and passes each chunk on with the current position.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use cdc::{Header, Op, SchemaChange, Snapshots};
@@ -36,6 +36,8 @@ pub(super) struct Output<'a> {
     reading: Reading,
     /// The number of schema events since the start.
     described: u64,
+    /// The tables of those events. A target that was added since an earlier event has not seen it.
+    published: HashSet<TableName>,
     outlet: Outlet,
     chunk: Chunk,
     bytes: usize,
@@ -61,6 +63,7 @@ impl<'a> Output<'a> {
             is_mariadb,
             reading,
             described: 0,
+            published: HashSet::new(),
             outlet,
             chunk: Chunk::default(),
             bytes: 0,
@@ -78,20 +81,21 @@ impl<'a> Output<'a> {
         self.reading.snapshots.iter().any(|it| it.table == name.into())
     }
 
-    /// Notes the definition of a table, and writes its event if it has changed or if a snapshot begins.
+    /// Notes the definition of a table, and writes its event if it has changed or with `is_repeated`.
     pub(super) fn describe(
         &mut self,
         name: &TableName,
         shape: &Shape,
-        begins_snapshot: bool,
+        is_repeated: bool,
     ) -> Option<SchemaChange> {
         self.tables.insert(name.clone(), self.tracks_shapes.then(|| shape.clone()));
         let change =
             self.tracks_shapes.then(|| self.snapshots.describe(&name.into(), shape)).flatten();
-        let published = change.or_else(|| begins_snapshot.then_some(SchemaChange::Create));
+        let published = change.or_else(|| is_repeated.then_some(SchemaChange::Create));
         if let Some(published) = published.filter(|_| self.capture.reports_schemas) {
             let now_ms = clock::now_ms();
             self.described += 1;
+            self.published.insert(name.clone());
             let id = format!("schema-{now_ms}-{}", self.described);
             let header = Header { op: Op::Read, id, changed_ms: now_ms, now_ms, log: "" };
             let event = Converter::named(self.capture, self.is_mariadb, name)
@@ -120,9 +124,8 @@ impl<'a> Output<'a> {
             known.key == shape.key
                 && shape.columns.iter().all(|it| known.column(&it.name).map(base) == Some(base(it)))
         };
-        if !self.tables.get(name).and_then(Option::as_ref).is_some_and(fits) {
-            self.describe(name, shape, false);
-        }
+        let known = self.tables.get(name).cloned().flatten().filter(fits);
+        self.describe(name, known.as_ref().unwrap_or(shape), !self.published.contains(name));
     }
 
     /// Notes that a table or a database no longer exists.
@@ -130,6 +133,7 @@ impl<'a> Output<'a> {
         let removed = self.tables.extract_if(|it, _| name.includes(it)).map(|(it, _)| it);
         for name in removed.chain([name.clone()]) {
             self.position.gone.insert(&name, "");
+            self.published.remove(&name);
             self.snapshots.remove(&(&name).into());
         }
     }
