@@ -90,6 +90,7 @@ impl<'a> Incremental<'a> {
     }
 
     async fn release(&mut self, output: &mut Output<'_>) -> Result<(), SourceError> {
+        output.pause(false).await?;
         let events = output.snapshots.release().into_iter();
         let records: Vec<Record> = events
             .map(|event| {
@@ -97,10 +98,12 @@ impl<'a> Incremental<'a> {
                 (event, fault)
             })
             .collect();
-        if !records.is_empty() {
-            output.add(records, clock::now_ms());
+        if records.is_empty() {
+            return Ok(());
         }
-        output.pause(false).await
+        output.add(records, clock::now_ms());
+        // A change would have to wait behind all chunks that are read ahead.
+        output.commit().await
     }
 
     async fn step(&mut self, name: &TableName, output: &mut Output<'_>) -> Result<(), Failure> {

@@ -209,14 +209,16 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
+    /// Passes the events on, and waits until the flow has committed them.
+    pub(super) async fn commit(&mut self) -> Result<(), SourceError> {
+        self.flush(false).await?;
+        self.outlet.commits().reach(self.sent).await;
+        Ok(())
+    }
+
     /// Passes on what was read before an error, so that the flow stops directly before its cause.
     pub(super) async fn close(mut self) {
-        let commit = async {
-            if self.flush(false).await.is_ok() {
-                self.outlet.commits().reach(self.sent).await;
-            }
-        };
-        let _ = tokio::time::timeout(LAST_COMMIT_TIMEOUT, commit).await;
+        let _ = tokio::time::timeout(LAST_COMMIT_TIMEOUT, self.commit()).await;
     }
 
     fn count(&self) -> usize {
