@@ -1,5 +1,6 @@
 //! The source and the target for MySQL, against MariaDB and MySQL.
 
+mod applying;
 mod binlog;
 mod case;
 mod consumers;

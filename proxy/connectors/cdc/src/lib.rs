@@ -1,6 +1,10 @@
 //! Change events of databases: the envelopes of Debezium and Canal, and the rows that SQL targets write.
 
+mod alterations;
+mod evolution;
+mod findings;
 mod logical;
+mod origin;
 mod parameters;
 mod pattern;
 mod plan;
@@ -8,11 +12,18 @@ mod reader;
 mod row;
 mod schema;
 mod snapshots;
+mod steps;
+mod types;
 mod value;
 mod writer;
 
+pub use alterations::{Alteration, CopyShape, NewColumn};
+pub use evolution::{Description, Evolution, SCHEMAS_TABLE};
+pub use findings::by_copy;
+pub use origin::Origin;
 pub use parameters::{
-    COLUMNS_EXCLUDED, ENVELOPE, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, UNKNOWN_FIELDS,
+    COLUMNS_EXCLUDED, ENVELOPE, EVOLVE_SCHEMA, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT,
+    TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS,
     UnknownFields,
 };
 pub use pattern::TablePatterns;
@@ -21,6 +32,8 @@ pub use reader::Change;
 pub use row::Row;
 pub use schema::{SchemaChange, read_schema};
 pub use snapshots::{Progress, Snapshots, Step};
+pub use steps::Work;
+pub use types::{Engine, SqlType};
 pub use value::{Envelope, Field, Op, Value, field, parse_row, row_to_json};
 pub use writer::{Column, Format, Header, Table, Writer, sql_type};
 

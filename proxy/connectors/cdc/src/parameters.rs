@@ -1,6 +1,7 @@
 //! The parameters that the sources and the targets of all SQL databases have.
 
-use connector::{Parameter, Settings, SinkError, ValueKind};
+use connector::{CompiledTarget, Parameter, Settings, SinkError, ValueKind};
+use events::rule::{Invalid, Target};
 
 use crate::value::Envelope;
 
@@ -91,6 +92,33 @@ pub const UNKNOWN_FIELDS: Parameter = Parameter::setting(
      exists, or the field is left out. Without this parameter, the mode `cdc` waits and the other modes refuse.",
 );
 
+pub const EVOLVE_SCHEMA: Parameter = Parameter::setting(
+    "evolveSchema",
+    ValueKind::Boolean,
+    "Whether the mode `cdc` creates missing tables, and adds and widens columns, as the source's tables change.",
+)
+.with_default("false");
+
+pub const UNIQUE_CONFLICTS: Parameter = Parameter::setting(
+    "uniqueConflicts",
+    ValueKind::Choice(&["refuse", "replace"]),
+    "What the mode `cdc` does if a row collides with another row in a unique index. `replace` deletes the other row, \
+     which is correct only if the source has the same index.",
+)
+.with_default("refuse");
+
+/// The values of the parameters that all SQL targets have.
+#[derive(Debug, Clone)]
+pub struct TargetOptions {
+    pub mode: Mode,
+    pub key: Vec<String>,
+    pub unknown: UnknownFields,
+    pub evolves: bool,
+    pub replaces: bool,
+    pub(crate) has_body: bool,
+    pub(crate) has_edits: bool,
+}
+
 /// The way in which a target turns events into rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
@@ -105,6 +133,48 @@ pub enum UnknownFields {
     Refuse,
     Wait,
     Ignore,
+}
+
+impl TargetOptions {
+    pub fn new(target: &CompiledTarget) -> Result<Self, Invalid> {
+        let settings = target.settings()?;
+        Ok(Self {
+            mode: Mode::of(&settings),
+            key: settings.list(KEY.name),
+            unknown: UnknownFields::of(&settings),
+            evolves: settings.flag(EVOLVE_SCHEMA.name),
+            replaces: settings.text(UNIQUE_CONFLICTS.name) == Some("replace"),
+            has_body: target.target.config.contains_key("body"),
+            has_edits: !target.target.edits.is_empty(),
+        })
+    }
+
+    /// Refuses parameters that have no effect in the target's mode.
+    pub fn check(target: &Target) -> Result<(), Invalid> {
+        let is = |name: &str, value: &str| {
+            target.config.get(name).and_then(|it| it.constant()).is_some_and(|it| it == value)
+        };
+        for (name, value) in [(EVOLVE_SCHEMA.name, "true"), (UNIQUE_CONFLICTS.name, "replace")] {
+            if is(name, value) && !is(MODE.name, "cdc") {
+                return Err(Invalid::new(
+                    format!("config.{name}"),
+                    format!("`{value}` needs `mode: cdc`"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The advice that follows the news of a missing table.
+    pub fn creation_advice(&self) -> &'static str {
+        match (self.mode, self.evolves) {
+            (Mode::Cdc, false) => {
+                "create it; `evolveSchema: true` creates the tables whose snapshots begin later"
+            }
+            (Mode::Cdc, true) => "no schema event has described it, so create it yourself",
+            _ => "create it",
+        }
+    }
 }
 
 impl Envelope {

@@ -34,9 +34,11 @@ impl TablePatterns {
         }
         let columns = settings.list(COLUMNS_EXCLUDED.name).into_iter().map(|pattern| {
             let parts = pattern.rsplit_once('.').filter(|(_, column)| !column.is_empty());
-            let parts = parts.and_then(|(table, it)| Some((split(table, namespace)?, it.to_owned())));
+            let parts =
+                parts.and_then(|(table, it)| Some((split(table, namespace)?, it.to_owned())));
             parts.ok_or_else(|| {
-                let reason = format!("`{pattern}` must have three parts, as in `shop.users.password`");
+                let reason =
+                    format!("`{pattern}` must have three parts, as in `shop.users.password`");
                 Invalid::new("config.excludeColumns", reason)
             })
         });
@@ -46,7 +48,9 @@ impl TablePatterns {
     /// Whether `exclude` names the table of an event with this subject.
     pub fn excludes(&self, subject: &str) -> bool {
         let parts = subject.split_once('.');
-        parts.is_some_and(|(first, second)| self.excluded.iter().any(|it| is_match(it, first, second)))
+        parts.is_some_and(|(first, second)| {
+            self.excluded.iter().any(|it| is_match(it, first, second))
+        })
     }
 
     /// Whether `excludeColumns` names a column. The case of ASCII letters is ignored in its name, as MySQL does.
@@ -63,7 +67,7 @@ impl TablePatterns {
     /// The table in which SQL targets store their positions never matches.
     pub fn matches(&self, namespace: &str, table: &str) -> bool {
         let is_match = |pattern| is_match(pattern, namespace, table);
-        table != "ferromq_positions"
+        !matches!(table, "ferromq_positions" | crate::SCHEMAS_TABLE)
             && self.included.iter().any(is_match)
             && !self.excluded.iter().any(is_match)
     }

@@ -30,6 +30,8 @@ pub struct Change<'a> {
     pub after: Option<Vec<Field<'a>>>,
     /// Whether `after` lacks columns that keep their values.
     pub is_partial: bool,
+    /// The new values of the key, if this is the delete of a row whose key has changed. Its insert follows.
+    pub new_key: Option<Vec<Field<'a>>>,
     /// The columns of the key. Only Canal's envelope names them.
     pub key: Vec<Cow<'a, str>>,
 }
@@ -107,6 +109,7 @@ fn debezium<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Chang
     };
     let mut row = |name| fields(members.take(name)?, document, Some(Envelope::Debezium));
     let (before, mut after) = (row("before"), row("after").filter(|_| op != Op::Delete));
+    let new_key = row("newKey");
     let mut is_partial = members.has("unchanged");
     let mut source = members.take("source").and_then(Members::of).unwrap_or(Members(Vec::new()));
     // In FerroMQ's events, the text of a placeholder is an ordinary value.
@@ -118,7 +121,17 @@ fn debezium<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Chang
     }
     let (database, schema, table) =
         (source.text("db"), source.text("schema"), source.text("table"));
-    Ok(vec![Change { op, database, schema, table, before, after, is_partial, key: Vec::new() }])
+    Ok(vec![Change {
+        op,
+        database,
+        schema,
+        table,
+        before,
+        after,
+        is_partial,
+        new_key,
+        key: Vec::new(),
+    }])
 }
 
 /// The placeholder for an array is an array with one element.
@@ -149,6 +162,7 @@ fn canal<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Change<'
         before: None,
         after: None,
         is_partial: members.has("unchanged"),
+        new_key: None,
         key: members.array("pkNames").into_iter().filter_map(text).collect(),
     };
     let rows = members.array("data");
@@ -158,7 +172,7 @@ fn canal<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Change<'
     let old = members.array("old");
     check_size(&template, &rows, &old)?;
     let read = |row| fields(row, document, Some(Envelope::Canal));
-    let mut old = old.into_iter().map(read);
+    let (mut old, mut new_key) = (old.into_iter().map(read), members.take("newKey").and_then(read));
     let changes = rows.into_iter().map(read).map(|row| {
         let (before, after) = match op {
             Op::Delete => (row, None),
@@ -171,7 +185,7 @@ fn canal<'a>(mut members: Members<'a>, document: &'a str) -> Result<Vec<Change<'
             }
             _ => (None, row),
         };
-        Change { before, after, ..template.clone() }
+        Change { before, after, new_key: new_key.take(), ..template.clone() }
     });
     Ok(changes.collect())
 }

@@ -146,7 +146,12 @@ fn changes_are_merged_only_if_the_order_of_rows_does_not_matter() {
     ];
     let planned = |is_independent| {
         let (table, mut plan) = (
-            Destination { name: "t".into(), key: vec!["id".into()], is_independent },
+            Destination {
+                name: "t".into(),
+                key: vec!["id".into()],
+                is_independent,
+                ..Destination::default()
+            },
             Plan::default(),
         );
         for event in events {

@@ -1,13 +1,15 @@
-//! The target: writes each batch of events in one transaction.
+//! The target: writes batches of events in transactions.
 
 mod check;
+mod evolve;
 mod positions;
 mod sink;
+mod sql;
 mod table;
 mod value;
 mod write;
 
-use cdc::{KEY, MODE, UNKNOWN_FIELDS};
+use cdc::{EVOLVE_SCHEMA, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS};
 use connector::{Connector, Guarantee, Parameter, ValueKind};
 use events::rule::Batch;
 
@@ -38,10 +40,13 @@ pub const TARGET: Connector = Connector {
         MODE,
         KEY,
         UNKNOWN_FIELDS,
+        EVOLVE_SCHEMA,
+        UNIQUE_CONFLICTS,
         Parameter::new("body", "The row or the change as JSON, instead of the event's data.")
             .of_kind(ValueKind::LongText),
     ],
     credentials: CREDENTIALS,
+    check: TargetOptions::check,
     open: |target, context| Ok(Box::new(sink::Database::new(target, context)?)),
     ..Connector::DEFAULT
 };

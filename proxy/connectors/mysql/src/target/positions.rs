@@ -1,5 +1,6 @@
 //! Stores how far each stream of deliveries is written, in the transaction that writes its rows.
 
+use cdc::Origin;
 use connector::Place;
 
 use crate::column::TableName;
@@ -52,6 +53,48 @@ impl Positions {
     ) -> Result<(), Failure> {
         let sql = format!("UPDATE {} SET position = ? WHERE stream = ?", self.name.quoted());
         session.execute(&sql, vec![place.offset.into(), place.stream.into()]).await
+    }
+
+    /// Records the origins of a batch.
+    pub(super) async fn mark(
+        &self,
+        session: &mut Session,
+        origins: &[Origin],
+        place: Place<'_>,
+    ) -> Result<(), Failure> {
+        if origins.is_empty() {
+            return Ok(());
+        }
+        let rows = vec!["(?, 0)"; origins.len()].join(",");
+        let sql = format!(
+            "INSERT INTO {} (stream, position) VALUES {rows} ON DUPLICATE KEY UPDATE stream = stream",
+            self.name.quoted()
+        );
+        session.execute(&sql, origins.iter().map(|it| it.mark(place).into()).collect()).await
+    }
+
+    /// Whether all rows of a table come from this origin. If the table is empty, its other origins are forgotten.
+    pub(super) async fn claim(
+        &self,
+        session: &mut Session,
+        table: &TableName,
+        origin: Origin,
+        place: Place<'_>,
+    ) -> Result<bool, Failure> {
+        let positions = self.name.quoted();
+        let others = format!("SELECT stream FROM {positions} WHERE stream LIKE ? AND stream <> ?");
+        let others =
+            session.select::<1>(&others, &[&origin.pattern(), &origin.mark(place)]).await?;
+        let any_row = format!("SELECT 1 FROM {} LIMIT 1", table.quoted());
+        if !others.is_empty() && !session.select::<1>(&any_row, &[]).await?.is_empty() {
+            return Ok(false);
+        }
+        for [mark] in others {
+            session
+                .execute(&format!("DELETE FROM {positions} WHERE stream = ?"), vec![mark.into()])
+                .await?;
+        }
+        Ok(true)
     }
 
     pub(super) async fn forget(&self, session: &mut Session, prefix: &str) -> Result<(), Failure> {

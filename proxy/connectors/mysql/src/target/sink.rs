@@ -1,12 +1,16 @@
-//! Keeps the connections of a target, and writes a batch wholly or not at all.
+//! Keeps the connections of a target, and runs the transactions of a batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cdc::{KEY, MODE, Mode, Plan, UnknownFields};
-use connector::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
+use cdc::{MODE, Mode, Origin, Plan, TargetOptions, Work};
+use connector::{
+    CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
+    SourceTable,
+};
+use events::event::Event;
 use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -15,6 +19,7 @@ use remoting::clock;
 use super::positions::Positions;
 use super::table::{Table, check_engine, check_name};
 use super::write::Writer;
+use super::{check, evolve};
 use crate::column::TableName;
 use crate::session::{Failure, Server, Session};
 
@@ -30,9 +35,7 @@ pub(super) struct Database {
     target: Arc<CompiledTarget>,
     server: Server,
     positions: Positions,
-    mode: Mode,
-    key: Vec<String>,
-    unknown_fields: UnknownFields,
+    options: TargetOptions,
     /// The name of the table, unless it is computed.
     table: Option<String>,
     /// A connection is here only between two transactions, so one whose attempt was dropped is never used again.
@@ -52,9 +55,7 @@ impl Database {
         let server = Server::new(&settings, target.target.connection.clone(), context)?;
         Ok(Self {
             positions: Positions::new(&server.address.path),
-            mode: Mode::of(&settings),
-            key: settings.list(KEY.name),
-            unknown_fields: UnknownFields::of(&settings),
+            options: TargetOptions::new(&target)?,
             table: settings.text("table").map(str::to_owned),
             idle: Mutex::default(),
             server,
@@ -70,12 +71,16 @@ impl Database {
         TableName { database: self.server.address.path.clone(), table: table.to_owned() }
     }
 
-    /// The table and the data of an event.
-    fn row(&self, delivery: &Delivery<'_>) -> Result<(String, Bytes), SinkError> {
-        let event = self.target.outgoing(delivery)?;
-        let table = self.target.required("table", &event)?;
+    fn table_of(&self, event: &Event) -> Result<String, SinkError> {
+        let table = self.target.required("table", event)?;
         check_name(&table).map_err(SinkError::refused)?;
-        Ok((table, self.target.payload(&event)?))
+        Ok(table)
+    }
+
+    /// The table to which the events of a source's table go, unless that depends on their rows.
+    fn table_of_probe(&self, probe: &Event) -> Option<TableName> {
+        let edited = self.target.outgoing(&Delivery::new(probe, "")).ok();
+        Some(self.table_name(&self.table_of(edited.as_deref().unwrap_or(probe)).ok()?))
     }
 
     /// Returns a connection in a new transaction.
@@ -107,7 +112,7 @@ impl Database {
         })
     }
 
-    async fn attempt(&self, batch: &[Delivery<'_>]) -> Result<Receipt, SinkError> {
+    async fn attempt(&self, mut batch: &[Delivery<'_>]) -> Result<Receipt, SinkError> {
         let mut connection = self.begin(batch.iter().any(|it| it.place.is_some())).await?;
         loop {
             let may_be_stale = !connection.tables.is_empty();
@@ -116,65 +121,145 @@ impl Database {
             if let Err(failure) = connection.session.run(end).await {
                 return result.and_then(|_| Err(failure.into()));
             }
-            if result.is_err() {
-                connection.tables.clear();
+            match result {
+                Ok(count) => batch = &batch[count..],
+                Err(_) => connection.tables.clear(),
             }
             // An event is refused only according to the current definition of its table.
-            if may_be_stale && result.is_err() {
+            let continues = if result.is_ok() { !batch.is_empty() } else { may_be_stale };
+            if continues {
                 connection.session.run("START TRANSACTION").await?;
                 continue;
             }
+            // A copy waits for its event, and only a new session gets a new `max_allowed_packet`.
+            let is_waiting = result.is_err() && batch.len() == 1 && self.options.mode == Mode::Cdc;
             let mut idle = self.idle.lock();
-            if idle.len() < IDLE_CONNECTIONS_MAX {
+            if idle.len() < IDLE_CONNECTIONS_MAX && !is_waiting {
                 idle.push(connection);
             }
-            return result;
+            return result.map(|_| Receipt::default());
         }
     }
 
+    /// Runs the first step of a batch, and returns the number of events that are written when it commits.
     async fn transact(
         &self,
         connection: &mut Connection,
         batch: &[Delivery<'_>],
-    ) -> Result<Receipt, SinkError> {
-        let Connection { session, packet_bytes_max, tables, tables_read } = connection;
-        let mut written = None;
-        if let Some(last) = batch.last().and_then(|it| it.place) {
-            let stored = self.positions.lock(session, last.stream).await?;
-            if stored < last.offset {
-                self.positions.store(session, last).await?;
+    ) -> Result<usize, SinkError> {
+        let written = self.lock(&mut connection.session, batch).await?;
+        let (options, batch) = (&self.options, &batch[written..]);
+        let (work, count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
+        let last = batch[..count].last().and_then(|it| it.place);
+        match work {
+            Work::Rows(rows) => self.rows(connection, &rows, last).await?,
+            Work::Truncation(name, data) => {
+                self.describe(connection, &name).await?;
+                let Connection { session, packet_bytes_max, tables, .. } = connection;
+                let table = &tables[&name];
+                if let Some((origin, place)) =
+                    Origin::of_truncation(&table.destination.name, &data).zip(last)
+                    && !self.positions.claim(session, &table.name, origin, place).await?
+                {
+                    return Err(Origin::refusal(&table.destination.name));
+                }
+                if !(Writer { session, packet_bytes_max: *packet_bytes_max, options })
+                    .truncate(table)
+                    .await?
+                {
+                    return Ok(written);
+                }
             }
-            written = Some(stored);
-        }
-        let is_new =
-            |delivery: &&Delivery<'_>| delivery.place.is_none_or(|it| Some(it.offset) > written);
-        let rows: Vec<(String, Bytes)> =
-            batch.iter().filter(is_new).map(|it| self.row(it)).collect::<Result<_, _>>()?;
-        if tables.is_empty() {
-            *tables_read = clock::instant();
-        }
-        for (name, _) in &rows {
-            if !tables.contains_key(name) {
-                let table =
-                    Table::read(session, self.table_name(name), self.mode, &self.key).await?;
-                tables.insert(name.clone(), table.map_err(SinkError::retryable)?);
+            Work::Schema(name, description) => {
+                connection.tables.clear();
+                let session = &mut connection.session;
+                let (store, values) =
+                    evolve::apply(session, &self.table_name(&name), &description, options).await?;
+                // An alteration has ended the transaction, so another attempt may have passed this event.
+                session.run("START TRANSACTION").await?;
+                if self.lock(session, &batch[..count]).await? == count {
+                    return Ok(written + count);
+                }
+                session.execute(&store, values).await?;
             }
         }
-        let mut plan = Plan::default();
-        for (name, data) in &rows {
-            plan.add(self.mode, &tables[name].destination, data)?;
+        if let Some(last) = last {
+            self.positions.store(&mut connection.session, last).await?;
         }
-        let mut writer = Writer {
-            session,
-            packet_bytes_max: *packet_bytes_max,
-            unknown_fields: self.unknown_fields,
-            is_copy: self.mode == Mode::Cdc,
-        };
+        Ok(written + count)
+    }
+
+    /// Locks the position of a batch, and returns the number of its events that earlier attempts have written.
+    async fn lock(&self, session: &mut Session, batch: &[Delivery<'_>]) -> Result<usize, Failure> {
+        let Some(last) = batch.last().and_then(|it| it.place) else { return Ok(0) };
+        let stored = self.positions.lock(session, last.stream).await?;
+        Ok(batch.partition_point(|it| it.place.is_some_and(|place| place.offset <= stored)))
+    }
+
+    async fn rows(
+        &self,
+        connection: &mut Connection,
+        rows: &[(String, Bytes)],
+        place: Option<Place<'_>>,
+    ) -> Result<(), SinkError> {
+        for (name, _) in rows {
+            self.describe(connection, name).await?;
+        }
+        let Connection { session, packet_bytes_max, tables, .. } = connection;
+        let (options, mut plan) = (&self.options, Plan::default());
+        for (name, data) in rows {
+            plan.add(options.mode, &tables[name].destination, data)?;
+        }
+        let origins = plan.origins();
+        let mut writer = Writer { session, packet_bytes_max: *packet_bytes_max, options };
         for statement in plan.statements() {
             let table = tables.values().find(|it| it.destination.name == statement.table.name);
             writer.run(table.expect("the plan has only these tables"), &statement).await?;
         }
-        Ok(Receipt::default())
+        if let Some(place) = place {
+            self.positions.mark(session, &origins, place).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the definition of a table, unless the connection has it.
+    async fn describe(&self, connection: &mut Connection, name: &str) -> Result<(), SinkError> {
+        if connection.tables.is_empty() {
+            connection.tables_read = clock::instant();
+        }
+        if !connection.tables.contains_key(name) {
+            let table =
+                Table::read(&mut connection.session, self.table_name(name), &self.options).await?;
+            connection.tables.insert(name.to_owned(), table.map_err(SinkError::retryable)?);
+        }
+        Ok(())
+    }
+
+    async fn findings(&self) -> Result<Vec<Finding>, Failure> {
+        let session = &mut self.connect().await?;
+        let mut findings = check::server(session, &self.positions).await?;
+        if let Some(name) = &self.table {
+            findings.extend(check::table(session, &self.table_name(name), &self.options).await?.1);
+        }
+        Ok(findings)
+    }
+
+    async fn findings_of_copies(&self, sources: &[SourceTable]) -> Result<Vec<Finding>, Failure> {
+        let (session, options) = (&mut self.connect().await?, &self.options);
+        let mut findings = Vec::new();
+        for (name, sources) in cdc::by_copy(sources, |it| self.table_of_probe(it)) {
+            let (table, own) = check::table(session, &name, options).await?;
+            // `check` reports a constant table.
+            findings.extend(own.into_iter().filter(|_| self.table.is_none()));
+            findings.extend(options.check_sharing(&name.to_string(), &sources));
+            let Some(table) = &table else { continue };
+            let statements = evolve::Statements::new(session, &name, Some(table)).await?;
+            let statement = |it: &_| statements.write(it);
+            findings.extend(
+                sources.iter().flat_map(|it| options.check_copy(it, table.as_copy(), &statement)),
+            );
+        }
+        Ok(findings)
     }
 }
 
@@ -184,7 +269,11 @@ impl Sink for Database {
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let (table, body) = self.row(delivery)?;
+        if self.options.has_no_row(delivery.event) {
+            return Ok(Outgoing { head: "write no row".to_owned(), ..Outgoing::default() });
+        }
+        let event = self.target.outgoing(delivery)?;
+        let (table, body) = (self.table_of(&event)?, self.target.payload(&event)?);
         let settings = self.target.settings().map_err(|it| SinkError::permanent(it.reason))?;
         let mode = settings.text(MODE.name).unwrap_or_default();
         let head =
@@ -193,16 +282,16 @@ impl Sink for Database {
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {
-        let table = self.table.as_deref().map(|it| self.table_name(it));
-        Box::pin(async move {
-            let findings = match self.connect().await {
-                Ok(mut session) => {
-                    super::check::check(&mut session, &self.positions, table, self.mode, &self.key)
-                        .await
-                }
-                Err(failure) => Err(failure),
-            };
-            Some(findings.unwrap_or_else(|failure| vec![Finding::error(failure.message)]))
+        Box::pin(async {
+            Some(self.findings().await.unwrap_or_else(|it| vec![Finding::error(it.message)]))
+        })
+    }
+
+    fn check_copies<'a>(&'a self, tables: &'a [SourceTable]) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(async {
+            self.findings_of_copies(tables)
+                .await
+                .unwrap_or_else(|it| vec![Finding::error(it.message)])
         })
     }
 

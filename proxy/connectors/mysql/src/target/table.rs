@@ -1,7 +1,7 @@
 //! The description of a target table.
 
-use cdc::{Destination, Mode};
-use connector::Finding;
+use cdc::{CopyShape, Destination, Mode, SCHEMAS_TABLE, TargetOptions};
+use connector::{ColumnShape, Finding, Shape};
 
 use crate::column::TableName;
 use crate::schema::{self, Definition};
@@ -10,8 +10,10 @@ use crate::session::{Failure, Session, quote};
 const NAME_CHARS_MAX: usize = 64;
 const ENGINE: &str = "SELECT t.ENGINE, e.TRANSACTIONS FROM information_schema.TABLES t \
     JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE WHERE t.TABLE_SCHEMA = ? AND t.TABLE_NAME = ?";
-const FOREIGN_KEYS: &str = "SELECT 1 FROM information_schema.KEY_COLUMN_USAGE \
+const FOREIGN_KEYS: &str = "SELECT REFERENCED_TABLE_NAME FROM information_schema.KEY_COLUMN_USAGE \
     WHERE TABLE_SCHEMA = ? AND (TABLE_NAME = ? AND REFERENCED_TABLE_NAME IS NOT NULL OR REFERENCED_TABLE_NAME = ?)";
+const NULLABLE: &str = "SELECT COLUMN_NAME FROM information_schema.COLUMNS \
+    WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND IS_NULLABLE = 'YES'";
 const TRIGGERS: &str = "SELECT 1 FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE = ?";
 
 #[derive(Debug)]
@@ -21,12 +23,14 @@ pub(super) struct Table {
     pub columns: Vec<Definition>,
     /// Whether a row can collide with another row in an index other than the key.
     pub has_other_unique_index: bool,
+    is_key_unique: bool,
+    shape: Shape,
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     let is_allowed = |letter: char| letter != '\0' && letter <= '\u{ffff}';
-    if name.eq_ignore_ascii_case(super::positions::TABLE) {
-        return Err(format!("the table `{name}` is reserved for the positions of flows"));
+    if [super::positions::TABLE, SCHEMAS_TABLE].iter().any(|it| name.eq_ignore_ascii_case(it)) {
+        return Err(format!("the table `{name}` is reserved for the state of flows"));
     }
     if !(1..=NAME_CHARS_MAX).contains(&name.chars().count())
         || name.ends_with(' ')
@@ -55,46 +59,94 @@ pub(super) async fn check_engine(
 }
 
 impl Table {
-    /// The finding says why the table cannot be written. `key` is the parameter of that name.
+    /// The finding says why the table cannot be written.
     pub(super) async fn read(
         session: &mut Session,
         name: TableName,
-        mode: Mode,
-        key: &[String],
+        options: &TargetOptions,
     ) -> Result<Result<Self, Finding>, Failure> {
+        let Some(table) = Self::find(session, name.clone(), options).await? else {
+            return Ok(Err(Finding::error(format!(
+                "the table {name} does not exist, or the account has no privileges on it; {}",
+                options.creation_advice()
+            ))));
+        };
+        let unusable_key = || table.check_key().filter(|_| options.mode != Mode::Insert);
+        let finding = check_engine(session, &name).await?.or_else(unusable_key);
+        Ok(finding.map_or(Ok(table), Err))
+    }
+
+    pub(super) async fn find(
+        session: &mut Session,
+        name: TableName,
+        options: &TargetOptions,
+    ) -> Result<Option<Self>, Failure> {
         let columns = schema::columns(session, &name).await?;
         if columns.is_empty() {
-            let problem =
-                format!("the table {name} does not exist, or the account has no privileges on it");
-            return Ok(Err(Finding::error(problem)));
+            return Ok(None);
         }
-        if let Some(finding) = check_engine(session, &name).await? {
-            return Ok(Err(finding));
+        let destination = Destination { name: name.to_string(), ..Destination::default() };
+        let mut table = Self {
+            name,
+            destination,
+            columns,
+            has_other_unique_index: false,
+            is_key_unique: false,
+            shape: Shape::default(),
+        };
+        if options.mode == Mode::Insert {
+            return Ok(Some(table));
         }
-        let destination =
-            Destination { name: name.to_string(), key: key.to_vec(), is_independent: false };
-        let mut table = Self { name, destination, columns, has_other_unique_index: false };
-        if mode == Mode::Insert {
-            return Ok(Ok(table));
-        }
+        let spelled = |name: &String| table.column(name).map_or(name, |it| &it.name).clone();
+        let mut key: Vec<String> = options.key.iter().map(spelled).collect();
         if key.is_empty() {
-            let primary = table.columns.iter().filter(|it| it.is_key);
-            table.destination.key = primary.map(|it| it.name.clone()).collect();
+            key.extend(table.columns.iter().filter(|it| it.is_key).map(|it| it.name.clone()));
         }
-        let indexes = schema::unique_indexes(session, &table.name).await?;
-        if let Some(finding) = table.check_key(&indexes) {
-            return Ok(Err(finding));
-        }
+        let mut unique = schema::unique_indexes(session, &table.name).await?;
+        let count = unique.len();
+        let is_key = |column: &String| key.iter().any(|it| it.eq_ignore_ascii_case(column));
+        unique.retain(|index| index.len() != key.len() || !index.iter().all(is_key));
+        (table.has_other_unique_index, table.is_key_unique) = (count > 1, unique.len() < count);
         let (database, name) = (table.name.database.as_str(), table.name.table.as_str());
-        let is_linked =
-            !session.select::<1>(FOREIGN_KEYS, &[database, name, name]).await?.is_empty()
-                || !session.select::<1>(TRIGGERS, &[database, name]).await?.is_empty();
+        let referenced = session.select::<1>(FOREIGN_KEYS, &[database, name, name]).await?;
+        let is_linked = !referenced.is_empty()
+            || !session.select::<1>(TRIGGERS, &[database, name]).await?.is_empty();
         // Under most collations, different texts can be the same key.
-        let mut key = table.destination.key.iter().filter_map(|name| table.column(name));
-        let is_exact = key.all(|column| column.collation.is_empty());
-        table.has_other_unique_index = indexes.len() > 1;
-        table.destination.is_independent = is_exact && !is_linked && indexes.len() == 1;
-        Ok(Ok(table))
+        let is_exact =
+            key.iter().filter_map(|name| table.column(name)).all(|it| it.collation.is_empty());
+        let nullable = session.select::<1>(NULLABLE, &[database, name]).await?;
+        // The server computes a generated column, so a copy needs nothing of it.
+        let shape = |it: &Definition| ColumnShape {
+            name: it.name.clone(),
+            type_name: if it.is_generated { String::new() } else { it.column_type.clone() },
+            is_nullable: it.is_generated || nullable.iter().any(|[name]| *name == it.name),
+            loose_collation: Some(it.collation.clone())
+                .filter(|it| !it.is_empty() && !it.ends_with("_bin")),
+            ..ColumnShape::default()
+        };
+        let columns = table.columns.iter().map(shape).collect();
+        table.shape =
+            Shape { engine: "mysql".to_owned(), key: key.clone(), identity: Vec::new(), columns };
+        table.destination = Destination {
+            key,
+            unique,
+            is_independent: is_exact && !is_linked && count == 1,
+            has_cascades: referenced.iter().any(|[it]| it.eq_ignore_ascii_case(name)),
+            ..table.destination
+        };
+        Ok(Some(table))
+    }
+
+    pub(super) fn as_copy(&self) -> CopyShape<'_> {
+        CopyShape {
+            name: &self.destination.name,
+            shape: &self.shape,
+            unique: &self.destination.unique,
+        }
+    }
+
+    pub(super) fn is_nullable(&self, column: &str) -> bool {
+        self.shape.column(column).is_none_or(|it| it.is_nullable)
     }
 
     /// The servers ignore the case of column names.
@@ -103,7 +155,7 @@ impl Table {
         exact.or_else(|| self.columns.iter().find(|it| it.name.eq_ignore_ascii_case(name)))
     }
 
-    fn check_key(&self, indexes: &[Vec<String>]) -> Option<Finding> {
+    fn check_key(&self) -> Option<Finding> {
         let (name, key) = (&self.name, &self.destination.key);
         if key.is_empty() {
             let problem = format!(
@@ -111,8 +163,7 @@ impl Table {
             );
             return Some(Finding::error(problem));
         }
-        let is_key = |column: &String| key.iter().any(|it| it.eq_ignore_ascii_case(column));
-        if indexes.iter().any(|index| index.len() == key.len() && index.iter().all(is_key)) {
+        if self.is_key_unique {
             return None;
         }
         let columns = key.iter().map(|it| quote(it)).collect::<Vec<_>>().join(", ");

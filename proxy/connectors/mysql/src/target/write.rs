@@ -1,13 +1,14 @@
 //! Runs the planned statements of a batch with bound values, within the limits of the server.
 
-use cdc::{Action, Field, Statement, UnknownFields};
+use cdc::{Action, Destination, Field, Mode, SqlType, Statement, TargetOptions};
 use connector::SinkError;
 use mysql_async::Value;
 
+use super::sql::Bound;
 use super::table::Table;
 use super::value::bind;
 use crate::schema::Definition;
-use crate::session::{Failure, Session, quote};
+use crate::session::{Failure, Session};
 
 /// The limit of the protocol.
 const PLACEHOLDERS_MAX: usize = 65_535;
@@ -22,22 +23,20 @@ const DATA_ERRORS: &[u16] =
     &[1110, 1118, 1265, 1267, 1270, 1271, 1300, 1364, 1366, 3157, 3643, 3819, 3854, 3988, 4079];
 /// A row still has rows that refer to it, or refers to a missing row.
 const FOREIGN_KEY_ERRORS: &[u16] = &[1216, 1217, 1451, 1452];
+const DUPLICATE_ERRORS: &[u16] = &[1062, 1586];
+const NULL_ERROR: u16 = 1048;
+/// The number of rows that one transaction of a truncation deletes.
+const DELETED_ROWS: u64 = 10_000;
 
 pub(super) struct Writer<'a> {
     pub session: &'a mut Session,
     /// The server's `max_allowed_packet`.
     pub packet_bytes_max: usize,
-    pub unknown_fields: UnknownFields,
-    /// Whether the events are changes of another database, which has already checked its foreign keys.
-    pub is_copy: bool,
+    pub options: &'a TargetOptions,
 }
 
-/// The rows of a statement as values of these columns.
-struct Bound<'t> {
-    table: &'t Table,
-    columns: Vec<&'t Definition>,
-    rows: Vec<Vec<Value>>,
-}
+/// The number of rows that a statement has found, or the error with which the server has undone the statement.
+type Outcome = Result<u64, Failure>;
 
 impl Writer<'_> {
     pub(super) async fn run(
@@ -45,108 +44,199 @@ impl Writer<'_> {
         table: &Table,
         statement: &Statement<'_>,
     ) -> Result<(), SinkError> {
-        if statement.action == Action::Truncate {
-            // `TRUNCATE` would commit the transaction.
-            let sql = format!("DELETE FROM {}", table.name.quoted());
-            return self.execute(&sql, Vec::new()).await.map(drop);
-        }
-        let mut bound = self.bind(table, statement)?;
-        let rows = std::mem::take(&mut bound.rows);
-        if statement.action == Action::Upsert && !bound.allows_bulk_upsert() {
-            return self.upsert_each(&bound, rows).await;
-        }
-        let rows_max = ROWS_MAX.min(PLACEHOLDERS_MAX / bound.columns.len().max(1));
-        let (mut values, mut count, mut bytes) = (Vec::new(), 0, 0);
-        for row in rows {
-            let row_bytes = size(&row);
-            if count == rows_max || (count > 0 && bytes + row_bytes > self.packet_bytes_max / 2) {
-                self.execute(&bound.sql(statement.action, count), std::mem::take(&mut values))
-                    .await?;
-                (count, bytes) = (0, 0);
+        let (bound, rows) = self.bind(table, statement)?;
+        let (action, count) = (statement.action, bound.columns.len());
+        match action {
+            Action::Move => return self.move_rows(&bound, rows).await,
+            Action::Update => return self.write_each(&bound, statement, rows).await,
+            Action::Upsert if !bound.allows_bulk_upsert() => {
+                return self.write_each(&bound, statement, rows).await;
             }
-            values.extend(row);
-            (count, bytes) = (count + 1, bytes + row_bytes);
+            _ => {}
         }
-        self.execute(&bound.sql(statement.action, count), values).await.map(drop)
+        // If one row needs the foreign keys turned off, the other rows must still start their cascades.
+        let is_single =
+            self.is_copy() && action == Action::Delete && table.destination.has_cascades;
+        let rows_max =
+            if is_single { 1 } else { ROWS_MAX.min(PLACEHOLDERS_MAX / 2 / count.max(1)) };
+        let all: Vec<usize> = (0..count).collect();
+        let mut rows = rows
+            .into_iter()
+            .map(|row| if action == Action::Delete { bound.sought(&all, &row) } else { row })
+            .peekable();
+        while let Some(mut values) = rows.next() {
+            let (mut count, mut bytes) = (1, size(&values));
+            while let Some(row) = rows
+                .next_if(|row| count < rows_max && bytes + size(row) <= self.packet_bytes_max / 2)
+            {
+                (count, bytes) = (count + 1, bytes + size(&row));
+                values.extend(row);
+            }
+            let sql = match action {
+                Action::Delete => bound.delete(&all, count),
+                Action::Upsert => bound.upsert(count),
+                _ => bound.insert(count),
+            };
+            match self.execute(&sql, values).await? {
+                // Single rows show whether a key is at fault. Writing a row again does no harm.
+                Err(failure) if failure.code == Some(NULL_ERROR) && self.is_copy() => {
+                    return self
+                        .write_each(&bound, statement, self.bind(table, statement)?.1)
+                        .await;
+                }
+                outcome => outcome.map_err(|it| self.explain(table, it))?,
+            };
+        }
+        Ok(())
+    }
+
+    /// Deletes some rows, and returns whether the table is empty. Each call is a transaction, so that the work of an
+    /// attempt that exceeds its time limit is kept. `TRUNCATE` would commit, and so unlock the position before it runs.
+    pub(super) async fn truncate(&mut self, table: &Table) -> Result<bool, SinkError> {
+        let sql = format!("DELETE FROM {} LIMIT {DELETED_ROWS}", table.name.quoted());
+        let deleted = self.unchecked(&sql, Vec::new()).await?;
+        Ok(deleted.map_err(|it| self.explain(table, it))? < DELETED_ROWS)
+    }
+
+    /// Whether the events are changes of another database, which has already checked its foreign keys.
+    fn is_copy(&self) -> bool {
+        self.options.mode == Mode::Cdc
     }
 
     fn bind<'t>(
         &self,
         table: &'t Table,
         statement: &Statement<'_>,
-    ) -> Result<Bound<'t>, SinkError> {
+    ) -> Result<(Bound<'t>, Vec<Vec<Value>>), SinkError> {
         let mut targets = Vec::new();
         for name in statement.columns() {
             let column = table.column(name);
             if column.is_none() {
-                self.unknown_fields.apply(&table.destination.name, name)?;
+                self.options.unknown.apply(&table.destination.name, name)?;
             }
             // A change event has the values of generated columns, but the server computes them again.
-            targets
-                .push(column.filter(|it| !it.is_generated || statement.action == Action::Delete));
+            let is_sought = matches!(statement.action, Action::Delete | Action::Move);
+            targets.push(column.filter(|it| !it.is_generated || is_sought));
         }
+        let value = |column: &Definition, field: &Field<'_>| {
+            let float = SqlType::Float { is_double: column.data_type == "double" };
+            let is_float = matches!(column.data_type.as_str(), "float" | "double");
+            if is_float && self.is_copy() && field.value.text().is_some_and(|it| float.alters(it)) {
+                let Definition { name, data_type, .. } = column;
+                return Err(format!(
+                    "the type {data_type} would round the value of the field `{name}`; widen the column"
+                ));
+            }
+            bind(column, field)
+        };
         let row = |fields: &Vec<Field<'_>>| {
             let pairs = targets.iter().zip(fields);
-            let values = pairs.filter_map(|(column, field)| Some(bind((*column)?, field)));
+            let values = pairs.filter_map(|(column, field)| Some(value((*column)?, field)));
             values.collect::<Result<Vec<Value>, String>>().map_err(SinkError::refused)
         };
         let rows = statement.rows.iter().map(row).collect::<Result<_, _>>()?;
-        Ok(Bound { table, columns: targets.into_iter().flatten().collect(), rows })
+        let columns = targets.into_iter().flatten().collect();
+        Ok((Bound { table, columns, is_exact: self.is_copy() }, rows))
     }
 
-    async fn upsert_each(
+    async fn write_each(
         &mut self,
         bound: &Bound<'_>,
+        statement: &Statement<'_>,
         rows: Vec<Vec<Value>>,
     ) -> Result<(), SinkError> {
-        let key = bound.key();
-        if key.len() != bound.table.destination.key.len() {
-            let table = &bound.table.name;
+        let (table, key) = (bound.table, bound.key());
+        if key.len() != table.destination.key.len() {
             return Err(SinkError::retryable(format!(
-                "the key of {table} has a generated column; set another `key`"
+                "the key of {} has a generated column; set another `key`",
+                table.name
             )));
         }
-        let assignments = list(&bound.columns, ", ", |it| format!("{} = ?", quote(&it.name)));
-        let key_columns: Vec<&Definition> = key.iter().map(|index| bound.columns[*index]).collect();
-        let condition = list(&key_columns, " AND ", equality);
-        let update =
-            format!("UPDATE {} SET {assignments} WHERE {condition}", bound.table.name.quoted());
-        let insert = bound.sql(Action::Insert, 1);
-        for row in rows {
-            let values = row.iter().chain(key.iter().map(|index| &row[*index])).cloned().collect();
-            if self.execute(&update, values).await? == 0 {
-                self.execute(&insert, row).await?;
+        let (update, insert) = (bound.update(bound.columns.len(), &key), bound.insert(1));
+        for (index, row) in rows.into_iter().enumerate() {
+            let mut may_replace = self.options.replaces && statement.action == Action::Upsert;
+            loop {
+                let mut outcome =
+                    self.execute(&update, [row.clone(), bound.sought(&key, &row)].concat()).await?;
+                if matches!(outcome, Ok(0)) {
+                    if statement.action == Action::Update {
+                        return Err(Destination::missing_row(&table.destination.name));
+                    }
+                    outcome = self.execute(&insert, row.clone()).await?;
+                }
+                if !(std::mem::take(&mut may_replace) && has_failed(&outcome, DUPLICATE_ERRORS)) {
+                    outcome.map_err(|it| self.explain(table, it))?;
+                    break;
+                }
+                self.evict(
+                    table,
+                    &Statement { rows: vec![statement.rows[index].clone()], ..*statement },
+                )
+                .await?;
             }
         }
         Ok(())
     }
 
-    /// Returns the number of rows that the statement has found.
-    async fn execute(&mut self, sql: &str, values: Vec<Value>) -> Result<u64, SinkError> {
-        let (bytes, limit) = (size(&values), self.packet_bytes_max);
-        if bytes > limit {
-            return Err(SinkError::refused(format!(
-                "the row has {bytes} bytes, and the server's `max_allowed_packet` is {limit}"
-            )));
+    /// The source has not deleted these rows, so no cascade may start.
+    async fn evict(&mut self, table: &Table, statement: &Statement<'_>) -> Result<(), SinkError> {
+        for eviction in statement.evictions() {
+            let (bound, rows) = self.bind(table, &eviction)?;
+            let all: Vec<usize> = (0..bound.columns.len()).collect();
+            let outcome =
+                self.unchecked(&bound.delete(&all, 1), bound.sought(&all, &rows[0])).await?;
+            outcome.map_err(|it| self.explain(table, it))?;
         }
-        let repeated = self.is_copy.then(|| values.clone());
-        let result = self.session.execute(sql, values).await;
-        let code = result.as_ref().err().and_then(|failure| failure.code);
-        match repeated.filter(|_| code.is_some_and(|code| FOREIGN_KEY_ERRORS.contains(&code))) {
-            None => self.outcome(result).await,
-            // A snapshot has tables in the order of their names. Checks stay on otherwise, because cascades need them.
-            Some(values) => {
-                self.session.run("SET foreign_key_checks = 0").await?;
-                let result = self.session.execute(sql, values).await;
-                let outcome = self.outcome(result).await;
-                self.session.run("SET foreign_key_checks = 1").await?;
-                outcome
+        Ok(())
+    }
+
+    async fn move_rows(
+        &mut self,
+        bound: &Bound<'_>,
+        rows: Vec<Vec<Value>>,
+    ) -> Result<(), SinkError> {
+        let count = bound.columns.len() / 2;
+        let old: Vec<usize> = (count..2 * count).collect();
+        // No update can set a generated column, so such a row is deleted and inserted.
+        for row in rows.iter().filter(|_| !bound.columns.iter().any(|it| it.is_generated)) {
+            let values = [&row[..count], &bound.sought(&old, row)].concat();
+            let outcome = self.execute(&bound.update(count, &old), values).await?;
+            if !has_failed(&outcome, DUPLICATE_ERRORS) {
+                outcome.map_err(|it| self.explain(bound.table, it))?;
             }
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
+        let repeated = self.is_copy().then(|| values.clone());
+        let outcome = self.attempt(sql, values).await?;
+        match repeated.filter(|_| has_failed(&outcome, FOREIGN_KEY_ERRORS)) {
+            None => Ok(outcome),
+            // A snapshot has tables in the order of their names. Checks stay on otherwise, because cascades need them.
+            Some(values) => self.unchecked(sql, values).await,
         }
     }
 
-    async fn outcome(&mut self, result: Result<(), Failure>) -> Result<u64, SinkError> {
-        result.map_err(classify)?;
+    async fn unchecked(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
+        self.session.run("SET foreign_key_checks = 0").await?;
+        let outcome = self.attempt(sql, values).await;
+        self.session.run("SET foreign_key_checks = 1").await?;
+        outcome
+    }
+
+    async fn attempt(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
+        let (bytes, limit) = (size(&values), self.packet_bytes_max);
+        if bytes > limit {
+            return Err(SinkError::refused(format!(
+                "the row has {bytes} bytes, and the server's `max_allowed_packet` is {limit}; raise it, for example \
+                 with: SET GLOBAL max_allowed_packet = {};",
+                bytes.next_power_of_two()
+            )));
+        }
+        if let Err(failure) = self.session.execute(sql, values).await {
+            return Ok(Err(failure));
+        }
         let found = self.session.conn.affected_rows();
         if self.session.conn.get_warnings() > 0 {
             let warnings = self.session.select::<3>("SHOW WARNINGS", &[]).await?;
@@ -157,53 +247,22 @@ impl Writer<'_> {
                 return Err(SinkError::refused(format!("the server would alter a value: {text}")));
             }
         }
-        Ok(found)
-    }
-}
-
-impl Bound<'_> {
-    /// The places of the key's columns in a row.
-    fn key(&self) -> Vec<usize> {
-        let place =
-            |name: &String| self.columns.iter().position(|it| it.name.eq_ignore_ascii_case(name));
-        self.table.destination.key.iter().filter_map(place).collect()
+        Ok(Ok(found))
     }
 
-    /// `ON DUPLICATE KEY UPDATE` would overwrite a different row that collides in another index. It also fails for an
-    /// existing row if a column without a default is absent.
-    fn allows_bulk_upsert(&self) -> bool {
-        let is_given = |column: &Definition| self.columns.iter().any(|it| it.name == column.name);
-        !self.table.has_other_unique_index
-            && self.table.columns.iter().filter(|it| it.is_required).all(is_given)
-    }
-
-    fn sql(&self, action: Action, rows: usize) -> String {
-        let (table, columns) = (self.table.name.quoted(), &self.columns);
-        if action == Action::Delete {
-            let row = format!("({})", list(columns, " AND ", equality));
-            return format!("DELETE FROM {table} WHERE {}", vec![row; rows].join(" OR "));
+    fn explain(&self, table: &Table, failure: Failure) -> SinkError {
+        let failure = failure.during(&format!("cannot write to {}", table.name));
+        match failure.code {
+            Some(code) if self.is_copy() && DUPLICATE_ERRORS.contains(&code) => {
+                Destination::collision(&failure.message)
+            }
+            _ => classify(failure),
         }
-        let names = list(columns, ", ", |it| quote(&it.name));
-        let row = format!("({})", vec!["?"; columns.len()].join(","));
-        let mut sql = format!("INSERT INTO {table} ({names}) VALUES {}", vec![row; rows].join(","));
-        if action == Action::Upsert {
-            sql.push_str(" ON DUPLICATE KEY UPDATE ");
-            sql.push_str(&list(columns, ", ", |it| format!("{0} = VALUES({0})", quote(&it.name))));
-        }
-        sql
     }
 }
 
-fn list(columns: &[&Definition], separator: &str, text: fn(&Definition) -> String) -> String {
-    columns.iter().map(|column| text(column)).collect::<Vec<_>>().join(separator)
-}
-
-/// The server would compare a decimal with a string as two floats, and so find the wrong rows.
-fn equality(column: &Definition) -> String {
-    match column.data_type.as_str() {
-        "decimal" => format!("{} = CAST(? AS DECIMAL(65, {}))", quote(&column.name), column.scale),
-        _ => format!("{} = ?", quote(&column.name)),
-    }
+fn has_failed(outcome: &Outcome, codes: &[u16]) -> bool {
+    outcome.as_ref().is_err_and(|failure| failure.code.is_some_and(|code| codes.contains(&code)))
 }
 
 fn size(values: &[Value]) -> usize {

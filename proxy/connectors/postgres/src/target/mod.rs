@@ -1,13 +1,16 @@
-//! The target: writes each batch of events to tables in one transaction.
+//! The target: writes batches of events to tables in transactions.
 
 mod check;
+mod copying;
+mod errors;
+mod evolve;
 mod positions;
 mod statements;
 mod table;
 mod values;
 mod writer;
 
-use cdc::{KEY, MODE, UNKNOWN_FIELDS};
+use cdc::{EVOLVE_SCHEMA, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS};
 use connector::{Connector, Guarantee, Parameter};
 use events::rule::Batch;
 
@@ -36,9 +39,14 @@ pub const TARGET: Connector = Connector {
         MODE,
         KEY,
         UNKNOWN_FIELDS,
+        EVOLVE_SCHEMA,
+        UNIQUE_CONFLICTS,
+        values::ZERO_DATES,
+        values::ZERO_BYTES,
         Parameter::new("body", "The row or the change event as JSON, if it is not the event's data."),
     ],
     credentials: CREDENTIALS,
+    check: TargetOptions::check,
     open: |target, context| Ok(Box::new(writer::Writer::new(target, context)?)),
     ..Connector::DEFAULT
 };

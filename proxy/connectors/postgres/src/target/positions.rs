@@ -1,9 +1,10 @@
 //! The table in which a target stores how far it has written each stream of a flow.
 
+use cdc::Origin;
 use connector::{Finding, Place};
 
 use crate::client::{Client, Result};
-use crate::sql::literal;
+use crate::sql::{list, literal};
 
 pub(super) const TABLE: &str = "ferromq_positions";
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS ferromq_positions (stream text PRIMARY KEY, position bigint NOT NULL)";
@@ -39,6 +40,32 @@ pub(super) fn store(place: Place<'_>) -> String {
         place.offset,
         literal(place.stream)
     )
+}
+
+/// The statement that records the origins of a batch, if it has any.
+pub(super) fn mark(origins: &[Origin], place: Place<'_>) -> Option<String> {
+    let rows = list(origins.iter().map(|it| format!("({}, 0)", literal(&it.mark(place)))));
+    (!rows.is_empty()).then(|| {
+        format!("INSERT INTO {TABLE} (stream, position) VALUES {rows} ON CONFLICT DO NOTHING")
+    })
+}
+
+/// Whether all rows of a table come from this origin. If the table is empty, its other origins are forgotten.
+pub(super) async fn claim(
+    client: &mut Client,
+    table: &str,
+    origin: Origin,
+    place: Place<'_>,
+) -> Result<bool> {
+    let others = format!(
+        "FROM {TABLE} WHERE stream LIKE {} AND stream <> {}",
+        literal(&origin.pattern()),
+        literal(&origin.mark(place))
+    );
+    let query = format!(
+        "DELETE {others} AND NOT EXISTS (SELECT FROM {table}); SELECT NOT EXISTS (SELECT {others})"
+    );
+    Ok(client.query_one(&query).await?.flag(0))
 }
 
 pub(super) async fn forget(client: &mut Client, prefix: &str) -> Result<()> {

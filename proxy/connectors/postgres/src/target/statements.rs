@@ -1,5 +1,7 @@
 //! Writes planned statements as protocol messages, with all values as parameters or as the data of `COPY`.
 
+use std::borrow::Cow;
+
 use bytes::{BufMut, BytesMut};
 use cdc::{Action, Field, Statement, UnknownFields};
 use connector::SinkError;
@@ -15,6 +17,8 @@ const COPY_ROWS_MIN: usize = 16;
 /// The number of parameters after which a statement ends. The protocol allows 65,535.
 const PARAMETERS_MAX: usize = 8000;
 const COPY_MESSAGE_BYTES: usize = 64 * 1024;
+/// The error of `ntile(0)`, by which an update of a missing row stops the statements that are already sent.
+pub(super) const MISSING_ROW: &str = "22014";
 
 /// The index of a field in each row, and its column.
 type Binding<'t> = (usize, &'t Column);
@@ -27,7 +31,10 @@ pub(super) fn write(
     out: &mut BytesMut,
 ) -> Result<(), SinkError> {
     let (name, rows) = (&table.destination.name, &statement.rows);
-    let fields = bindings(statement, table, unknown)?;
+    if statement.action == Action::Move {
+        return move_rows(statement, table, out);
+    }
+    let fields = bindings(statement.columns(), table, unknown)?;
     let is_key = |binding: &Binding<'_>| table.destination.key.contains(&binding.1.name);
     let key: Vec<_> = fields.iter().copied().filter(is_key).collect();
     let written: Vec<_> =
@@ -35,17 +42,28 @@ pub(super) fn write(
     let is_absent = |column: &Column| {
         !column.is_generated && !written.iter().any(|it| it.1.name == column.name)
     };
+    let updated: Vec<_> = written.iter().copied().filter(|it| !it.1.is_always_identity).collect();
     match statement.action {
-        Action::Truncate => execute(&format!("DELETE FROM {name}"), out),
-        Action::Upsert | Action::Delete if key.len() != table.destination.key.len() => {
-            Err(SinkError::refused(format!("the fields do not match the key of {name}")))
-        }
-        Action::Delete => for_each_row(
-            &format!("DELETE FROM {name} WHERE {}", equal(&key, 0, " AND ")),
-            &key,
+        Action::Delete | Action::Move => for_each_row(
+            &format!("DELETE FROM {name} WHERE {}", matching(&fields, 0)),
+            &fields,
             rows,
             out,
         ),
+        Action::Upsert | Action::Update if key.len() != table.destination.key.len() => {
+            Err(SinkError::refused(format!("the fields do not match the key of {name}")))
+        }
+        Action::Update => {
+            let found = matching(&key, 0);
+            let mut sql = format!("SELECT ntile(count(*)::int) OVER () FROM {name} WHERE {found}");
+            if !updated.is_empty() {
+                sql = format!(
+                    "WITH changed AS (UPDATE {name} SET {} WHERE {found}) {sql}",
+                    assignments(&updated, key.len())
+                );
+            }
+            for_each_row(&sql, &[key, updated].concat(), rows, out)
+        }
         _ if written.is_empty() => {
             for_each_row(&format!("INSERT INTO {name} DEFAULT VALUES"), &[], rows, out)
         }
@@ -58,19 +76,21 @@ pub(super) fn write(
         }
         Action::Insert => insert(name, &written, "", rows, out),
         Action::Upsert => {
-            let updated: Vec<_> =
-                written.iter().copied().filter(|it| !it.1.is_always_identity).collect();
-            let conflict = on_conflict(table, &updated);
-            if !table.columns.iter().any(|column| column.is_constrained && is_absent(column)) {
+            // A row whose key is only similar must violate the index, and not be overwritten.
+            let conflict =
+                if key.iter().any(is_loose) { String::new() } else { on_conflict(table, &updated) };
+            if !conflict.is_empty()
+                && !table.columns.iter().any(|column| column.is_constrained && is_absent(column))
+            {
                 return insert(name, &written, &conflict, rows, out);
             }
             // The server checks the constraints of a new row before it looks for a conflict.
-            let found = equal(&key, written.len(), " AND ");
+            let found = matching(&key, written.len());
             let existing = match updated.as_slice() {
                 [] => format!("SELECT FROM {name} WHERE {found}"),
                 _ => format!(
                     "UPDATE {name} SET {} WHERE {found} RETURNING 1",
-                    equal(&updated, written.len() + key.len(), ", ")
+                    assignments(&updated, written.len() + key.len())
                 ),
             };
             let sql = format!(
@@ -84,19 +104,40 @@ pub(super) fn write(
     }
 }
 
+fn move_rows(
+    statement: &Statement<'_>,
+    table: &Table,
+    out: &mut BytesMut,
+) -> Result<(), SinkError> {
+    let (name, count) = (&table.destination.name, statement.columns().count() / 2);
+    let new = bindings(statement.columns().take(count), table, UnknownFields::Refuse)?;
+    // No update can set these columns, so the row is deleted and inserted.
+    if new.iter().any(|(_, column)| column.is_generated || column.is_always_identity) {
+        return Ok(());
+    }
+    let old: Vec<_> = new.iter().map(|(index, column)| (index + count, *column)).collect();
+    let sql = format!(
+        "UPDATE {name} SET {} WHERE {} AND NOT EXISTS (SELECT FROM {name} WHERE {})",
+        assignments(&new, 0),
+        matching(&old, count),
+        matching(&new, 2 * count),
+    );
+    for_each_row(&sql, &[&new[..], &old, &new].concat(), &statement.rows, out)
+}
+
 /// Appends a statement without parameters.
 pub(super) fn execute(sql: &str, out: &mut BytesMut) -> Result<(), SinkError> {
     parse(sql, out)?;
     bind(&[], &[], out)
 }
 
-fn bindings<'t>(
-    statement: &Statement<'_>,
+fn bindings<'t, 'f>(
+    fields: impl Iterator<Item = &'f str>,
     table: &'t Table,
     unknown: UnknownFields,
 ) -> Result<Vec<Binding<'t>>, SinkError> {
     let mut bindings: Vec<Binding<'t>> = Vec::new();
-    for (index, field) in statement.columns().enumerate() {
+    for (index, field) in fields.enumerate() {
         let Some(column) = table.column(field).map(|at| &table.columns[at]) else {
             unknown.apply(&table.destination.name, field)?;
             continue;
@@ -110,6 +151,16 @@ fn bindings<'t>(
         bindings.push((index, column));
     }
     Ok(bindings)
+}
+
+fn value<'f>(field: &'f Field<'_>, column: &Column) -> Result<Option<Cow<'f, str>>, SinkError> {
+    let text = column.conversion.apply(field, (column.kind, &column.sql_type), column.is_nullable);
+    text.map_err(SinkError::refused)
+}
+
+/// Whether a copy must compare the column's characters, because the server's equality would merge different keys.
+fn is_loose(binding: &Binding<'_>) -> bool {
+    binding.1.is_loose && binding.1.conversion.is_copy
 }
 
 fn is_money(binding: &Binding<'_>) -> bool {
@@ -134,12 +185,30 @@ fn placeholders(bindings: &[Binding<'_>], first: usize) -> String {
     list(bindings.iter().zip(first..).map(|(binding, index)| placeholder(binding, index)))
 }
 
-/// `"a" = $1` for each column.
-fn equal(bindings: &[Binding<'_>], first: usize, separator: &str) -> String {
-    let term = |(binding, index): (&Binding<'_>, usize)| {
-        format!("{} = {}", identifier(&binding.1.name), placeholder(binding, index))
+fn assignments(bindings: &[Binding<'_>], first: usize) -> String {
+    list(bindings.iter().zip(first..).map(|(binding, index)| equality(binding, index)))
+}
+
+/// The condition that finds the row with these values.
+fn matching(bindings: &[Binding<'_>], first: usize) -> String {
+    let term = |(binding, index): (&Binding<'_>, usize)| match (
+        equality(binding, index),
+        is_loose(binding),
+    ) {
+        (equal, true) => {
+            format!(
+                "{equal} AND {}::text COLLATE \"C\" = ${}::text",
+                identifier(&binding.1.name),
+                index + 1
+            )
+        }
+        (equal, false) => equal,
     };
-    bindings.iter().zip(first..).map(term).collect::<Vec<_>>().join(separator)
+    bindings.iter().zip(first..).map(term).collect::<Vec<_>>().join(" AND ")
+}
+
+fn equality(binding: &Binding<'_>, index: usize) -> String {
+    format!("{} = {}", identifier(&binding.1.name), placeholder(binding, index))
 }
 
 fn on_conflict(table: &Table, updated: &[Binding<'_>]) -> String {
@@ -206,7 +275,7 @@ fn copy(
             start = begin_message(b'd', out);
         }
         for (number, (index, column)) in bindings.iter().enumerate() {
-            let value = values::text(&row[*index], column.kind).map_err(SinkError::refused)?;
+            let value = value(&row[*index], column)?;
             values::write_for_copy(value.as_deref(), out);
             out.put_u8(if number + 1 == bindings.len() { b'\n' } else { b'\t' });
         }
@@ -232,7 +301,7 @@ fn bind(
     out.put_u16((bindings.len() * rows.len()) as u16);
     for row in rows {
         for (index, column) in bindings {
-            match values::text(&row[*index], column.kind).map_err(SinkError::refused)? {
+            match value(&row[*index], column)? {
                 Some(text) => {
                     out.put_u32(text.len() as u32);
                     out.put_slice(text.as_bytes());

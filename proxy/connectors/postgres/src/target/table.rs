@@ -1,12 +1,14 @@
 //! Reads the columns, the key and the constraints of a target's table from the catalog.
 
-use cdc::Destination;
+use cdc::{CopyShape, Destination, Engine, SqlType, TargetOptions};
+use connector::{ColumnShape, Shape};
 
-use crate::client::{Client, Error, Result};
+use super::values::Conversion;
+use crate::client::{Client, Error, Record, Result};
 use crate::sql::{identifier, literal};
 use crate::types::{Scalar, Type, base_of};
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct TableName {
     /// Without a schema, the user's `search_path` applies.
     pub(super) schema: Option<String>,
@@ -20,12 +22,29 @@ pub(super) struct Table {
     pub(super) columns: Vec<Column>,
     /// Whether `COPY` has the same effect as `INSERT`, which is not so with views, rules and row-level security.
     pub(super) allows_copy: bool,
+    /// Whether it is a table, and not a view or a foreign table.
+    pub(super) is_stored: bool,
+    /// Whether the user may run `TRUNCATE`, and that has the same effect as `DELETE`.
+    pub(super) allows_truncate: bool,
+    /// The name of the constraint, or an empty text.
+    pub(super) primary_key: String,
+    /// The quoted name of the session's user.
+    pub(super) user: String,
+    shape: Shape,
 }
 
 #[derive(Debug)]
 pub(super) struct Column {
     pub(super) name: String,
     pub(super) kind: Type,
+    /// The type without its domains.
+    pub(super) sql_type: SqlType,
+    /// The quoted name of the type.
+    pub(super) declared_type: String,
+    pub(super) conversion: Conversion,
+    pub(super) is_nullable: bool,
+    /// Whether different texts can be equal, as with `citext` or a nondeterministic collation.
+    pub(super) is_loose: bool,
     /// Whether the server computes every value.
     pub(super) is_generated: bool,
     /// Whether it is `GENERATED ALWAYS AS IDENTITY`, which an update cannot set.
@@ -35,6 +54,10 @@ pub(super) struct Column {
 }
 
 impl TableName {
+    pub(super) fn missing(&self, options: &TargetOptions) -> String {
+        format!("the table {} does not exist; {}", self.quoted(), options.creation_advice())
+    }
+
     pub(super) fn quoted(&self) -> String {
         match &self.schema {
             Some(schema) => format!("{}.{}", identifier(schema), identifier(&self.name)),
@@ -44,58 +67,45 @@ impl TableName {
 }
 
 impl Table {
-    /// If `key` is empty, the primary key applies.
-    pub(super) async fn load(
+    /// Returns `None` if the table does not exist. If `key` is empty, the primary key applies.
+    pub(super) async fn find(
         client: &mut Client,
         name: &TableName,
         key: &[String],
-    ) -> Result<Self> {
-        let query = format!(
-            "WITH found AS MATERIALIZED (
-               SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relchecks,
-                 relkind IN ('r', 'p') AND NOT relhasrules AND NOT relrowsecurity AS allows_copy,
-                 relkind IN ('r', 'p') AND NOT EXISTS (
-                   SELECT FROM pg_class part
-                   WHERE part.oid = ANY (c.oid || ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)))
-                     AND (relhastriggers OR relhasrules OR 1 < (
-                       SELECT count(*) FROM pg_index WHERE indrelid = part.oid AND (indisunique OR indisexclusion)))
-                 ) AS is_independent
-               FROM pg_class c WHERE c.oid = to_regclass({}) AND c.oid >= 16384)
-             SELECT name, allows_copy, is_independent, attname, base.oid, base.arrays, attgenerated <> '',
-               attidentity = 'a',
-               (attnotnull AND NOT atthasdef AND attidentity = '') OR relchecks > 0
-                 OR (base.arrays = 0 AND base.oid <> atttypid),
-               EXISTS (SELECT FROM pg_index
-                       WHERE indrelid = found.oid AND indisprimary AND attnum = ANY (indkey[0:indnkeyatts - 1])),
-               CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END
-             FROM found JOIN pg_attribute ON attrelid = found.oid, {}
-             WHERE attnum > 0 AND NOT attisdropped ORDER BY attnum",
-            literal(&name.quoted()),
-            base_of("atttypid"),
-        );
-        let records = client.query(&query).await?;
-        let missing =
-            || Error::new(format!("the table {} does not exist; create it", name.quoted()));
-        let first = records.first().ok_or_else(missing)?;
-        let mut columns = Vec::new();
-        for record in &records {
-            let mut kind = Type::read(record, 4)?;
-            if let Ok(width) = record.parsed::<u16>(10) {
-                kind.scalar = Scalar::Bits(width.into());
-            }
-            columns.push(Column {
-                name: record.text(3),
-                kind,
-                is_generated: record.flag(6),
-                is_always_identity: record.flag(7),
-                is_constrained: record.flag(8),
-            });
-        }
-        let primary =
-            records.iter().filter(|record| record.flag(9)).map(|record| record.text(3)).collect();
-        let destination =
-            Destination { name: first.text(0), key: primary, is_independent: first.flag(2) };
-        let mut table = Self { destination, columns, allows_copy: first.flag(1) };
+    ) -> Result<Option<Self>> {
+        let records = client.query(&description(name)).await?;
+        let Some(first) = records.first() else { return Ok(None) };
+        let columns: Vec<Column> = records.iter().map(Column::read).collect::<Result<_>>()?;
+        // The server computes a generated column, so a copy needs nothing of it.
+        let shape = |(record, column): (&Record, &Column)| ColumnShape {
+            name: column.name.clone(),
+            type_name: if column.is_generated { String::new() } else { record.text(11) },
+            is_nullable: column.is_nullable || column.is_generated,
+            loose_collation: column.is_loose.then(|| record.text(14)),
+            ..ColumnShape::default()
+        };
+        let shape = Shape {
+            engine: "postgresql".to_owned(),
+            columns: records.iter().zip(&columns).map(shape).collect(),
+            ..Shape::default()
+        };
+        let primary = records.iter().filter(|record| record.flag(9)).map(|record| record.text(3));
+        let mut table = Self {
+            destination: Destination {
+                name: first.text(0),
+                key: primary.collect(),
+                is_independent: first.flag(2),
+                unique: Vec::new(),
+                has_cascades: first.flag(15),
+            },
+            columns,
+            allows_copy: first.flag(1),
+            is_stored: first.flag(16),
+            allows_truncate: first.flag(17),
+            primary_key: first.text(18),
+            user: first.text(19),
+            shape,
+        };
         if !key.is_empty() {
             let column = |name: &String| {
                 let found = table.column(name).map(|at| table.columns[at].name.clone());
@@ -108,7 +118,33 @@ impl Table {
             };
             table.destination.key = key.iter().map(column).collect::<Result<_>>()?;
         }
-        Ok(table)
+        let Destination { name, key, is_independent, unique, .. } = &mut table.destination;
+        if !*is_independent {
+            *unique = unique_indexes(client, name).await?;
+            unique.retain(|index| {
+                index.len() != key.len() || index.iter().any(|it| !key.contains(it))
+            });
+        }
+        *is_independent &= !table.columns.iter().any(|it| it.is_loose && key.contains(&it.name));
+        table.shape.key.clone_from(key);
+        Ok(Some(table))
+    }
+
+    /// Sets the way in which values are converted. A replaced value could merge two keys, so keys get none.
+    pub(super) fn convert(&mut self, conversion: Conversion) {
+        let exact = Conversion { is_copy: conversion.is_copy, ..Conversion::default() };
+        for column in &mut self.columns {
+            column.conversion =
+                if self.destination.key.contains(&column.name) { exact } else { conversion };
+        }
+    }
+
+    pub(super) fn as_copy(&self) -> CopyShape<'_> {
+        CopyShape {
+            name: &self.destination.name,
+            shape: &self.shape,
+            unique: &self.destination.unique,
+        }
     }
 
     /// The index of the column for a field. If no name is equal, the case of ASCII letters is ignored.
@@ -118,4 +154,86 @@ impl Table {
             self.columns.iter().position(|column| column.name.eq_ignore_ascii_case(field))
         })
     }
+}
+
+impl Column {
+    fn read(record: &Record) -> Result<Self> {
+        let mut kind = Type::read(record, 4)?;
+        if let Ok(width) = record.parsed::<u16>(10) {
+            kind.scalar = Scalar::Bits(width.into());
+        }
+        Ok(Self {
+            name: record.text(3),
+            kind,
+            sql_type: SqlType::parse(Engine::Postgres, &record.text(11)),
+            declared_type: record.text(12),
+            conversion: Conversion::default(),
+            is_nullable: record.flag(13),
+            is_loose: !record.text(14).is_empty(),
+            is_generated: record.flag(6),
+            is_always_identity: record.flag(7),
+            is_constrained: record.flag(8),
+        })
+    }
+}
+
+/// A query with one row for each column. It writes an enum as MySQL does, and `money` as the decimal that it holds.
+fn description(name: &TableName) -> String {
+    format!(
+        r"WITH found AS MATERIALIZED (
+           SELECT c.oid, format('%s.%I', relnamespace::regnamespace, relname) AS name, relchecks,
+             relkind IN ('r', 'p') AS is_stored,
+             relkind IN ('r', 'p') AND NOT relhasrules AND NOT relrowsecurity AS allows_copy,
+             relkind IN ('r', 'p') AND NOT EXISTS (
+               SELECT FROM pg_class part
+               WHERE part.oid = ANY (parts) AND (relhastriggers OR relhasrules OR 1 < (
+                 SELECT count(*) FROM pg_index WHERE indrelid = part.oid AND (indisunique OR indisexclusion)))
+             ) AS is_independent,
+             current_setting('session_replication_role') <> 'replica' AND EXISTS (
+               SELECT FROM pg_constraint WHERE confrelid = ANY (parts)
+                 AND (confdeltype NOT IN ('a', 'r') OR confupdtype NOT IN ('a', 'r'))) AS has_cascades,
+             has_table_privilege(c.oid, 'TRUNCATE')
+               AND NOT EXISTS (SELECT FROM pg_constraint WHERE confrelid = ANY (parts) AND conrelid <> ALL (parts))
+               AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (parts) AND NOT tgisinternal) AS is_plain,
+             (SELECT conname FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p') AS primary_key
+           FROM pg_class c, LATERAL (SELECT c.oid || ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) AS parts) p
+           WHERE c.oid = to_regclass({}) AND c.oid >= 16384)
+         SELECT name, allows_copy, is_independent, attname, base.oid, base.arrays, attgenerated <> '',
+           attidentity = 'a',
+           (attnotnull AND NOT atthasdef AND attidentity = '') OR relchecks > 0
+             OR (base.arrays = 0 AND base.oid <> atttypid),
+           EXISTS (SELECT FROM pg_index
+                   WHERE indrelid = found.oid AND indisprimary AND attnum = ANY (indkey[0:indnkeyatts - 1])),
+           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END,
+           coalesce(
+             (SELECT 'enum(' || string_agg(concat(E'\'', regexp_replace(enumlabel, E'[\\\\\']', E'\\&\\&', 'g'), E'\''), ',') || ')'
+              FROM pg_enum WHERE enumtypid = atttypid),
+             CASE atttypid WHEN 790 THEN format('numeric(%s,%s)', 19, scale(0::money::numeric)) END,
+             (WITH RECURSIVE chain(oid, modifier, depth) AS (
+                SELECT atttypid, atttypmod, 0 UNION ALL
+                SELECT typbasetype, typtypmod, depth + 1 FROM chain JOIN pg_type USING (oid) WHERE typtype = 'd')
+              SELECT format_type(oid, modifier) FROM chain ORDER BY depth DESC LIMIT 1)),
+           format_type(atttypid, NULL), NOT attnotnull,
+           coalesce((SELECT collname FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic),
+                    (SELECT typname FROM pg_type WHERE oid = base.oid AND typname = 'citext')),
+           has_cascades, is_stored, allows_copy AND is_plain, primary_key, quote_ident(current_user)
+         FROM found JOIN pg_attribute ON attrelid = found.oid, {}
+         WHERE attnum > 0 AND NOT attisdropped ORDER BY attnum",
+        literal(&name.quoted()),
+        base_of("atttypid"),
+    )
+}
+
+/// The columns of each unique index that covers all rows and has no expressions.
+async fn unique_indexes(client: &mut Client, table: &str) -> Result<Vec<Vec<String>>> {
+    let query = format!(
+        "SELECT indexrelid, attname FROM pg_index
+           JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey[0:indnkeyatts - 1])
+         WHERE indrelid = {}::regclass AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
+         ORDER BY 1, attnum",
+        literal(table)
+    );
+    let records = client.query(&query).await?;
+    let indexes = records.chunk_by(|a, b| a.text(0) == b.text(0));
+    Ok(indexes.map(|index| index.iter().map(|it| it.text(1)).collect()).collect())
 }

@@ -3,13 +3,104 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut, BytesMut};
-use cdc::{Envelope, Field, Value};
+use cdc::{Engine, Envelope, Field, Mode, SqlType, Value};
+use connector::{Parameter, Settings, ValueKind};
 use json::Json;
 
 use crate::types::{Scalar, Type};
 
+pub(super) const ZERO_DATES: Parameter = Parameter::setting(
+    "zeroDates",
+    ValueKind::Choice(&["replace", "refuse"]),
+    "Whether MySQL's dates with a zero year, month or day become null, or `-infinity` in a column without nulls. \
+     Without this parameter, the mode `cdc` replaces and the other modes refuse.",
+);
+
+pub(super) const ZERO_BYTES: Parameter = Parameter::setting(
+    "zeroBytes",
+    ValueKind::Choice(&["replace", "refuse"]),
+    "Whether the character U+0000, which PostgreSQL cannot store, becomes U+FFFD. Without this parameter, the mode \
+     `cdc` replaces and the other modes refuse.",
+);
+
+/// What happens to values that a column cannot hold.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Conversion {
+    /// Whether values must stay as they are, and not be rounded or merged with similar ones.
+    pub(super) is_copy: bool,
+    pub(super) replaces_dates: bool,
+    pub(super) replaces_bytes: bool,
+}
+
+impl Conversion {
+    pub(super) fn of(settings: &Settings) -> Self {
+        let is_copy = Mode::of(settings) == Mode::Cdc;
+        let replaces = |name| settings.text(name).map_or(is_copy, |it| it == "replace");
+        Self {
+            is_copy,
+            replaces_dates: replaces(ZERO_DATES.name),
+            replaces_bytes: replaces(ZERO_BYTES.name),
+        }
+    }
+
+    /// The text of a field for a column of this type, or `None` for null.
+    pub(super) fn apply<'f>(
+        self,
+        field: &'f Field<'_>,
+        (kind, sql_type): (Type, &SqlType),
+        is_nullable: bool,
+    ) -> Result<Option<Cow<'f, str>>, String> {
+        let Some(mut text) = text(field, kind)? else { return Ok(None) };
+        let refusal = |what: &str, parameter: Parameter| {
+            format!(
+                "the field `{}` has {what}, which PostgreSQL cannot store; `{}: replace` converts it, except in a key",
+                field.name, parameter.name
+            )
+        };
+        if matches!(sql_type, SqlType::Date | SqlType::Timestamp { .. }) && is_zero_date(&text) {
+            let replacement = (!is_nullable).then_some("-infinity".into());
+            return if self.replaces_dates {
+                Ok(replacement)
+            } else {
+                Err(refusal("a zero date", ZERO_DATES))
+            };
+        }
+        if let Some(replaced) = without_zero_bytes(&text, *sql_type == SqlType::Named("jsonb")) {
+            if !self.replaces_bytes {
+                return Err(refusal("the character U+0000", ZERO_BYTES));
+            }
+            text = replaced.into();
+        }
+        if self.is_copy && sql_type.alters(&text) {
+            return Err(format!(
+                "the type {} would round or cut the value of the field `{}`; widen the column",
+                sql_type.name(Engine::Postgres),
+                field.name
+            ));
+        }
+        Ok(Some(text))
+    }
+}
+
+fn is_zero_date(text: &str) -> bool {
+    let Some([year @ .., b'-', m, n, b'-', d, e]) = text.as_bytes().get(..10) else { return false };
+    year == b"0000" || [*m, *n] == *b"00" || [*d, *e] == *b"00"
+}
+
+/// Returns `None` if the text has no U+0000.
+fn without_zero_bytes(text: &str, is_json: bool) -> Option<String> {
+    if !is_json {
+        return text.contains('\0').then(|| text.replace('\0', "\u{fffd}"));
+    }
+    // The letters behind an escaped backslash are ordinary text.
+    let replace = || {
+        text.split(r"\\").map(|it| it.replace(r"\u0000", r"\ufffd")).collect::<Vec<_>>().join(r"\\")
+    };
+    text.contains(r"\u0000").then(replace).filter(|it| it != text)
+}
+
 /// Returns `None` for null. Ordinary values are borrowed.
-pub(super) fn text<'f>(field: &'f Field<'_>, kind: Type) -> Result<Option<Cow<'f, str>>, String> {
+fn text<'f>(field: &'f Field<'_>, kind: Type) -> Result<Option<Cow<'f, str>>, String> {
     let Some(text) = field.value.text() else { return Ok(None) };
     if !kind.is_array {
         return scalar(field, kind.scalar);
@@ -134,4 +225,15 @@ fn fields_become_the_text_of_their_columns() {
         let row = cdc::parse_row(data.as_bytes()).unwrap();
         assert_eq!(text(&row[0], Type::new(oid, arrays)).unwrap().as_deref(), Some(expected));
     }
+}
+
+#[test]
+fn only_values_that_postgres_cannot_store_are_replaced() {
+    for (text, is_zero) in
+        [("0000-00-00T00:00:00Z", true), ("2026-00-31", true), ("2000-10-10", false), ("0", false)]
+    {
+        assert_eq!(is_zero_date(text), is_zero, "{text}");
+    }
+    assert_eq!(without_zero_bytes(r#""\\\u0000""#, true).as_deref(), Some(r#""\\\ufffd""#));
+    assert_eq!(without_zero_bytes(r#""\\u0000""#, true), None);
 }

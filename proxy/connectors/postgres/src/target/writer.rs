@@ -6,8 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use cdc::{KEY, Mode, Plan, UnknownFields};
-use connector::{CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError};
+use cdc::{Mode, Plan, SCHEMAS_TABLE, TargetOptions, Work};
+use connector::{
+    CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
+    SourceTable,
+};
+use events::event::Event;
 use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -15,8 +19,11 @@ use postgres_protocol::message::frontend;
 use remoting::clock;
 use tokio::sync::Semaphore;
 
+use super::copying::Copying;
+use super::errors::classify;
 use super::table::{Table, TableName};
-use super::{check, positions, statements};
+use super::values::Conversion;
+use super::{check, evolve, positions, statements};
 use crate::client::{Client, Error, Result};
 use crate::endpoint::{Endpoint, URL};
 use crate::{login, sql};
@@ -27,14 +34,15 @@ const DESCRIPTION_AGE_MAX: Duration = Duration::from_secs(5);
 const DESCRIPTIONS_MAX: usize = 1024;
 /// The number of inserted rows that are sent together.
 const PART_EVENTS: usize = 512;
+/// A deferred foreign key would fail at the commit, when its statement can no longer be repeated.
+const CHECK_AT_ONCE: &str = "SET CONSTRAINTS ALL IMMEDIATE";
 
 pub(super) struct Writer {
     target: Arc<CompiledTarget>,
     context: Arc<Context>,
     endpoint: Endpoint,
-    mode: Mode,
-    key: Vec<String>,
-    unknown: UnknownFields,
+    options: TargetOptions,
+    conversion: Conversion,
     /// The table, if it is the same for all events.
     constant: Option<TableName>,
     /// The statements that begin each transaction.
@@ -70,16 +78,18 @@ impl Writer {
         // The time limits free the locks of an attempt that the proxy has abandoned. A commit that a crash can undo
         // would lose events.
         let limit_ms = target.timeout().as_millis();
+        let options = TargetOptions::new(&target)?;
+        // Canal's envelope has times in UTC without a zone, and `evolveSchema` creates columns with a zone for them.
+        let zone = if options.evolves { " SET LOCAL TimeZone = 'UTC';" } else { "" };
         let begin = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = {limit_ms};
+            "BEGIN ISOLATION LEVEL READ COMMITTED;{zone} SET LOCAL statement_timeout = {limit_ms};
              SET LOCAL idle_in_transaction_session_timeout = {limit_ms};
              SELECT set_config('synchronous_commit', 'local', true) WHERE current_setting('synchronous_commit') = 'off'"
         );
         Ok(Self {
             endpoint,
-            mode: Mode::of(&settings),
-            key: settings.list(KEY.name),
-            unknown: UnknownFields::of(&settings),
+            options,
+            conversion: Conversion::of(&settings),
             constant,
             begin,
             idle: Mutex::default(),
@@ -105,14 +115,21 @@ impl Writer {
         self.idle.lock().pop()
     }
 
-    async fn write_batch(&self, batch: &[Delivery<'_>]) -> Result<(), SinkError> {
+    async fn write_batch(&self, mut batch: &[Delivery<'_>]) -> Result<(), SinkError> {
         let _permit = self.permits.acquire().await.map_err(SinkError::retryable)?;
-        let mut connection = self.connection().await?;
-        loop {
-            let had_descriptions = !connection.tables.is_empty();
-            let Err(error) = self.transaction(&mut connection, batch).await else {
-                self.idle.lock().push(connection);
-                return Ok(());
+        let (mut connection, mut is_repeated) = (self.connection().await?, false);
+        while !batch.is_empty() {
+            // Only a current description of the table can show that an event is at fault. A copy also has ways around
+            // some refusals.
+            let may_repeat =
+                !is_repeated && (!connection.tables.is_empty() || self.options.mode == Mode::Cdc);
+            let error = match Box::pin(self.transaction(&mut connection, batch, is_repeated)).await
+            {
+                Ok(count) => {
+                    (batch, is_repeated) = (&batch[count..], false);
+                    continue;
+                }
+                Err(error) => error,
             };
             connection.client.output.clear();
             connection.tables.clear();
@@ -123,37 +140,81 @@ impl Writer {
                     error
                 });
             }
-            // Only a current description of the table can show that an event is at fault.
-            if !had_descriptions {
+            if !may_repeat {
                 self.idle.lock().push(connection);
                 return Err(error);
             }
+            is_repeated = true;
         }
+        self.idle.lock().push(connection);
+        Ok(())
     }
 
+    /// Commits the first step of a batch, and returns the number of events that are written.
     async fn transaction(
         &self,
         connection: &mut Connection,
         batch: &[Delivery<'_>],
-    ) -> Result<(), SinkError> {
-        let last = batch.last().and_then(|delivery| delivery.place);
-        let mut batch = batch;
-        if let Some(last) = last {
-            if !connection.has_positions {
-                positions::ensure(&mut connection.client).await?;
-                connection.has_positions = true;
+        is_repeated: bool,
+    ) -> Result<usize, SinkError> {
+        let written = self.begin(connection, batch).await?;
+        let (options, batch) = (&self.options, &batch[written..]);
+        let (work, mut count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
+        let mut last = batch[..count].last().and_then(|delivery| delivery.place);
+        match work {
+            Work::Rows(rows) => self.rows(connection, rows, last, is_repeated).await?,
+            Work::Truncation(name, data) => {
+                let table = &*self.describe(connection, &name).await?;
+                let mut copying = Copying { client: &mut connection.client, table, options };
+                copying.client.query(CHECK_AT_ONCE).await?;
+                if !copying.truncate(&data, last).await? {
+                    (count, last) = (0, None);
+                }
             }
-            let begin = format!("{}; {}", self.begin, positions::lock(last.stream));
-            let stored: i64 = connection.client.query_one(&begin).await?.parsed(0)?;
-            batch = &batch[batch
-                .partition_point(|it| it.place.is_some_and(|place| place.offset <= stored))..];
-        } else {
-            connection.client.query(&self.begin).await?;
+            Work::Schema(name, description) => {
+                connection.tables.clear();
+                let limit_ms = self.target.timeout().as_millis();
+                evolve::apply(&mut connection.client, &name, &description, options, limit_ms)
+                    .await?;
+            }
         }
+        let out = &mut connection.client.output;
+        if let Some(last) = last {
+            statements::execute(&positions::store(last), out)?;
+        }
+        // After an error, the server skips everything up to `Sync`, including the commit.
+        statements::execute("COMMIT", out)?;
+        frontend::sync(out);
+        connection.client.finish().await.map_err(classify)?;
+        Ok(written + count)
+    }
+
+    /// Begins a transaction, and returns the number of events that earlier attempts have written.
+    async fn begin(&self, connection: &mut Connection, batch: &[Delivery<'_>]) -> Result<usize> {
+        let Some(last) = batch.last().and_then(|delivery| delivery.place) else {
+            return connection.client.query(&self.begin).await.map(|_| 0);
+        };
+        if !connection.has_positions {
+            positions::ensure(&mut connection.client).await?;
+            connection.has_positions = true;
+        }
+        let begin = format!("{}; {}", self.begin, positions::lock(last.stream));
+        let stored: i64 = connection.client.query_one(&begin).await?.parsed(0)?;
+        Ok(batch.partition_point(|it| it.place.is_some_and(|place| place.offset <= stored)))
+    }
+
+    /// Sends inserts in parts, so that the server stores one part while the next is encoded. The last part stays in the
+    /// output. The other modes merge and sort the whole batch.
+    async fn rows(
+        &self,
+        connection: &mut Connection,
+        rows: Vec<(Cow<'_, TableName>, Bytes)>,
+        place: Option<Place<'_>>,
+        is_repeated: bool,
+    ) -> Result<(), SinkError> {
         let (mut tables, mut events) =
-            (Vec::<(Cow<'_, TableName>, Arc<Table>)>::new(), Vec::with_capacity(batch.len()));
-        for delivery in batch {
-            let (name, data) = self.resolve(delivery)?;
+            (Vec::<(Cow<'_, TableName>, Arc<Table>)>::new(), Vec::with_capacity(rows.len()));
+        for (name, data) in rows {
             let index = tables.iter().position(|(known, _)| *known == name).unwrap_or(tables.len());
             if index == tables.len() {
                 let table = self.describe(connection, &name).await?;
@@ -162,29 +223,12 @@ impl Writer {
             events.push((index, data));
         }
         let tables: Vec<&Table> = tables.iter().map(|(_, table)| &**table).collect();
-        self.send(&mut connection.client, &tables, &events).await?;
-        let out = &mut connection.client.output;
-        if let Some(last) = last.filter(|_| !batch.is_empty()) {
-            statements::execute(&positions::store(last), out)?;
-        }
-        // After an error, the server skips everything up to `Sync`, including the commit.
-        statements::execute("COMMIT", out)?;
-        frontend::sync(out);
-        connection.client.finish().await.map(drop).map_err(classify)
-    }
-
-    /// Sends inserts in parts, so that the server stores one part while the next is encoded. The last part stays in the
-    /// output. The other modes merge and sort the whole batch.
-    async fn send(
-        &self,
-        client: &mut Client,
-        tables: &[&Table],
-        events: &[(usize, Bytes)],
-    ) -> Result<(), SinkError> {
-        let part_events = if self.mode == Mode::Insert { PART_EVENTS } else { usize::MAX };
-        for part in events.chunks(part_events) {
+        let (client, mode) = (&mut connection.client, self.options.mode);
+        for part in events.chunks(if mode == Mode::Insert { PART_EVENTS } else { usize::MAX }) {
             client.flush().await?;
-            if let Err(error) = self.encode(tables, part, &mut client.output) {
+            if let Err(error) =
+                self.send(client, &tables, part, place, is_repeated && mode == Mode::Cdc).await
+            {
                 // If an earlier part has failed, the server ignores a rollback until it gets `Sync`.
                 client.output.clear();
                 frontend::sync(&mut client.output);
@@ -195,52 +239,58 @@ impl Writer {
         Ok(())
     }
 
-    /// Each event has the index of its table, and its data.
-    fn encode(
+    /// Each event has the index of its table, and its data. Unless the statements run singly, they stay in the output.
+    async fn send(
         &self,
+        client: &mut Client,
         tables: &[&Table],
         events: &[(usize, Bytes)],
-        out: &mut BytesMut,
+        place: Option<Place<'_>>,
+        runs_singly: bool,
     ) -> Result<(), SinkError> {
-        let mut plan = Plan::default();
+        let (options, mut plan) = (&self.options, Plan::default());
         for (index, data) in events {
-            plan.add(self.mode, &tables[*index].destination, data)?;
+            plan.add(options.mode, &tables[*index].destination, data)?;
+        }
+        let marks = place.and_then(|place| positions::mark(&plan.origins(), place));
+        if runs_singly {
+            client.query(CHECK_AT_ONCE).await?;
         }
         for statement in plan.statements() {
             let table = tables.iter().find(|table| table.destination.name == statement.table.name);
-            statements::write(
-                &statement,
-                table.expect("the plan has only these tables"),
-                self.unknown,
-                out,
-            )?;
+            let table = table.expect("the plan has only these tables");
+            if runs_singly {
+                Copying { client, table, options }.apply(&statement).await?;
+            } else {
+                statements::write(&statement, table, options.unknown, &mut client.output)?;
+            }
         }
-        Ok(())
+        marks.map_or(Ok(()), |sql| statements::execute(&sql, &mut client.output))
     }
 
-    /// The table and the data of an event.
-    fn resolve(&self, delivery: &Delivery<'_>) -> Result<(Cow<'_, TableName>, Bytes), SinkError> {
-        let event = self.target.outgoing(delivery)?;
-        let data = self.target.payload(&event)?;
+    fn table_of(&self, event: &Event) -> Result<Cow<'_, TableName>, SinkError> {
         if let Some(constant) = &self.constant {
-            return Ok((Cow::Borrowed(constant), data));
+            return Ok(Cow::Borrowed(constant));
         }
         let table = TableName {
-            schema: self.target.text("schema", &event)?,
-            name: self.target.required("table", &event)?,
+            schema: self.target.text("schema", event)?,
+            name: self.target.required("table", event)?,
         };
         let checked =
             table.schema.iter().chain([&table.name]).try_for_each(|name| sql::check_name(name));
         checked.map_err(|why| {
             SinkError::refused(format!("the table of this event is invalid: {why}"))
         })?;
-        if table.name == positions::TABLE {
-            return Err(SinkError::refused(format!(
-                "events cannot be written to {}",
-                positions::TABLE
-            )));
+        if [positions::TABLE, SCHEMAS_TABLE].contains(&table.name.as_str()) {
+            return Err(SinkError::refused(format!("events cannot be written to {}", table.name)));
         }
-        Ok((Cow::Owned(table), data))
+        Ok(Cow::Owned(table))
+    }
+
+    /// The table to which the events of a source's table go, unless that depends on their rows.
+    fn table_of_probe(&self, probe: &Event) -> Option<TableName> {
+        let edited = self.target.outgoing(&Delivery::new(probe, "")).ok();
+        self.table_of(edited.as_deref().unwrap_or(probe)).ok().map(Cow::into_owned)
     }
 
     async fn describe(&self, connection: &mut Connection, name: &TableName) -> Result<Arc<Table>> {
@@ -249,7 +299,10 @@ impl Writer {
         if let Some((_, table)) = known {
             return Ok(Arc::clone(table));
         }
-        let table = Arc::new(Table::load(&mut connection.client, name, &self.key).await?);
+        let found = Table::find(&mut connection.client, name, &self.options.key).await?;
+        let mut table = found.ok_or_else(|| Error::new(name.missing(&self.options)))?;
+        table.convert(self.conversion);
+        let table = Arc::new(table);
         if connection.tables.len() >= DESCRIPTIONS_MAX {
             connection.tables.clear();
         }
@@ -262,12 +315,24 @@ impl Writer {
         let mut findings = Vec::from_iter(check::server(client).await?);
         findings.extend(positions::check(client).await?);
         if let Some(name) = &self.constant {
-            match Table::load(client, name, &self.key).await {
-                Ok(table) => findings.extend(check::table(client, &table, self.mode).await?),
-                Err(error) => {
-                    findings.push(check::unreadable(client, &name.quoted(), error.message).await?)
-                }
-            }
+            findings.extend(check::table(client, name, &self.options).await?.1);
+        }
+        Ok(findings)
+    }
+
+    async fn findings_of_copies(&self, sources: &[SourceTable]) -> Result<Vec<Finding>> {
+        let (client, options) = (&mut self.connection().await?.client, &self.options);
+        let mut findings = Vec::new();
+        for (name, sources) in cdc::by_copy(sources, |it| self.table_of_probe(it)) {
+            let (table, own) = check::table(client, &name, options).await?;
+            // `check` reports a constant table.
+            findings.extend(own.into_iter().filter(|_| self.constant.is_none()));
+            findings.extend(options.check_sharing(&name.quoted(), &sources));
+            let Some(table) = &table else { continue };
+            let statement = |it: &_| evolve::statement(&table.destination.name, Some(table), it);
+            findings.extend(
+                sources.iter().flat_map(|it| options.check_copy(it, table.as_copy(), &statement)),
+            );
         }
         Ok(findings)
     }
@@ -279,8 +344,12 @@ impl Sink for Writer {
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let (table, body) = self.resolve(delivery)?;
-        let (action, checked) = match self.mode {
+        if self.options.has_no_row(delivery.event) {
+            return Ok(Outgoing { head: "write no row".to_owned(), ..Outgoing::default() });
+        }
+        let event = self.target.outgoing(delivery)?;
+        let (table, body) = (self.table_of(&event)?, self.target.payload(&event)?);
+        let (action, checked) = match self.options.mode {
             Mode::Insert => ("insert into", cdc::parse_row(&body).map(drop)),
             Mode::Upsert => ("upsert into", cdc::parse_row(&body).map(drop)),
             Mode::Cdc => ("apply to", cdc::Change::parse(&body).map(drop)),
@@ -288,6 +357,14 @@ impl Sink for Writer {
         checked.map_err(SinkError::refused)?;
         let head = format!("{action} {} at {}", table.quoted(), self.endpoint.uri());
         Ok(Outgoing { head, headers: Vec::new(), body })
+    }
+
+    fn check_copies<'a>(&'a self, tables: &'a [SourceTable]) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(async {
+            self.findings_of_copies(tables)
+                .await
+                .unwrap_or_else(|error| vec![Finding::error(error.message)])
+        })
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {
@@ -301,30 +378,4 @@ impl Sink for Writer {
             Ok(positions::forget(&mut self.connection().await?.client, prefix).await?)
         })
     }
-}
-
-/// Decides whether the data of an event has caused the error of a write.
-fn classify(error: Error) -> SinkError {
-    let is_refusal = match (error.code.get(..2).unwrap_or_default(), error.code.as_str()) {
-        // Equal keys in one statement, invalid values, constraints, and the check option of a view.
-        ("21" | "22" | "23" | "44", _) => true,
-        // A value that is too large for an index or too deeply nested, and `RAISE` or `ASSERT` in a trigger.
-        (_, "54000" | "54001" | "P0001" | "P0004") => true,
-        // Types such as `tsquery` and `ltree` report an invalid value as a syntax error.
-        (_, "42601") => !error.has_position,
-        _ => false,
-    };
-    if is_refusal { SinkError::refused(error.message) } else { error.into() }
-}
-
-#[test]
-fn only_errors_of_data_are_refusals() {
-    let is_refusal =
-        |code: &str| classify(Error { code: code.into(), ..Error::default() }).is_refusal;
-    assert!(["22003", "23505", "21000", "P0001"].into_iter().all(is_refusal));
-    assert!(
-        !["", "40P01", "42P01", "42501", "42703", "53100", "57014", "25006"]
-            .into_iter()
-            .any(is_refusal)
-    );
 }

@@ -1,0 +1,312 @@
+//! Decides what a target with `evolveSchema` does with a schema event.
+//!
+//! A copy can have more columns and wider types than an event for two reasons: the source has dropped or narrowed
+//! them, or the copy is ahead. The target stores the source's last definition to tell these apart.
+
+use connector::{ColumnShape, Shape, SinkError};
+use events::event::Event;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, is_same};
+use crate::origin::hash;
+use crate::schema::read_schema;
+use crate::types::{Engine, SqlType};
+
+/// The table in which a target stores a `history` for each `id`.
+pub const SCHEMAS_TABLE: &str = "ferromq_schemas";
+/// The number of earlier definitions that are recognized when they recur.
+const EARLIER_MAX: usize = 100;
+
+/// The contents of a schema event.
+#[derive(Debug, Clone)]
+pub struct Description {
+    /// The event's attributes `source` and `subject`.
+    origin: [String; 2],
+    changed_ms: i64,
+    is_canal: bool,
+    shape: Shape,
+}
+
+/// The statements that a target runs for a schema event, and the history that it stores after them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Evolution {
+    pub statements: Vec<String>,
+    pub history: String,
+}
+
+/// The last definition of a source's table. Targets store this form.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct History {
+    changed_ms: i64,
+    key: Vec<String>,
+    /// The name and the type of each column.
+    columns: Vec<(String, String)>,
+    /// The hashes of all definitions, with this one at the end.
+    hashes: Vec<u64>,
+}
+
+impl Description {
+    pub(crate) fn read(event: &Event) -> Option<Self> {
+        let data = event.data.as_ref()?.bytes();
+        let (shape, message) = (read_schema(data)?, serde_json::from_slice::<Value>(data).ok()?);
+        let changed_ms = message["source"]["ts_ms"].as_i64().or_else(|| message["es"].as_i64());
+        let changed_ms = changed_ms.unwrap_or_default();
+        Some(Self {
+            origin: [event.source.clone(), event.subject.clone().unwrap_or_default()],
+            // The binlog has whole seconds, so a change can seem to precede a snapshot of the same second.
+            changed_ms: changed_ms.saturating_add(if changed_ms % 1000 == 0 { 999 } else { 0 }),
+            is_canal: message.get("isDdl").is_some(),
+            shape,
+        })
+    }
+
+    /// The key of the history for the copy with this name.
+    pub fn id(&self, table: &str) -> String {
+        format!("{:016x}", hash([table, &self.origin[0], &self.origin[1]]))
+    }
+
+    pub fn column_names(&self) -> impl Iterator<Item = &str> {
+        self.shape.columns.iter().map(|it| it.name.as_str())
+    }
+
+    /// `key` is the parameter of that name, and `stored` the history, which is empty at first. After a destructive
+    /// change, the error has the statements that the user must run.
+    pub fn evolve(
+        &self,
+        (engine, key): (Engine, &[String]),
+        copy: Option<CopyShape<'_>>,
+        stored: &str,
+        statement: &dyn Fn(&Alteration) -> String,
+    ) -> Result<Evolution, SinkError> {
+        let source = &self.shape_for(engine);
+        let comparison =
+            Comparison { source, key: if key.is_empty() { &source.key } else { key }, engine };
+        let last = copy.and_then(|_| serde_json::from_str::<History>(stored).ok());
+        let mut next = self.history();
+        let mut alterations =
+            copy.map_or_else(|| comparison.creation(), |it| comparison.alterations(it));
+        if let Some((last, copy)) = last.zip(copy) {
+            let own = next.hashes[0];
+            if self.changed_ms < last.changed_ms || last.hashes.last() == Some(&own) {
+                // The rows that follow an unknown older definition need its columns.
+                let is_replaced = last.hashes.contains(&own) && last.hashes.last() != Some(&own);
+                alterations.retain(|it| !it.is_destructive() && !is_replaced);
+                next = History { changed_ms: last.changed_ms.max(self.changed_ms), ..last };
+            } else {
+                last.compare(comparison, copy, key.is_empty(), &mut alterations);
+                next.hashes.splice(
+                    ..0,
+                    last.hashes[last.hashes.len().saturating_sub(EARLIER_MAX)..].to_vec(),
+                );
+            }
+        }
+        if let Some(copy) = copy.filter(|_| alterations.iter().any(Alteration::is_destructive)) {
+            return Err(SinkError::retryable(instructions(copy.name, &alterations, statement)));
+        }
+        let history = serde_json::to_string(&next).map_err(SinkError::retryable)?;
+        Ok(Evolution { statements: alterations.iter().map(statement).collect(), history })
+    }
+
+    /// In Canal's envelope, a geometry is bytes, which PostgreSQL's text cannot hold.
+    fn shape_for(&self, engine: Engine) -> Shape {
+        let mut shape = self.shape.clone();
+        let from = Engine::named(&shape.engine);
+        for column in shape.columns.iter_mut().filter(|_| self.is_canal && from != engine) {
+            if SqlType::of(from, column) == SqlType::Named("geometry") {
+                column.type_name = "longblob".to_owned();
+            }
+        }
+        shape
+    }
+
+    fn history(&self) -> History {
+        let Shape { key, columns, .. } = &self.shape;
+        let texts = columns
+            .iter()
+            .flat_map(|it| [&*it.name, &*it.type_name, if it.is_nullable { "" } else { "!" }]);
+        History {
+            changed_ms: self.changed_ms,
+            key: key.clone(),
+            columns: columns.iter().map(|it| (it.name.clone(), it.type_name.clone())).collect(),
+            hashes: vec![hash(texts.chain(key.iter().map(String::as_str)))],
+        }
+    }
+}
+
+impl History {
+    /// Keeps only those destructive alterations that the source's change since this definition causes, and adds the rest.
+    fn compare(
+        &self,
+        comparison: Comparison<'_>,
+        copy: CopyShape<'_>,
+        has_source_key: bool,
+        alterations: &mut Vec<Alteration>,
+    ) {
+        let source = comparison.source;
+        for (name, type_name) in &self.columns {
+            let Some(own) = comparison.counterpart(copy.shape, name) else { continue };
+            let is_written =
+                |it: &&ColumnShape| comparison.counterpart(copy.shape, &it.name) == Some(own);
+            let Some(new) = source.columns.iter().find(is_written) else {
+                alterations.insert(0, Alteration::Drop(own.name.clone()));
+                continue;
+            };
+            let old = ColumnShape { type_name: type_name.clone(), ..new.clone() };
+            let present = SqlType::of(comparison.engine, own);
+            let wanted = NewColumn { name: own.name.clone(), ..comparison.new_column(new) };
+            let retype = Alteration::Retype(wanted.clone());
+            if old == *new {
+                alterations.retain(|it| *it != retype);
+            // A type that the user has chosen stays.
+            } else if !comparison.source_type(new).holds(&comparison.source_type(&old))
+                && present == comparison.new_column(&old).sql_type
+                && present != wanted.sql_type
+            {
+                alterations.retain(|it| {
+                    *it != retype
+                        && !matches!(it, Alteration::Widen { column, .. } if *column == own.name)
+                });
+                alterations.push(retype);
+            }
+        }
+        if is_same(&self.key, &source.key) {
+            alterations.retain(|it| !matches!(it, Alteration::Rekey(_)));
+        } else if has_source_key && source.key.is_empty() && !copy.shape.key.is_empty() {
+            alterations.push(Alteration::Rekey(Vec::new()));
+        }
+    }
+}
+
+fn instructions(
+    table: &str,
+    alterations: &[Alteration],
+    statement: &dyn Fn(&Alteration) -> String,
+) -> String {
+    let reasons: Vec<_> =
+        alterations.iter().filter(|it| it.is_destructive()).map(Alteration::reason).collect();
+    let statements: Vec<_> = alterations.iter().map(statement).collect();
+    let mut text = format!(
+        "the table {table} {}. This change can lose data, so the target waits until you run: {};",
+        reasons.join(", and "),
+        statements.join("; ")
+    );
+    let added = alterations.iter().find(|it| matches!(it, Alteration::Add(_)));
+    if let (Some(Alteration::Drop(old)), Some(Alteration::Add(new))) = (alterations.first(), added)
+    {
+        let rename = statement(&Alteration::Rename(old.clone(), new.name.clone()));
+        text.push_str(&format!(" If the column was renamed, run instead: {rename};"));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads columns such as `id int*; note text!`. A star marks the key, and `!` a column without nulls.
+    fn shape(engine: &str, columns: &str) -> Shape {
+        let mut shape = Shape { engine: engine.into(), ..Shape::default() };
+        for (name, kind) in columns.split("; ").filter_map(|it| it.split_once(' ')) {
+            shape.key.extend(kind.ends_with('*').then(|| name.to_owned()));
+            let type_name = kind.trim_end_matches(['*', '!']).to_owned();
+            let is_nullable = type_name == kind;
+            shape.columns.push(ColumnShape {
+                name: name.into(),
+                type_name,
+                is_nullable,
+                ..ColumnShape::default()
+            });
+        }
+        shape
+    }
+
+    fn statement(alteration: &Alteration) -> String {
+        let column = |it: &NewColumn| format!("{} {}", it.name, it.sql_type.name(Engine::MySql));
+        match alteration {
+            Alteration::Create { columns, .. } => {
+                columns.iter().map(column).collect::<Vec<_>>().join(", ")
+            }
+            Alteration::Add(new) => format!("add {}", column(new)),
+            Alteration::Retype(new) => format!("retype {}", column(new)),
+            Alteration::Widen { column, sql_type, drops_not_null } => {
+                format!(
+                    "widen {column} {} {drops_not_null}",
+                    sql_type.as_ref().map_or("-".into(), |it| it.name(Engine::MySql))
+                )
+            }
+            other => format!("{other:?}").replace('"', ""),
+        }
+    }
+
+    fn evolve(
+        changed_ms: i64,
+        source: &str,
+        copy: &str,
+        stored: &str,
+    ) -> Result<Evolution, SinkError> {
+        let description = Description {
+            origin: Default::default(),
+            changed_ms,
+            is_canal: false,
+            shape: shape("postgresql", source),
+        };
+        let shape = &shape("mysql", copy);
+        let copy = (!copy.is_empty()).then_some(CopyShape { name: "t", shape, unique: &[] });
+        description.evolve((Engine::MySql, &[]), copy, stored, &statement)
+    }
+
+    #[test]
+    fn a_copy_grows_by_itself_and_shrinks_only_by_hand() {
+        type Case =
+            (&'static [(i64, &'static str)], &'static str, Result<&'static str, &'static str>);
+        // The events with their times, the copy at the last event, and the statements that run or are printed.
+        #[rustfmt::skip]
+        let cases: &[Case] = &[
+            (&[(1, "a text*; b uuid*; c text")], "", Ok("a varchar(732), b varchar(36), c longtext")),
+            (&[(1, "a varchar(9000); b varchar(9000)")], "", Ok("a longtext, b longtext")),
+            (&[(1, "id bigint*; a date")], "ID int*; own text", Ok("widen ID bigint false; add a date")),
+            (&[(1, "a varchar(9); b integer")], "a varchar(5)!; b bigint!", Ok("widen a varchar(9) true; widen b - true")),
+            (&[(1, "a numeric; id text*")], "a decimal(9,2); id varchar(768)*", Ok("")),
+            (&[(1, "a text")], "a int", Err("retype a longtext")),
+            (&[(1, "a int*; b int*")], "a int*; b int!", Err("Rekey([a, b])")),
+            (&[(1, "a int*"), (2, "a int!")], "a int*", Err("Rekey([])")),
+            (&[(1, "a int; b int"), (2, "a int")], "a int; b int", Err("run: Drop(b);")),
+            (&[(1, "a int; b int"), (2, "a int")], "a int; b_old int", Ok("")),
+            (&[(1, "a int"), (2, "b int")], "a int", Err("Drop(a); add b integer; If the column was renamed, run instead: Rename(a, b)")),
+            (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a varchar(9)", Err("retype a varchar(5)")),
+            (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a text", Ok("")),
+            // Repeated and older events, and a copy that is ahead.
+            (&[(1, "a int"), (2, "a bigint; b int"), (1, "a int")], "a bigint; b int", Ok("")),
+            (&[(1, "a int; b int"), (2, "a int"), (1, "a int; b int")], "a int", Ok("")),
+            (&[(2, "a int; b int"), (1, "a int; c int")], "a int; b int", Ok("add c integer")),
+            (&[(1, "a int*; b date"), (2, "a int*; b date")], "a int!; b int*", Ok("")),
+            (&[(1, "a int*; b date"), (2, "a int*; b date; c int")], "a int!; b int*", Ok("add c integer")),
+        ];
+        for (events, copy, expected) in cases {
+            let ((changed_ms, source), earlier) = events.split_last().unwrap();
+            let apply = |stored: String, it: &(i64, &str)| {
+                evolve(it.0, it.1, "other int", &stored)
+                    .map_or_else(|_| evolve(it.0, it.1, "", "").unwrap().history, |it| it.history)
+            };
+            match (
+                evolve(*changed_ms, source, copy, &earlier.iter().fold(String::new(), apply)),
+                expected,
+            ) {
+                (Ok(found), Ok(expected)) => assert_eq!(found.statements.join("; "), *expected),
+                (Err(error), Err(part)) => assert!(error.message.contains(part), "{error}"),
+                (found, _) => panic!("{events:?}: {found:?}"),
+            }
+        }
+    }
+
+    #[test]
+    fn a_stored_history_is_still_read() {
+        let stored =
+            r#"{"changedMs":1,"key":["id"],"columns":[["id","int"],["a","int"]],"hashes":[7]}"#;
+        assert!(
+            evolve(2, "id int*", "id int*; a int", stored).unwrap_err().message.contains("Drop(a)")
+        );
+    }
+}
