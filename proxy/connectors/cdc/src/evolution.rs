@@ -51,12 +51,11 @@ impl Description {
     pub(crate) fn read(event: &Event) -> Option<Self> {
         let data = event.data.as_ref()?.bytes();
         let (shape, message) = (read_schema(data)?, serde_json::from_slice::<Value>(data).ok()?);
-        let changed_ms = message["source"]["ts_ms"].as_i64().or_else(|| message["es"].as_i64());
-        let changed_ms = changed_ms.unwrap_or_default();
+        // The time of writing follows the order of the events. The time of a commit can precede an earlier snapshot.
+        let times = [&message["ts_ms"], &message["ts"], &message["source"]["ts_ms"]];
         Some(Self {
             origin: [event.source.clone(), event.subject.clone().unwrap_or_default()],
-            // The binlog has whole seconds, so a change can seem to precede a snapshot of the same second.
-            changed_ms: changed_ms.saturating_add(if changed_ms % 1000 == 0 { 999 } else { 0 }),
+            changed_ms: times.into_iter().find_map(Value::as_i64).unwrap_or_default(),
             is_canal: message.get("isDdl").is_some(),
             shape,
         })

@@ -220,7 +220,7 @@ impl SqlType {
                 }
             },
             (Self::Time(fraction), Engine::MySql) => Self::Duration(*fraction),
-            (Self::Duration(fraction), Engine::Postgres) => Self::Interval(*fraction),
+            (Self::Duration(_), Engine::Postgres) => TEXT,
             // MySQL's `TIMESTAMP` ends in 2038.
             (Self::Timestamp { fraction, .. }, Engine::MySql) if from != to => {
                 Self::Timestamp { fraction: *fraction, has_zone: false }
@@ -397,7 +397,7 @@ mod tests {
             (MySql, "bigint(20) unsigned zerofill", "numeric(20,0)", "bigint unsigned"),
             (MySql, "int unsigned", "bigint", "integer unsigned"),
             (MySql, "tinyint(1)", "smallint", "tinyint"),
-            (MySql, "time(3)", "interval(3)", "time(3)"),
+            (MySql, "time(3)", "text", "time(3)"),
             (MySql, "timestamp", "timestamptz(0)", "timestamp(0)"),
             (MySql, "char(3)", "varchar(3)", "char(3)"),
             (MySql, "varchar(9) /*M!100301 COMPRESSED*/", "varchar(9)", "varchar(9)"),
