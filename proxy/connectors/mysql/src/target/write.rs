@@ -79,7 +79,11 @@ impl Writer<'_> {
             };
             match self.execute(&sql, values).await? {
                 // Single rows show whether a key is at fault. Writing a row again does no harm.
-                Err(failure) if failure.code == Some(NULL_ERROR) && self.is_copy() => {
+                Err(failure)
+                    if failure.code == Some(NULL_ERROR)
+                        && self.is_copy()
+                        && action == Action::Upsert =>
+                {
                     return self
                         .write_each(&bound, statement, self.bind(table, statement)?.1)
                         .await;
@@ -198,7 +202,10 @@ impl Writer<'_> {
         let count = bound.columns.len() / 2;
         let old: Vec<usize> = (count..2 * count).collect();
         // No update can set a generated column, so such a row is deleted and inserted.
-        for row in rows.iter().filter(|_| !bound.columns.iter().any(|it| it.is_generated)) {
+        if bound.columns.iter().any(|it| it.is_generated) {
+            return Ok(());
+        }
+        for row in &rows {
             let values = [&row[..count], &bound.sought(&old, row)].concat();
             let outcome = self.execute(&bound.update(count, &old), values).await?;
             if !has_failed(&outcome, DUPLICATE_ERRORS) {

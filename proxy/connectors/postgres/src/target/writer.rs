@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cdc::{Mode, Plan, SCHEMAS_TABLE, TargetOptions, Work};
 use connector::{
     CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
