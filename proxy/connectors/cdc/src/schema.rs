@@ -101,8 +101,12 @@ fn keeps_values(old: &str, new: &str) -> bool {
     let (before, after) = (base_type(old), base_type(new));
     if before == after && !matches!(&*before, "enum" | "set" | "binary") {
         let (old, new) = (sizes(old), sizes(new));
+        // In MySQL, a time without a precision has no fraction.
         return new.is_empty()
-            || !old.is_empty() && old.iter().zip(&new).all(|(old, new)| old <= new);
+            && (old.is_empty() || !matches!(&*before, "datetime" | "timestamp" | "time"))
+            || !old.is_empty()
+                && !new.is_empty()
+                && old.iter().zip(&new).all(|(old, new)| old <= new);
     }
     let rank = |ladder: &[&str], name: &str| ladder.iter().position(|it| *it == name);
     old == new
@@ -117,5 +121,59 @@ fn base_type(name: &str) -> String {
     match name.split_once('(').zip(name.rsplit_once(')')) {
         Some(((first, _), (_, last))) => [first, last].concat(),
         None => name.to_owned(),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// `columns` has the form `id:int name:text=`, in which `=` marks a default. The first column is the key.
+    pub(crate) fn shape(columns: &str) -> Shape {
+        let column = |text: &str| {
+            let (name, type_name) = text.trim_end_matches('=').split_once(':').unwrap();
+            let (name, type_name) = (name.to_owned(), type_name.to_owned());
+            ColumnShape {
+                name,
+                type_name,
+                fills_rows: text.ends_with('='),
+                ..ColumnShape::default()
+            }
+        };
+        let columns: Vec<_> = columns.split(' ').map(column).collect();
+        let key = vec![columns[0].name.clone()];
+        Shape { engine: "postgresql".into(), identity: key.clone(), key, columns }
+    }
+
+    #[test]
+    fn only_changes_that_keep_all_values_need_no_snapshot() {
+        for (old, new, expected) in [
+            ("id:int", "id:int a:text", false),
+            ("id:int a:text", "id:bigint", false),
+            ("id:int a:varchar(5)", "id:int a:varchar(9)", false),
+            ("id:int a:varchar(5)", "id:int a:text", false),
+            ("id:int a:enum('x')", "id:int a:enum('x','y')", false),
+            ("id:int", "id:int a:text=", true),
+            ("id:int a:text", "id:int b:text", true),
+            ("id:int a:text", "a:text id:int", true),
+            ("id:int a:text", "id:int a:int", true),
+            ("id:int a:datetime(6)", "id:int a:datetime", true),
+            ("id:int a:numeric(9,2)", "id:int a:numeric(9,1)", true),
+            ("id:int a:numeric", "id:int a:numeric(9,1)", true),
+            ("id:int a:enum('x','y')", "id:int a:enum('y','x')", true),
+        ] {
+            assert_eq!(changes_rows(&shape(old), &shape(new)), expected, "{old} to {new}");
+        }
+    }
+
+    #[test]
+    fn a_definition_is_read_back() {
+        let mut shape = shape("id:int name:varchar(20)");
+        (shape.columns[0].kind, shape.columns[1].loose_collation) =
+            (ColumnKind::Number, Some("ci".into()));
+        let message = json!({"tableChanges": write("shop.t", SchemaChange::Alter, &shape)});
+        assert_eq!(message["tableChanges"][0]["table"]["columns"][1]["typeName"], "VARCHAR");
+        assert_eq!(read_schema(message.to_string().as_bytes()), Some(shape));
+        assert_eq!(read_schema(b"{}"), None);
     }
 }

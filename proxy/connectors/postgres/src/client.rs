@@ -9,8 +9,8 @@ use futures_util::FutureExt;
 use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Of a larger message, only the first [`CUT_BYTES`] are kept.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Of a larger message, only the first [`CUT_BYTES`] are kept. Hexadecimal digits need half as much room again as Base64.
+pub(crate) const MESSAGE_BYTES_MAX: usize = connector::EVENT_BYTES_MAX / 2 * 3;
 const CUT_BYTES: usize = 1024;
 const READ_BYTES: usize = 128 * 1024;
 /// The size limit of all rows that [`Client::query`] returns.
@@ -80,6 +80,23 @@ impl Client {
     pub(crate) async fn start(&mut self, sql: &str) -> Result<()> {
         frontend::query(sql, &mut self.output)?;
         within(QUERY_TIMEOUT, self.flush()).await
+    }
+
+    /// The next row of the statements that were started, or `None` when the server is ready for the next query.
+    pub(crate) async fn next_row(&mut self) -> Result<Option<Message>> {
+        loop {
+            match self.receive().await {
+                Ok(message) if message.tag == b'D' => return Ok(Some(message)),
+                Ok(message) if message.tag == b'Z' => return Ok(None),
+                Ok(_) => {}
+                Err(error) if error.code.is_empty() => return Err(error),
+                Err(error) => {
+                    // The session stays usable.
+                    let _ = within(QUERY_TIMEOUT, self.finish()).await;
+                    return Err(error);
+                }
+            }
+        }
     }
 
     /// Sends the output and reads until the server is ready for the next query.
@@ -275,6 +292,11 @@ impl Error {
 
     pub(crate) fn malformed() -> Self {
         Self::new("the server sent a message that does not follow PostgreSQL's protocol")
+    }
+
+    /// An error after which the session is still usable, as it is after one of the server.
+    pub(crate) fn passing(message: impl ToString) -> Self {
+        Self { code: "55000".to_owned(), ..Self::new(message) }
     }
 
     /// Reads an error response. `redact` removes secrets from its text.
