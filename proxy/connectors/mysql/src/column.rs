@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use base64::Engine;
 use cdc::{Envelope, Row, sql_type};
+use connector::ColumnKind;
 use serde::{Deserialize, Serialize};
 
 use crate::charset::Charset;
@@ -47,8 +48,25 @@ pub(crate) enum Kind {
 }
 
 impl TableName {
+    /// Whether this is the other table, or its database.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        self.database == other.database && (self.table.is_empty() || self.table == other.table)
+    }
+
     pub(crate) fn quoted(&self) -> String {
         format!("{}.{}", quote(&self.database), quote(&self.table))
+    }
+}
+
+impl From<&connector::TableName> for TableName {
+    fn from(name: &connector::TableName) -> Self {
+        Self { database: name.0.clone(), table: name.1.clone() }
+    }
+}
+
+impl From<&TableName> for connector::TableName {
+    fn from(name: &TableName) -> Self {
+        Self(name.database.clone(), name.table.clone())
     }
 }
 
@@ -59,6 +77,21 @@ impl fmt::Display for TableName {
 }
 
 impl Column {
+    pub(crate) fn comparison(&self) -> ColumnKind {
+        match self.kind {
+            Kind::Integer | Kind::Decimal => ColumnKind::Number,
+            Kind::Float => ColumnKind::Float32,
+            Kind::Double => ColumnKind::Float64,
+            Kind::Flag => ColumnKind::Boolean,
+            Kind::Bits => ColumnKind::Bits,
+            Kind::Date | Kind::Time | Kind::DateTime | Kind::Timestamp => ColumnKind::Time,
+            Kind::Binary => ColumnKind::Bytes,
+            Kind::Json | Kind::Geometry => ColumnKind::Json,
+            Kind::Text(_) if self.type_name == "char" => ColumnKind::PaddedText,
+            Kind::Text(_) | Kind::Uuid | Kind::Inet => ColumnKind::Text,
+        }
+    }
+
     pub(crate) fn sql_type(&self) -> i32 {
         match (self.kind, self.type_name.as_str()) {
             (Kind::Integer, "tinyint") => sql_type::TINYINT,
@@ -117,6 +150,32 @@ impl Kind {
             Err(_) => Ipv4Addr::from(<[u8; 4]>::try_from(value).ok()?).to_string(),
         })
     }
+}
+
+/// Writes an invalid value as bytes, and then returns the reason for a dead letter.
+pub(crate) fn fill<V: AsRef<[u8]>>(
+    row: &mut Row,
+    columns: &[Column],
+    values: &[Option<V>],
+) -> Option<String> {
+    let mut fault = None;
+    row.clear();
+    for (column, value) in columns.iter().zip(values) {
+        let Some(value) = value else {
+            row.null();
+            continue;
+        };
+        if column.kind.write(value.as_ref(), row).is_none() {
+            row.bytes(value.as_ref());
+            let form = if row.envelope() == Envelope::Canal { "ISO 8859-1" } else { "Base64" };
+            fault = Some(format!(
+                "the value of the column `{}` is not valid for its type or character set; this event has its \
+                 bytes in {form}",
+                column.name
+            ));
+        }
+    }
+    fault
 }
 
 pub(crate) fn unsupported(what: &str) -> String {

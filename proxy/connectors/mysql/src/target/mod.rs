@@ -6,7 +6,7 @@ mod positions;
 mod sink;
 mod sql;
 mod table;
-mod value;
+pub(crate) mod value;
 mod write;
 
 use cdc::{EVOLVE_SCHEMA, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS};
