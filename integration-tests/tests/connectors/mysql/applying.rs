@@ -290,16 +290,17 @@ fn a_truncation_ends_and_spares_other_shards(target: &Target<'_>) {
 fn schema_events_and_tombstones_are_skipped(target: &Target<'_>) {
     target.sql("CREATE TABLE t (id int)");
     target.save(json!({"mode": "insert", "body": "$.data.after"}));
-    let event = |kind: &str, data: Option<Value>| {
-        let mut event = json!({"specversion": "1.0", "id": kind, "source": "test", "type": kind});
-        event.as_object_mut().unwrap().extend(data.map(|it| ("data".to_owned(), it)));
-        event
+    let message = |(kind, body): (&str, String)| {
+        let properties =
+            json!({"CE_specversion": "1.0", "CE_id": kind, "CE_source": "test", "CE_type": kind});
+        json!({"properties": properties, "body": body}).to_string() + "\n"
     };
-    target.publish(&[
-        event("mysql.schema", Some(schema(1, "t", &[("id", "int")]))),
-        event("mysql.tombstone", None),
-        event("app.schema", Some(change("c", "t", json!({"id": 1})))),
-    ]);
+    let events = [
+        ("mysql.schema", schema(1, "t", &[("id", "int")]).to_string()),
+        ("mysql.tombstone", "null".to_owned()),
+        ("app.schema", change("c", "t", json!({"id": 1})).to_string()),
+    ];
+    target.cluster.ok(&format!("pub {} --input json", target.name), &events.map(message).concat());
     target.expect("SELECT * FROM t", "1");
 }
 
@@ -309,7 +310,7 @@ fn tables_grow_by_themselves_and_shrink_by_hand(target: &Target<'_>) {
         "CREATE TABLE own (id int PRIMARY KEY, m enum('it''s') NOT NULL, d varchar(2) DEFAULT 'x')",
     ));
     target.save(json!({"evolveSchema": true}));
-    let first = schema(1, "t", &[("id", "varchar(5)"), ("n", "int")]);
+    let first = schema(1, "t", &[("id", "varchar(5)"), ("n", "int unsigned")]);
     target.publish(&[
         schema(1, "own", &[("id", "int"), ("m", "enum('it''s','b')"), ("d", "varchar(9)")]),
         change("c", "own", json!({"id": 1, "m": "b"})),

@@ -6,6 +6,7 @@ mod case;
 mod consumers;
 mod copy;
 mod definitions;
+mod evolving;
 mod exchange;
 mod server;
 mod snapshots;

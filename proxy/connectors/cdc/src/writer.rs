@@ -141,13 +141,15 @@ impl Writer {
         self.key_columns().any(|at| before.get(at).is_some() && before.get(at) != after.get(at))
     }
 
-    /// Writes one event. A delete has only `before`, an insert only `after`, and a truncation has neither.
+    /// Writes one event. A delete has only `before`, an insert only `after`, and a truncation has neither. The delete
+    /// of a row whose key has changed also gets `after`, of which it names the key.
     pub fn event(
         &mut self,
         header: Header<'_>,
         before: Option<&Row>,
         after: Option<&Row>,
     ) -> Event {
+        let (after, moved) = if header.op == Op::Delete { (None, after) } else { (after, None) };
         let names: usize = self.labels.iter().map(|label| label.len() + 1).sum();
         let rows: usize = before.iter().chain(&after).map(|row| row.size() + names).sum();
         let mut out = String::with_capacity(rows + self.constant.len() + header.log.len() + 128);
@@ -155,7 +157,11 @@ impl Writer {
             Envelope::Debezium => self.debezium(&header, before, after, &mut out),
             Envelope::Canal => self.canal(&header, before, after, &mut out),
         }
-        if let Some(after) = after {
+        if let Some(moved) = moved {
+            out.push_str(",\"newKey\":");
+            self.object(moved, |at| self.table.columns[at].is_key, &mut out);
+        }
+        if let Some(after) = after.or(moved) {
             self.unchanged(after, &mut out);
         }
         out.push('}');

@@ -103,7 +103,7 @@ impl Converter {
         if header.op == Op::Update && self.writer.is_key_changed(&self.before, &self.after) {
             let delete = Header { op: Op::Delete, id: format!("{}/old", header.id), ..header };
             let records = vec![
-                (self.writer.event(delete, before, None), old_fault),
+                (self.writer.event(delete, before, after), old_fault),
                 (self.writer.event(Header { op: Op::Insert, ..header }, None, after), new_fault),
             ];
             return self.with_tombstone(records);

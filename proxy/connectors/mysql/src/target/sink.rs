@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cdc::{MODE, Mode, Origin, Plan, TargetOptions, Work};
 use connector::{
-    CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
-    SourceTable,
+    Asked, CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
+    SourceTable, TargetTables,
 };
 use events::event::Event;
 use events::rule::Invalid;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use remoting::clock;
 
 use super::positions::Positions;
-use super::table::{Table, check_engine, check_name};
+use super::table::{Table, check_engine, check_name, exists};
 use super::write::Writer;
 use super::{check, evolve};
 use crate::column::TableName;
@@ -292,6 +292,22 @@ impl Sink for Database {
             self.findings_of_copies(tables)
                 .await
                 .unwrap_or_else(|it| vec![Finding::error(it.message)])
+        })
+    }
+
+    fn tables<'a>(&'a self, probes: &'a [Event]) -> Asked<'a, Option<TargetTables>> {
+        Box::pin(async move {
+            let mut session = self.connect().await?;
+            // A comparison can leave the session unused for long, and it holds no locks.
+            session.run("SET wait_timeout = DEFAULT").await?;
+            let mut names = Vec::with_capacity(probes.len());
+            for probe in probes {
+                names.push(match self.table_of_probe(probe) {
+                    Some(name) if exists(&mut session, &name).await? => Some((&name).into()),
+                    _ => None,
+                });
+            }
+            Ok(Some((names, crate::tables::open(session))))
         })
     }
 

@@ -28,10 +28,7 @@ impl Bound<'_> {
         let is_given = |column: &Definition| self.columns.iter().any(|it| it.name == column.name);
         !self.table.has_other_unique_index
             && self.table.columns.iter().filter(|it| it.is_required).all(is_given)
-            && !self
-                .columns
-                .iter()
-                .any(|it| self.is_guarded(it) && self.table.is_nullable(&it.name))
+            && !self.columns.iter().any(|it| self.is_guarded(it) && it.is_nullable)
     }
 
     pub(super) fn insert(&self, rows: usize) -> String {

@@ -12,8 +12,6 @@ const ENGINE: &str = "SELECT t.ENGINE, e.TRANSACTIONS FROM information_schema.TA
     JOIN information_schema.ENGINES e ON e.ENGINE = t.ENGINE WHERE t.TABLE_SCHEMA = ? AND t.TABLE_NAME = ?";
 const FOREIGN_KEYS: &str = "SELECT REFERENCED_TABLE_NAME FROM information_schema.KEY_COLUMN_USAGE \
     WHERE TABLE_SCHEMA = ? AND (TABLE_NAME = ? AND REFERENCED_TABLE_NAME IS NOT NULL OR REFERENCED_TABLE_NAME = ?)";
-const NULLABLE: &str = "SELECT COLUMN_NAME FROM information_schema.COLUMNS \
-    WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ? AND IS_NULLABLE = 'YES'";
 const TRIGGERS: &str = "SELECT 1 FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = ? AND EVENT_OBJECT_TABLE = ?";
 
 #[derive(Debug)]
@@ -42,6 +40,11 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+pub(super) async fn exists(session: &mut Session, name: &TableName) -> Result<bool, Failure> {
+    let sql = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
+    Ok(!session.select::<1>(sql, &[&name.database, &name.table]).await?.is_empty())
 }
 
 /// A table whose changes cannot be rolled back would get a repeated batch twice.
@@ -114,15 +117,12 @@ impl Table {
         // Under most collations, different texts can be the same key.
         let is_exact =
             key.iter().filter_map(|name| table.column(name)).all(|it| it.collation.is_empty());
-        let nullable = session.select::<1>(NULLABLE, &[database, name]).await?;
         // The server computes a generated column, so a copy needs nothing of it.
-        let shape = |it: &Definition| ColumnShape {
-            name: it.name.clone(),
-            type_name: if it.is_generated { String::new() } else { it.column_type.clone() },
-            is_nullable: it.is_generated || nullable.iter().any(|[name]| *name == it.name),
-            loose_collation: Some(it.collation.clone())
-                .filter(|it| !it.is_empty() && !it.ends_with("_bin")),
-            ..ColumnShape::default()
+        let shape = |it: &Definition| match it.is_generated {
+            true => {
+                ColumnShape { name: it.name.clone(), is_nullable: true, ..ColumnShape::default() }
+            }
+            false => it.shape(),
         };
         let columns = table.columns.iter().map(shape).collect();
         table.shape =
@@ -143,10 +143,6 @@ impl Table {
             shape: &self.shape,
             unique: &self.destination.unique,
         }
-    }
-
-    pub(super) fn is_nullable(&self, column: &str) -> bool {
-        self.shape.column(column).is_none_or(|it| it.is_nullable)
     }
 
     /// The servers ignore the case of column names.

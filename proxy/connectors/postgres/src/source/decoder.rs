@@ -94,6 +94,7 @@ impl Decoder {
             convert(&mut self.converter, table, cells, &mut self.before);
         }
         let Some(new) = &change.new else {
+            self.after.clear();
             self.emit(Op::Delete, place.id(""), true, table, place, output);
             return Ok(());
         };
@@ -145,7 +146,8 @@ impl Decoder {
         }
         let changed_ms = place.transaction.committed_ms;
         let header = Header { op, id, changed_ms, now_ms: clock::now_ms(), log: &self.log };
-        let after = matches!(op, Op::Insert | Op::Update).then_some(&self.after);
+        let after = Some(&self.after)
+            .filter(|it| op != Op::Truncate && (op != Op::Delete || it.size() > 0));
         let event = table.writer.event(header, has_before.then_some(&self.before), after);
         output.push_change(table, event, self.converter.has_invalid_text);
         output.chunk.stored_ms = Some(changed_ms);

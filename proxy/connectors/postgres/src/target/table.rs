@@ -54,6 +54,23 @@ pub(super) struct Column {
 }
 
 impl TableName {
+    /// The name with its schema, if the table exists.
+    pub(super) async fn resolve(
+        &self,
+        client: &mut Client,
+    ) -> Result<Option<connector::TableName>> {
+        let query = format!(
+            "SELECT nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+             WHERE c.oid = to_regclass({}) AND c.oid >= 16384",
+            literal(&self.quoted())
+        );
+        Ok(client
+            .query(&query)
+            .await?
+            .first()
+            .map(|it| connector::TableName(it.text(0), it.text(1))))
+    }
+
     pub(super) fn missing(&self, options: &TargetOptions) -> String {
         format!("the table {} does not exist; {}", self.quoted(), options.creation_advice())
     }

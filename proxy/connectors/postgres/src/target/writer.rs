@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cdc::{Mode, Plan, SCHEMAS_TABLE, TargetOptions, Work};
 use connector::{
-    CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
-    SourceTable,
+    Asked, CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
+    SourceTable, TargetTables,
 };
 use events::event::Event;
 use events::rule::Invalid;
@@ -370,6 +370,20 @@ impl Sink for Writer {
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {
         Box::pin(async {
             Some(self.findings().await.unwrap_or_else(|error| vec![Finding::error(error.message)]))
+        })
+    }
+
+    fn tables<'a>(&'a self, probes: &'a [Event]) -> Asked<'a, Option<TargetTables>> {
+        Box::pin(async move {
+            let mut client = self.connection().await?.client;
+            let mut names = Vec::with_capacity(probes.len());
+            for probe in probes {
+                names.push(match self.table_of_probe(probe) {
+                    Some(name) => name.resolve(&mut client).await?,
+                    None => None,
+                });
+            }
+            Ok(Some((names, crate::tables::open(client))))
         })
     }
 

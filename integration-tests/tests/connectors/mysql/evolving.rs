@@ -1,0 +1,150 @@
+//! Copies whole databases into empty ones with `evolveSchema`, between all kinds of servers.
+
+use serde_json::{Value, json};
+
+use super::applying::{Server, cluster};
+use super::server::{Database, Flavor};
+use crate::postgres::server::Postgres;
+use crate::support::{Cluster, printed};
+
+const IN_POSTGRES: &str = r#"
+    CREATE TYPE mood AS ENUM ('fine');
+    CREATE TABLE t (id text PRIMARY KEY, note varchar(3), exact numeric, doc jsonb, tags text[], file bytea, m mood,
+      at timestamptz, span interval, flag bool, bits bit(3), uid uuid);
+    INSERT INTO t VALUES ('a', '名', 1e-40, '[12345678901234567890.123]', '{"x,",NULL}', '\x00ff', 'fine',
+      '2100-01-01 00:00:00.000001Z', '1 month', true, B'011', gen_random_uuid());
+    INSERT INTO t (id) VALUES ('A'), ('a ')"#;
+const IN_MYSQL: &str = r#"
+    CREATE TABLE t (id varchar(9) COLLATE utf8mb4_bin PRIMARY KEY, note varchar(3), big bigint unsigned, doc json,
+      file blob, m enum('fine'), at timestamp(3) NULL, span time(1), bits bit(3), y year, place point, f float);
+    INSERT INTO t VALUES ('a', '名', 18446744073709551615, '[1]', x'00ff', 'fine', '2026-01-01 00:00:00.001',
+      '-838:59:58.5', 3, 2026, point(1, 2), 1.1);
+    INSERT INTO t (id) VALUES ('A'), ('b')"#;
+
+#[test]
+#[ignore = "needs PostgreSQL, MariaDB and MySQL"]
+fn an_empty_database_becomes_a_copy_and_follows_its_source() {
+    let (postgres, cluster) = (&Server::Postgres(Postgres::start(&[], &[])), &cluster());
+    follow(cluster, "within", postgres, postgres);
+    for (name, flavor) in [("maria", Flavor::MariaDb), ("my", Flavor::MySql)] {
+        let mysql = &Server::MySql(Database::start(flavor));
+        follow(cluster, &format!("within_{name}"), mysql, mysql);
+        follow(cluster, &format!("to_{name}"), postgres, mysql);
+        follow(cluster, &format!("from_{name}"), mysql, postgres);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn a_changed_key_keeps_the_rows_that_refer_to_it() {
+    let servers = [
+        Server::Postgres(Postgres::start(&[], &[])),
+        Server::MySql(Database::start(Flavor::MariaDb)),
+    ];
+    let cluster = &cluster();
+    let tables = "CREATE TABLE a (id int PRIMARY KEY);
+        CREATE TABLE b (id int PRIMARY KEY, a int, FOREIGN KEY (a) REFERENCES a (id) ON UPDATE CASCADE ON DELETE CASCADE);
+        CREATE TABLE c (id int PRIMARY KEY, b int, FOREIGN KEY (b) REFERENCES b (id) ON DELETE CASCADE)";
+    for (from, to, name) in [(0, 0, "within"), (1, 1, "within_maria"), (1, 0, "from_maria")] {
+        let (from, to, copy) = (&servers[from], &servers[to], &format!("{name}_copy"));
+        for (server, database) in [(from, name), (to, copy)] {
+            server.create(database);
+            server.sql(database, tables);
+        }
+        from.sql(
+            name,
+            "INSERT INTO a VALUES (1); INSERT INTO b VALUES (2, 1); INSERT INTO c VALUES (3, 2)",
+        );
+        cluster.apply(&flow(name, from, to, false).to_string());
+        let expect =
+            |rows: &str| cluster.wait(name, rows, || to.sql(copy, "SELECT * FROM a, b, c") == rows);
+        expect("1|2|1|3|2");
+        from.sql(name, "UPDATE a SET id = 9");
+        expect("9|2|9|3|2");
+        cluster.ok(&format!("flow delete {name} --yes"), "");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn the_check_compares_computed_tables_with_their_sources() {
+    let (from, cluster) = (&Server::Postgres(Postgres::start(&[], &[])), &cluster());
+    from.create("shop");
+    from.sql(
+        "shop",
+        "CREATE TABLE absent (id int PRIMARY KEY);
+         CREATE TABLE t (id varchar(9) PRIMARY KEY, note varchar(9), mail varchar(9) NOT NULL UNIQUE, more int);
+         ALTER TABLE t REPLICA IDENTITY USING INDEX t_mail_key",
+    );
+    for to in [from, &Server::MySql(Database::start(Flavor::MariaDb))] {
+        to.create("shop_copy");
+        let key = to.either(
+            "CREATE EXTENSION citext; CREATE TABLE t (id citext",
+            "CREATE TABLE t (id varchar(9)",
+        );
+        to.sql("shop_copy", &format!("{key} PRIMARY KEY, note varchar(5), mail varchar(9))"));
+        let mut flow = flow("shop", from, to, false);
+        let check = |flow: &Value| printed(&cluster.run("flow check - -o json", &flow.to_string()));
+        let findings = check(&flow);
+        for text in [
+            "absent",
+            "lacks the column `more`",
+            "narrower type for `note`",
+            "collation",
+            "index on `mail`",
+        ] {
+            assert!(findings.contains(text), "no {text} in {findings}");
+        }
+        flow["flows"][0]["targets"][0]["config"]["table"] = "t".into();
+        assert!(check(&flow).contains("2 tables go to"));
+    }
+}
+
+/// A flow from the database `name` to the database `NAME_copy`.
+fn flow(name: &str, from: &Server, to: &Server, evolves: bool) -> Value {
+    let config = json!({"table": "$.data.source.table", "mode": "cdc", "evolveSchema": evolves});
+    let mut target = to.end(&format!("{name}_copy"), config);
+    target["name"] = "copy".into();
+    json!({"flows": [{"name": name, "source": from.end(name, json!({"tables": "*"})), "targets": [target]}]})
+}
+
+fn follow(cluster: &Cluster, name: &str, from: &Server, to: &Server) {
+    let copy = &format!("{name}_copy");
+    from.create(name);
+    to.create(copy);
+    from.sql(name, from.either(IN_POSTGRES, IN_MYSQL));
+    cluster.apply(&flow(name, from, to, true).to_string());
+    let expect = |table: &str, query: &str, rows: &str| {
+        let schema = to.either("public", copy);
+        let exists = format!(
+            "SELECT 1 FROM information_schema.tables WHERE table_schema = '{schema}' AND table_name = '{table}'"
+        );
+        cluster.wait(name, rows, || to.sql(copy, &exists) == "1" && to.sql(copy, query) == rows);
+    };
+    expect("t", "SELECT count(*) FROM t", "3");
+    let (long, value) = match from {
+        Server::Postgres(_) => ("doc", "[12345678901234567890.123]"),
+        Server::MySql(_) => ("big", "18446744073709551615"),
+    };
+    assert_eq!(
+        to.sql(copy, &format!("SELECT note, m, {long} FROM t WHERE id = 'a'")),
+        format!("名|fine|{value}")
+    );
+    cluster.ok(&format!("flow check {name}"), "");
+    cluster.ok(&format!("flow verify {name}"), "");
+    from.sql(
+        name,
+        &format!(
+        "ALTER TABLE t ADD extra int, {}; UPDATE t SET note = 'longer', extra = 7 WHERE id = 'a';
+         CREATE TABLE u (id int PRIMARY KEY); INSERT INTO u VALUES (1)",
+        from.either("ALTER note TYPE varchar(9)", "MODIFY note varchar(9)")
+    ),
+    );
+    expect("u", "SELECT * FROM u", "1");
+    expect("t", "SELECT note, extra FROM t WHERE id = 'a'", "longer|7");
+    from.sql(name, "ALTER TABLE t DROP COLUMN extra; DELETE FROM t WHERE id = 'A'");
+    cluster.wait_for_reason(name, "DROP COLUMN");
+    to.sql(copy, "ALTER TABLE t DROP COLUMN extra");
+    expect("t", "SELECT count(*) FROM t", "2");
+    cluster.ok(&format!("flow delete {name} --yes"), "");
+}
