@@ -21,6 +21,7 @@ const SCENARIOS: &[Scenario] = &[
     ("truncation", a_truncation_ends_and_spares_other_shards),
     ("rowless", schema_events_and_tombstones_are_skipped),
     ("evolution", tables_grow_by_themselves_and_shrink_by_hand),
+    ("zeros", values_that_postgres_cannot_store_are_replaced_unless_refused),
     ("large", a_large_row_arrives_whole),
 ];
 
@@ -338,6 +339,20 @@ fn tables_grow_by_themselves_and_shrink_by_hand(target: &Target<'_>) {
     let reason = target.expect_wait("another type").replace("\\\"", "\"");
     target.sql(reason.split_once("until you run: ").unwrap().1.split_once(';').unwrap().0);
     target.expect("SELECT id FROM t ORDER BY n", "a very long");
+}
+
+fn values_that_postgres_cannot_store_are_replaced_unless_refused(target: &Target<'_>) {
+    let Server::Postgres(_) = target.server else { return };
+    target
+        .sql("CREATE TABLE t (id int PRIMARY KEY, a date, b timestamp NOT NULL, c text, d jsonb)");
+    let row = json!({"id": 1, "a": "2026-00-00", "b": "0000-00-00T00:00:00", "c": "a\0", "d": r#""\u0000""#});
+    target.publish(&[change("c", "t", row)]);
+    for parameter in ["zeroDates", "zeroBytes"] {
+        target.save(json!({parameter: "refuse"}));
+        target.expect_wait(&format!("`{parameter}: replace`"));
+    }
+    target.save(json!({}));
+    target.expect("SELECT * FROM t", "1||-infinity|a\u{fffd}|\"\u{fffd}\"");
 }
 
 fn a_large_row_arrives_whole(target: &Target<'_>) {

@@ -4,8 +4,6 @@ use std::sync::Arc;
 
 use connector::{Asked, Copies, Database, Selection, Sink, SourceError, TableName, Tables};
 use events::event::Event;
-use events::rule::{Parameter, Target};
-use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::outside::{self, INSPECTION_TIMEOUT};
@@ -146,13 +144,6 @@ pub(crate) async fn at_target(
     let mut sharing = names.iter().zip(&tables).filter(|(_, it)| it.as_ref() == Some(&copy));
     let shared_with = sharing.find(|(name, _)| **name != table).map(|(name, _)| (*name).clone());
     Ok(Some(Copy { target, table: copy, shared_with, session }))
-}
-
-pub(crate) fn setting<'t>(target: &'t Target, name: &str) -> Option<&'t Value> {
-    match target.config.get(name)? {
-        Parameter::Constant(value) => Some(value),
-        Parameter::Made(_) => None,
-    }
 }
 
 /// The column to which a target writes a field. If no name is equal, the case of ASCII letters is ignored.

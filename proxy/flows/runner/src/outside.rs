@@ -10,7 +10,6 @@ use events::rule::{Parameter, Start};
 use flow::Plan;
 use futures_util::FutureExt as _;
 
-use crate::copies;
 use crate::host::{Host, Identity};
 
 /// The time limit for listing partitions, and for removing what a flow has created at a server.
@@ -48,8 +47,9 @@ impl Outside {
                 config.insert(START.to_owned(), Parameter::Constant(word.into()));
             }
             let targets = || plan.targets().iter().map(|it| &it.target);
+            let mut flags = targets().filter_map(|it| it.config.get("evolveSchema")?.constant());
             if row.parameters.iter().any(|it| it.name == SCHEMA_CHANGES)
-                && targets().any(|it| copies::setting(it, "evolveSchema") == Some(&true.into()))
+                && flags.any(|it| it == "true")
             {
                 config.entry(SCHEMA_CHANGES.to_owned()).or_insert(Parameter::Constant(true.into()));
             }
