@@ -1,10 +1,12 @@
 //! The source and the target for MySQL, against MariaDB and MySQL.
 
+mod applying;
 mod binlog;
 mod case;
 mod consumers;
 mod copy;
 mod definitions;
+mod evolving;
 mod exchange;
 mod server;
 mod snapshots;

@@ -67,7 +67,7 @@ impl TablePatterns {
     /// The table in which SQL targets store their positions never matches.
     pub fn matches(&self, namespace: &str, table: &str) -> bool {
         let is_match = |pattern| is_match(pattern, namespace, table);
-        table != "ferromq_positions"
+        !matches!(table, "ferromq_positions" | crate::SCHEMAS_TABLE)
             && self.included.iter().any(is_match)
             && !self.excluded.iter().any(is_match)
     }

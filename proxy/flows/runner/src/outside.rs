@@ -47,10 +47,9 @@ impl Outside {
                 config.insert(START.to_owned(), Parameter::Constant(word.into()));
             }
             let targets = || plan.targets().iter().map(|it| &it.target);
+            let mut flags = targets().filter_map(|it| it.config.get("evolveSchema")?.constant());
             if row.parameters.iter().any(|it| it.name == SCHEMA_CHANGES)
-                && targets()
-                    .filter_map(|it| it.config.get("evolveSchema")?.constant())
-                    .any(|it| it == "true")
+                && flags.any(|it| it == "true")
             {
                 config.entry(SCHEMA_CHANGES.to_owned()).or_insert(Parameter::Constant(true.into()));
             }
