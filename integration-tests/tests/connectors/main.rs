@@ -47,3 +47,4 @@ mod redis;
 mod s3;
 mod services;
 mod support;
+mod tls_modes;

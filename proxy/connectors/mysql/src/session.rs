@@ -9,7 +9,7 @@ use connector::{Address, Context, Dialer, Parameter, Settings, SinkError, Source
 use events::rule::{AuthKind, Invalid};
 use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
-use mysql_async::{ClientIdentity, Conn, OptsBuilder, Row, SslOpts, Value};
+use mysql_async::{ClientIdentity, Conn, DriverError, OptsBuilder, Row, SslOpts, Value};
 use remoting::blocking::spawn_blocking;
 
 const SCHEMES: &[(&str, u16)] = &[("mysql", 3306), ("mariadb", 3306)];
@@ -21,23 +21,37 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 const PACKET_BYTES_MAX: usize = 1 << 30;
 /// A server has one limit of prepared statements for all of its clients.
 const PREPARED_STATEMENTS_MAX: usize = 16;
+/// The server has `require_secure_transport`.
+const INSECURE_TRANSPORT: u16 = 3159;
+const ACCESS_DENIED: u16 = 1045;
 
 pub(crate) const CREDENTIALS: &[AuthKind] = &[AuthKind::Basic];
 pub(crate) const TLS: Parameter = Parameter::setting(
     "tls",
     ValueKind::Boolean,
-    "Whether to use TLS. A connection that has TLS settings always uses it.",
+    "Whether to use TLS and verify the server's host name. For other modes, add the option `ssl-mode` to `url`.",
 )
 .with_default("false");
 
 /// The values of a row in the text protocol.
 pub(crate) type RawRow = Vec<Option<Vec<u8>>>;
 
+/// The values of the option `ssl-mode` of MySQL's clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SslMode {
+    Disabled,
+    Preferred,
+    Required,
+    VerifyCa,
+    VerifyIdentity,
+}
+
 /// The server of a source or a target.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub address: Address,
-    tls: bool,
+    /// `None` if only the connection decides.
+    ssl_mode: Option<SslMode>,
     connection: Option<String>,
     context: Arc<Context>,
 }
@@ -63,12 +77,27 @@ pub(crate) struct Failure {
 
 pub(crate) fn parse_url(url: &str) -> Result<Address, String> {
     let address = Address::parse(url, SCHEMES)?;
-    match address.query.first() {
-        Some((name, _)) => Err(format!(
-            "the URL has the option `{name}`, but it can have none; for TLS, set `tls: true`"
-        )),
-        None => Ok(address),
+    ssl_mode(&address).map(|_| address)
+}
+
+/// Reads the only option that a URL can have.
+fn ssl_mode(address: &Address) -> Result<Option<SslMode>, String> {
+    let mut mode = None;
+    for (name, value) in &address.query {
+        mode = Some(match (name.as_str(), value.to_ascii_uppercase().as_str()) {
+            ("ssl-mode", "DISABLED") => SslMode::Disabled,
+            ("ssl-mode", "PREFERRED") => SslMode::Preferred,
+            ("ssl-mode", "REQUIRED") => SslMode::Required,
+            ("ssl-mode", "VERIFY_CA") => SslMode::VerifyCa,
+            ("ssl-mode", "VERIFY_IDENTITY") => SslMode::VerifyIdentity,
+            ("ssl-mode", _) => {
+                let modes = "DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
+                return Err(format!("`ssl-mode` must be {modes}"));
+            }
+            _ => return Err(format!("unknown option `{name}`; the only option is ssl-mode")),
+        });
     }
+    Ok(mode)
 }
 
 /// Quotes the name of a database, table or column.
@@ -90,7 +119,16 @@ impl Server {
     ) -> Result<Self, Invalid> {
         let address = parse_url(settings.required("url")?);
         let address = address.map_err(|reason| Invalid::new("config.url", reason))?;
-        Ok(Self { address, tls: settings.flag("tls"), connection, context })
+        let invalid = |reason| Invalid::new("config.url", reason);
+        let ssl_mode = match (ssl_mode(&address).map_err(invalid)?, settings.flag("tls")) {
+            (mode, false) => mode,
+            (None | Some(SslMode::VerifyIdentity), true) => Some(SslMode::VerifyIdentity),
+            (Some(_), true) => {
+                let reason = "`tls: true` means VERIFY_IDENTITY; remove it, or remove `ssl-mode` from the URL";
+                return Err(Invalid::new("config.tls", reason));
+            }
+        };
+        Ok(Self { address, ssl_mode, connection, context })
     }
 
     pub(crate) fn dialer(&self) -> Result<Dialer, SinkError> {
@@ -102,8 +140,9 @@ impl Server {
         let dialer = self.dialer()?;
         let Address { host, port, .. } = &self.address;
         let addresses = dialer.resolve(host, *port).await?;
-        let uses_tls = self.tls || dialer.wants_tls();
-        let tls = if uses_tls { Some(tls_options(&dialer).await?) } else { None };
+        let usual = if dialer.wants_tls() { SslMode::VerifyIdentity } else { SslMode::Disabled };
+        let mode = self.ssl_mode.unwrap_or(usual);
+        let tls = tls_options(&dialer, mode).await?;
         // Without a handler for local files, the library refuses a server's request for one.
         let options = OptsBuilder::default()
             .ip_or_hostname(host.as_str())
@@ -120,9 +159,23 @@ impl Server {
             .init(vec![format!(
                 "SET NAMES utf8mb4, autocommit = 1, time_zone = '+00:00', {variables}"
             )]);
-        match limited(&dialer, CONNECT_TIMEOUT, Conn::new(options)).await {
+        let is_optional = mode == SslMode::Preferred && !dialer.wants_tls();
+        let connecting = async {
+            match Conn::new(options.clone()).await {
+                Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))
+                    if is_optional =>
+                {
+                    Conn::new(options.ssl_opts(None)).await
+                }
+                connected => connected,
+            }
+        };
+        match limited(&dialer, CONNECT_TIMEOUT, Box::pin(connecting)).await {
             Ok(conn) => Ok(Session { conn: ClosingConn(Some(conn)), dialer }),
-            Err(failure) => Err(failure.during(&format!("cannot connect to {}", self.address))),
+            Err(mut failure) => {
+                failure.message += tls_hint(&failure, mode);
+                Err(failure.during(&format!("cannot connect to {}", self.address)))
+            }
         }
     }
 }
@@ -246,21 +299,53 @@ pub(crate) async fn limited<T>(
     }
 }
 
-async fn tls_options(dialer: &Dialer) -> Result<SslOpts, Failure> {
+async fn tls_options(dialer: &Dialer, mode: SslMode) -> Result<Option<SslOpts>, Failure> {
     let tls = dialer.tls_settings();
-    let roots = if tls.authority.is_empty() {
-        spawn_blocking(system_roots).await.map_err(Failure::new)?
-    } else {
-        vec![tls.authority.into_bytes()]
+    let verifies = matches!(mode, SslMode::VerifyCa | SslMode::VerifyIdentity);
+    let roots = match mode {
+        SslMode::Disabled => return Ok(dialer.check_encryption(false).map(|()| None)?),
+        SslMode::Preferred | SslMode::Required => Vec::new(),
+        _ if !tls.authority.is_empty() => vec![tls.authority.into_bytes()],
+        SslMode::VerifyCa => {
+            return Err(Failure::new(
+                "`ssl-mode=VERIFY_CA` needs the server's authority, such as its file ca.pem, in `tls.authority` of \
+                 the connection",
+            ));
+        }
+        SslMode::VerifyIdentity => spawn_blocking(system_roots).await.map_err(Failure::new)?,
     };
     let identity = (!tls.certificate.is_empty()).then(|| {
         let (chain, key) = (tls.certificate.into_bytes(), tls.private_key.into_bytes());
         ClientIdentity::new(chain.into(), key.into())
     });
-    Ok(SslOpts::default()
-        .with_disable_built_in_roots(true)
-        .with_root_certs(roots.into_iter().map(Into::into).collect())
-        .with_client_identity(identity))
+    // The library recognizes a wrong name by this word in the error. Current errors have it only if it is the name.
+    let name = (mode == SslMode::VerifyCa).then_some("NotValidForName.invalid");
+    let options = SslOpts::default()
+        // The library needs some root even if it verifies nothing.
+        .with_disable_built_in_roots(verifies)
+        .with_danger_accept_invalid_certs(!verifies)
+        .with_danger_skip_domain_validation(name.is_some())
+        .with_danger_tls_hostname_override(name)
+        .with_root_certs(roots.into_iter().map(Into::into).collect());
+    Ok(Some(options.with_client_identity(identity)))
+}
+
+/// Advice for a failure to connect that another TLS mode can avoid.
+fn tls_hint(failure: &Failure, mode: SslMode) -> &'static str {
+    match failure.code {
+        Some(INSECURE_TRANSPORT | ACCESS_DENIED) if mode == SslMode::Disabled => {
+            "; if the server or the account requires TLS, add `?ssl-mode=VERIFY_IDENTITY`, `VERIFY_CA` or `REQUIRED` \
+             to the URL"
+        }
+        None if ["UnknownIssuer", "not valid for name"]
+            .iter()
+            .any(|it| failure.message.contains(it)) =>
+        {
+            "; put the server's authority into `tls.authority` of the connection, and use `?ssl-mode=VERIFY_CA` in \
+             the URL if the certificate names no host, as those that MySQL generates"
+        }
+        _ => "",
+    }
 }
 
 /// The library fails at the first root that it cannot parse, so such roots are left out.
@@ -343,5 +428,7 @@ mod tests {
         assert_eq!(parse_url("mariadb://db.example.com/shop").unwrap().port, 3306);
         let error = parse_url("mysql://db.example.com/shop?prefer_socket=true").unwrap_err();
         assert!(error.contains("`prefer_socket`"), "{error}");
+        let mode = |value| parse_url(&format!("mysql://db.example.com?ssl-mode={value}"));
+        assert!(mode("verify_ca").is_ok() && mode("yes").unwrap_err().contains("REQUIRED"));
     }
 }

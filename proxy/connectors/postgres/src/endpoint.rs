@@ -15,11 +15,22 @@ pub(crate) const URL: Parameter = Parameter::setting(
 .with_example("postgres://db.example.com/shop?sslmode=verify-full")
 .checked(|url| Endpoint::parse(url).map(drop));
 
+/// The values of libpq's `sslmode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SslMode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
     /// `None` if the URL has no `sslmode`. The connection's TLS settings then decide.
-    pub(crate) uses_tls: Option<bool>,
+    pub(crate) ssl_mode: Option<SslMode>,
     pub(crate) requires_channel_binding: bool,
     /// The user for a connection that has none.
     pub(crate) user: Option<String>,
@@ -33,15 +44,18 @@ impl Endpoint {
                 "the URL must end with a database, as in postgres://db.example.com/shop".into()
             );
         }
-        let (mut uses_tls, mut requires_channel_binding, mut user) = (None, false, None);
+        let (mut ssl_mode, mut requires_channel_binding, mut user) = (None, false, None);
         for (name, value) in &address.query {
             match (name.as_str(), value.as_str()) {
-                ("sslmode", "disable") => uses_tls = Some(false),
-                ("sslmode", "require" | "verify-ca" | "verify-full") => uses_tls = Some(true),
+                ("sslmode", "disable") => ssl_mode = Some(SslMode::Disable),
+                ("sslmode", "allow") => ssl_mode = Some(SslMode::Allow),
+                ("sslmode", "prefer") => ssl_mode = Some(SslMode::Prefer),
+                ("sslmode", "require") => ssl_mode = Some(SslMode::Require),
+                ("sslmode", "verify-ca") => ssl_mode = Some(SslMode::VerifyCa),
+                ("sslmode", "verify-full") => ssl_mode = Some(SslMode::VerifyFull),
                 ("sslmode", _) => {
-                    return Err(
-                        "`sslmode` must be disable, require, verify-ca or verify-full".into()
-                    );
+                    let modes = "disable, allow, prefer, require, verify-ca or verify-full";
+                    return Err(format!("`sslmode` must be {modes}"));
                 }
                 ("channel_binding", "prefer") => requires_channel_binding = false,
                 ("channel_binding", "require") => requires_channel_binding = true,
@@ -57,7 +71,7 @@ impl Endpoint {
                 }
             }
         }
-        Ok(Self { address, uses_tls, requires_channel_binding, user })
+        Ok(Self { address, ssl_mode, requires_channel_binding, user })
     }
 
     pub(crate) fn database(&self) -> &str {
@@ -74,10 +88,10 @@ impl Endpoint {
 fn a_url_has_a_database_and_only_known_options() {
     let endpoint =
         Endpoint::parse("postgresql://db.example.com/my%20shop?sslmode=require").unwrap();
-    assert_eq!((endpoint.database(), endpoint.uses_tls), ("my shop", Some(true)));
+    assert_eq!((endpoint.database(), endpoint.ssl_mode), ("my shop", Some(SslMode::Require)));
     assert_eq!(endpoint.uri(), "postgres://db.example.com:5432/my%20shop");
     for (tail, reason) in
-        [("", "database"), ("/a?sslmode=prefer", "verify-full"), ("/a?password=x", "connection")]
+        [("", "database"), ("/a?sslmode=yes", "verify-full"), ("/a?password=x", "connection")]
     {
         let error = Endpoint::parse(&format!("postgres://db.example.com{tail}")).unwrap_err();
         assert!(error.contains(reason), "{error}");

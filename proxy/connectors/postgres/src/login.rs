@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use connector::{Dialer, Stream};
+use connector::{Dialer, Stream, Verification};
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{
     ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
@@ -14,9 +14,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use x509_parser::signature_algorithm::SignatureAlgorithm;
 
 use crate::client::{Client, Cursor, Error, Result, within};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, SslMode};
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+const INVALID_PASSWORD: &str = "28P01";
 
 const OK: u32 = 0;
 const CLEARTEXT: u32 = 3;
@@ -24,6 +26,9 @@ const MD5: u32 = 5;
 const SASL: u32 = 10;
 const SASL_CONTINUE: u32 = 11;
 const SASL_FINAL: u32 = 12;
+
+/// `None` stands for a connection without TLS.
+type Encryption = Option<Verification>;
 
 /// What authentication needs to know about the transport.
 struct Channel {
@@ -39,34 +44,84 @@ pub(crate) async fn connect(
     parameters: &[(&str, &str)],
 ) -> Result<Client> {
     let login = async {
-        let user = dialer.user().map(|(user, _)| user).or(endpoint.user.as_deref());
-        let missing =
-            "no user is set; use a connection of the type `basic`, or add `?user=NAME` to the URL";
-        let user = user.ok_or_else(|| Error::new(missing))?;
-        let (stream, channel) = open(endpoint, &dialer).await?;
-        let mut client = Client::new(stream, dialer.clone());
-        let mut all = vec![
-            ("user", user),
-            ("database", endpoint.database()),
-            ("client_encoding", "UTF8"),
-            ("application_name", "ferromq"),
-        ];
-        all.extend_from_slice(parameters);
-        frontend::startup_message(all, &mut client.output)?;
-        authenticate(&mut client, endpoint, user, channel).await?;
-        client.finish().await?;
-        Ok(client)
+        let (first, second) = attempts(endpoint.ssl_mode, &dialer);
+        let error = match Box::pin(log_in(endpoint, &dialer, parameters, first)).await {
+            Err(error) if error.code != INVALID_PASSWORD => error,
+            done => return done,
+        };
+        let Some(second) = second else {
+            return Err(if first.is_none() { with_tls_hint(error) } else { error });
+        };
+        Box::pin(log_in(endpoint, &dialer, parameters, second)).await.map_err(|next| {
+            let way = if second.is_some() { "with" } else { "without" };
+            let message = format!("{}; {way} TLS: {}", error.message, next.message);
+            if next.message == error.message { next } else { Error { message, ..next } }
+        })
     };
     let connected = within(LOGIN_TIMEOUT, Box::pin(login)).await;
     connected.map_err(|error| error.during(&format!("connect to {}", endpoint.address)))
 }
 
-async fn open(endpoint: &Endpoint, dialer: &Dialer) -> Result<(Box<dyn Stream>, Channel)> {
+/// The first way to connect, and the way that follows its failure.
+fn attempts(mode: Option<SslMode>, dialer: &Dialer) -> (Encryption, Option<Encryption>) {
+    // As in libpq, an authority is used in every mode.
+    let has_authority = !dialer.tls_settings().authority.is_empty();
+    let tls = Some(if has_authority { Verification::Authority } else { Verification::Nothing });
+    match mode {
+        None => (dialer.wants_tls().then_some(Verification::Identity), None),
+        Some(SslMode::Disable) => (None, None),
+        Some(SslMode::Allow) if !dialer.wants_tls() => (None, Some(tls)),
+        Some(SslMode::Prefer) if !dialer.wants_tls() => (tls, Some(None)),
+        Some(SslMode::Allow | SslMode::Prefer | SslMode::Require) => (tls, None),
+        Some(SslMode::VerifyCa) => (Some(Verification::Authority), None),
+        Some(SslMode::VerifyFull) => (Some(Verification::Identity), None),
+    }
+}
+
+/// Adds advice if the server's rules may have refused the connection because it has no TLS.
+fn with_tls_hint(mut error: Error) -> Error {
+    let names_tls = ["SSL", "no encryption"].iter().any(|words| error.message.contains(words));
+    if names_tls && !error.code.is_empty() {
+        error.message += "; if the server requires TLS, add `sslmode=verify-full`, `verify-ca` or `require` to the URL";
+    }
+    error
+}
+
+async fn log_in(
+    endpoint: &Endpoint,
+    dialer: &Dialer,
+    parameters: &[(&str, &str)],
+    encryption: Encryption,
+) -> Result<Client> {
+    let user = dialer.user().map(|(user, _)| user).or(endpoint.user.as_deref());
+    let missing =
+        "no user is set; use a connection of the type `basic`, or add `?user=NAME` to the URL";
+    let user = user.ok_or_else(|| Error::new(missing))?;
+    let (stream, channel) = open(endpoint, dialer, encryption).await?;
+    let mut client = Client::new(stream, dialer.clone());
+    let mut all = vec![
+        ("user", user),
+        ("database", endpoint.database()),
+        ("client_encoding", "UTF8"),
+        ("application_name", "ferromq"),
+    ];
+    all.extend_from_slice(parameters);
+    frontend::startup_message(all, &mut client.output)?;
+    authenticate(&mut client, endpoint, user, channel).await?;
+    client.finish().await?;
+    Ok(client)
+}
+
+async fn open(
+    endpoint: &Endpoint,
+    dialer: &Dialer,
+    encryption: Encryption,
+) -> Result<(Box<dyn Stream>, Channel)> {
     let (host, port) = (&endpoint.address.host, endpoint.address.port);
-    if !endpoint.uses_tls.unwrap_or_else(|| dialer.wants_tls()) {
+    let Some(verification) = encryption else {
         let stream = dialer.connect(host, port, false).await?;
         return Ok((stream, Channel { is_encrypted: false, binding: None }));
-    }
+    };
     let mut stream = dialer.tcp(host, port).await?;
     let mut request = bytes::BytesMut::new();
     frontend::ssl_request(&mut request);
@@ -75,7 +130,11 @@ async fn open(endpoint: &Endpoint, dialer: &Dialer) -> Result<(Box<dyn Stream>, 
     if stream.read_u8().await? != b'S' {
         return Err(Error::new("the server does not offer TLS; set `ssl = on` in postgresql.conf"));
     }
-    let stream = dialer.secure(stream, host).await?;
+    let stream = dialer.secure_with(stream, host, verification).await.map_err(|error| {
+        let is_misnamed = error.message.contains("not valid for name");
+        let hint = "; use a host that the certificate names, or `sslmode=verify-ca` with `tls.authority` in the connection";
+        Error::new(error.message + if is_misnamed { hint } else { "" })
+    })?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let binding = certificate.and_then(|certificate| certificate_hash(certificate));
     Ok((Box::new(stream), Channel { is_encrypted: true, binding }))
@@ -128,7 +187,7 @@ async fn authenticate(
     let missing = "the server asks for a password; use a connection of the type `basic`";
     let password = client.dialer.user().ok_or_else(|| Error::new(missing))?.1.as_bytes().to_vec();
     match method {
-        CLEARTEXT if channel.is_encrypted || endpoint.uses_tls == Some(false) => {
+        CLEARTEXT if channel.is_encrypted || endpoint.ssl_mode == Some(SslMode::Disable) => {
             frontend::password_message(&password, &mut client.output)?;
         }
         CLEARTEXT => {

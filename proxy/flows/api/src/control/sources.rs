@@ -19,6 +19,10 @@ impl Control {
         };
         let row = SourceConnector::find(self.store.bridge.sources(), &new.kind).ok()?;
         let value = |source: &OutsideSource, key: &str| match source.config.get(key) {
+            // The options of this URL only say how to connect.
+            Some(value) if (row.name, key) == ("postgres", "url") => {
+                value.constant()?.split('?').next().map(String::from)
+            }
             Some(value) => value.constant().map(String::from),
             None => row.parameters.iter().find(|it| it.name == key)?.default.map(String::from),
         };
