@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::server::Redis;
 use super::start;
 use crate::contract::path;
-use crate::support::Cluster;
+use crate::support::{Cluster, send_changes};
 
 /// Publishes messages to a topic, and saves a flow of the same name that writes them to Redis.
 fn write(cluster: &Cluster, redis: &Redis, name: &str, mut config: Value, bodies: &[&str]) {
@@ -69,4 +69,13 @@ fn each_mode_writes_its_type_of_key() {
     cluster.fails("flow check occupied", "", &["the key `log` is a string, not a stream"]);
     redis.call("DEL log");
     cluster.wait("occupied", "the entry", || redis.values("log") == [b"waits"]);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_change_names_its_key_and_other_events_are_skipped() {
+    let (redis, cluster) = start();
+    let config = json!({"url": redis.url(), "mode": "cdc", "key": "${$.data.source.table}:"});
+    send_changes(&cluster, json!({"type": "redis", "connection": "redis", "config": config}));
+    cluster.wait("changes", "the rows", || redis.call("EXISTS users:1 users:3\nDBSIZE") == "2\n2");
 }

@@ -295,3 +295,15 @@ fn data_stream(search: &Search, cluster: &Cluster) {
     cluster.wait("logs", "two documents", || search.documents("logs").len() == 2);
     script::dead_letters(cluster, "logs", 0);
 }
+
+#[test]
+#[ignore = "needs OpenSearch"]
+fn both_forms_of_keys_give_the_same_ids_and_other_events_are_skipped() {
+    let (search, cluster) = (Search::start("opensearch"), Cluster::start());
+    script::save_connection(&cluster);
+    let config = json!({"url": search.front.url(), "mode": "cdc", "index": "$.data.source.table"});
+    let target = json!({"type": "opensearch", "connection": "server", "config": config});
+    crate::support::send_changes(&cluster, target);
+    let ids = || Vec::from_iter(search.documents("users").into_iter().map(|(id, _)| id));
+    cluster.wait("changes", "the documents", || ids() == ["1", "3"]);
+}

@@ -69,13 +69,17 @@ pub(super) fn apply_example(cluster: &Cluster, page: &str, documented: &str, url
     cluster.apply(&manual::example(page, &[(documented, url), ("password: secret", &password)]));
 }
 
+/// Saves the connection `server`.
+pub(super) fn save_connection(cluster: &Cluster) {
+    let auth = json!({"type": "basic", "username": USER, "password": PASSWORD});
+    cluster.apply(&json!({"connections": [{"name": "server", "auth": auth}]}).to_string());
+}
+
 /// Saves a flow and its connection `server`.
 pub(super) fn save_flow(cluster: &Cluster, name: &str, source: &Value, target: &Value) {
-    let auth = json!({"type": "basic", "username": USER, "password": PASSWORD});
+    save_connection(cluster);
     let flow = json!({"name": name, "source": source, "targets": [target]});
-    cluster.apply(
-        &json!({"connections": [{"name": "server", "auth": auth}], "flows": [flow]}).to_string(),
-    );
+    cluster.apply(&json!({"flows": [flow]}).to_string());
 }
 
 /// Saves a flow from the topic of the same name to one target.

@@ -1,6 +1,7 @@
 //! The tools that the tests of all connectors share.
 
 mod certificates;
+mod changes;
 mod cluster;
 mod daemon;
 pub(crate) mod manual;
@@ -17,6 +18,7 @@ pub(crate) use integration_tests::shell::printed;
 use remoting::clock;
 
 pub(crate) use self::certificates::certificates;
+pub(crate) use self::changes::send_changes;
 pub(crate) use self::cluster::Cluster;
 pub(crate) use self::daemon::{Daemon, Folder, free_port};
 pub(crate) use self::profile::profiled;

@@ -1,5 +1,6 @@
 //! Change events of databases: the envelopes of Debezium and Canal, and the rows that SQL targets write.
 
+mod key;
 mod logical;
 mod parameters;
 mod pattern;
@@ -11,6 +12,7 @@ mod snapshots;
 mod value;
 mod writer;
 
+pub use key::{changes_no_row, key_of_row, key_values};
 pub use parameters::{
     COLUMNS_EXCLUDED, ENVELOPE, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES,
     TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, UNKNOWN_FIELDS, UnknownFields,

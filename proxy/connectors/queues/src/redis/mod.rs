@@ -90,7 +90,7 @@ pub const TARGET: Connector = Connector {
         Parameter::setting(
             "keyColumns",
             ValueKind::List(32),
-            "The columns of the primary key in the mode `cdc`. Only Canal's envelope makes this optional.",
+            "The columns of the primary key in the mode `cdc`. Without it, the key comes from the event.",
         ),
     ],
     credentials: CREDENTIALS,

@@ -79,10 +79,11 @@ impl Writer {
     fn apply(
         &self,
         prefix: &str,
+        event: &Event,
         change: &Change<'_>,
         commands: &mut Vec<Cmd>,
     ) -> Result<(), String> {
-        let key_of = |row: &[Field<'_>]| self.row_key(prefix, change, row);
+        let key_of = |row: &[Field<'_>]| self.row_key(prefix, event, change, row);
         match (change.op, &change.before, &change.after) {
             (Op::Delete, Some(before), _) => commands.push(cmd("DEL").arg(key_of(before)?).take()),
             (Op::Read | Op::Insert | Op::Update, before, Some(after)) => {
@@ -112,6 +113,7 @@ impl Writer {
     fn row_key(
         &self,
         prefix: &str,
+        event: &Event,
         change: &Change<'_>,
         row: &[Field<'_>],
     ) -> Result<String, String> {
@@ -122,18 +124,16 @@ impl Writer {
         let mut values = Vec::new();
         for column in &columns {
             let value = cdc::field(row, column).and_then(|field| field.value.text());
-            let value = value
-                .ok_or_else(|| format!("the row has no value in the key column `{column}`"))?;
-            // Without escapes, the rows ("a:b", "c") and ("a", "b:c") would share a key.
-            values.push(match columns.len() {
-                1 => value.to_owned(),
-                _ => value.replace('\\', "\\\\").replace(':', "\\:"),
-            });
+            let missing = || format!("the row has no value in the key column `{column}`");
+            values.push(value.ok_or_else(missing)?.to_owned());
         }
         if values.is_empty() {
-            return Err(
-                "the change event does not name its primary key; set `keyColumns`".to_owned()
-            );
+            values = cdc::key_of_row(event, row)
+                .ok_or("the change event does not name its primary key; set `keyColumns`")?;
+        }
+        if values.len() > 1 {
+            // Without escapes, the rows ("a:b", "c") and ("a", "b:c") would share a key.
+            values = values.iter().map(|it| it.replace('\\', "\\\\").replace(':', "\\:")).collect();
         }
         Ok(format!("{prefix}{}", values.join(":")))
     }
@@ -149,6 +149,9 @@ impl Publisher for Writer {
         event: &Event,
         _: &str,
     ) -> Result<Vec<Cmd>, SinkError> {
+        if self.mode == "cdc" && cdc::changes_no_row(event) {
+            return Ok(Vec::new());
+        }
         let empty = || SinkError::refused("the parameter `key` is empty for this event");
         let key = target.identifier("key", event)?.filter(|it| !it.is_empty()).ok_or_else(empty)?;
         let body = target.payload(event)?;
@@ -175,7 +178,7 @@ impl Publisher for Writer {
             }
             _ => {
                 for change in Change::parse(&body).map_err(SinkError::refused)? {
-                    self.apply(&key, &change, &mut commands).map_err(SinkError::refused)?;
+                    self.apply(&key, event, &change, &mut commands).map_err(SinkError::refused)?;
                 }
             }
         }
@@ -300,7 +303,12 @@ mod tests {
         ] {
             let mut commands = Vec::new();
             writer
-                .apply("t:", &Change::parse(change.as_bytes()).unwrap()[0], &mut commands)
+                .apply(
+                    "t:",
+                    &Event::new("1", "/s", "t"),
+                    &Change::parse(change.as_bytes()).unwrap()[0],
+                    &mut commands,
+                )
                 .unwrap();
             assert_eq!(commands.iter().map(command_line).collect::<Vec<_>>().join("; "), expected);
         }

@@ -1,10 +1,8 @@
 //! Converts an event to operations on documents.
 
-use std::borrow::Cow;
-
 use cdc::{Change, Field, Op, field, parse_row, row_to_json};
 use connector::{CompiledTarget, Delivery, Settings, SinkError};
-use json::Value;
+use events::event::Event;
 use serde_json::json;
 
 use crate::text;
@@ -52,9 +50,12 @@ impl Operation {
         version: i64,
     ) -> Result<Vec<Self>, SinkError> {
         let refused = |key: &str, why: String| SinkError::refused(format!("`{key}` {why}"));
+        let mode = settings.text("mode").unwrap_or_default();
+        if mode == "cdc" && cdc::changes_no_row(delivery.event) {
+            return Ok(Vec::new());
+        }
         let event = target.outgoing(delivery)?;
         let payload = target.payload(&event)?;
-        let mode = settings.text("mode").unwrap_or_default();
         let changes = if mode == "cdc" { Change::parse(&payload) } else { Ok(Vec::new()) };
         let mut changes = changes.map_err(SinkError::refused)?;
         changes.retain(|change| change.op != Op::Truncate || settings.flag("truncate"));
@@ -77,7 +78,7 @@ impl Operation {
         if mode == "cdc" {
             let (key, mut all) = (settings.list("key"), Vec::new());
             for change in &changes {
-                let found = blank.of_change(change, &key, event.attribute("partitionkey"));
+                let found = blank.of_change(change, &key, &event);
                 all.extend(found.map_err(SinkError::refused)?);
             }
             return Ok(all);
@@ -98,7 +99,7 @@ impl Operation {
         &self,
         change: &Change<'_>,
         key: &[String],
-        partition_key: Option<&str>,
+        event: &Event,
     ) -> Result<Vec<Self>, String> {
         if change.op == Op::Truncate {
             return Ok(vec![self.clone()]);
@@ -108,7 +109,7 @@ impl Operation {
             columns.extend(change.key.iter().map(|name| &**name));
         }
         let (id, old_id) = if columns.is_empty() {
-            let id = partition_key.and_then(id_of_partition_key);
+            let id = cdc::key_values(event).map(|values| id_of(&values));
             (id.ok_or("the event does not name the key of its row; set the parameter `key`")?, None)
         } else {
             let old = change.before.as_ref().and_then(|row| id_of_row(row, &columns).ok());
@@ -174,24 +175,10 @@ fn id_of_row(row: &[Field<'_>], columns: &[&str]) -> Result<String, String> {
     Ok(id_of(&values))
 }
 
-/// Reads a key of the form `TABLE:VALUE,VALUE`, in which the values are JSON.
-fn id_of_partition_key(key: &str) -> Option<String> {
-    key.match_indices(':').find_map(|(colon, _)| {
-        let array = format!("[{}]", &key[colon + 1..]);
-        let Value::Array(items) = json::parse(array.as_bytes()).ok()?.value else { return None };
-        let values = items.iter().map(|item| match &item.value {
-            Value::Text(text) => Cow::Borrowed(&**text),
-            _ => Cow::Borrowed(&array[item.at..item.end]),
-        });
-        let values: Vec<_> = values.collect();
-        (!values.is_empty()).then(|| id_of(&values))
-    })
-}
-
 /// One value is the id itself. Several values become a JSON array of strings, so that different keys never collide.
-fn id_of(values: &[Cow<'_, str>]) -> String {
+fn id_of(values: &[String]) -> String {
     match values {
-        [value] => value.to_string(),
+        [value] => value.clone(),
         values => json!(values).to_string(),
     }
 }
@@ -230,21 +217,10 @@ mod tests {
     }
 
     #[test]
-    fn a_row_and_its_partition_key_give_the_same_id() {
+    fn an_id_is_one_value_or_an_array_of_strings() {
         let row = parse_row(br#"{"n":1790000000000000001,"s":"a:\",b"}"#).unwrap();
-        for (key, columns, id) in [
-            ("shop.a:b:1790000000000000001", &["n"][..], "1790000000000000001"),
-            (r#"shop.t:"a:\",b""#, &["s"], "a:\",b"),
-            (
-                r#"t:1790000000000000001,"a:\",b""#,
-                &["n", "s"],
-                r#"["1790000000000000001","a:\",b"]"#,
-            ),
-        ] {
-            assert_eq!(id_of_partition_key(key).unwrap(), id);
-            assert_eq!(id_of_row(&row, columns).unwrap(), id);
-        }
-        assert_eq!(id_of_partition_key("shop.t:"), None);
+        assert_eq!(id_of_row(&row, &["n"]).unwrap(), "1790000000000000001");
+        assert_eq!(id_of_row(&row, &["n", "s"]).unwrap(), r#"["1790000000000000001","a:\",b"]"#);
     }
 
     #[test]
