@@ -158,3 +158,36 @@ fn parameters_shape_the_record_and_a_refused_one_is_a_dead_letter() {
         "{dead}"
     );
 }
+
+#[test]
+#[ignore = "needs Kafka"]
+fn a_change_keeps_debeziums_key_and_a_tombstone_has_a_null_value() {
+    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    server.client.create("users", 1, &json!({}));
+    crate::support::send_changes(&cluster, server.end(json!({"topic": "users"})));
+    let all = cluster.wait("changes", "the records", || {
+        Some(server.client.read("users")).filter(|it| it.len() == 6)
+    });
+    let values = all.iter().filter(|it| it["key"] == r#"{"id":2}"#).map(|it| it["value"].is_null());
+    assert_eq!(Vec::from_iter(values), [false, false, true]);
+}
+
+#[test]
+#[ignore = "needs Kafka"]
+fn a_record_of_nine_megabytes_is_copied() {
+    let (server, cluster) = (Kafka::shared(), Cluster::start());
+    for topic in ["huge", "huge-copy"] {
+        server.client.create(topic, 1, &json!({"max.message.bytes": 16 << 20}));
+    }
+    let values = ["1".to_owned(), "x".repeat(9 << 20), "3".to_owned()];
+    let (producer, records) =
+        (json!({"max.request.size": "16000000"}), super::client::records(&values));
+    server
+        .client
+        .call(&json!({"do": "write", "topic": "huge", "producer": producer, "records": records}));
+    save(
+        &cluster,
+        &flow("huge", &server.source("huge"), &server.end(json!({"topic": "huge-copy"}))),
+    );
+    cluster.wait("huge", "the records", || server.client.values("huge-copy") == values);
+}

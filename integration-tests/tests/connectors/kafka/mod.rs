@@ -7,6 +7,7 @@ mod figures;
 mod leaders;
 mod reading;
 mod server;
+mod starting;
 
 use serde_json::{Value, json};
 

@@ -235,6 +235,13 @@ impl Cluster {
         Ok(topic)
     }
 
+    /// The topics that the user may describe, each with its number of partitions.
+    pub(crate) async fn all_topics(&self) -> Result<Vec<(String, i32)>> {
+        let request = |_| MetadataRequest::default().with_topics(None);
+        let topics = self.call_any(request).await?.topics.into_iter();
+        Ok(topics.map(|topic| (topic.name, topic.partitions.len() as i32)).collect())
+    }
+
     /// Tests every announced broker, and the user's right to each topic.
     pub(crate) async fn check(&self, topics: &[String], operation: Operation) -> Vec<Finding> {
         let brokers = match self.metadata(None, false).await {

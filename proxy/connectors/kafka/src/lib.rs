@@ -17,6 +17,8 @@ mod responses;
 mod sasl;
 mod sink;
 mod source;
+mod start;
+mod topics;
 mod wire;
 
 pub use sink::TARGET;

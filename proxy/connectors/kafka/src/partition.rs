@@ -18,19 +18,15 @@ use crate::fetcher::{Fetcher, Lane};
 use crate::offsets::{self, EARLIEST, LATEST};
 use crate::position::Position;
 use crate::responses::Fetched;
+use crate::start::{Place, Start};
 use crate::wire::malformed;
 
 /// A partition without records for this long moves to the idle lane.
 const ACTIVE_TIME: Duration = Duration::from_secs(3);
-
-/// Where a partition without a position begins.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Start<'a> {
-    /// A group whose offset takes precedence.
-    pub(crate) group: Option<&'a str>,
-    /// `None` means the first record.
-    pub(crate) time_ms: Option<i64>,
-}
+/// The number of offsets that one step of the search for a flow's first record examines.
+const SEARCH_OFFSETS: i64 = 4096;
+/// How far a producer's clock can be ahead of the proxy's while its records still count as just written.
+const CLOCK_SKEW_MS: i64 = 1000;
 
 #[derive(Debug)]
 pub(crate) struct PartitionReader<'a> {
@@ -103,7 +99,7 @@ impl PartitionReader<'_> {
         }
     }
 
-    async fn first_position(&mut self, topic: &Topic) -> Result<Position> {
+    async fn first_position(&mut self, topic: &Arc<Topic>) -> Result<Position> {
         let at_time = |time_ms| offsets::at_time(self.cluster, topic, self.partition, time_ms);
         let offset = match self.position {
             Some(it) if it.topic == topic.id || it.topic == 0 || topic.id == 0 => {
@@ -123,10 +119,11 @@ impl PartitionReader<'_> {
                     }
                     None => None,
                 };
-                match (stored, self.start.time_ms) {
+                match (stored, self.start.place) {
                     (Some(offset), _) => offset,
-                    (None, None) => at_time(EARLIEST).await?,
-                    (None, Some(time_ms)) => {
+                    (None, Place::Earliest) => at_time(EARLIEST).await?,
+                    (None, Place::Latest(started_ms)) => self.end_at(topic, started_ms).await?,
+                    (None, Place::Time(time_ms)) => {
                         // The end is read first, so that a record that arrives between the requests is not missed.
                         let (end, found) = (at_time(LATEST).await?, at_time(time_ms).await?);
                         if found < 0 { end } else { found }
@@ -135,6 +132,42 @@ impl PartitionReader<'_> {
             }
         };
         Ok(self.move_to(offset, topic).await)
+    }
+
+    /// The end that the partition had when the flow was created, which was a little earlier than now. It precedes the
+    /// last records whose timestamps all lie between then and now. Producers choose timestamps, so no others count.
+    async fn end_at(&self, topic: &Arc<Topic>, started_ms: i64) -> Result<i64> {
+        let at_time = |time_ms| offsets::at_time(self.cluster, topic, self.partition, time_ms);
+        let (mut end, first) = (at_time(LATEST).await?, at_time(started_ms).await?);
+        let since_start = started_ms..=clock::now_ms() + CLOCK_SKEW_MS;
+        while (0..end).contains(&first) {
+            let from = first.max(end - SEARCH_OFFSETS);
+            let mut position = Position { offset: from, epoch: -1, topic: topic.id };
+            let mut last_other = None;
+            while position.offset < end {
+                let before = position.offset;
+                let pending = self.fetcher.start(topic, self.partition, position, Lane::Backlog)?;
+                let fetched = pending.wait().await?;
+                Error::check(fetched.code, || format!("read the topic `{}`", self.topic))?;
+                let batches = committed_batches(fetched, &mut position)?;
+                let (offsets, times) = (from..end, since_start.clone());
+                let search = move || {
+                    let records = batches.into_iter().flat_map(Batch::records);
+                    let records = records.flat_map(|it| it.map_while(Result::ok));
+                    let records = records.filter(|it| offsets.contains(&it.offset));
+                    records.filter(|it| !times.contains(&it.time_ms)).map(|it| it.offset).max()
+                };
+                last_other = last_other.max(spawn_blocking(search).await.map_err(Error::new)?);
+                if position.offset == before {
+                    tokio::time::sleep(PAUSES[0]).await;
+                }
+            }
+            if let Some(offset) = last_other {
+                return Ok(offset + 1);
+            }
+            end = from;
+        }
+        Ok(end)
     }
 
     /// Returns the offset at which reading continues, if the broker no longer has the position.

@@ -37,8 +37,8 @@ pub const TARGET: Connector = Connector {
         Parameter::new("header.NAME", "A header of the record. It replaces headers of the same name."),
         Parameter::new(
             "tombstone",
-            "With `true`, the value is null, which deletes the key from a compacted topic. The default is the \
-             `kafkatombstone` of an event without data.",
+            "With `true`, the value is null, which deletes the key from a compacted topic. That is the default for an \
+             event without data that has `kafkatombstone` or a type that ends with `.tombstone`.",
         ),
         Parameter::new("partition", "The number of the partition. By default, it follows from the key.")
             .checked(|text| parse_partition(text).map(drop)),
@@ -177,7 +177,11 @@ impl KafkaSink {
         let is_tombstone = match target.text("tombstone", &event)? {
             Some(flag) => flag == "true",
             // A step or an edit may have given the event data.
-            None => event.data.is_none() && event.attribute(events::TOMBSTONE) == Some("true"),
+            None => {
+                event.data.is_none()
+                    && (event.attribute(events::TOMBSTONE) == Some("true")
+                        || event.kind.ends_with(".tombstone"))
+            }
         };
         let value = if is_tombstone { None } else { Some(target.payload(&event)?) };
         // Retention follows the time of a record, so only a copied record keeps its old time.

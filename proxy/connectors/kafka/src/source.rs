@@ -1,7 +1,7 @@
 //! The source `kafka`: its parameters, its partitions, and the reports to a consumer group.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use connector::{
@@ -12,20 +12,23 @@ use events::event::Event;
 use events::rule::Invalid;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
-use parking_lot::Mutex;
 use remoting::blocking::spawn_blocking;
 use tokio::sync::watch;
 
-use crate::cluster::{self, Cluster, Operation, check_topic};
+use crate::cluster::{self, Cluster, Operation};
 use crate::error::{Error, Result};
 use crate::events::Origin;
 use crate::fetcher::{Fetcher, Lane};
 use crate::offsets::{self, EARLIEST, LATEST};
-use crate::partition::{PartitionReader, Start, committed_batches};
+use crate::partition::{PartitionReader, committed_batches};
 use crate::position::Position;
+use crate::start::{Place, Start};
+use crate::topics::{Topics, check_pattern};
 
 /// The shortest interval between two reports of a partition's offset to the group.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of topics that match a pattern and on which `flow check` tests the rights.
+const CHECKED_TOPICS_MAX: usize = 100;
 
 pub const SOURCE: SourceConnector = SourceConnector {
     name: "kafka",
@@ -35,17 +38,17 @@ pub const SOURCE: SourceConnector = SourceConnector {
     promise: "exactly once",
     parameters: &[
         cluster::BROKERS,
-        Parameter::setting("topic", ValueKind::List(16), "A topic, or a list of topics.")
+        Parameter::setting("topic", ValueKind::List(16), "A topic, or a list of topics. A `*` stands for any text.")
             .required()
             .with_example("orders")
-            .checked(check_topic),
+            .checked(check_pattern),
         Parameter::setting(
             "start",
             ValueKind::Text,
             "Where a new flow begins: `earliest`, `latest`, or a time in RFC 3339 or in milliseconds since 1970.",
         )
         .with_default("latest")
-        .checked(|text| start_time(text, 0).map(drop)),
+        .checked(|text| Place::parse(text, 0).map(drop)),
         Parameter::setting(
             "group",
             ValueKind::Text,
@@ -66,12 +69,12 @@ pub const SOURCE: SourceConnector = SourceConnector {
 struct KafkaSource {
     cluster: Arc<Cluster>,
     fetcher: Fetcher,
-    topics: Vec<String>,
+    topics: Topics,
     group: Option<String>,
-    start_ms: Option<i64>,
+    place: Place,
     is_reset: bool,
-    /// The number of partitions that each topic had when it was first seen. Later ones are read from their beginning.
-    first_counts: Mutex<HashMap<String, i32>>,
+    /// The topics that existed when this process first asked. The flow stores no list while it waits for a topic.
+    first_topics: OnceLock<HashSet<String>>,
 }
 
 fn open(
@@ -80,18 +83,15 @@ fn open(
 ) -> std::result::Result<Box<dyn Source>, Invalid> {
     let settings = &setup.settings;
     let cluster = Arc::new(Cluster::new(context, setup.connection.clone(), settings, false)?);
-    let start_ms = start_time(settings.text("start").unwrap_or("latest"), setup.started_ms);
-    let mut topics = settings.list("topic");
-    topics.sort();
-    topics.dedup();
+    let place = Place::parse(settings.text("start").unwrap_or("latest"), setup.started_ms);
     Ok(Box::new(KafkaSource {
         fetcher: Fetcher::new(cluster.clone()),
         cluster,
-        topics,
+        topics: Topics::new(settings.list("topic")),
         group: settings.text("group").map(str::to_owned),
-        start_ms: start_ms.map_err(|reason| Invalid::new("config.start", reason))?,
+        place: place.map_err(|reason| Invalid::new("config.start", reason))?,
         is_reset: setup.resets > 0,
-        first_counts: Mutex::default(),
+        first_topics: OnceLock::new(),
     }))
 }
 
@@ -99,18 +99,8 @@ impl Source for KafkaSource {
     fn partitions(&self) -> BoxFuture<'_, std::result::Result<Vec<String>, SourceError>> {
         Box::pin(async move {
             let mut names = Vec::new();
-            for name in &self.topics {
-                let topic = self.cluster.load(name, false).await;
-                let count = match &topic {
-                    Ok(topic) => Some(topic.partitions()),
-                    Err(error) => {
-                        (error.code == Some(ResponseError::UnknownTopicOrPartition)).then_some(0)
-                    }
-                };
-                if let Some(count) = count {
-                    self.first_counts.lock().entry(name.clone()).or_insert(count);
-                }
-                names.extend((0..topic?.partitions()).map(|index| format!("{name}/{index}")));
+            for (name, count) in self.list().await? {
+                names.extend((0..count).map(|index| format!("{name}/{index}")));
             }
             Ok(names)
         })
@@ -129,9 +119,16 @@ impl Source for KafkaSource {
 
     fn check(&self) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(async move {
-            let mut findings = self.cluster.check(&self.topics, Operation::Read).await;
+            // The check of the cluster reports a failure to reach it.
+            let matching = self.topics.matching(&self.cluster).await.unwrap_or_default();
+            let mut topics = self.topics.names.clone();
+            topics.extend(matching.into_iter().take(CHECKED_TOPICS_MAX).map(|(name, _)| name));
+            let mut findings = self.cluster.check(&topics, Operation::Read).await;
+            if findings.is_empty() && topics.is_empty() {
+                findings.push(Finding::warning(self.no_match()));
+            }
             if let (Some(group), Some(topic), true) =
-                (&self.group, self.topics.first(), findings.is_empty())
+                (&self.group, topics.first(), findings.is_empty())
                 && let Err(error) = offsets::of_group(&self.cluster, group, topic, 0).await
                 && !error.is_stale_metadata()
             {
@@ -145,8 +142,11 @@ impl Source for KafkaSource {
     fn sample(&self, count: usize) -> BoxFuture<'_, std::result::Result<Vec<Event>, SourceError>> {
         Box::pin(async move {
             let mut events = Vec::new();
-            for name in &self.topics {
-                let topic = self.cluster.load(name, false).await?;
+            for (name, _) in self.list().await? {
+                if events.len() >= count {
+                    break;
+                }
+                let topic = self.cluster.load(&name, false).await?;
                 for partition in 0..topic.partitions() {
                     if events.len() >= count {
                         break;
@@ -165,6 +165,40 @@ impl Source for KafkaSource {
 }
 
 impl KafkaSource {
+    /// The selected topics, each with its number of partitions. A named topic must exist.
+    async fn list(&self) -> Result<Vec<(String, i32)>> {
+        let (mut found, mut missing) = (Vec::new(), None);
+        for name in &self.topics.names {
+            match self.cluster.load(name, false).await {
+                Ok(topic) => found.push((name.clone(), topic.partitions())),
+                Err(error) if error.code == Some(ResponseError::UnknownTopicOrPartition) => {
+                    missing = missing.or(Some(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        found.extend(self.topics.matching(&self.cluster).await?);
+        self.first_topics.get_or_init(|| found.iter().map(|(name, _)| name.clone()).collect());
+        let missing = missing.or_else(|| found.is_empty().then(|| Error::new(self.no_match())));
+        missing.map_or(Ok(found), Err)
+    }
+
+    fn no_match(&self) -> String {
+        format!(
+            "no topic that the user may describe matches `{}`",
+            self.topics.patterns.join("`, `")
+        )
+    }
+
+    /// Whether a partition was created after the start of the flow, which then had the partitions `first`.
+    fn is_new(&self, topic: &str, partition: &str, first: &[String]) -> bool {
+        let has = |name: &str| first.iter().any(|it| it == name);
+        // A user can also add the name of an old topic to a flow.
+        let is_named = self.topics.names.iter().any(|it| it == topic);
+        self.first_topics.get().is_some_and(|topics| !topics.contains(topic))
+            || !has(partition) && (has(&format!("{topic}/0")) || !is_named)
+    }
+
     async fn read_partition(
         &self,
         reading: Reading,
@@ -175,10 +209,13 @@ impl KafkaSource {
             name.rsplit_once('/').and_then(|(topic, index)| Some((topic, index.parse().ok()?)));
         let (topic, partition) =
             parsed.ok_or_else(|| Error::new(format!("{name:?} is not a Kafka partition")))?;
-        let is_new = self.first_counts.lock().get(topic).is_some_and(|count| partition >= *count);
+        // In place of a missing position, the flow passes the names of the partitions that it had at its start.
+        let position = reading.position.as_deref();
+        let first: Option<Vec<String>> = position.and_then(|it| serde_json::from_str(it).ok());
+        let is_new = first.as_ref().is_some_and(|first| self.is_new(topic, name, first));
         let start = Start {
             group: self.group.as_deref().filter(|_| !self.is_reset),
-            time_ms: self.start_ms.filter(|_| !is_new),
+            place: if is_new { Place::Earliest } else { self.place },
         };
         let ((progress, sent), commits) = (watch::channel((0, 0)), outlet.commits());
         let reader = PartitionReader {
@@ -188,7 +225,7 @@ impl KafkaSource {
             partition,
             start,
             skips_gaps: reading.skips_gaps,
-            position: reading.position.as_deref().map(Position::parse).transpose()?,
+            position: position.filter(|_| first.is_none()).map(Position::parse).transpose()?,
             outlet,
             progress,
         };
@@ -259,45 +296,11 @@ impl KafkaSource {
     }
 }
 
-/// The time of the first record to read, or `None` for the beginning. `{"timestamp": TIME}` is accepted as for topics.
-fn start_time(text: &str, started_ms: i64) -> std::result::Result<Option<i64>, String> {
-    let object = serde_json::from_str::<serde_json::Value>(text).ok();
-    let inner = object.as_ref().and_then(|it| it.get("timestamp")).map(ToString::to_string);
-    let time = match inner.as_deref().map_or(text, |inner| inner.trim_matches('"')) {
-        "earliest" => return Ok(None),
-        "latest" => return Ok(Some(started_ms)),
-        time => time,
-    };
-    let time_ms =
-        time.parse().ok().or_else(|| Some(time.parse::<jiff::Timestamp>().ok()?.as_millisecond()));
-    let reason = "must be `earliest`, `latest`, a time such as 2026-01-31T08:15:00Z, or milliseconds since 1970";
-    time_ms.filter(|ms: &i64| *ms >= 0).map(Some).ok_or_else(|| reason.to_owned())
-}
-
 fn check_group(name: &str) -> std::result::Result<(), String> {
     let is_valid = (1..=255).contains(&name.len()) && !name.contains(char::is_control);
     if is_valid {
         Ok(())
     } else {
         Err("must have 1 to 255 bytes, without control characters".to_owned())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_start_is_a_word_or_a_time() {
-        for (text, expected) in [
-            ("earliest", None),
-            ("latest", Some(7)),
-            ("1500", Some(1500)),
-            ("1970-01-01T01:00:01+01:00", Some(1000)),
-            (r#"{"timestamp": "1970-01-01T00:00:02Z"}"#, Some(2000)),
-        ] {
-            assert_eq!(start_time(text, 7), Ok(expected), "{text}");
-        }
-        assert!(start_time("-2", 7).is_err() && start_time("yesterday", 7).is_err());
     }
 }

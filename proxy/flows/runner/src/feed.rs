@@ -73,7 +73,7 @@ impl<'t> Feed<'t> {
             Kind::Source { .. } | Kind::Redrive { .. } => None,
         };
         let end = if let Kind::Redrive { end } = kind { Some(*end) } else { None };
-        let partition = open_partition(task, work)?;
+        let partition = open_partition(task, work).await?;
         let reads_ahead = matches!(kind, Kind::Deliver { target }
             if task.instance.compile_target(*target).is_ok_and(|it| it.target.batch.is_some()));
         let (current, ahead) = (work.positions.iter().enumerate(), watch::Sender::default());
@@ -255,7 +255,7 @@ impl<'t> Feed<'t> {
 }
 
 /// Starts the reader of a task that reads an outside source.
-fn open_partition(task: &Task, work: &mut Work) -> worker::Result<Option<Partition>> {
+async fn open_partition(task: &Task, work: &mut Work) -> worker::Result<Option<Partition>> {
     let (Some(partition), Some(outside)) = (&task.spec.partition, &task.instance.outside) else {
         return Ok(None);
     };
@@ -264,13 +264,14 @@ fn open_partition(task: &Task, work: &mut Work) -> worker::Result<Option<Partiti
     if let Some(bookmark) = work.partition.as_mut().filter(|_| plan.stages() > 1) {
         bookmark.is_at_end = false;
     }
-    let reading = Reading {
+    let mut reading = Reading {
         partition: partition.clone(),
         position: work.partition.as_ref().map(|it| it.position.clone()).filter(|it| !it.is_empty()),
         skips_gaps: matches!(plan.options().on_gap, OnGap::Skip),
         snapshots: task.instance.flow.snapshots.clone(),
         copies: Arc::new(TargetCopies::new(task.instance.clone())),
     };
+    Box::pin(crate::first_partitions::fill(task, &mut reading)).await?;
     Ok(Some(Partition::open(outside.clone()?, reading, task.meter.retry(PAUSE_MAX))))
 }
 

@@ -17,6 +17,7 @@ mod delivery;
 mod draft;
 mod emitter;
 mod feed;
+mod first_partitions;
 mod home;
 mod host;
 mod input;

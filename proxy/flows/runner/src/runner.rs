@@ -247,6 +247,10 @@ impl Runner {
                 log.delete_receipts(&spec.key(old), &checkpoint).await;
             }
         }
+        if let Some(spec) = crate::first_partitions::spec(old) {
+            // The table may not exist, and no other flow can read this key.
+            let _ = BrokerLog::new(&instance, &spec, None).delete(vec![spec.key(old)]).await;
+        }
         self.delete_state(old).await?;
         let all: Vec<&String> = topology.brokers().map(|(broker, _)| broker).collect();
         brokers.delete(&all, &names::outbox_topic(&old.identity)).await?;

@@ -16,7 +16,7 @@ use crate::shared::Instance;
 use crate::{home, names};
 
 /// How long requests reuse the partitions that an outside source has listed. A supervisor asks more often.
-const LISTING_PERIOD: Duration = Duration::from_secs(25);
+pub(crate) const LISTING_PERIOD: Duration = Duration::from_secs(25);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Spec {
