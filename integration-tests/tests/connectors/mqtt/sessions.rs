@@ -57,3 +57,34 @@ fn a_lost_session_stops_the_flow_and_later_messages_are_kept() {
     let mut resume = server.client("mosquitto_sub");
     assert_eq!(run(resume.args(["-c", "-i", "reader", "-t", "marker", "-C", "1"]), ""), "none\n");
 }
+
+#[test]
+#[ignore = "needs Mosquitto"]
+fn a_change_of_the_filters_keeps_the_session_and_its_messages() {
+    let (server, cluster) = (Mosquitto::start(""), connected(Cluster::start()));
+    for version in ["v5", "v3.1.1"] {
+        let name = &version[..2];
+        let topic = |last: &str| format!("{name}/{last}");
+        let save = |first, second| {
+            let config = json!({"topics": [topic(first), topic(second)], "version": version});
+            save_source(&cluster, &server, name, config, "stop");
+        };
+        save("kept", "removed");
+        wait_until_subscribed(&cluster, name);
+        cluster.kill_proxy();
+        server.publish(&topic("kept"), "waiting", &[]);
+        save("kept", "added");
+        cluster.start_proxy();
+        cluster.wait(name, "a message of the new filter", || {
+            server.publish(&topic("added"), "added", &[]);
+            cluster.read(name).contains(&"added".to_owned())
+        });
+        server.publish(&topic("removed"), "removed", &[]);
+        server.publish(&topic("added"), "last", &[]);
+        cluster.wait(name, "the last message", || cluster.read(name).contains(&"last".to_owned()));
+        assert_eq!(
+            Vec::from_iter(BTreeSet::from_iter(cluster.read(name))),
+            ["added", "last", "waiting"]
+        );
+    }
+}

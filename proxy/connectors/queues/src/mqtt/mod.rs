@@ -61,7 +61,7 @@ pub const SOURCE: SourceConnector = SourceConnector {
         .with_default("7d"),
         VERSION,
     ],
-    identifying: &["topics", "clientId"],
+    identifying: &["clientId"],
     credentials: CREDENTIALS,
     check: |_| Ok(()),
     open: source::open,

@@ -131,6 +131,9 @@ fn downgrade(packet: v5::Packet) -> v3::Packet {
             let filters = filters.into_iter().map(|it| v3::SubscribeFilter::new(it.path, it.qos));
             v3::Packet::Subscribe(v3::Subscribe { pkid, filters: filters.collect() })
         }
+        v5::Packet::Unsubscribe(v5::Unsubscribe { pkid, filters, .. }) => {
+            v3::Packet::Unsubscribe(v3::Unsubscribe { pkid, topics: filters })
+        }
         v5::Packet::PubAck(answer) => v3::Packet::PubAck(v3::PubAck::new(answer.pkid)),
         v5::Packet::PingReq => v3::Packet::PingReq,
         v5::Packet::Disconnect(_) => v3::Packet::Disconnect,

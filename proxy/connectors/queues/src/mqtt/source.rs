@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use connector::{
-    Chunk, Context, Finding, Outlet, Reading, SinkError, Source, SourceError, SourceSetup,
+    Chunk, Context, Finding, Outlet, POSITION_BYTES_MAX, Reading, SinkError, Source, SourceError,
+    SourceSetup,
 };
 use events::event::Event;
 use events::rule::Invalid;
@@ -12,7 +13,7 @@ use futures_util::future::BoxFuture;
 use remoting::clock;
 use rumqttc_v5::{
     Packet, PubAck, Publish, QoS, RetainForwardRule, Subscribe, SubscribeFilter,
-    SubscribeReasonCode,
+    SubscribeReasonCode, Unsubscribe,
 };
 
 use super::client::{Client, SCHEMES, Session};
@@ -26,6 +27,12 @@ use crate::wire::{Wire, malformed};
 const SESSION: &str = "session";
 /// The position after the server has lost the session, until the user accepts the loss.
 const LOST: &str = "lost";
+
+/// The filters of the session, which follow [`SESSION`] as a JSON array. Earlier releases did not store them.
+fn filters_of(position: &str) -> Vec<String> {
+    let list = position.strip_prefix(SESSION).unwrap_or_default();
+    serde_json::from_str(list).unwrap_or_default()
+}
 
 #[derive(Debug)]
 struct MqttSource {
@@ -97,8 +104,17 @@ impl MqttSource {
     }
 
     /// Connects with the persistent session, which the server creates if it has none.
-    async fn resume(&self) -> Result<Subscriber, SinkError> {
-        let client = self.connect(&self.client_id, Some(self.expiry_seconds)).await?;
+    async fn resume(&self, position: Option<&str>) -> Result<Subscriber, SinkError> {
+        let mut client = self.connect(&self.client_id, Some(self.expiry_seconds)).await?;
+        let mut filters = position.map(filters_of).unwrap_or_default();
+        filters.retain(|filter| !self.filters.contains(filter));
+        if !filters.is_empty() {
+            client.queue(Packet::Unsubscribe(Unsubscribe {
+                pkid: 2,
+                filters,
+                properties: None,
+            }))?;
+        }
         self.subscribe(client, self.filters.clone(), self.wants_retained)
     }
 
@@ -108,7 +124,7 @@ impl MqttSource {
             // A session from before a reset may have other subscriptions.
             self.delete_session().await?;
         }
-        let mut subscriber = self.resume().await?;
+        let mut subscriber = self.resume(position).await?;
         if position == Some(LOST) || (position.is_some() && !subscriber.client.is_resumed) {
             let what = format!(
                 "the server has lost the session `{}` and any messages in it; check its persistence and `sessionExpiry`",
@@ -122,7 +138,7 @@ impl MqttSource {
                     let lost = Chunk { position: LOST.to_owned(), ..Chunk::default() };
                     let number = outlet.send(lost).await;
                     outlet.commits().reach(number).await;
-                    subscriber = self.resume().await?;
+                    subscriber = self.resume(None).await?;
                 }
                 // The new session collects messages while the flow waits.
                 subscription::confirm(&mut subscriber).await?;
@@ -130,7 +146,9 @@ impl MqttSource {
             }
             tracing::warn!("{what}");
         }
-        subscription::run(subscriber, SESSION, outlet).await
+        let position = format!("{SESSION}{}", serde_json::Value::from(self.filters.clone()));
+        let position = if position.len() <= POSITION_BYTES_MAX { &position } else { SESSION };
+        subscription::run(subscriber, position, outlet).await
     }
 
     /// A temporary subscription. It joins no shared subscription, whose members would lose messages to it.
@@ -262,5 +280,7 @@ mod tests {
     #[test]
     fn the_stored_form_of_a_position_does_not_change() {
         assert_eq!([SESSION, LOST], ["session", "lost"]);
+        assert_eq!(filters_of(r#"session["a/#","b"]"#), ["a/#", "b"]);
+        assert!(filters_of(SESSION).is_empty() && filters_of(LOST).is_empty());
     }
 }
