@@ -62,3 +62,33 @@ fn files_in_a_folder_have_exact_values_and_names_that_readers_decode() {
     let path = "file://lake/named/key=..%2F..%2Fx%20名%25/date=2026-07-02/hour=00/";
     assert!(preview.contains(path), "{preview}");
 }
+
+#[test]
+#[ignore = "needs DuckDB"]
+fn a_row_of_a_change_has_dates_json_and_times_in_seconds() {
+    let cluster = Cluster::start();
+    let lake = cluster.file_directory().join("lake");
+    let reader = Reader::start(&installed("objects/bin/python"), &["file", lake.to_str().unwrap()]);
+    cluster.publish("rows", [r#"{"after":{"d":"1969-12-31","j":"{\"a\": 1.10}","s":1769890500}}"#]);
+    let target = |name: &str, unit: Option<&str>| {
+        let mut config = json!({
+            "url": format!("file://lake/{name}"), "format": "parquet", "body": "$.data.after",
+            "time": "$.data.after.s", "columns": ["d date", "j json", "s timestamp"],
+        });
+        if let Some(unit) = unit {
+            config["timeUnit"] = unit.into();
+        }
+        json!({"name": name, "type": "s3", "config": config, "batch": {"count": 1, "windowMs": 10}})
+    };
+    let flow = json!({
+        "name": "rows", "source": {"type": "rocketmq", "config": {"topic": "rows", "start": "earliest"}},
+        "steps": [{"set": {"type": "postgres.insert"}}],
+        "targets": [target("seconds", Some("seconds")), target("usual", None)],
+    });
+    cluster.apply(&json!({"flows": [flow]}).to_string());
+    let sql = "SELECT concat_ws('|', date, typeof(d), d, j::VARCHAR, epoch_ms(s)) FROM read_parquet(FILES)";
+    for (name, ms) in [("seconds", "1769890500000"), ("usual", "1769890500")] {
+        let row = cluster.wait("rows", "a file", || reader.query(name, sql).pop());
+        assert_eq!(row, format!("2026-01-31|DATE|1969-12-31|{{\"a\": 1.10}}|{ms}"));
+    }
+}

@@ -2,6 +2,7 @@
 
 mod folder;
 pub(crate) mod reader;
+mod role;
 pub(crate) mod store;
 
 use serde_json::{Value, json};

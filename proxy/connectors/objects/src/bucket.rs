@@ -1,11 +1,11 @@
-//! Sends requests to a bucket of S3, Azure or Google, with the credentials of a connection.
+//! Sends requests to a bucket of S3, Azure or Google, with the credentials of a connection or of a role.
 
 use std::error::Error;
 use std::time::Duration;
 
 use connector::{Dialer, Finding, SinkError};
 use events::rule::Auth;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
@@ -14,6 +14,7 @@ use object_store::{Attribute, Attributes, ObjectStore, PutOptions, RetryConfig};
 
 use crate::files::File;
 use crate::location::{Location, Service};
+use crate::role;
 use crate::transport::Transport;
 
 /// Some servers respond with whole pages.
@@ -48,12 +49,19 @@ impl Bucket {
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         // Every builder must get credentials. Without them, it would ask the machine's metadata service.
         let store = match (service, dialer.auth()) {
+            (Service::S3, _) if location.uses_role => {
+                let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
+                let variables =
+                    Vec::from_iter(std::env::vars_os().map(|it| (text(it.0), text(it.1))));
+                let credentials =
+                    role::credentials(&location.region, &variables).map_err(|why| {
+                        SinkError::retryable(format!("cannot use the proxy's role: {why}"))
+                    })?;
+                let builder = s3(location, &server).with_credentials(credentials);
+                builder.with_http_connector(transport()?).with_retry(retry).build().map(boxed)
+            }
             (Service::S3, Auth::Aws { access_key_id, secret_access_key, session_token }) => {
-                let mut builder = AmazonS3Builder::new()
-                    .with_bucket_name(&location.bucket)
-                    .with_region(&location.region)
-                    .with_endpoint(&server)
-                    .with_virtual_hosted_style_request(location.is_virtual_hosted)
+                let mut builder = s3(location, &server)
                     .with_access_key_id(access_key_id)
                     .with_secret_access_key(secret_access_key);
                 if !session_token.is_empty() {
@@ -142,10 +150,23 @@ impl Bucket {
             _ if text.contains("redirect without LOCATION") => {
                 "; set `region` to that of the bucket"
             }
+            _ if text.contains("x-amz-checksum") && self.location.has_checksums => {
+                "; if the server has no such checksums, set `checksum: none`"
+            }
             _ => "",
         };
         line.collect::<String>().trim_end_matches([' ', ':', '.']).to_owned() + hint
     }
+}
+
+fn s3(location: &Location, server: &str) -> AmazonS3Builder {
+    let builder = AmazonS3Builder::new()
+        .with_bucket_name(&location.bucket)
+        .with_region(&location.region)
+        .with_endpoint(server)
+        .with_virtual_hosted_style_request(location.is_virtual_hosted);
+    // The signature needs this hash anyway.
+    if location.has_checksums { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder }
 }
 
 fn boxed(store: impl Store) -> Box<dyn Store> {

@@ -6,13 +6,13 @@ use std::collections::HashMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use connector::Settings;
 use events::rule::Invalid;
-use jiff::tz::TimeZone;
+use jiff::civil::Date;
 use json::Json;
 use parquet_writer::{Column, Kind, Value, parse_decimal};
 
-use crate::layout::{self, TIME_FORMS};
+use crate::layout::{TIME_FORMS, TimeReader};
 
-const SIMPLE_KINDS: [Kind; 7] = [
+const SIMPLE_KINDS: [Kind; 8] = [
     Kind::Boolean,
     Kind::Integer,
     Kind::Double,
@@ -20,6 +20,7 @@ const SIMPLE_KINDS: [Kind; 7] = [
     Kind::Json,
     Kind::Bytes,
     Kind::Timestamp,
+    Kind::Date,
 ];
 /// An error shows at most this many characters of a field's name.
 const NAME_CHARS_SHOWN: usize = 64;
@@ -30,7 +31,7 @@ pub(crate) struct Columns {
     pub(crate) list: Vec<Column>,
     indexes: HashMap<String, usize>,
     ignores_unknown: bool,
-    zone: TimeZone,
+    times: TimeReader,
 }
 
 /// A converted field.
@@ -38,6 +39,7 @@ pub(crate) struct Columns {
 pub(crate) enum Cell<'a> {
     Plain(Value<'a>),
     Text(Cow<'a, str>),
+    Json(Cow<'a, str>),
     Bytes(Vec<u8>),
 }
 
@@ -46,6 +48,7 @@ impl Cell<'_> {
         match self {
             Self::Plain(value) => *value,
             Self::Text(text) => Value::Text(text),
+            Self::Json(text) => Value::Json(text),
             Self::Bytes(bytes) => Value::Bytes(bytes),
         }
     }
@@ -65,12 +68,17 @@ impl Columns {
             indexes: list.iter().enumerate().map(|(at, it)| (it.name.clone(), at)).collect(),
             list,
             ignores_unknown: settings.text("unknownFields") == Some("ignore"),
-            zone: layout::zone_of(settings)?,
+            times: TimeReader::new(settings)?,
         }))
     }
 
-    /// Converts a record to one cell for each column. The error says why the record is refused.
-    pub(crate) fn row<'a>(&self, record: &'a [u8]) -> Result<Vec<Cell<'a>>, String> {
+    /// Converts a record to one cell for each column. The error says why the record is refused. In the row of
+    /// a change event, the value of a JSON column is a string that contains JSON.
+    pub(crate) fn row<'a>(
+        &self,
+        record: &'a [u8],
+        is_change: bool,
+    ) -> Result<Vec<Cell<'a>>, String> {
         let parsed = json::parse(record).map_err(|why| format!("the record is {why}"))?;
         let kind = parsed.value.kind();
         let json::Value::Object(members) = parsed.value else {
@@ -89,7 +97,15 @@ impl Columns {
                 ));
             };
             let kind = self.list[index].kind;
-            let cell = self.convert(kind, member.value, record).map_err(|why| {
+            let cell = match &member.value.value {
+                json::Value::Text(text)
+                    if is_change && kind == Kind::Json && json::parse(text.as_bytes()).is_ok() =>
+                {
+                    Ok(Cell::Json(text.clone()))
+                }
+                _ => self.convert(kind, member.value, record),
+            };
+            let cell = cell.map_err(|why| {
                 format!("the field {:?} does not fit the type {kind}: the value {why}", name())
             })?;
             if cells[index].replace(cell).is_some() {
@@ -139,12 +155,28 @@ impl Columns {
             Kind::Decimal { precision, scale } => {
                 parse_decimal(text, precision, scale).map(Value::Decimal)
             }
-            Kind::Timestamp => layout::parse_time(text, &self.zone)
+            Kind::Timestamp => self
+                .times
+                .parse(text)
                 .map(|time| Value::Timestamp(time.as_microsecond()))
                 .ok_or_else(|| format!("must be {TIME_FORMS}")),
+            Kind::Date => days(text).map(Value::Date).ok_or_else(|| {
+                "must be a date such as 2026-01-31, or a number of days since 1970".to_owned()
+            }),
             Kind::Boolean | Kind::Text | Kind::Json | Kind::Bytes => Err(format!("is {found}")),
         }
     }
+}
+
+/// The days since 1970 of a date without a time, or of a number of such days.
+fn days(text: &str) -> Option<i32> {
+    const EPOCH: Date = Date::constant(1970, 1, 1);
+    let date = match text.parse::<i32>() {
+        Ok(days) => EPOCH.checked_add(jiff::Span::new().try_days(days).ok()?).ok()?,
+        Err(_) if text.contains([':', 'T', 't', ' ']) => return None,
+        Err(_) => text.parse().ok()?,
+    };
+    Some((date - EPOCH).get_days())
 }
 
 /// Parses `NAME TYPE`. The name may contain spaces.

@@ -96,7 +96,10 @@ impl Format {
                 let writer = parquet_writer::Writer::new(&mut file, &self.columns(), size);
                 let mut writer = writer.map_err(io::Error::other)?;
                 for record in records {
-                    let pushed = match columns.as_ref().map(|it| it.row(&record.content)) {
+                    let database = record.event.kind.split_once('.').map(|(first, _)| first);
+                    let is_change = matches!(database, Some("postgres" | "mysql"));
+                    let pushed = match columns.as_ref().map(|it| it.row(&record.content, is_change))
+                    {
                         Some(Ok(row)) => writer.push(&Vec::from_iter(row.iter().map(Cell::value))),
                         Some(Err(reason)) => Err(parquet_writer::Error::Invalid(reason)),
                         None => push_event(&mut writer, record),

@@ -7,6 +7,7 @@ mod files;
 mod format;
 mod layout;
 mod location;
+mod role;
 mod sink;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,17 @@ const PARAMETERS: &[Parameter] = &[
          `endpoint` is set or the bucket's name has a dot.",
     ),
     Parameter::setting(
+        "credentials",
+        ValueKind::Choice(&["connection", "instance"]),
+        "With `instance`, S3 requests use the role of the proxy's pod, task or machine instead of a connection. Only \
+         super users may save such a target.",
+    ),
+    Parameter::setting(
+        "checksum",
+        ValueKind::Choice(&["sha256", "none"]),
+        "The checksum of uploads to S3. Without it, they have SHA-256 unless `endpoint` belongs to OSS, COS or Google.",
+    ),
+    Parameter::setting(
         "format",
         ValueKind::Choice(&["jsonl", "jsonl.gz", "parquet"]),
         "The format of the files, which is also their extension.",
@@ -102,6 +114,11 @@ const PARAMETERS: &[Parameter] = &[
     Parameter::new("time", "The time that selects the folder. Without it, the event's `time` applies.")
         .with_example("$.data.at"),
     Parameter::setting(
+        "timeUnit",
+        ValueKind::Choice(&["seconds", "milliseconds", "microseconds"]),
+        "The unit of times that are numbers. Without it, they are milliseconds, but a `time` of ten digits is seconds.",
+    ),
+    Parameter::setting(
         "timeZone",
         ValueKind::Text,
         "The time zone of the folders' dates and hours, and of times that have no offset.",
@@ -117,7 +134,12 @@ fn check(target: &Target) -> Result<(), Invalid> {
     if settings.text("content") == Some("event") && target.config.contains_key("body") {
         return Err(Invalid::new("config.body", "cannot be combined with `content: event`"));
     }
-    let reason = match (Location::new(&settings)?.service, &target.connection) {
+    let location = Location::new(&settings)?;
+    let reason = match (location.service, &target.connection) {
+        (_, None) if location.uses_role => return Ok(()),
+        (_, Some(_)) if location.uses_role => {
+            "`credentials: instance` needs no connection; remove one of them".to_owned()
+        }
         (Some(service), None) => service.connection_needed(),
         (None, Some(_)) => "a folder needs no connection; remove this field".to_owned(),
         _ => return Ok(()),
@@ -125,8 +147,12 @@ fn check(target: &Target) -> Result<(), Invalid> {
     Err(Invalid::new("connection", reason))
 }
 
-/// Only super users may write to the proxy's disk.
+/// Only super users may write to the proxy's disk, or use its role.
 fn permissions(target: &Target) -> Option<Vec<Need>> {
+    let credentials = target.config.get("credentials").map(|it| it.constant());
+    if credentials.is_some_and(|it| it.as_deref() != Some("connection")) {
+        return None;
+    }
     let url = target.config.get("url").map(|url| url.constant());
     url.is_none_or(|url| url.is_some_and(|url| !url.starts_with("file:"))).then(Vec::new)
 }

@@ -9,6 +9,8 @@ use crate::layout;
 const BUCKET_BYTES_MAX: usize = 222;
 const ENDPOINT_BYTES_MAX: usize = 1024;
 const REGION_BYTES_MAX: usize = 63;
+/// The domains of OSS, COS and Google, which have checksums of their own.
+const WITHOUT_CHECKSUMS: [&str; 3] = [".aliyuncs.com", ".myqcloud.com", ".googleapis.com"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Service {
@@ -28,19 +30,20 @@ pub(crate) struct Location {
     pub(crate) root: String,
     pub(crate) region: String,
     pub(crate) is_virtual_hosted: bool,
+    pub(crate) has_checksums: bool,
+    /// Whether requests are signed with the role of the proxy.
+    pub(crate) uses_role: bool,
     endpoint: Option<String>,
 }
 
 impl Service {
     pub(crate) fn connection_needed(self) -> String {
         let kind = match self {
-            Self::S3 => "aws",
-            Self::Azure => "azure",
-            Self::Google => "google",
+            Self::S3 => "`aws`, or `credentials: instance` for the proxy's own role",
+            Self::Azure => "`azure`",
+            Self::Google => "`google`",
         };
-        format!(
-            "this `url` needs a connection of the type `{kind}`; the proxy's own credentials are never used"
-        )
+        format!("this `url` needs a connection of the type {kind}")
     }
 }
 
@@ -53,6 +56,8 @@ impl Location {
             ("endpoint", service.is_some(), "s3://, az:// and gs://"),
             ("region", is_s3, "s3://"),
             ("addressing", is_s3, "s3://"),
+            ("checksum", is_s3, "s3://"),
+            ("credentials", is_s3, "s3://"),
         ] {
             if !applies && settings.text(key).is_some() {
                 let reason = format!("applies only to {urls} URLs; remove it");
@@ -73,7 +78,14 @@ impl Location {
             let reason = "`virtual` needs an `endpoint` with a host name, not an IP address";
             return Err(Invalid::new("config.addressing", reason));
         }
+        let domain = endpoint.as_ref().and_then(Url::domain).unwrap_or_default();
+        let has_checksums = match settings.text("checksum") {
+            Some(algorithm) => algorithm != "none",
+            None => !WITHOUT_CHECKSUMS.iter().any(|it| domain.ends_with(it)),
+        };
         Ok(Self {
+            has_checksums,
+            uses_role: settings.text("credentials") == Some("instance"),
             service,
             bucket: bucket.to_owned(),
             root,

@@ -132,13 +132,17 @@ fn fields_are_converted_exactly_or_refused() {
         ("timestamp", "1.5", Some(Cell::Timestamp(1500))),
         ("timestamp", "\"1970-01-01 08:00:01\"", Some(Cell::Timestamp(1_000_000))),
         ("timestamp", "1e18", None),
+        ("date", "\"1969-12-31\"", Some(Cell::Date(-1))),
+        ("date", "20484", Some(Cell::Date(20484))),
+        ("date", "1769890500", None),
+        ("date", "\"2026-01-31T23:00:00\"", None),
         ("text", "null, \"a b\": 2", None),
         ("text", "null, \"other\": 2", None),
     ] {
         let config = json!({"columns": [format!("a b {kind}")], "timeZone": "Asia/Shanghai"});
         let columns = Columns::new(&settings(config)).unwrap().unwrap();
         let record = format!("{{\"a b\": {field} }}");
-        let row = columns.row(record.as_bytes());
+        let row = columns.row(record.as_bytes(), false);
         assert_eq!(row.as_ref().ok().map(|row| row[0].value()), expected, "{kind} {field}");
     }
 }
@@ -170,11 +174,15 @@ fn a_mistake_in_a_target_names_its_field() {
 }
 
 #[test]
-fn only_super_users_may_write_to_a_folder() {
+fn only_super_users_may_write_to_a_folder_or_use_the_role() {
     let needs = |url| permissions(&target(&json!({"url": url})));
     assert_eq!(needs(json!("s3://b")), Some(Vec::new()));
     assert_eq!(needs(json!("file://b")), None);
     assert_eq!(needs(json!({"form": "CONSTANT", "value": "file://b"})), None);
+    let needs = |it| permissions(&target(&json!({"url": "s3://b", "credentials": it})));
+    assert_eq!(needs(json!("connection")), Some(Vec::new()));
+    assert_eq!(needs(json!("instance")), None);
+    assert_eq!(needs(json!({"form": "CONSTANT", "value": "instance"})), None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use parquet::data_type::{
     BoolType, ByteArray, ByteArrayType, DoubleType, FixedLenByteArray, FixedLenByteArrayType,
-    Int64Type,
+    Int32Type, Int64Type,
 };
 use parquet::errors::ParquetError;
 use parquet::file::writer::SerializedColumnWriter;
@@ -19,6 +19,7 @@ pub(crate) struct Buffer {
     levels: Vec<i16>,
     booleans: Vec<bool>,
     integers: Vec<i64>,
+    dates: Vec<i32>,
     doubles: Vec<f64>,
     /// The values of all other types, one after another.
     bytes: Vec<u8>,
@@ -36,6 +37,7 @@ impl Buffer {
             levels: Vec::new(),
             booleans: Vec::new(),
             integers: Vec::new(),
+            dates: Vec::new(),
             doubles: Vec::new(),
             bytes: Vec::new(),
             ends: Vec::new(),
@@ -49,6 +51,7 @@ impl Buffer {
             Value::Null => {}
             Value::Boolean(value) => self.booleans.push(value),
             Value::Integer(value) | Value::Timestamp(value) => self.integers.push(value),
+            Value::Date(value) => self.dates.push(value),
             Value::Double(value) => self.doubles.push(value),
             Value::Decimal(value) => self.append(&value.to_be_bytes()[16 - self.decimal_bytes..]),
             Value::Text(text) | Value::Json(text) => self.append(text.as_bytes()),
@@ -73,6 +76,7 @@ impl Buffer {
             Kind::Integer | Kind::Timestamp => {
                 to.typed::<Int64Type>().write_batch(&full.integers, levels, None)
             }
+            Kind::Date => to.typed::<Int32Type>().write_batch(&full.dates, levels, None),
             Kind::Double => to.typed::<DoubleType>().write_batch(&full.doubles, levels, None),
             Kind::Decimal { .. } => {
                 let values: Vec<_> = arrays.map(FixedLenByteArray::from).collect();

@@ -33,6 +33,8 @@ pub enum Kind {
     Bytes,
     /// An instant, with a resolution of one microsecond.
     Timestamp,
+    /// A day of the calendar.
+    Date,
 }
 
 /// One value of a row. Its variant must match the [`Kind`] of its column, unless it is `Null`.
@@ -50,6 +52,8 @@ pub enum Value<'a> {
     Bytes(&'a [u8]),
     /// Microseconds since 1970-01-01 00:00:00 UTC.
     Timestamp(i64),
+    /// Days since 1970-01-01.
+    Date(i32),
 }
 
 impl Column {
@@ -76,6 +80,7 @@ impl Column {
             }
             Kind::Text => of(Physical::BYTE_ARRAY, Some(LogicalType::String)),
             Kind::Json => of(Physical::BYTE_ARRAY, Some(LogicalType::Json)),
+            Kind::Date => of(Physical::INT32, Some(LogicalType::Date)),
             Kind::Bytes => of(Physical::BYTE_ARRAY, None),
             Kind::Timestamp => {
                 of(Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MICROS)))
@@ -102,6 +107,7 @@ impl fmt::Display for Kind {
             Self::Json => "json",
             Self::Bytes => "bytes",
             Self::Timestamp => "timestamp",
+            Self::Date => "date",
         })
     }
 }

@@ -144,6 +144,7 @@ fn checked_size(column: &Column, value: Value<'_>) -> Result<usize, String> {
         | (Kind::Boolean, Value::Boolean(_))
         | (Kind::Integer, Value::Integer(_))
         | (Kind::Double, Value::Double(_))
+        | (Kind::Date, Value::Date(_))
         | (Kind::Timestamp, Value::Timestamp(_)) => 0,
         (Kind::Decimal { precision, .. }, Value::Decimal(value))
             if value.unsigned_abs() < 10_u128.pow(precision.into()) =>
