@@ -1,5 +1,7 @@
 //! The target `clickhouse` against ClickHouse's engine, behind a mock of its HTTP interface.
 
+mod copies;
+
 use serde_json::{Value, json};
 
 use super::script::{self, Script};

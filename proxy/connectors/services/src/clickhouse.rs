@@ -1,20 +1,25 @@
 //! The target `clickhouse`, which inserts batches of JSON rows with a deduplication token.
 
+mod changes;
+mod table;
+
 use connector::{
     Answer, Connector, Delivery, Finding, Guarantee, HTTP_CREDENTIALS, Outgoing, Parameter,
-    Receipt, Settings, Sink, SinkError, ValueKind, percent_encode,
+    Receipt, Settings, Sink, SinkError, SourceTable, ValueKind, percent_encode,
 };
-use events::rule::Batch;
+use events::event::Event;
+use events::rule::{Batch, Invalid, Target};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
+use self::table::Table;
 use crate::server::{Server, check_base_url};
 use crate::text;
 
 pub const TARGET: Connector = Connector {
     name: "clickhouse",
     title: "ClickHouse",
-    help: "Inserts events as rows into a ClickHouse table.",
+    help: "Inserts events as rows into a ClickHouse table, or applies database changes to it.",
     page: "connectors/clickhouse.md",
     guarantee: Guarantee::Ranges,
     batch: Some(Batch { count: 10_000, bytes: 8 << 20, window_ms: 1000 }),
@@ -22,6 +27,7 @@ pub const TARGET: Connector = Connector {
     parameters: PARAMETERS,
     credentials: HTTP_CREDENTIALS,
     has_large_batches: true,
+    check,
     open: |target, context| {
         let settings = target.settings()?;
         Ok(Box::new(ClickHouse { server: Server::new(target, context)?, settings }))
@@ -45,6 +51,17 @@ const PARAMETERS: &[Parameter] = &[
         .checked(check_name)
         .splitting()
         .with_example("orders"),
+    Parameter::setting(
+        "mode",
+        ValueKind::Choice(&["insert", "cdc"]),
+        "`insert` adds a row for each event, and `cdc` applies change events to a ReplacingMergeTree table.",
+    )
+    .with_default("insert"),
+    Parameter::setting(
+        "key",
+        ValueKind::List(32),
+        "In the mode `cdc`, the columns that identify a row, if they are not the key that the events name.",
+    ),
     Parameter::new("body", "The row, as a JSON object. Without it, the event's data is the row."),
     Parameter::setting(
         "unknownFields",
@@ -77,26 +94,31 @@ struct ClickHouse {
 impl Sink for ClickHouse {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
-            let (statement, rows) = self.insert(batch)?;
-            let skips = u8::from(self.settings.text("unknownFields") == Some("ignore"));
-            let path = format!(
-                "/?query={}&insert_deduplication_token={}&input_format_skip_unknown_fields={skips}\
-                 &input_format_json_ignore_unknown_keys_in_named_tuple={skips}&{INSERT_SETTINGS}",
-                percent_encode(&statement),
-                percent_encode(&token(batch)),
-            );
-            let answer = self.verify(self.server.send("POST", &path, rows).await?)?;
-            // ClickHouse confirms an insert without a body, so this is another server or a late exception.
-            if !answer.body.trim_ascii().is_empty() {
-                return Err(self.server.failure(&answer));
+            if self.is_copy() {
+                Box::pin(changes::write(self, batch)).await?;
+            } else {
+                let (statement, rows) = self.insert(batch)?;
+                self.send(&statement, rows, &token(batch)).await?;
             }
             Ok(Receipt { status: Some(200), ..Receipt::default() })
         })
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let (head, rows) = self.insert(&[*delivery])?;
+        let (head, rows) = if self.is_copy() {
+            changes::preview(self, delivery)?
+        } else {
+            self.insert(&[*delivery])?
+        };
         Ok(Outgoing { head, body: rows.into(), ..Outgoing::default() })
+    }
+
+    fn check_copies<'a>(&'a self, tables: &'a [SourceTable]) -> BoxFuture<'a, Vec<Finding>> {
+        Box::pin(async {
+            let findings =
+                if self.is_copy() { table::compare(self, tables).await } else { Ok(Vec::new()) };
+            findings.unwrap_or_else(|why| vec![Finding::error(why)])
+        })
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {
@@ -107,13 +129,51 @@ impl Sink for ClickHouse {
 }
 
 impl ClickHouse {
+    fn is_copy(&self) -> bool {
+        self.settings.text("mode") == Some("cdc")
+    }
+
+    fn ignores_unknown(&self) -> bool {
+        self.settings.text("unknownFields") == Some("ignore")
+    }
+
+    fn table_of(&self, event: &Event) -> Result<String, SinkError> {
+        let table = self.server.target.required("table", event)?;
+        check_name(&table).map_err(|why| SinkError::refused(format!("`table` {why}")))?;
+        Ok(table)
+    }
+
+    /// Runs an `INSERT` with rows in the format `JSONEachRow`.
+    async fn send(&self, statement: &str, rows: String, token: &str) -> Result<(), SinkError> {
+        let skips = u8::from(self.ignores_unknown());
+        let path = format!(
+            "/?query={}&insert_deduplication_token={}&input_format_skip_unknown_fields={skips}\
+             &input_format_json_ignore_unknown_keys_in_named_tuple={skips}&{INSERT_SETTINGS}",
+            percent_encode(statement),
+            percent_encode(token),
+        );
+        self.execute(&path, rows).await
+    }
+
+    async fn execute(&self, path: &str, body: String) -> Result<(), SinkError> {
+        let answer = self.verify(self.server.send("POST", path, body).await?)?;
+        // ClickHouse confirms an insert without a body, so this is another server or a late exception.
+        if answer.body.trim_ascii().is_empty() { Ok(()) } else { Err(self.server.failure(&answer)) }
+    }
+
+    /// The condition that selects a table in the system tables, whose column for its name is `column`.
+    fn condition(&self, column: &str, table: &str) -> String {
+        let database = self.settings.text("database").map(|name| quoted(name, '\''));
+        let database = database.as_deref().unwrap_or("currentDatabase()");
+        format!("database = {database} AND {column} = {}", quoted(table, '\''))
+    }
+
     /// The statement and the rows of a batch.
     fn insert(&self, batch: &[Delivery<'_>]) -> Result<(String, String), SinkError> {
         let (target, mut first, mut rows) = (&self.server.target, None, String::new());
         for delivery in batch {
             let event = target.outgoing(delivery)?;
-            let table = target.required("table", &event)?;
-            check_name(&table).map_err(|why| SinkError::refused(format!("`table` {why}")))?;
+            let table = self.table_of(&event)?;
             if *first.get_or_insert_with(|| table.clone()) != table {
                 // The runtime halves the batch, and never needs to refuse a single event for this reason.
                 return Err(SinkError::refused("the events of a batch name different tables"));
@@ -153,15 +213,13 @@ impl ClickHouse {
     async fn findings(&self) -> Result<Vec<Finding>, SinkError> {
         let Some(name) = self.settings.text("table") else {
             self.select("SELECT 1").await?;
-            let problem = "the table depends on the event, so its deduplication was not checked";
+            let problem = "the table depends on the event, so its engine was not checked";
             return Ok(vec![Finding::warning(problem)]);
         };
-        let (table, database) = (self.qualified(name), self.settings.text("database"));
+        let table = self.qualified(name);
         let query = format!(
-            "SELECT engine, engine_full, currentUser() AS user FROM system.tables \
-             WHERE database = {} AND name = {}",
-            database.map_or_else(|| "currentDatabase()".to_owned(), |name| quoted(name, '\'')),
-            quoted(name, '\''),
+            "SELECT engine, engine_full, currentUser() AS user FROM system.tables WHERE {}",
+            self.condition("name", name)
         );
         let row = self.select(&query).await?;
         let (Some(engine), Some(definition)) =
@@ -175,7 +233,12 @@ impl ClickHouse {
                        WHERE name = 'non_replicated_deduplication_window'";
         let default = self.select(default).await.unwrap_or_default();
         let default = default["value"].as_str().unwrap_or("0");
-        let mut findings = Vec::from_iter(deduplication(&table, engine, definition, default));
+        let mut findings = Vec::from_iter(match self.is_copy() {
+            true => Table::read(self, name)
+                .await
+                .map_or_else(|why| Some(Finding::error(why)), |it| it.warning()),
+            false => deduplication(&table, engine, definition, default),
+        });
         // Older servers do not have this statement.
         let grant = self.select(&format!("CHECK GRANT INSERT ON {table}")).await;
         if grant.is_ok_and(|row| row["result"] == 0) {
@@ -237,6 +300,14 @@ fn is_data_error(message: &str) -> bool {
 /// A name in backticks, or a string in single quotes.
 fn quoted(text: &str, quote: char) -> String {
     format!("{quote}{}{quote}", text.replace('\\', "\\\\").replace(quote, &format!("\\{quote}")))
+}
+
+fn check(target: &Target) -> Result<(), Invalid> {
+    let settings = Settings::new(PARAMETERS, &target.config)?;
+    if settings.text("key").is_some() && settings.text("mode") != Some("cdc") {
+        return Err(Invalid::new("config.key", "only the mode `cdc` uses it; remove it"));
+    }
+    Ok(())
 }
 
 fn check_name(name: &str) -> Result<(), String> {
