@@ -5,6 +5,7 @@ mod clickhouse;
 mod grpc;
 mod mail;
 mod opensearch;
+mod outbox;
 mod polling;
 mod script;
 mod tutorial;
