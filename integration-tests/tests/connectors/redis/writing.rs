@@ -14,7 +14,8 @@ fn write(cluster: &Cluster, redis: &Redis, name: &str, mut config: Value, bodies
     cluster.publish(name, bodies);
     let source = json!({"type": "rocketmq", "config": {"topic": name, "start": "earliest"}});
     let target = json!({"name": "out", "type": "redis", "connection": "redis", "config": config});
-    let flow = json!({"name": name, "source": source, "targets": [target]});
+    let flow =
+        json!({"name": name, "source": source, "targets": [target], "onError": "deadLetter"});
     cluster.apply(&json!({"flows": [flow]}).to_string());
 }
 
