@@ -3,6 +3,7 @@
 mod alterations;
 mod evolution;
 mod findings;
+mod key;
 mod logical;
 mod origin;
 mod parameters;
@@ -20,6 +21,7 @@ mod writer;
 pub use alterations::{Alteration, CopyShape, NewColumn};
 pub use evolution::{Description, Evolution, SCHEMAS_TABLE};
 pub use findings::by_copy;
+pub use key::{changes_no_row, key_of_row, key_values};
 pub use origin::Origin;
 pub use parameters::{
     COLUMNS_EXCLUDED, ENVELOPE, EVOLVE_SCHEMA, KEY, KEYS, MODE, Mode, SCHEMA_CHANGES, SNAPSHOT,
