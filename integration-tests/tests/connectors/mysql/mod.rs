@@ -8,6 +8,7 @@ mod copy;
 mod definitions;
 mod evolving;
 mod exchange;
+mod random;
 mod server;
 mod snapshots;
 mod takeover;

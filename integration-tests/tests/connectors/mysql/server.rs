@@ -105,6 +105,26 @@ impl Database {
         database
     }
 
+    /// Starts a server that runs the statements in `setup`, and then follows this one by GTIDs from now on.
+    pub(super) fn replica(&self, setup: &str) -> Self {
+        let (reset, follow, word) = match self.is_mariadb() {
+            true => ("RESET MASTER", "CHANGE MASTER TO MASTER_USE_GTID = slave_pos", "MASTER"),
+            false => (
+                "RESET BINARY LOGS AND GTIDS",
+                "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1",
+                "SOURCE",
+            ),
+        };
+        let (replica, port) = (Self::start(self.flavor), self.port);
+        self.sql(reset);
+        replica.sql(&format!(
+            "{setup} {reset}; SET GLOBAL server_id = 2;
+             {follow}, {word}_HOST = '127.0.0.1', {word}_PORT = {port}, {word}_USER = '{USER}', {word}_PASSWORD = '{PASSWORD}';
+             START REPLICA"
+        ));
+        replica
+    }
+
     /// Runs statements in one session, and returns their rows with tabs between the values.
     #[track_caller]
     pub(super) fn sql(&self, statements: &str) -> String {

@@ -4,7 +4,6 @@ use serde_json::json;
 
 use super::case::Case;
 use super::server::{Database, Flavor};
-use crate::contract::{PASSWORD, USER};
 use crate::support::wait;
 
 pub(super) fn a_flow_starts_at_a_given_place(case: &Case<'_>) {
@@ -29,21 +28,7 @@ pub(super) fn a_flow_starts_at_a_given_place(case: &Case<'_>) {
 }
 
 pub(super) fn a_flow_follows_a_failover(case: &Case<'_>) {
-    let (primary, standby) = (case.database, &Database::start(case.database.flavor));
-    let (reset, follow) = match primary.is_mariadb() {
-        true => ("RESET MASTER", "CHANGE MASTER TO MASTER_USE_GTID = slave_pos, MASTER_HOST"),
-        false => (
-            "RESET BINARY LOGS AND GTIDS",
-            "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1, GET_SOURCE_PUBLIC_KEY = 1, SOURCE_HOST",
-        ),
-    };
-    let word = if primary.is_mariadb() { "MASTER" } else { "SOURCE" };
-    primary.sql(reset);
-    standby.sql(&format!(
-        "CREATE DATABASE failover; {reset}; SET GLOBAL server_id = 2;
-         {follow} = '127.0.0.1', {word}_PORT = {}, {word}_USER = '{USER}', {word}_PASSWORD = '{PASSWORD}'; START REPLICA",
-        primary.port
-    ));
+    let (primary, standby) = (case.database, &case.database.replica("CREATE DATABASE failover;"));
     let read_from = |server: &Database| {
         case.save(
             &case

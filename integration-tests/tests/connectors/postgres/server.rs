@@ -82,6 +82,15 @@ impl Postgres {
         server
     }
 
+    /// Restarts the server as a standby and promotes it, as in a failover to a standby that has all commits and slots.
+    pub(crate) fn change_timeline(&self) {
+        self.daemon.stop();
+        self.daemon.folder.write("data/standby.signal", "");
+        self.daemon.start_again();
+        self.wait_until_ready();
+        assert_eq!(self.admin("postgres", "SELECT pg_promote()"), "t");
+    }
+
     pub(super) fn wait_until_ready(&self) {
         wait("PostgreSQL", || try_run(&mut self.psql("postgres"), "SELECT 1").status.success());
     }
