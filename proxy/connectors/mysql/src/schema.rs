@@ -163,6 +163,14 @@ pub(crate) fn shape(is_mariadb: bool, key: Vec<String>, columns: Vec<ColumnShape
     Shape { engine, key, identity: columns.iter().map(|it| it.name.clone()).collect(), columns }
 }
 
+/// The attribute by which a row of a snapshot tells a copy which keys are equal at the source, unless only identical ones are.
+pub(crate) fn key_collations(shape: &Shape) -> Option<(String, String)> {
+    let key = shape.columns.iter().filter(|it| shape.key.contains(&it.name));
+    let names: Vec<&str> =
+        key.map(|it| it.loose_collation.as_deref().unwrap_or_default()).collect();
+    names.iter().any(|it| !it.is_empty()).then(|| ("keycollations".to_owned(), names.join(",")))
+}
+
 pub(crate) fn excluded_key(column: &str) -> String {
     format!(
         "`excludeColumns` names the column `{column}`, which is part of the key; remove it from that list"

@@ -237,7 +237,9 @@ async fn look_up(
 
 fn record(name: &TableName, layout: &mut Layout, row: &RawRow) -> Record {
     let header = layout.header(Op::Read, event_id(name, layout, &layout.select.key_text(row)));
-    layout.converter.incremental(header, row)
+    let mut record = layout.converter.incremental(header, row);
+    record.0.extensions.extend(crate::schema::key_collations(&layout.shape));
+    record
 }
 
 fn event_id(name: &TableName, layout: &Layout, end: &str) -> String {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cdc::{MODE, Mode, Origin, Plan, TargetOptions, Work};
 use connector::{
-    Asked, CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
+    Asked, CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError,
     SourceTable, TargetTables,
 };
 use events::event::Event;
@@ -21,6 +21,7 @@ use super::table::{Table, check_engine, check_name, exists};
 use super::write::Writer;
 use super::{check, evolve};
 use crate::column::TableName;
+use crate::schema::key_collations;
 use crate::session::{Failure, Server, Session};
 
 const IDLE_CONNECTIONS_MAX: usize = 8;
@@ -152,7 +153,7 @@ impl Database {
         let (work, count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
         let last = batch[..count].last().and_then(|it| it.place);
         match work {
-            Work::Rows(rows) => self.rows(connection, &rows, last).await?,
+            Work::Rows(rows) => self.rows(connection, &rows, &batch[..count]).await?,
             Work::Truncation(name, data) => {
                 self.describe(connection, &name).await?;
                 let Connection { session, packet_bytes_max, tables, .. } = connection;
@@ -163,9 +164,14 @@ impl Database {
                 {
                     return Err(Origin::refusal(&table.destination.name));
                 }
-                if !(Writer { session, packet_bytes_max: *packet_bytes_max, options })
-                    .truncate(table)
-                    .await?
+                if !(Writer {
+                    session,
+                    packet_bytes_max: *packet_bytes_max,
+                    options,
+                    respelled: &[],
+                })
+                .truncate(table)
+                .await?
                 {
                     return Ok(written);
                 }
@@ -200,7 +206,7 @@ impl Database {
         &self,
         connection: &mut Connection,
         rows: &[(String, Bytes)],
-        place: Option<Place<'_>>,
+        batch: &[Delivery<'_>],
     ) -> Result<(), SinkError> {
         for (name, _) in rows {
             self.describe(connection, name).await?;
@@ -211,15 +217,28 @@ impl Database {
             plan.add(options.mode, &tables[name].destination, data)?;
         }
         let origins = plan.origins();
-        let mut writer = Writer { session, packet_bytes_max: *packet_bytes_max, options };
+        let respelled = &self.respelled(tables, batch);
+        let mut writer =
+            Writer { session, packet_bytes_max: *packet_bytes_max, options, respelled };
         for statement in plan.statements() {
             let table = tables.values().find(|it| it.destination.name == statement.table.name);
             writer.run(table.expect("the plan has only these tables"), &statement).await?;
         }
-        if let Some(place) = place {
+        if let Some(place) = batch.last().and_then(|it| it.place) {
             self.positions.mark(session, &origins, place).await?;
         }
         Ok(())
+    }
+
+    /// The tables for which an event shows that the source's key has the same collations.
+    fn respelled(&self, tables: &HashMap<String, Table>, batch: &[Delivery<'_>]) -> Vec<String> {
+        let is_shown = |(name, table): &(&String, &Table)| {
+            key_collations(table.as_copy().shape).is_some_and(|attribute| {
+                let mut events = batch.iter().filter(|it| it.event.extensions.contains(&attribute));
+                events.any(|it| self.table_of_probe(it.event).is_some_and(|it| it.table == **name))
+            })
+        };
+        tables.iter().filter(is_shown).map(|(name, _)| name.clone()).collect()
     }
 
     /// Reads the definition of a table, unless the connection has it.

@@ -33,6 +33,8 @@ pub(super) struct Writer<'a> {
     /// The server's `max_allowed_packet`.
     pub packet_bytes_max: usize,
     pub options: &'a TargetOptions,
+    /// The tables whose sources have the same collations in their keys. A similar key is then an old spelling.
+    pub respelled: &'a [String],
 }
 
 /// The number of rows that a statement has found, or the error with which the server has undone the statement.
@@ -140,7 +142,9 @@ impl Writer<'_> {
         };
         let rows = statement.rows.iter().map(row).collect::<Result<_, _>>()?;
         let columns = targets.into_iter().flatten().collect();
-        Ok((Bound { table, columns, is_exact: self.is_copy() }, rows))
+        let respells =
+            statement.action == Action::Upsert && self.respelled.contains(&table.name.table);
+        Ok((Bound { table, columns, is_exact: self.is_copy() && !respells }, rows))
     }
 
     async fn write_each(
