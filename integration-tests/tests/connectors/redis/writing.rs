@@ -64,7 +64,7 @@ fn each_mode_writes_its_type_of_key() {
     cluster.publish("changes", ["[]"]);
     cluster.wait("changes", "a dead letter", || cluster.json("flow dead changes")[0].is_object());
     cluster.fails("flow redrive changes", "", &["overwrite any newer changes", "--yes"]);
-    cluster.fails("flow reset changes", "", &["a new snapshot removes no rows", "--yes"]);
+    cluster.fails("flow reset changes", "", &["the deletions that", "--yes"]);
 
     cluster.wait_for_reason("occupied", "WRONGTYPE");
     cluster.fails("flow check occupied", "", &["the key `log` is a string, not a stream"]);
