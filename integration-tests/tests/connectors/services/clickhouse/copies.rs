@@ -92,6 +92,14 @@ fn absent_columns_keep_their_values_and_a_value_that_does_not_fit_waits() {
     };
     expect("it's 1 12345678901234567890.125 nan [1]");
     cluster.publish("rows", &changes[1..4]);
+    cluster.wait_for_reason("rows", "has no row from which to take them");
+    cluster.ok(
+        &format!(
+            "flow skip rows {} --yes",
+            cluster.status("rows")["targets"][0]["name"].as_str().unwrap()
+        ),
+        "",
+    );
     expect("it's 2 12345678901234567890.125 nan [1]");
     cluster.publish("rows", &changes[4..5]);
     expect("b 4 12345678901234567890.125 nan [1]");

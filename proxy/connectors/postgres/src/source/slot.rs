@@ -46,6 +46,12 @@ impl ServerState {
         config: &Config,
         position: &Position,
     ) -> Result<Self> {
+        // A standby can be promoted during the session, and would then have another timeline than it has told.
+        if session.client.query_one("SELECT pg_is_in_recovery()").await?.flag(0) {
+            return Err(Error::new(
+                "the server is a standby; promote it, or let the URL lead to the primary server",
+            ));
+        }
         let identity = session.client.query_one("IDENTIFY_SYSTEM").await?;
         let query =
             format!("SELECT FROM pg_publication WHERE pubname = {}", literal(&config.publication));

@@ -64,6 +64,13 @@ pub(super) async fn read(
     let mut session = config.connect().await?;
     session.limit_lock_waits().await?;
     let horizon = log_end(&mut session).await?;
+    // After a first snapshot, this is a later connection than the one that has verified the position.
+    let identity = client.query_one("IDENTIFY_SYSTEM").await?;
+    if identity.text(0) != output.position.system
+        || Some(identity.parsed(1)?) != output.position.timeline
+    {
+        return Err(Error::new("the server or its timeline has changed"));
+    }
     // The grammar of replication commands has no escape strings.
     let publication = identifier(&config.publication).replace('\'', "''");
     let command = format!(

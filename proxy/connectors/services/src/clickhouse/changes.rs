@@ -188,11 +188,20 @@ async fn insert(sink: &ClickHouse, table: &Table, versions: Vec<Version>) -> Res
     let (mut latest, mut lines) = (stored(sink, table, &versions).await?, String::new());
     for mut version in versions {
         if let Some(base) = &version.base {
-            // Default values would be wrong. Either a snapshot has yet to bring the row, or a later change is stored.
             let base = latest.get(base).and_then(Option::as_ref);
-            let Some(base) = base.filter(|it| !it.is_deleted && it.number <= version.number) else {
+            // The batch is being repeated, and this change or a later one is stored.
+            if base.is_some_and(|it| {
+                it.number > version.number || it.is_deleted && it.number == version.number
+            }) {
                 continue;
-            };
+            }
+            let base = base.filter(|it| !it.is_deleted).ok_or_else(|| {
+                SinkError::refused(format!(
+                    "an update lacks some columns, and {} has no row from which to take them; skip the event, and \
+                     run `ferromq flow snapshot` for the table",
+                    table.name
+                ))
+            })?;
             for (name, value) in &base.row {
                 version.row.entry(name.clone()).or_insert_with(|| value.clone());
             }

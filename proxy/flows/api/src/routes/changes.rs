@@ -121,7 +121,7 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
         let entry = flows.catalog.entry(name)?;
         let copies = copies(&entry.flow()?.plan).filter(|_| !matches!(to, Rewind::Current));
         losses.extend(copies.map(|target| {
-            format!("the deletions that the target `{target}` has not received (`ferromq flow snapshot` removes these rows afterwards)")
+            format!("the deletions that the target `{target}` has not received (see `ferromq flow snapshot --help` for removing these rows)")
         }));
         return Ok(Json(FlowReset::DryRun(FlowLosses { losses })));
     }

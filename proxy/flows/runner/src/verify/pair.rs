@@ -58,7 +58,10 @@ impl Pair {
                 Some(own) => {
                     sides[0].columns.push(column.name.clone());
                     sides[1].columns.push(own.name.clone());
-                    kinds.push([column.kind, own.kind]);
+                    kinds.push((
+                        [column.kind, own.kind],
+                        copy.engine == "postgresql" && source.engine != copy.engine,
+                    ));
                     has_checksums &= column.type_name == own.type_name;
                 }
                 None if source.key.contains(&column.name) => return Err(column.name.clone()),

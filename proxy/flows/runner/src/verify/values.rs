@@ -3,10 +3,10 @@
 use connector::ColumnKind as Kind;
 use json::{Json, Value};
 
-/// The kinds of a column at the source and in the copy.
-pub(super) type Kinds = [Kind; 2];
+/// The kinds of a column at the source and in the copy, and whether the copy replaces what PostgreSQL cannot store.
+pub(super) type Kinds = ([Kind; 2], bool);
 
-/// For each member of a row, a text that is equal for equal values, or `None` for null. `side` is an index of [`Kinds`].
+/// For each member of a row, a text that is equal for equal values, or `None` for null. `side` is 0 for the source.
 pub(super) fn canonical(row: &str, kinds: &[Kinds], side: usize) -> Vec<Option<String>> {
     let Ok(Value::Object(members)) = json::parse(row.as_bytes()).map(|it| it.value) else {
         return Vec::new();
@@ -14,7 +14,7 @@ pub(super) fn canonical(row: &str, kinds: &[Kinds], side: usize) -> Vec<Option<S
     members.iter().zip(kinds).map(|(member, kinds)| value(&member.value, *kinds, side)).collect()
 }
 
-fn value(json: &Json<'_>, kinds: Kinds, side: usize) -> Option<String> {
+fn value(json: &Json<'_>, (kinds, replaces): Kinds, side: usize) -> Option<String> {
     let has = |kind| kinds.contains(&kind);
     let text = match &json.value {
         Value::Null => return None,
@@ -23,11 +23,19 @@ fn value(json: &Json<'_>, kinds: Kinds, side: usize) -> Option<String> {
         Value::Bool(truth) => ["0", "1"][usize::from(*truth)],
         _ => return Some(document(json)),
     };
+    let is_zero_date =
+        text.starts_with("0000-") || text.get(4..10).is_some_and(|it| it.contains("-00"));
+    let text = match () {
+        () if replaces && has(Kind::Time) && (is_zero_date || text == "-infinity") => return None,
+        () if replaces && has(Kind::Json) => &text.replace(r"\u0000", r"\ufffd"),
+        () if replaces && !has(Kind::Bytes) => &text.replace('\0', "\u{fffd}"),
+        () => text,
+    };
     Some(match () {
         () if has(Kind::Json) => {
             json::parse(text.as_bytes()).map_or_else(|_| text.to_owned(), |it| document(&it))
         }
-        () if has(Kind::Time) => return time(text),
+        () if has(Kind::Time) => time(text),
         () if has(Kind::Float32) => {
             text.parse::<f32>().map_or_else(|_| text.to_owned(), |it| (it + 0.0).to_string())
         }
@@ -66,16 +74,13 @@ fn number(text: &str) -> String {
     }
 }
 
-/// Both databases write times in UTC. MySQL's zero dates have no other form than null in PostgreSQL.
-fn time(text: &str) -> Option<String> {
-    if text.starts_with("0000-00-00") {
-        return None;
-    }
+/// Both databases write times in UTC.
+fn time(text: &str) -> String {
     let text = text.trim_end_matches('Z').replacen(' ', "T", 1);
     let is_fraction =
         text.rsplit_once('.').is_some_and(|(_, it)| it.bytes().all(|it| it.is_ascii_digit()));
     let text = if is_fraction { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-    Some(text.trim_end_matches("T00:00:00").to_owned())
+    text.trim_end_matches("T00:00:00").to_owned()
 }
 
 /// JSON with sorted members. The last of two members with the same name counts.
@@ -122,14 +127,29 @@ mod tests {
             ([Time, Time], r#""2026-01-31T08:15:00.5Z""#, r#""2026-01-31T08:15:00.500000""#, true),
             ([Time, Time], r#""2026-01-31T08:15:10""#, r#""2026-01-31T08:15:10.000""#, true),
             ([Time, Time], r#""2026-01-31T08:15:00.5""#, r#""2026-01-31T08:15:01""#, false),
-            ([Time, Time], r#""0000-00-00""#, "null", true),
+            ([Time, Time], r#""0000-00-00""#, "null", false),
             ([Json, Json], r#""{\"b\": 1.0, \"a\": [2]}""#, r#""{\"a\":[2],\"b\":1}""#, true),
             ([Json, Json], "[1,2]", r#""[1, 2]""#, true),
             ([Json, Json], "[1,2]", r#""[2, 1]""#, false),
         ] {
-            let of = |value, side| canonical(&format!("{{\"c\":{value}}}"), &[kinds], side);
+            let of =
+                |value, side| canonical(&format!("{{\"c\":{value}}}"), &[(kinds, false)], side);
             assert_eq!(of(source, 0).len(), 1);
             assert_eq!(of(source, 0) == of(copy, 1), is_equal, "{source} and {copy}");
+        }
+    }
+
+    #[test]
+    fn a_copy_in_postgresql_may_have_the_replacements_of_its_target() {
+        for (kind, source, copy) in [
+            (Time, r#""0000-00-00""#, "null"),
+            (Time, r#""2026-01-00T08:00:00""#, r#""-infinity""#),
+            (Text, r#""a\u0000""#, r#""a\ufffd""#),
+        ] {
+            let of =
+                |value, side| canonical(&format!("{{\"c\":{value}}}"), &[([kind; 2], true)], side);
+            assert_eq!(of(source, 0), of(copy, 1));
+            assert_ne!(of(r#""2026-10-10T00:00:00""#, 0), of(copy, 1));
         }
     }
 }
