@@ -22,6 +22,7 @@ mod signature;
 mod sink;
 mod sinks;
 mod source;
+mod source_error;
 mod syntax;
 mod tables;
 mod target;
@@ -48,8 +49,9 @@ pub use sinks::http::call::{Answer, Call};
 pub use sinks::rocketmq::{TopicMessage, topic_message};
 pub use source::{
     CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, EVENT_BYTES_MAX, Intake, Outlet,
-    POSITION_BYTES_MAX, Reading, Source, SourceConnector, SourceError, SourceSetup,
+    POSITION_BYTES_MAX, Reading, Source, SourceConnector, SourceSetup,
 };
+pub use source_error::SourceError;
 pub use syntax::{check_header_name, check_header_value, check_url};
 pub use tables::{Asked, ColumnKind, ColumnShape, Selection, Shape, TableName, Tables};
 pub use target::CompiledTarget;

@@ -16,6 +16,7 @@ use crate::parameter::Parameter;
 use crate::row;
 use crate::settings::Settings;
 use crate::sink::SinkError;
+use crate::source_error::SourceError;
 
 /// A source ends a chunk when its events have this many bytes of data.
 pub const CHUNK_BYTES_MAX: usize = 512 * 1024;
@@ -212,11 +213,6 @@ pub struct Chunk {
     pub is_at_end: bool,
 }
 
-/// The reason why a source cannot continue for now. Users see it, so it must not contain secrets.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct SourceError(pub String);
-
 /// The end of the channel into which a source puts its chunks.
 #[derive(Debug)]
 pub struct Outlet {
@@ -238,12 +234,6 @@ pub struct Intake {
     pub committed: watch::Sender<u64>,
     /// See [`Outlet::set_waiting`].
     pub waiting: watch::Receiver<Option<String>>,
-}
-
-impl SourceError {
-    pub fn new(message: impl ToString) -> Self {
-        Self(message.to_string())
-    }
 }
 
 impl From<SinkError> for SourceError {

@@ -9,7 +9,7 @@ use std::fmt;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use crate::source::SourceError;
+use crate::source_error::SourceError;
 
 /// The result of a request to a database.
 pub type Asked<'a, T> = BoxFuture<'a, Result<T, SourceError>>;

@@ -17,9 +17,10 @@ use serde_json::json;
 
 use super::change;
 use super::print::say;
-use super::server::{DryRun, JSON, Server, encoded, read};
+use super::server::{DryRun, JSON, Server, read};
 use crate::time::Moment;
 use draft::Subject;
+pub(crate) use exact::flow_path;
 
 #[derive(Debug, Clone, Args)]
 pub struct FlowArgs {
@@ -127,10 +128,6 @@ fn position(text: &str) -> Result<String, String> {
         "start" | "earliest" | "latest" | "current" => Ok(text.to_owned()),
         time => Ok(Moment::parse(time)?.at(clock::now_ms()).to_string()),
     }
-}
-
-pub(crate) fn flow_path(name: &str) -> String {
-    format!("/v1/flows/{}", encoded(name))
 }
 
 pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {

@@ -11,8 +11,7 @@ use flow::api::{
 };
 use serde_json::{Value, json};
 
-use super::exact::{self, Raw};
-use super::flow_path;
+use super::exact::{self, Raw, flow_path};
 use crate::events::change;
 use crate::events::print::{self, say, words};
 use crate::events::server::{Server, encoded};

@@ -5,7 +5,7 @@ use json::{Json, Value, indented};
 use serde::de::DeserializeOwned;
 
 use crate::events::print::say_lines;
-use crate::events::server::{JSON, Server, UNREADABLE, refusal};
+use crate::events::server::{JSON, Server, UNREADABLE, encoded, refusal};
 use crate::output::Format;
 
 /// A response as text, and parsed for the fields that need not be exact.
@@ -23,6 +23,10 @@ pub(super) struct Mistake {
     pub(super) flow: String,
     pub(super) field: String,
     pub(super) reason: String,
+}
+
+pub(crate) fn flow_path(name: &str) -> String {
+    format!("/v1/flows/{}", encoded(name))
 }
 
 /// Sends a request that changes nothing, so `--dry-run` does not stop it.

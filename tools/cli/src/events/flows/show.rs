@@ -7,8 +7,7 @@ use flow::api::{
 };
 use json::{Json, indented};
 
-use super::exact::{self, Raw, Response, cell, member};
-use super::flow_path;
+use super::exact::{self, Raw, Response, cell, flow_path, member};
 use crate::events::print::{self, or_empty, say, say_lines, time, words};
 use crate::events::server::{Server, encoded};
 use crate::output::Format;
