@@ -20,7 +20,7 @@ const KEYS: u32 = 300;
 enum Engine {
     Postgres(Postgres),
     /// A source has a replica.
-    MySql(Database, Option<Database>),
+    MySql(Database, Option<Box<Database>>),
 }
 
 /// The number of added columns of each table. The tables are named `t0`, `t1` and so on.
@@ -222,7 +222,7 @@ impl Engine {
     fn start(flavor: Option<Flavor>, is_source: bool) -> Self {
         let Some(flavor) = flavor else { return Self::Postgres(Postgres::start(&["shop"], &[])) };
         let database = Database::start(flavor);
-        let replica = is_source.then(|| database.replica(""));
+        let replica = is_source.then(|| Box::new(database.replica("")));
         database.sql("CREATE DATABASE shop CHARACTER SET utf8mb4");
         Self::MySql(database, replica)
     }
@@ -303,7 +303,7 @@ impl Engine {
                     new.sql("SHOW DATABASES LIKE 'last'") == "last\n"
                 });
                 new.sql("STOP REPLICA");
-                *server = new;
+                *server = *new;
             }
         }
     }

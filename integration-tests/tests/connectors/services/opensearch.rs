@@ -304,6 +304,6 @@ fn both_forms_of_keys_give_the_same_ids_and_other_events_are_skipped() {
     let config = json!({"url": search.front.url(), "mode": "cdc", "index": "$.data.source.table"});
     let target = json!({"type": "opensearch", "connection": "server", "config": config});
     crate::support::send_changes(&cluster, target);
-    let ids = || Vec::from_iter(search.documents("users").into_iter().map(|(id, _)| id));
+    let ids = || Vec::from_iter(search.documents("users").into_keys());
     cluster.wait("changes", "the documents", || ids() == ["1", "3"]);
 }

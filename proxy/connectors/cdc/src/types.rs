@@ -356,7 +356,8 @@ fn labels(list: &str) -> Vec<String> {
 
 /// The digits of a number without zeros at either end, and the power of ten of the last one. Zero has none.
 fn significant(number: &str) -> Option<(String, i64)> {
-    let (mantissa, exponent) = number.trim().split_once(['e', 'E']).unwrap_or((number.trim(), "0"));
+    let number = number.trim();
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let mantissa = mantissa.trim_start_matches(['-', '+']);
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let all = [whole, fraction].concat();

@@ -218,7 +218,9 @@ impl Definition {
         let labels = self.labels();
         let place = |text: &str| labels.iter().position(|it| it == text).map(|at| at as u32);
         match self.data_type.as_str() {
-            "enum" => place(text).map(|at| u64::from(at) + 1).or(text.is_empty().then_some(0)),
+            "enum" => {
+                place(text).map(|at| u64::from(at) + 1).or_else(|| text.is_empty().then_some(0))
+            }
             _ => text
                 .split_terminator(',')
                 .try_fold(0, |bits, it| Some(bits | 1_u64.checked_shl(place(it)?)?)),

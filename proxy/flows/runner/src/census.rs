@@ -92,7 +92,7 @@ async fn source_queues(instance: &Instance) -> worker::Result<Vec<Queue>> {
     if let Some(outside) = &source.outside {
         let listing = list_partitions(instance, Duration::ZERO).await;
         if let Some(reason) = listing.failure {
-            return Err(reason.to_string().into());
+            return Err(reason.into());
         }
         queues.extend(listing.names.iter().map(|name| names::partition_queue(&outside.kind, name)));
     }

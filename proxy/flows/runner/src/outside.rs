@@ -51,7 +51,9 @@ impl Outside {
             if row.parameters.iter().any(|it| it.name == SCHEMA_CHANGES)
                 && flags.any(|it| it == "true")
             {
-                config.entry(SCHEMA_CHANGES.to_owned()).or_insert(Parameter::Constant(true.into()));
+                config
+                    .entry(SCHEMA_CHANGES.to_owned())
+                    .or_insert_with(|| Parameter::Constant(true.into()));
             }
             let setup = SourceSetup {
                 flow: plan.name().to_owned(),

@@ -36,7 +36,7 @@ pub(crate) async fn refresh(instance: &Arc<Instance>) -> Option<FlowSourceLog> {
     let database = copies::database(instance).ok().filter(|_| instance.flow.follows.is_none());
     let found = match database {
         Some(database) => {
-            outside::limited(CALL_TIMEOUT, ask(instance, database)).await.ok().flatten()
+            outside::limited(CALL_TIMEOUT, Box::pin(ask(instance, database))).await.ok().flatten()
         }
         None => None,
     };

@@ -162,7 +162,7 @@ fn other_table(table: &TableName, clause: &[Token], database: &str) -> Option<Ef
     Some(match verb.to_ascii_uppercase().as_str() {
         "RENAME" if ["COLUMN", "INDEX", "KEY"].iter().any(|it| object.is(it)) => return None,
         "RENAME" => {
-            let new = clause[1..].strip_prefix(&[Token::Sign('=')]).unwrap_or(&clause[1..]);
+            let new = clause[1..].strip_prefix(&[Token::Sign('=')]).unwrap_or_else(|| &clause[1..]);
             rename(table.clone(), name(skip(new, &["TO", "AS"]))?)
         }
         "EXCHANGE" => vec![(other?, Effect::alter(Columns::Kept, Rows::Received))],

@@ -33,18 +33,7 @@ pub(super) async fn prepare(
         .first()
         .map(|it| format!("the table {} was removed from the publication", it.qualified));
     if let Some(gap) = gap.as_ref().or(lost.as_ref()) {
-        if !skips_gaps {
-            return Err(Error::new(format!(
-                "changes after LSN {} may be missing, because {gap}; reset the flow to take a new snapshot, or set \
-                 `onGap: skip` to continue without them",
-                position.lsn
-            )));
-        }
-        tracing::warn!(
-            flow = config.setup.flow,
-            "changes after LSN {} are skipped, because {gap}",
-            position.lsn
-        );
+        report_gap(config, position, gap, skips_gaps)?;
     }
     if is_first {
         *position = Position { system: state.system.clone(), ..Position::default() };
@@ -90,6 +79,18 @@ pub(super) async fn prepare(
     let end = state.fork.unwrap_or(state.end);
     output.position.tables.values_mut().filter(|since| **since > end).for_each(|it| *it = first);
     Ok(tables)
+}
+
+fn report_gap(config: &Config, position: &Position, gap: &str, skips_gaps: bool) -> Result<()> {
+    let lsn = position.lsn;
+    if !skips_gaps {
+        return Err(Error::new(format!(
+            "changes after LSN {lsn} may be missing, because {gap}; reset the flow to take a new snapshot, or set \
+             `onGap: skip` to continue without them"
+        )));
+    }
+    tracing::warn!(flow = config.setup.flow, "changes after LSN {lsn} are skipped, because {gap}");
+    Ok(())
 }
 
 fn fail_on(findings: &[Finding]) -> Result<()> {

@@ -145,21 +145,16 @@ fn await_snapshots(server: &Server, name: &str, tables: &[String]) -> Result<()>
 pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
     let name = &args.name;
     let (tables, targets) = tables_and_targets(server, args)?;
-    let (mut results, mut lines, mut failures) = (Vec::new(), Vec::new(), 0);
+    let (mut results, mut listed, mut lines, mut failures) =
+        (Vec::new(), Vec::new(), Vec::new(), 0);
     for (table, target) in tables.iter().flat_map(|table| targets.iter().map(move |it| (table, it)))
     {
         let mut outcome = compare(server, args, table, target);
-        let mut repaired = 0;
-        if let Ok(Some(found)) = &outcome
-            && found.differing > 0
-            && args.repair
-        {
-            repair(server, name, table, found)?;
-            let differing = found.differing;
-            outcome = compare_repaired(server, args, table, target);
-            repaired =
-                outcome.iter().flatten().map(|left| differing.saturating_sub(left.differing)).sum();
-        }
+        let repaired = if args.repair {
+            repair_and_compare(server, args, (table, target), &mut outcome)?
+        } else {
+            0
+        };
         let mut found = match outcome {
             Ok(Some(found)) => found,
             Ok(None) => continue,
@@ -171,11 +166,8 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
             }
         };
         found.differences.truncate(args.limit);
-        found
-            .warnings
-            .iter()
-            .for_each(|it| notice(&format!("{table} at the target `{target}`: {it}")));
         let Compared { rows, differing, changing, differences, warnings } = found;
+        warnings.iter().for_each(|it| notice(&format!("{table} at the target `{target}`: {it}")));
         failures += usize::from(differing > 0);
         let mut line =
             format!("{table} at the target `{target}`: {rows} rows compared, {differing} differ");
@@ -185,29 +177,22 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         );
         results.push(json!({"table": table, "target": target, "rows": rows, "differing": differing,
             "repaired": repaired, "changing": changing, "differences": differences, "warnings": warnings}));
-        lines.push((line, table, target, differences));
+        lines.push(line);
+        let row = |it: FlowDifference| {
+            [table.clone(), target.clone(), it.key, words(it.kind), it.columns.join(", ")]
+        };
+        listed.extend(differences.into_iter().map(row));
     }
     server.out.tell(&json!({ "tables": results }), || {
-        let rows = lines.iter().flat_map(|(_, table, target, differences)| {
-            differences.iter().map(|it| {
-                [
-                    table.to_string(),
-                    target.to_string(),
-                    it.key.clone(),
-                    words(it.kind),
-                    it.columns.join(", "),
-                ]
-            })
-        });
-        let (rows, is_csv): (Vec<_>, _) = (rows.collect(), server.out.format() == Format::Csv);
-        if is_csv || !rows.is_empty() {
+        let is_csv = server.out.format() == Format::Csv;
+        if is_csv || !listed.is_empty() {
             print::table(
                 server.out.format(),
                 ["TABLE", "TARGET", "KEY", "DIFFERENCE", "COLUMNS"],
-                rows,
+                listed,
             )?;
         }
-        lines.iter().filter(|_| !is_csv).try_for_each(|(line, ..)| say(line))
+        lines.iter().filter(|_| !is_csv).try_for_each(|line| say(line))
     })?;
     if results.is_empty() {
         bail!("nothing was compared, because no target of the flow `{name}` gets these tables");
@@ -280,21 +265,24 @@ fn compare(
     }
 }
 
-/// The rows of a large snapshot can still be on their way to the target when the source has read them.
-fn compare_repaired(
+/// Replaces an outcome that has differences by that after a repair, and returns the number of repaired rows.
+fn repair_and_compare(
     server: &Server,
     args: &VerifyArgs,
-    table: &str,
-    target: &str,
-) -> Result<Option<Compared>> {
-    let mut last = usize::MAX;
+    (table, target): (&str, &str),
+    outcome: &mut Result<Option<Compared>>,
+) -> Result<usize> {
+    let Some(found) = outcome.iter().flatten().find(|it| it.differing > 0) else { return Ok(0) };
+    repair(server, &args.name, table, found)?;
+    let (before, mut last) = (found.differing, usize::MAX);
     loop {
-        match compare(server, args, table, target)? {
-            Some(found) if (1..last).contains(&found.differing) && !found.warnings.is_empty() => {
-                last = found.differing
-            }
-            found => return Ok(found),
+        *outcome = compare(server, args, table, target);
+        let Ok(Some(left)) = &outcome else { return Ok(0) };
+        // The rows of a snapshot can still be on their way to the target when the source has read them.
+        if !(1..last).contains(&left.differing) || left.warnings.is_empty() {
+            return Ok(before.saturating_sub(left.differing));
         }
+        last = left.differing;
     }
 }
 
