@@ -232,7 +232,7 @@ mod tests {
             Alteration::Widen { column, sql_type, drops_not_null } => {
                 format!(
                     "widen {column} {} {drops_not_null}",
-                    sql_type.as_ref().map_or("-".into(), |it| it.name(Engine::MySql))
+                    sql_type.as_ref().map_or_else(|| "-".into(), |it| it.name(Engine::MySql))
                 )
             }
             other => format!("{other:?}").replace('"', ""),
