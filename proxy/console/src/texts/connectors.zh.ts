@@ -19,6 +19,10 @@ const changes = {
   snapshot: "是否先读取表中已有的行，再读取变更。",
   envelope: "变更事件的 JSON 格式。",
   truncate: "`TRUNCATE` 是否产生事件。Flink 的格式无法读取此事件。",
+  excludeColumns: "任何事件都不包含的列，例如 `shop.users.password`。`*` 代表任意文本。键中的列不能排除。",
+  keys: "`partitionkey` 的形式：表名加键值，或 Debezium 所用的由键列组成的对象。",
+  tombstones: "是否在每次删除之后写入一个没有数据的事件，以便压缩时移除该键。",
+  schemaChanges: "是否在表的第一行之前及每次变更之后将表定义写为事件。未设置时，如果有目标启用 `evolveSchema` 则写入。",
 };
 
 const rows = {
@@ -27,6 +31,9 @@ const rows = {
   unknownFields:
     "字段没有对应的列时如何处理：事件成为死信、目标等待该列出现，或者忽略该字段。未设置时，`cdc` 模式等待，其他模式拒绝。",
   body: "JSON 格式的行或变更事件。默认为事件的数据。",
+  evolveSchema: "`cdc` 模式是否创建缺少的表，并添加和加宽列。",
+  uniqueConflicts:
+    "`cdc` 模式下，一行在唯一索引中与另一行冲突时如何处理。`replace` 删除另一行，仅当源端有相同的索引时才正确。",
 };
 
 const kafka = {
@@ -69,12 +76,15 @@ const sources: Record<string, Text> = {
       ...changes,
       url: URLS.postgres,
       publication: "包含这些表的现有发布。未设置时，数据流自行维护发布，其用户必须是这些表的所有者。",
+      slot: "使用 `pgoutput` 插件的现有复制槽，例如 Debezium 的复制槽。数据流从其已确认的位置开始，不读取快照，也不会删除它。需要同时设置 `publication`。",
     },
   },
   mysql: {
     description: "读取 MySQL 或 MariaDB 表中的行，然后从 binlog 读取其变更。",
     parameters: {
       ...changes,
+      start:
+        "新数据流的起始位置，不读取首次快照：一组 GTID 之后、`FILE:OFFSET`、某个时间，或 binlog 的 `earliest` 或 `latest` 位置。",
       url: "服务器，形式为 `mysql://HOST:PORT/DATABASE`。数据库可以省略，它用于未指明数据库的表。",
       tls: TLS,
     },
@@ -152,6 +162,9 @@ const targets: Record<string, Text> = {
       url: URLS.postgres,
       table: "表名，不加引号。常量可以写成 `schema.table`；计算得到的值是单个名称。",
       schema: "表所在的 Schema，用于用户的 `search_path` 找不到该表的情况。",
+      zeroDates:
+        "年、月或日为零的 MySQL 日期是否变为 null（在不允许 null 的列中变为 `-infinity`）。未设置时，`cdc` 模式替换，其他模式拒绝。",
+      zeroBytes: "PostgreSQL 无法存储的字符 U+0000 是否变为 U+FFFD。未设置时，`cdc` 模式替换，其他模式拒绝。",
     },
   },
   mysql: {
@@ -195,6 +208,10 @@ const targets: Record<string, Text> = {
       partition: "一个文件夹容纳的事件时间范围。",
       time: "用于选择文件夹的时间。未设置时，使用事件的 `time`。",
       timeZone: "文件夹的日期和小时所用的时区，也用于不带时区偏移的时间。",
+      timeUnit: "数字形式的时间所用的单位。未设置时为毫秒，但十位数的 `time` 按秒处理。",
+      credentials:
+        "为 `instance` 时，S3 请求使用 Proxy 所在 Pod、任务或机器的角色，而不使用连接。只有超级用户可以保存这样的目标。",
+      checksum: "上传到 S3 时的校验和。未设置时使用 SHA-256，除非 `endpoint` 属于 OSS、COS 或 Google。",
     },
   },
   opensearch: searchIndex("OpenSearch"),
@@ -205,6 +222,8 @@ const targets: Record<string, Text> = {
       url: "服务器的 HTTP 接口。",
       database: "数据库。未设置时，使用用户的默认数据库。",
       table: "表名，不加引号，也不带数据库名。",
+      mode: "`insert` 为每个事件添加一行，`cdc` 将变更事件应用到 ReplacingMergeTree 表。",
+      key: "在 `cdc` 模式下标识一行的列（如果不是事件所指明的键）。",
       body: "JSON 对象形式的行。默认为事件的数据。",
       unknownFields: "事件的字段在表中没有对应的列时如何处理。",
     },
