@@ -105,7 +105,7 @@ impl Compatibility {
         }
     }
 
-    fn is_transitive(self) -> bool {
+    pub fn is_transitive(self) -> bool {
         matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
     }
 }

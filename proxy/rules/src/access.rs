@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::Result;
+use api::{Caller, Result};
 use backend::Entry;
 use connector::{Connector, Context, SinkError, SourceConnector};
 use events::event::Event;
-use events::rule::{Bus, DEFAULT_BUS, Destination, Rule, Target};
+use events::rule::{Bus, Destination, Rule, Target};
 use events::schema::{Saving, Schema};
+use registry::{Formats, Operation, Registry, Update};
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -76,7 +77,7 @@ impl Bridge {
         bus: &str,
         mut event: Event,
     ) -> Result<(Option<String>, Entry), SinkError> {
-        let validator = self.configuration.plan().validator(bus);
+        let validator = self.configuration.validator(bus);
         if let Some(validator) = validator {
             validator.validate(&mut event).map_err(SinkError::permanent)?;
         }
@@ -108,8 +109,29 @@ impl Bridge {
         rules.iter().for_each(|compiled| visit(&compiled.rule));
     }
 
+    /// The schema registry, as far as this proxy has read it.
+    pub fn registry(&self) -> Arc<Registry> {
+        self.configuration.registry()
+    }
+
+    /// Changes a subject of the registry. Without a caller, no permission is checked.
+    pub async fn change_subject(
+        &self,
+        operation: Operation,
+        caller: Option<&Caller>,
+        dry_run: bool,
+    ) -> Result<Update> {
+        Ok(Box::pin(self.control.change_subject(operation, caller, dry_run)).await?)
+    }
+
+    /// The schemas of the event types of all buses.
     pub fn all_schemas(&self) -> Vec<Schema> {
-        self.configuration.list("schema/")
+        let registry = self.registry();
+        registry
+            .subjects()
+            .filter(|it| it.event_type().is_some())
+            .map(|it| registry.view(it))
+            .collect()
     }
 
     pub fn schema(&self, bus: &str, kind: &str) -> Option<Schema> {
@@ -138,9 +160,9 @@ impl Bridge {
         sources.iter().map(|it| (text(it, "name"), text(it, "description"))).collect()
     }
 
-    /// The declared Protobuf and Avro formats. It waits for a broker only until the configuration has been read once.
-    pub async fn formats(self: &Arc<Self>) -> Arc<formats::Formats> {
-        Box::pin(self.configuration.catch_up_for(DEFAULT_BUS)).await;
+    /// The schemas and formats, with every change that any proxy has acknowledged so far.
+    pub async fn formats(&self) -> Arc<Formats> {
+        Box::pin(self.catch_up()).await;
         self.known_formats()
     }
 }

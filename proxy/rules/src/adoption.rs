@@ -38,7 +38,7 @@ impl Adopter for Bridge {
                     control.save_schema(&newest(read(&it)?)).await.map(drop)
                 }
                 (["schema", bus, kind], None) => {
-                    control.delete_schema(bus, &decode_part(kind)).await
+                    control.delete_schema(bus, &decode_part(kind), None, false).await.map(drop)
                 }
                 (["rule", ..], Some(it)) => control.save_rule(read(&it)?).await.map(drop),
                 (["rule", bus, name], None) => control.delete_rule(bus, name).await,

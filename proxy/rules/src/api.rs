@@ -24,6 +24,7 @@ mod put;
 mod registry;
 mod rules;
 mod schemas;
+mod subjects;
 mod test;
 pub(crate) mod webhook_requests;
 mod webhook_sources;
@@ -42,6 +43,7 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
         test::routes,
         connections::routes,
         schemas::routes,
+        subjects::routes,
         code::routes,
         webhook_sources::routes,
         registry::routes,

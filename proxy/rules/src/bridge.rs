@@ -9,7 +9,7 @@ use backend::Backend;
 use connector::{Connector, Context, SourceConnector};
 use events::address::Policy;
 use events::rule::{Bus, Rule};
-use formats::Formats;
+use registry::Formats;
 use remoting::process::Shutdown;
 use worker::Assignment;
 
@@ -21,6 +21,7 @@ use crate::delivery::services::SinkServices;
 use crate::dispatch::Dispatcher;
 use crate::names;
 use crate::plan::Configuration;
+use crate::plan::configuration::FormatSource;
 use crate::plan::vault::Vault;
 use crate::webhook_counts::WebhookCounts;
 
@@ -86,6 +87,12 @@ pub struct Bridge {
     shutdown: Shutdown,
 }
 
+impl FormatSource for Bridge {
+    fn declared(self: Arc<Self>) -> Option<Arc<Formats>> {
+        self.extensions.iter().find_map(|it| it.formats(&self))
+    }
+}
+
 impl Bridge {
     pub fn new(
         backend: Arc<Backend>,
@@ -117,7 +124,7 @@ impl Bridge {
         let services = Box::new(SinkServices(buses.clone()));
         let context =
             Context::new(backend.clone(), policy, event_files, services, shutdown.clone());
-        Arc::new(Self {
+        let bridge = Arc::new(Self {
             control: Control::new(backend, configuration.clone()),
             deliveries: Arc::new(Deliveries::new(queues, buses.clone(), context)),
             configuration,
@@ -127,7 +134,9 @@ impl Bridge {
             extensions,
             proxy_id: proxy_id.to_owned(),
             shutdown,
-        })
+        });
+        bridge.configuration.format_source.get_or_init(|| Arc::<Self>::downgrade(&bridge));
+        bridge
     }
 
     /// Refuses to delete a connection that a resource of an extension uses.
@@ -154,9 +163,9 @@ impl Bridge {
         self.extensions.iter().flat_map(|it| it.rule_warnings(self, rules, buses, caller)).collect()
     }
 
-    /// The Protobuf and Avro formats in the configuration that this proxy has read so far.
-    pub fn known_formats(self: &Arc<Self>) -> Arc<Formats> {
-        self.extensions.iter().find_map(|it| it.formats(self)).unwrap_or_default()
+    /// The schemas and formats in the configuration that this proxy has read so far.
+    pub fn known_formats(&self) -> Arc<Formats> {
+        self.configuration.formats()
     }
 
     /// Runs the background tasks until shutdown. While no rule exists, they only check periodically for a configuration.

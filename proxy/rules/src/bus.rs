@@ -121,7 +121,7 @@ impl Buses {
         let Self { backend, configuration, .. } = self;
         configuration.catch_up_for(name).await;
         let bus = configuration.bus(name)?;
-        let validator = configuration.plan().validator(name);
+        let validator = configuration.validator(name);
         let mut validated = match validator {
             Some(validator) => validator.validate_all(&mut events).await.into_iter(),
             None => Vec::new().into_iter(),

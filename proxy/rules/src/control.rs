@@ -4,6 +4,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod references;
 mod rules;
 pub(crate) mod schemas;
+pub(crate) mod subjects;
 pub(crate) mod trace;
 pub(crate) mod trial;
 pub(crate) mod waiting;
@@ -94,7 +95,7 @@ impl Control {
             Err(Error::conflict(format!("the bus `{name}` has {found}: delete {them} first")))
         };
         refuse(self.configuration.plan().rules(name).len(), "rule")?;
-        refuse(self.schemas(name)?.len(), "schema")?;
+        refuse(self.configuration.registry().type_count(name), "schema")?;
         refuse(self.webhooks(name)?.len(), "webhook source")?;
         let archives =
             self.configuration.plan().retaining_archives().filter(|it| it.bus == name).count();

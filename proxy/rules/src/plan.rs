@@ -19,18 +19,17 @@ use events::filter::{Filter, Language};
 use events::matcher::Matcher;
 use events::pattern::Dialect;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Invalid, Replay, Rule, State};
-use events::schema::Schema;
 use events::standby::{HANDOVER, SOURCE, TAKEOVER};
 use json::Exact;
+use registry::Registry;
 use tracing::warn;
 
 use crate::archives::definition::{Archive, CompiledArchive};
 use crate::names::{CONFIG, RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{ARCHIVE, CLAIM, decode_part, read};
+use crate::plan::keys::{ARCHIVE, CLAIM, read};
 use crate::plan::standby::Standby;
 use crate::plan::tokens::SourceTokens;
-use crate::plan::validator::SchemaValidator;
 use crate::plan::vault::Vault;
 
 /// The whole configuration in compiled form. It is updated one record at a time.
@@ -46,6 +45,7 @@ pub(crate) struct Plan {
     pub(crate) archives: BTreeMap<String, Arc<CompiledArchive>>,
     pub(crate) source_tokens: SourceTokens,
     pub(crate) standby: Standby,
+    pub(crate) registry: Arc<Registry>,
     /// Incremented on every change, so that callers can cache results derived from the plan.
     pub(crate) generation: u64,
 }
@@ -63,7 +63,6 @@ struct BusEntry {
     rules: BTreeMap<String, Arc<CompiledRule>>,
     /// Matches an event against all rules that share the reader of this bus.
     matcher: Matcher<String>,
-    validator: Arc<SchemaValidator>,
     /// The number of enabled rules that use each bus reader. Keeping the count avoids a scan of all rules on each change.
     readers: BTreeMap<Reader, usize>,
     /// The enabled rules that have a schedule.
@@ -120,9 +119,6 @@ impl Plan {
         let outcome = match parts[..] {
             ["bus", name] => read(value).map(|bus| self.change_bus(name, bus)),
             ["rule", bus, name] => read(value).and_then(|rule| self.change_rule(bus, name, rule)),
-            ["schema", bus, kind] => {
-                read(value).and_then(|schema| self.change_schema(bus, kind, schema.as_ref()))
-            }
             ["connection", name] => self.change_connection(name, value),
             ["destination", name] => read(value).map(|destination| {
                 self.change_destination(name, destination);
@@ -209,7 +205,7 @@ impl Plan {
     fn change_bus(&mut self, name: &str, bus: Option<Bus>) {
         let entry = self.buses.entry(name.to_owned()).or_default();
         entry.bus = bus;
-        if entry.bus.is_none() && entry.rules.is_empty() && entry.validator.is_empty() {
+        if entry.bus.is_none() && entry.rules.is_empty() {
             self.buses.remove(name);
         }
     }
@@ -223,29 +219,6 @@ impl Plan {
         compiled.complete(&self.destinations);
         entry.add(name, compiled);
         Ok(())
-    }
-
-    fn change_schema(
-        &mut self,
-        bus: &str,
-        kind: &str,
-        schema: Option<&Schema>,
-    ) -> Result<(), String> {
-        let entry = self.buses.entry(bus.to_owned()).or_default();
-        let validator = Arc::make_mut(&mut entry.validator);
-        match schema {
-            Some(schema) => validator.change(schema),
-            None => {
-                validator.remove(&decode_part(kind));
-                Ok(())
-            }
-        }
-    }
-
-    /// The validator for the events of a bus; `None` if the bus has no enforced schema.
-    pub(crate) fn validator(&self, bus: &str) -> Option<Arc<SchemaValidator>> {
-        let validator = &self.buses.get(bus)?.validator;
-        (!validator.is_empty()).then(|| validator.clone())
     }
 
     /// Looks up a bus by name. The default bus always exists.

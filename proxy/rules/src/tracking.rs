@@ -135,7 +135,7 @@ impl Bridge {
     fn valid_event(&self, bus: &str, record: &Record<'_>, body: &Bytes) -> Result<Event, String> {
         let event = read_event(record.topic, record, body)?;
         let is_checked = protocol::properties::contains(record.properties, CHECKED);
-        if let Some(validator) = self.configuration.plan().validator(bus).filter(|_| !is_checked) {
+        if let Some(validator) = self.configuration.validator(bus).filter(|_| !is_checked) {
             validator.validate(&mut event.clone()).map_err(|error| error.to_string())?;
         }
         Ok(event)

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use catalog::Channel;
 use catalog::declaration::{ChannelDeclaration, Declaration as _, TypeDeclaration};
 use events::event::Event;
-use formats::{Decoded, Format, FormatKind, Formats, TopicFormats};
+use formats::{Format, FormatKind};
 use parking_lot::Mutex;
+use registry::{Decoded, Formats, TopicFormats};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -62,8 +63,10 @@ impl Index {
         if known.0 == changes {
             return known.1;
         }
-        let (mut formats, buses) = (Formats::default(), store.bridge.all_buses());
+        let buses = store.bridge.all_buses();
         let bus_of: HashMap<_, _> = buses.iter().rev().map(|it| (it.topic(), &it.name)).collect();
+        let owned = bus_of.iter().map(|(topic, bus)| ((*topic).to_owned(), (*bus).clone()));
+        let mut formats = Formats::new(store.bridge.registry(), owned.collect());
         for DeclaredFormat { channel, name, format } in declared(store) {
             // The declarations of a topic apply to its bus until the bus has its own.
             let is_replaced = |bus: &&String| {

@@ -11,7 +11,7 @@ use catalog::viewer::Viewer as _;
 use catalog::{Catalog, Channel, Inputs};
 use events::rule::{Bus, Rule};
 use events::schema::precision_warning;
-use formats::Formats;
+use registry::Formats;
 use rules::{Bridge, Extension};
 
 use crate::access::Access;

@@ -87,9 +87,6 @@ pub(crate) async fn newest(
 /// Decodes binary data. The sample ends when its JSON has the size of [`BYTES_MAX`].
 async fn decoded(catalogs: &Catalogs, topic: &str, mut found: Vec<Stored>) -> Result<Vec<Stored>> {
     let formats = catalogs.formats().of_topic(topic, &|_| false);
-    if formats.is_empty() {
-        return Ok(found);
-    }
     blocking(move || {
         let mut bytes = 0;
         found.retain_mut(|it| {

@@ -104,7 +104,7 @@ impl Catalogs {
     }
 
     /// The declared Protobuf and Avro formats.
-    pub(crate) fn formats(&self) -> Arc<formats::Formats> {
+    pub(crate) fn formats(&self) -> Arc<registry::Formats> {
         self.store.as_ref().map(|it| it.bridge.known_formats()).unwrap_or_default()
     }
 

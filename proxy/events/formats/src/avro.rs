@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use events::rule::Invalid;
 
-use crate::input::{Framing, NO_PREFIX, after_confluent_prefix};
+use crate::input::{Framing, NO_PREFIX, split_prefix};
 use schema::Schema;
 
 const SINGLE_OBJECT_MARKER: [u8; 2] = [0xc3, 0x01];
@@ -38,7 +38,7 @@ impl Avro {
     }
 
     pub(crate) fn decode(&self, body: &[u8]) -> Result<String, String> {
-        let prefixed = after_confluent_prefix(body);
+        let prefixed = split_prefix(body).map(|it| it.1);
         match (self.framing, prefixed) {
             (Framing::None, _) => self.first_fit(body),
             (Framing::Confluent, _) => self.first_fit(prefixed.ok_or(NO_PREFIX)?),

@@ -44,12 +44,13 @@ pub struct Format {
     pub framing: Option<Framing>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "BinaryFormatKind")]
 pub enum FormatKind {
     Protobuf,
     Avro,
+    Json,
 }
 
 /// A compiled format.
@@ -119,6 +120,14 @@ impl Format {
 }
 
 impl Decoder {
+    /// Like [`Self::decode`], for a body that has no prefix.
+    pub fn decode_plain(&self, body: &[u8]) -> Result<String, String> {
+        match &self.0 {
+            Compiled::Protobuf(protobuf) => protobuf.decode_plain(body),
+            Compiled::Avro(avro) => avro.decode_plain(body),
+        }
+    }
+
     /// The JSON text of a body, or the reason why it cannot be decoded.
     pub fn decode(&self, body: &[u8]) -> Result<String, String> {
         match &self.0 {

@@ -23,9 +23,10 @@ const TRUNCATED: &str = "the body ends in the middle of a value";
 /// The reason why a body cannot be decoded. It contains no value of the body.
 pub(crate) type Damage = &'static str;
 
-/// The bytes after Confluent's prefix, which is a zero and a schema id of four bytes.
-pub(crate) fn after_confluent_prefix(body: &[u8]) -> Option<&[u8]> {
-    body.strip_prefix(&[0])?.get(4..)
+/// The id in Confluent's prefix, which is a zero and four bytes, and the bytes after it.
+pub fn split_prefix(body: &[u8]) -> Option<(u32, &[u8])> {
+    let (id, rest) = body.strip_prefix(&[0])?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*id), rest))
 }
 
 /// The bytes that have not been read.

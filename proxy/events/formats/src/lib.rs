@@ -1,13 +1,15 @@
 #![doc = include_str!("../README.md")]
 
 mod avro;
+mod codec;
 mod format;
-mod index;
 mod input;
+mod json_schema;
 mod output;
 mod protobuf;
 
 pub use format::{Decoder, FILES_MAX, Format, FormatKind, SCHEMA_BYTES_MAX};
-pub use index::{Decoded, Formats, TopicFormats};
-pub use input::Framing;
+pub use avro::one_reading;
+pub use codec::Codec;
+pub use input::{Framing, split_prefix};
 pub use protobuf::compile::{compile_proto, proto_imports, read_descriptor_set};

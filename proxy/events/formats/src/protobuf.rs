@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use events::rule::Invalid;
 
-use crate::input::{Damage, Framing, Input, NO_PREFIX, after_confluent_prefix, item};
+use crate::input::{Damage, Framing, Input, NO_PREFIX, item, split_prefix};
 use model::Model;
 
 /// The name of the main file in errors.
@@ -65,7 +65,7 @@ impl Protobuf {
 
     pub(crate) fn decode(&self, body: &[u8]) -> Result<String, String> {
         // No field has the number 0, so the prefix cannot be the start of a message.
-        let (message, bytes) = match (self.framing, after_confluent_prefix(body)) {
+        let (message, bytes) = match (self.framing, split_prefix(body).map(|it| it.1)) {
             (Framing::Confluent, None) => return Err(NO_PREFIX.to_owned()),
             (Framing::None, _) | (_, None) => (self.usual, body),
             (_, Some(rest)) => self.indexed(Input(rest))?,

@@ -3,7 +3,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use events::event::Event;
-use formats::{Decoder, Format, Formats};
+use formats::{Decoder, Format};
 use protocol::properties;
 use rand::prelude::*;
 use serde::Deserialize;
@@ -296,31 +296,5 @@ fn a_mistake_in_a_format_is_explained() {
     ] {
         let reason = format(fields).compile().unwrap_err().to_string();
         assert!(reason.contains(expected), "{expected}: {reason}");
-    }
-}
-
-#[test]
-fn a_body_gets_the_format_of_its_type_or_else_of_its_topic() {
-    let (mut formats, none) = (Formats::default(), Formats::default());
-    formats.insert("T", None, format(json!({"avro": "\"int\""})), &none);
-    formats.insert("T", Some("flag"), format(json!({"avro": "\"boolean\""})), &none);
-    let decode = |topic: &str, pairs: &[(&str, &str)], body: &[u8], may_read: bool| {
-        let stored = properties::encode(pairs.iter().copied());
-        let decoded = formats.of_topic(topic, &|_| may_read).decode_message(&stored, body);
-        decoded.map(|it| it.json.unwrap())
-    };
-    assert_eq!(decode("T", &[("TAGS", "flag")], &[1], true).unwrap(), "true");
-    assert_eq!(decode("T", &[("TAGS", "other")], &[1], true).unwrap(), "-1");
-    assert_eq!(decode("T", &[], br#"{"a": 1}"#, true), None);
-    let letter = [("RETRY_TOPIC", "T")];
-    assert_eq!(decode("%DLQ%g", &letter, &[2], true).unwrap(), "1");
-    assert_eq!(decode("%DLQ%g", &letter, &[2], false), None);
-    assert_eq!(decode("U", &letter, &[2], true), None);
-    let (of_topic, mut event) = (formats.of_topic("T", &|_| true), Event::new("1", "/", "flag"));
-    for (data, expected) in [(None, None), (Some(vec![0]), Some(Ok("false".to_owned())))] {
-        event.data = data.map(Into::into);
-        let (stored, body) = event.to_message();
-        assert_eq!(of_topic.decode_event(&event).map(|it| it.json), expected);
-        assert_eq!(of_topic.decode_message(&stored, &body).map(|it| it.json), expected);
     }
 }

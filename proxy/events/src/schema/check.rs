@@ -49,14 +49,26 @@ impl Checker {
 
     /// What is wrong with the data of an event; nothing if it fits.
     pub fn check(&self, event: &Event) -> Vec<Fault> {
-        let whole = |error: &str| vec![Fault { path: "data".to_owned(), error: error.to_owned() }];
-        let text = match event.data_form() {
-            DataForm::Json(text) => text,
-            DataForm::None => return whole("is missing"),
-            DataForm::Text(_) | DataForm::Bytes(_) => return whole("is not JSON"),
-        };
+        match event.data_form() {
+            DataForm::Json(text) => {
+                self.check_text(text, event.data.as_ref().is_none_or(|it| it.has_unique_keys()))
+            }
+            DataForm::None => whole("is missing"),
+            DataForm::Text(_) | DataForm::Bytes(_) => whole("is not JSON"),
+        }
+    }
+
+    /// Like [`Self::check`], for the body of a message.
+    pub fn check_bytes(&self, body: &[u8]) -> Vec<Fault> {
+        match std::str::from_utf8(body).ok().and_then(|it| Some((it, json::check(it).ok()?))) {
+            Some((text, keys)) => self.check_text(text, matches!(keys, json::Keys::Unique)),
+            None => whole("is not JSON"),
+        }
+    }
+
+    fn check_text(&self, text: &str, has_unique_keys: bool) -> Vec<Fault> {
         // Readers differ in which of the two values they take, so that neither can be vouched for.
-        if event.data.as_ref().is_some_and(|data| !data.has_unique_keys()) {
+        if !has_unique_keys {
             return whole("contains an object with a duplicate key");
         }
         match serde_json::from_str(text) {
@@ -75,6 +87,10 @@ impl Checker {
         }
         self.validator.mismatches(data, FAULTS_MAX).into_iter().map(fault).collect()
     }
+}
+
+fn whole(error: &str) -> Vec<Fault> {
+    vec![Fault { path: "data".to_owned(), error: error.to_owned() }]
 }
 
 fn fault(mismatch: Mismatch) -> Fault {

@@ -7,6 +7,7 @@ use api::{Error, List, Manifest, Plan, Resource, Result};
 use events::rule::{Bus, Connection, Destination, Rule};
 use events::schema::{Saving, Schema, precision_warning};
 use events::webhook::Source;
+use registry::{Document, Merge, Operation};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -17,11 +18,13 @@ use crate::archives::definition::Archive;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
 use crate::control::references::References;
+use crate::control::subjects::{compiling, refused};
 use crate::control::trial::Trial;
 
 const BUSES: &str = "buses";
 const CONNECTIONS: &str = "connections";
 const DESTINATIONS: &str = "destinations";
+const SUBJECTS: &str = "subjects";
 const SCHEMAS: &str = "schemas";
 const RULES: &str = "rules";
 const WEBHOOKS: &str = "webhooks";
@@ -34,13 +37,14 @@ pub fn resources(bridge: &Arc<Bridge>) -> Vec<Resource> {
         Resource::new(bridge, &[list::<Bus>(BUSES)], plan_buses, save_buses),
         Resource::new(bridge, &[list::<Connection>(CONNECTIONS)], plan_connections, save_connections),
         Resource::new(bridge, &[list::<Destination>(DESTINATIONS)], plan_destinations, save_destinations),
+        Resource::new(bridge, &[List::of::<Document>(SUBJECTS)], plan_subjects, save_subjects),
         Resource::new(bridge, &[list::<Saving>(SCHEMAS)], plan_schemas, save_schemas),
         Resource::new(bridge, &[list::<Rule>(RULES)], plan_rules, save_rules),
         Resource::new(bridge, &[list::<Source>(WEBHOOKS)], plan_webhooks, save_webhooks),
         Resource::new(bridge, &[list::<Archive>(ARCHIVES)], plan_archives, save_archives),
     ];
     for row in &mut rows {
-        row.is_always_counted = row.count.0 != ARCHIVES;
+        row.is_always_counted = ![ARCHIVES, SUBJECTS].contains(&row.count.0);
         // The first events of a source must find the rules.
         row.is_saved_last = row.count.0 == WEBHOOKS;
     }
@@ -104,6 +108,47 @@ async fn plan_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Resu
 async fn save_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
     for destination in entries(&manifest, DESTINATIONS)? {
         bridge.control.save_destination(destination, IfExists::Replace).await?;
+    }
+    Ok(())
+}
+
+fn subject_operations(manifest: &Manifest) -> Result<Vec<Operation>> {
+    let read = |text| serde_json::from_slice(text).map_err(|it| Error::invalid(it.to_string()));
+    let mut documents: Vec<Document> =
+        manifest.entries(SUBJECTS).map(read).collect::<Result<_>>()?;
+    documents.iter_mut().for_each(|it| it.name = registry::name::canonical(&it.name));
+    Ok(Operation::import(documents, Merge::Add))
+}
+
+/// Each subject is planned on a copy of the registry that has the subjects before it, to which it may refer.
+async fn plan_subjects(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {
+    let (operations, stored) = (subject_operations(&manifest)?, bridge.registry());
+    let planned = move || -> Result<Plan> {
+        let (mut registry, mut plan) = (Arc::unwrap_or_clone(stored), Plan::default());
+        for operation in operations {
+            let name = &operation.document.name;
+            let failed = |it| refused(it).of("subject", name);
+            let update = operation.plan(&registry, 0).map_err(failed)?;
+            let before = update
+                .before
+                .as_ref()
+                .map(|it| Document::of(&registry, it))
+                .transpose()
+                .map_err(failed)?;
+            update.apply_to(&mut registry);
+            let trial =
+                Trial { before, after: Document::of(&registry, &update.after).map_err(failed)? };
+            plan.changes.push(trial.change("subject", name.clone(), Document::clone));
+            plan.warnings.extend(update.warnings);
+        }
+        Ok(plan)
+    };
+    compiling(move || Ok(planned())).await?
+}
+
+async fn save_subjects(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
+    for operation in subject_operations(&manifest)? {
+        bridge.change_subject(operation, None, false).await?;
     }
     Ok(())
 }

@@ -7,9 +7,6 @@ use serde_json::Value;
 
 use super::handler::{self, is_amazon_put};
 
-/// Producers and consumers both look up schemas.
-pub(super) const LOOK_UP_SCHEMA: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
-
 /// A webhook source publishes to its bus, so saving one requires both changing the bus and publishing.
 pub(super) const SAVE_WEBHOOK: Permission =
     Permission::All(&[(Kind::Bus, UPDATE), (Kind::Bus, PUBLISH)]);
@@ -71,18 +68,6 @@ pub(super) fn preview() -> Permission {
         }
         body.is_object().then_some(needs)
     })
-}
-
-/// The schema registry uses POST both to look up and to register a schema.
-pub(super) fn registry_post() -> Permission {
-    Permission::computed("depends on the path", |request| {
-        Some(vec![on_bus(request, if is_schema_lookup(request) { LOOK_UP_SCHEMA } else { UPDATE })])
-    })
-}
-
-pub(super) fn is_schema_lookup(request: &Request) -> bool {
-    let parts: Vec<&str> = request.path.trim_matches('/').split('/').skip(3).collect();
-    matches!(parts[..], ["subjects", _] | ["compatibility", ..])
 }
 
 /// Amazon's `PutEvents` requires publishing on each bus. Its other operations require a super user.
@@ -192,8 +177,6 @@ mod tests {
             (preview(), "", &draft, "Bus:b=Sub|Get Destination:d=Pub"),
             (preview(), "", r#"[{"targets": []}]"#, "everything"),
             (amazon_operation(), "/", entries, "Bus:b=Pub Bus:default=Pub"),
-            (registry_post(), "/v1/registry/b/subjects/s", "{}", "Bus:b=Pub|Sub|Get"),
-            (registry_post(), "/v1/registry/b/subjects/s/versions", "{}", "Bus:b=Update"),
         ] {
             assert_eq!(needs(&permission, path, body), expected, "{permission:?} {body}");
         }

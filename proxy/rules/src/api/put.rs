@@ -171,7 +171,7 @@ async fn try_events(
     let mut events = events.map_err(|error| Error::invalid(error.to_string()))?;
     bridge.configuration.catch_up_for(bus).await;
     bridge.configuration.bus(bus)?;
-    let validator = bridge.configuration.plan().validator(bus);
+    let validator = bridge.configuration.validator(bus);
     if let Some(validator) = validator {
         let validated: Result<(), _> =
             validator.validate_all(&mut events).await.into_iter().collect();

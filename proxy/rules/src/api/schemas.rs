@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::handler::{Answer, Named, RangeQuery, Rows, is_dry_run, named, number, time_range};
 use crate::bridge::Bridge;
 use crate::bus::past::InferredSchema;
-use crate::control::schemas::{BrokenRule, CompatibilityReport, no_version, without_version};
+use crate::control::schemas::{BrokenRule, CompatibilityReport, no_version};
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -23,13 +23,13 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::GET, "/v1/buses/{bus}/schemas", "List the schemas of a bus, without their JSON Schema documents", read(), schemas).id("listSchemas");
     rows.add(Method::GET, one, "Show a schema with its newest version", read(), schema).id("getSchema");
     rows.add(Method::PUT, one, "Save a schema as a new version, or change how it is enforced", update(), save).id("putSchema").accepts::<Named<Saving>>().dry_run();
-    rows.add(Method::DELETE, one, "Delete a schema with all its versions", update(), delete_all).id("deleteSchema");
+    rows.add(Method::DELETE, one, "Delete a schema with all its versions", update(), delete).id("deleteSchema");
     rows.add(Method::POST, "/v1/buses/{bus}/schemas/{type}/check", "Check a schema against earlier versions and existing rules, without saving it", read(), check)
         .id("checkSchema").reads().accepts::<Named<Saving>>();
     rows.add(Method::POST, "/v1/buses/{bus}/schemas/{type}/infer", "Infer a schema from events that are stored on the bus", read(), infer)
         .id("inferSchema").reads().own_query::<InferQuery>();
     rows.add(Method::GET, one_version, "Show one version of a schema", read(), version).id("getSchemaVersion");
-    rows.add(Method::DELETE, one_version, "Delete an old version of a schema", update(), delete_version).id("deleteSchemaVersion");
+    rows.add(Method::DELETE, one_version, "Delete an old version of a schema", update(), delete).id("deleteSchemaVersion");
 }
 
 /// The schema of an event type on a bus.
@@ -144,26 +144,18 @@ async fn infer(bridge: Arc<Bridge>, request: Request) -> Answer<InferredSchema> 
     bridge.buses.infer_schema(bus, kind, time_range(&request)?, events).await.map(Json)
 }
 
-async fn delete_all(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
-    let (bus, kind) = (request.param("bus"), request.param("type"));
-    if is_dry_run(&request) {
-        return Ok(Deleted::DryRun(shown(&bridge.control.schema(bus, kind)?, true)));
-    }
-    bridge.control.delete_schema(bus, kind).await.map(|()| Deleted::Done)
-}
-
 async fn version(bridge: Arc<Bridge>, request: Request) -> Answer<Version> {
     let (kind, version) = (request.param("type"), request.param("version"));
     let schema = bridge.control.schema(request.param("bus"), kind)?;
     schema.version(version).cloned().map(Json).ok_or_else(|| no_version(kind, version))
 }
 
-async fn delete_version(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
-    let (kind, version) = (request.param("type"), request.param("version"));
-    if is_dry_run(&request) {
-        let schema = bridge.control.schema(request.param("bus"), kind)?;
-        return Ok(Deleted::DryRun(shown(&without_version(schema, version)?, true)));
-    }
-    bridge.control.delete_schema_version(request.param("bus"), kind, version).await?;
-    Ok(Deleted::Done)
+async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
+    let (version, dry_run) =
+        (Some(request.param("version")).filter(|it| !it.is_empty()), is_dry_run(&request));
+    let schema = bridge
+        .control
+        .delete_schema(request.param("bus"), request.param("type"), version, dry_run)
+        .await?;
+    Ok(if dry_run { Deleted::DryRun(shown(&schema, true)) } else { Deleted::Done })
 }

@@ -1,19 +1,20 @@
-//! Saves, checks and deletes the event schemas of a bus.
+//! Saves, checks and deletes the event schemas of a bus, which are subjects of the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::{Error, Result};
+use events::rule::Invalid;
 use events::schema::{Fault, SCHEMAS_MAX, Saving, Schema, impact};
-use json::Exact;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use formats::FormatKind;
+use registry::{Definition, Deletion, Operation, Registry, Subject, Update, check_next, name};
 use remoting::clock;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::control::Control;
+use crate::control::subjects::{compiling, refused};
 use crate::control::trial::Trial;
-use crate::plan::keys::key;
 
 /// Maximum number of broken rules that one response reports.
 const BROKEN_MAX: usize = 100;
@@ -37,37 +38,17 @@ pub(crate) struct CompatibilityReport {
     rules: Vec<BrokenRule>,
 }
 
-/// The record key of a schema. The event type is percent-encoded because it may contain any character.
-fn record(bus: &str, kind: &str) -> String {
-    key("schema", &[bus, &utf8_percent_encode(kind, NON_ALPHANUMERIC).to_string()])
-}
-
 impl Control {
     pub(crate) fn schemas(&self, bus: &str) -> Result<Vec<Schema>> {
         self.configuration.bus(bus)?;
-        Ok(self.configuration.list(&key("schema", &[bus, ""])))
-    }
-
-    /// Finds the first schema version on a bus whose id satisfies `accepts`. Returns its id and its JSON Schema.
-    pub(crate) fn schema_with_id(
-        &self,
-        bus: &str,
-        accepts: impl Fn(&str) -> bool,
-    ) -> Result<Option<(String, Exact)>> {
-        self.configuration.bus(bus)?;
-        let of = |schema: &Exact| {
-            let mut versions = schema["versions"].as_array()?.iter();
-            let at = versions.position(|it| it["id"].as_str().is_some_and(&accepts))?;
-            let found = schema.read::<Schema>().ok()?.versions.into_iter().nth(at)?;
-            Some((found.id, found.schema))
-        };
-        Ok(self.configuration.records.find(&key("schema", &[bus, ""]), of))
+        let registry = self.configuration.registry();
+        Ok(registry.types_of(bus).map(|it| registry.view(it)).collect())
     }
 
     pub(crate) fn schema(&self, bus: &str, kind: &str) -> Result<Schema> {
         self.configuration.bus(bus)?;
-        let schema = self.configuration.get(&record(bus, kind))?.0;
-        schema.ok_or_else(|| {
+        let registry = self.configuration.registry();
+        event_type(&registry, bus, kind).map(|it| registry.view(it)).ok_or_else(|| {
             Error::not_found(format!("the bus `{bus}` has no schema of the type `{kind}`"))
         })
     }
@@ -75,39 +56,54 @@ impl Control {
     /// Creates or updates a schema, and returns the rules that the new version breaks. This proxy enforces the schema
     /// as soon as the call returns; other proxies do so shortly afterwards.
     pub(crate) async fn save_schema(&self, saving: &Saving) -> Result<(Schema, Vec<BrokenRule>)> {
-        saving.check()?;
-        let bus = self.configuration.bus(&saving.bus)?;
-        let record = record(&bus.name, &saving.kind);
-        self.check_room(&[(bus.name.as_str(), saving.kind.as_str())])?;
-        let mut old = None;
-        self.configuration
-            .update(&record, |before: Option<Schema>| {
-                old = before.as_ref().and_then(Schema::newest).cloned();
-                Ok(Some(saving.apply(before, clock::now_ms())?))
-            })
-            .await?;
-        let saved = self.schema(&saving.bus, &saving.kind)?;
-        let new = saved.newest().filter(|new| old.as_ref().is_none_or(|old| old.id != new.id));
-        let broken = match new {
+        let update = self.change_subject(self.operation(saving, false)?, None, false).await?;
+        let Trial { before, after } = self.trial(&update);
+        let old = before.as_ref().and_then(Schema::newest);
+        let broken = match after.newest().filter(|new| old.is_none_or(|old| old.id != new.id)) {
             Some(new) => {
-                let old = old.as_ref().map(|old| &*old.schema);
-                self.broken_rules(&saving.bus, &saving.kind, old, &new.schema).await
+                self.broken_rules(&saving.bus, &saving.kind, old.map(|it| &*it.schema), &new.schema)
+                    .await
             }
             None => Vec::new(),
         };
-        Ok((saved, broken))
+        Ok((after, broken))
+    }
+
+    fn operation(&self, saving: &Saving, is_new_bus: bool) -> Result<Operation> {
+        saving.check()?;
+        if !is_new_bus {
+            self.configuration.bus(&saving.bus)?;
+        }
+        self.check_room(&[(&saving.bus, &saving.kind)])?;
+        let name = name::of_type(&saving.bus, &saving.kind);
+        match self.configuration.registry().subject(&name) {
+            Some(subject) if subject.of_topic => Err(Error::conflict(format!(
+                "the subject `{name}` describes a topic, not an event type; change it with `ferromq subject`"
+            ))),
+            subject if saving.schema.is_none() && subject.and_then(Subject::newest).is_none() => {
+                Err(Invalid::new("schema", "required, because this event type has no schema yet")
+                    .into())
+            }
+            _ => Ok(Operation::save_json(name, saving)),
+        }
+    }
+
+    fn trial(&self, update: &Update) -> Trial<Schema> {
+        let (registry, before) = (self.configuration.registry(), update.before.as_ref());
+        let before = before.filter(|it| it.newest().is_some()).map(|it| registry.view(it));
+        Trial { before, after: registry.view(&update.preview()) }
     }
 
     /// Fails if a bus has no room for all of these schemas, each of which is given by its bus and its type.
     pub(crate) fn check_room(&self, schemas: &[(&str, &str)]) -> Result<()> {
-        let records = &self.configuration.records;
+        let registry = self.configuration.registry();
         let mut new = BTreeMap::<&str, BTreeSet<&str>>::new();
-        for &(bus, kind) in schemas.iter().filter(|it| records.get(&record(it.0, it.1)).is_none()) {
+        for &(bus, kind) in schemas.iter().filter(|it| event_type(&registry, it.0, it.1).is_none())
+        {
             new.entry(bus).or_default().insert(kind);
         }
         for (bus, kinds) in new {
-            let excess = (records.count(&key("schema", &[bus, ""])) + kinds.len())
-                .saturating_sub(SCHEMAS_MAX);
+            let excess = (registry.type_count(bus) + kinds.len()).saturating_sub(SCHEMAS_MAX);
             if excess > 0 {
                 return Err(Error::invalid(format!(
                     "the bus `{bus}` would exceed the limit of {SCHEMAS_MAX} schemas; delete {excess} first"
@@ -119,14 +115,9 @@ impl Control {
 
     /// Checks that a schema could be saved now. `is_new` means that the same request will create the bus.
     pub(crate) fn try_schema(&self, saving: &Saving, is_new: bool) -> Result<Trial<Schema>> {
-        saving.check()?;
-        if !is_new {
-            self.configuration.bus(&saving.bus)?;
-        }
-        let record = record(&saving.bus, &saving.kind);
-        self.check_room(&[(saving.bus.as_str(), saving.kind.as_str())])?;
-        let before: Option<Schema> = self.configuration.get(&record)?.0;
-        Ok(Trial { after: saving.apply(before.clone(), clock::now_ms())?, before })
+        let update =
+            self.operation(saving, is_new)?.plan(&self.configuration.registry(), clock::now_ms());
+        Ok(self.trial(&update.map_err(refused)?))
     }
 
     /// Checks a new schema against earlier versions and the rules of the bus, without saving it.
@@ -136,13 +127,20 @@ impl Control {
         let Some(new) = &saving.schema else {
             return Err(Error::invalid("`schema` is missing; set it to the JSON Schema to check"));
         };
-        let known: Option<Schema> = self.configuration.get(&record(&saving.bus, &saving.kind))?.0;
-        let old = known.as_ref().and_then(Schema::newest).map(|newest| &*newest.schema);
-        let broken = known.as_ref().and_then(|known| {
-            known.broken_by(saving.compatibility.unwrap_or(known.compatibility), new)
-        });
-        let faults = broken.map(|(_, faults)| faults).unwrap_or_default();
-        let rules = self.broken_rules(&saving.bus, &saving.kind, old, new).await;
+        let (registry, level) = (self.configuration.registry(), saving.compatibility);
+        let known = event_type(&registry, &saving.bus, &saving.kind).cloned().unwrap_or_default();
+        let definition = Definition::new(FormatKind::Json, new.to_string());
+        let (old, broken) = compiling(move || {
+            let old = known
+                .newest()
+                .map(|it| registry.json_schema(registry.schema_of(it)?))
+                .transpose()?;
+            let level = level.unwrap_or_else(|| registry.compatibility(&known.name));
+            Ok((old, check_next(&registry, &known, level, &*registry.compile(definition)?)?))
+        })
+        .await?;
+        let faults = broken.map(|it| it.faults).unwrap_or_default();
+        let rules = self.broken_rules(&saving.bus, &saving.kind, old.as_deref(), new).await;
         Ok(CompatibilityReport { compatible: faults.is_empty(), faults, rules })
     }
 
@@ -170,35 +168,35 @@ impl Control {
         all
     }
 
-    pub(crate) async fn delete_schema(&self, bus: &str, kind: &str) -> Result<()> {
-        self.schema(bus, kind)?;
-        self.configuration.delete(&record(bus, kind)).await
-    }
-
-    /// Deletes an old version of a schema. Its version number is never reused.
-    pub(crate) async fn delete_schema_version(
+    /// Deletes a schema, or an old version whose number is then never reused. The ids stay readable. Returns the
+    /// schema without that version, or else as it was.
+    pub(crate) async fn delete_schema(
         &self,
         bus: &str,
         kind: &str,
-        version: &str,
-    ) -> Result<()> {
-        self.schema(bus, kind)?;
-        let remove =
-            |before: Option<Schema>| before.map(|it| without_version(it, version)).transpose();
-        self.configuration.update(&record(bus, kind), remove).await
+        version: Option<&str>,
+        dry_run: bool,
+    ) -> Result<Schema> {
+        let mut schema = self.schema(bus, kind)?;
+        let number = version
+            .map(|text| {
+                schema.version(text).map(|it| it.version).ok_or_else(|| no_version(kind, text))
+            })
+            .transpose()?;
+        if number.is_some() && number == schema.newest().map(|it| it.version) {
+            let message = "the newest version of a schema cannot be deleted; save a newer version first, or delete the whole schema";
+            return Err(Error::conflict(message));
+        }
+        let deletion = if number.is_some() { Deletion::Soft(number) } else { Deletion::Restart };
+        self.change_subject(Operation::delete(&name::of_type(bus, kind), deletion), None, dry_run)
+            .await?;
+        schema.versions.retain(|it| Some(it.version) != number);
+        Ok(schema)
     }
 }
 
-/// Removes an old version from a schema.
-pub(crate) fn without_version(mut schema: Schema, version: &str) -> Result<Schema> {
-    let number = schema.version(version).map(|found| found.version);
-    let number = number.ok_or_else(|| no_version(&schema.kind, version))?;
-    if schema.newest().is_some_and(|newest| newest.version == number) {
-        let message = "the newest version of a schema cannot be deleted; save a newer version first, or delete the whole schema";
-        return Err(Error::conflict(message));
-    }
-    schema.versions.retain(|known| known.version != number);
-    Ok(schema)
+fn event_type<'a>(registry: &'a Registry, bus: &str, kind: &str) -> Option<&'a Subject> {
+    registry.subject(&name::of_type(bus, kind)).filter(|it| it.event_type().is_some())
 }
 
 pub(crate) fn no_version(kind: &str, version: &str) -> Error {

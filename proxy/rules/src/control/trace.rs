@@ -78,7 +78,7 @@ pub(crate) async fn event(buses: &Buses, bus: &str, id: &str) -> Result<EventTra
     let event = event.ok_or_else(|| {
         Error::not_found(format!("the bus `{bus}` has no event `{id}`; it may have expired"))
     })?;
-    let validator = buses.configuration.plan().validator(bus).filter(|_| !is_checked);
+    let validator = buses.configuration.validator(bus).filter(|_| !is_checked);
     let refused = validator.and_then(|validator| validator.validate(&mut event.clone()).err());
     let mut attempts = history::of(backend, id).await?;
     attempts.retain(|line| line.bus == bus);

@@ -112,7 +112,7 @@ async fn read(buses: &Buses, in_flight: &InFlight, offset: i64) -> Option<(Event
     let (record, _) = Record::decode(&records).ok().filter(|(it, _)| it.queue_offset == offset)?;
     let mut event = read_event(&queue.topic, &record, &records).ok()?;
     if properties::get(record.properties, CHECKED).is_none() {
-        let validator = buses.configuration.plan().validator(in_flight.reader.bus()?);
+        let validator = buses.configuration.validator(in_flight.reader.bus()?);
         // Validation adds the schema's attributes to the event. A violation is ignored, because the event was already
         // accepted and the schema may have become stricter since.
         let _ = validator.map(|validator| validator.validate(&mut event));

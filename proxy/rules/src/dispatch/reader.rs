@@ -229,7 +229,7 @@ impl Router<'_> {
             }
         };
         if properties::get(record.properties, CHECKED).is_none() {
-            let validator = self.buses.configuration.plan().validator(bus);
+            let validator = self.buses.configuration.validator(bus);
             if let Some(Err(violation)) = validator.map(|validator| validator.validate(&mut event))
             {
                 debug!(bus, queue = queue.text(), offset, %violation, "skipping an event that violates a schema");

@@ -1,9 +1,9 @@
 //! This proxy's copy of the configuration: the stored records, and the plan that is compiled from them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use api::{Error, Result};
@@ -13,6 +13,8 @@ use events::rule::{Bus, Connection, Destination, Progress, Replay};
 use events::standby::{self, Handover};
 use json::Exact;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use registry::name::Owner;
+use registry::{Formats, Registry};
 use remoting::clock;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,6 +28,7 @@ use crate::plan::Plan;
 use crate::plan::compiled::CompiledRule;
 use crate::plan::keys::{CLAIM, key};
 use crate::plan::standby::Sources;
+use crate::plan::validator::SchemaValidator;
 use crate::plan::vault::Vault;
 
 /// Timeout of one long poll for configuration changes.
@@ -60,6 +63,11 @@ impl fmt::Debug for dyn TargetObserver + '_ {
     }
 }
 
+/// Adds the formats that another crate declares to the registry.
+pub(crate) trait FormatSource: Send + Sync {
+    fn declared(self: Arc<Self>) -> Option<Arc<Formats>>;
+}
+
 /// The buses, rules, schemas, connections, API destinations and replays that this proxy has read.
 #[derive(Debug)]
 pub(crate) struct Configuration {
@@ -68,6 +76,7 @@ pub(crate) struct Configuration {
     pub(crate) records: ConfigStore,
     plan: RwLock<Plan>,
     observer: Arc<dyn TargetObserver>,
+    pub(crate) format_source: OnceLock<Weak<dyn FormatSource>>,
     /// Wakes the task that assigns readers when the plan changes or the topic of a bus is created.
     pub(crate) changed: Notify,
     /// The plan's sources of mirrors. It also changes with every change of the plan while a takeover is unfinished.
@@ -97,6 +106,7 @@ impl Configuration {
             records: ConfigStore::new(backend, CONFIG),
             plan: RwLock::new(Plan::new(connectors, vault)),
             observer,
+            format_source: OnceLock::new(),
             changed: Notify::new(),
             sources: watch::Sender::default(),
             other_kinds: Mutex::default(),
@@ -110,6 +120,32 @@ impl Configuration {
     /// The compiled plan. Configuration changes are blocked while the guard is held, so do not hold it across `.await`.
     pub(crate) fn plan(&self) -> RwLockReadGuard<'_, Plan> {
         self.plan.read()
+    }
+
+    /// The schema registry. A change copies it while the result is held, so do not keep it for long.
+    pub(crate) fn registry(&self) -> Arc<Registry> {
+        self.plan().registry.clone()
+    }
+
+    /// The revision of a record, and a registry that is at least as new.
+    pub(crate) fn registry_at(&self, key: &str) -> (Arc<Registry>, Option<i64>) {
+        let revision = self.records.get(key).map(|it| it.revision);
+        self.apply_changes();
+        (self.registry(), revision)
+    }
+
+    /// The registry with the formats of the catalogue. The caller must not hold the plan.
+    pub(crate) fn formats(&self) -> Arc<Formats> {
+        let source = self.format_source.get().and_then(Weak::upgrade);
+        source
+            .and_then(FormatSource::declared)
+            .unwrap_or_else(|| Arc::new(Formats::new(self.registry(), HashMap::new())))
+    }
+
+    /// The validator for the events of a bus; `None` if the bus has no enforced schema.
+    pub(crate) fn validator(&self, bus: &str) -> Option<SchemaValidator> {
+        let is_enforced = self.plan().registry.enforces(Owner::Bus(bus));
+        is_enforced.then(|| Some(SchemaValidator::new(&self.bus(bus).ok()?, &self.formats())))?
     }
 
     pub(crate) fn bus(&self, name: &str) -> Result<Bus> {
@@ -319,7 +355,7 @@ impl Configuration {
     }
 
     /// Whether this copy is complete, so that a record that it lacks does not exist.
-    fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         self.is_loaded.load(Ordering::Relaxed) && !self.is_failing.load(Ordering::Relaxed)
     }
 
@@ -334,6 +370,12 @@ impl Configuration {
         for (key, value) in self.records.changes() {
             let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
             self.changes.fetch_add(u64::from(kind != CLAIM), Ordering::Relaxed);
+            if Registry::has_key(&key) {
+                if let Err(error) = Arc::make_mut(&mut plan.registry).change(&key, value.as_ref()) {
+                    warn!(key, %error, "ignoring an invalid record of the schema registry");
+                }
+                continue;
+            }
             if let Some(snapshot) = self.other_kinds.lock().get(kind) {
                 if let Some(snapshot) = snapshot {
                     snapshot.send_modify(|records| match value {

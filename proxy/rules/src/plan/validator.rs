@@ -1,10 +1,11 @@
 //! Validates the data of events against the enforced schemas of their bus.
 
-use std::collections::HashMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use events::event::Event;
-use events::schema::{Checker, ERROR_ATTRIBUTE, Enforce, Fault, Schema, Version, list};
+use events::rule::Bus;
+use events::schema::{ERROR_ATTRIBUTE, Enforce, Fault, list};
+use registry::{Formats, Registry, Subject, TopicFormats, Version, check_body, name};
 
 use crate::plan::keys::decode_part;
 
@@ -14,77 +15,67 @@ pub(crate) const CHECKED: &str = "EB_CHECKED";
 /// Validation yields to other tasks after this many bytes of event data.
 const YIELD_AFTER_BYTES: usize = 256 * 1024;
 
-/// The enforced schemas of one bus, by event type.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SchemaValidator(HashMap<String, Arc<EnforcedSchema>>);
-
+/// The enforced schemas of one bus.
 #[derive(Debug)]
-struct EnforcedSchema {
+pub(crate) struct SchemaValidator {
     bus: String,
-    enforce: Enforce,
-    /// The schema's versions, oldest first. An old version is compiled when an event first refers to it.
-    versions: Vec<(Version, OnceLock<Option<Checker>>)>,
-}
-
-impl EnforcedSchema {
-    /// The version that an event names with `dataschema`, or the newest.
-    fn version(&self, event: &Event) -> Option<(u32, &Checker)> {
-        let named = event.dataschema.as_deref().and_then(|uri| {
-            self.versions
-                .iter()
-                .rfind(|(version, _)| refers_to(uri, &self.bus, &event.kind, version))
-        });
-        let (version, checker) = named.or_else(|| self.versions.last())?;
-        let checker = checker.get_or_init(|| Checker::new(&version.schema).ok());
-        checker.as_ref().map(|checker| (version.version, checker))
-    }
-}
-
-/// Whether a URI refers to this version: it ends with `/BUS/schemas/TYPE/versions/N` or with the version's id.
-fn refers_to(uri: &str, bus: &str, kind: &str, version: &Version) -> bool {
-    let path = uri.split(['?', '#']).next().unwrap_or_default();
-    let number = version.version.to_string();
-    let suffix = [number.as_str(), "versions", kind, "schemas", bus];
-    path.ends_with(&version.id) || path.rsplit('/').map(decode_part).take(suffix.len()).eq(suffix)
+    registry: Arc<Registry>,
+    formats: TopicFormats,
 }
 
 impl SchemaValidator {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Adds or replaces the schema of an event type.
-    pub(crate) fn change(&mut self, schema: &Schema) -> Result<(), String> {
-        self.0.remove(&schema.kind);
-        let Some(newest) = schema.newest().filter(|_| schema.enforce != Enforce::Off) else {
-            return Ok(());
-        };
-        let checker = Checker::new(&newest.schema).map_err(|invalid| invalid.to_string())?;
-        let versions = schema.versions.iter().cloned();
-        let mut versions: Vec<_> = versions.map(|version| (version, OnceLock::new())).collect();
-        if let Some((_, newest)) = versions.last_mut() {
-            *newest = Some(checker).into();
+    pub(crate) fn new(bus: &Bus, formats: &Arc<Formats>) -> Self {
+        Self {
+            bus: bus.name.clone(),
+            registry: formats.registry().clone(),
+            formats: formats.of_topic(bus.topic(), &|_| false),
         }
-        let enforced =
-            EnforcedSchema { bus: schema.bus.clone(), enforce: schema.enforce, versions };
-        self.0.insert(schema.kind.clone(), Arc::new(enforced));
-        Ok(())
     }
 
-    pub(crate) fn remove(&mut self, kind: &str) {
-        self.0.remove(kind);
+    /// Whether a URI refers to this version: it ends with `/BUS/schemas/TYPE/versions/N` or with the schema's hash.
+    fn refers_to(&self, uri: &str, kind: &str, version: &Version) -> bool {
+        let path = uri.split(['?', '#']).next().unwrap_or_default();
+        let number = version.version.to_string();
+        let suffix = [number.as_str(), "versions", kind, "schemas", &self.bus];
+        self.registry.schema_of(version).is_ok_and(|it| path.ends_with(&it.hash))
+            || path.rsplit('/').map(decode_part).take(suffix.len()).eq(suffix)
+    }
+
+    /// The faults of an event, under the version that its data or `dataschema` names, or else the newest.
+    fn faults(&self, subject: &Subject, event: &Event) -> Option<(u32, Vec<Fault>)> {
+        let named = event
+            .dataschema
+            .as_deref()
+            .and_then(|uri| subject.live().rfind(|it| self.refers_to(uri, &event.kind, it)));
+        let version = named.or_else(|| subject.newest())?;
+        let decode = || Some(self.formats.decode_event(event)?.json);
+        if let Some(checker) = self.registry.codec_of(version).ok().and_then(|it| it.checker()) {
+            let faults = Some(checker.check(event)).filter(|it| !it.is_empty())?;
+            if decode().is_none() {
+                return Some((version.version, faults));
+            }
+        }
+        let checked = check_body(
+            &self.registry,
+            subject,
+            named,
+            event.data.as_deref().unwrap_or_default(),
+            &decode,
+        );
+        checked.err().map(|it| (it.version, it.faults))
     }
 
     /// Validates an event. Depending on the schema's `enforce` setting, an invalid event is rejected or gets an error
     /// attribute.
     pub(crate) fn validate(&self, event: &mut Event) -> Result<(), SchemaViolation> {
-        let Some(enforced) = self.0.get(&event.kind) else { return Ok(()) };
-        let Some((version, checker)) = enforced.version(event) else { return Ok(()) };
-        let faults = checker.check(event);
-        if faults.is_empty() {
+        let subject = self.registry.subject(&name::of_type(&self.bus, &event.kind));
+        let Some(enforced) = subject.filter(|it| it.enforce != Enforce::Off && !it.of_topic) else {
+            return Ok(());
+        };
+        let Some((version, faults)) = self.faults(enforced, event) else {
             event.unset(ERROR_ATTRIBUTE);
             return Ok(());
-        }
+        };
         let message = if enforced.enforce == Enforce::Reject {
             let (kind, faults) = (&event.kind, list(&faults));
             format!("the data does not fit version {version} of the schema of `{kind}`: {faults}")
@@ -135,8 +126,10 @@ mod tests {
             {"version": 4, "id": "bb", "schema": {"required": ["new"]}}
         ]);
         let schema = json!({"bus": "b", "type": "a/b", "enforce": "reject", "versions": versions});
-        let mut validator = SchemaValidator::default();
-        validator.change(&serde_json::from_value(schema).unwrap()).unwrap();
+        let mut registry = Registry::default();
+        registry.change("schema/b/a%2Fb", Some(&schema.into())).unwrap();
+        let formats = Formats::new(registry.into(), Default::default());
+        let validator = SchemaValidator::new(&Bus::named("b"), &formats.into());
         for (named, version) in [
             (None, 4),
             (Some("http://h:8081/v1/buses/b/schemas/a%2Fb/versions/3"), 3),

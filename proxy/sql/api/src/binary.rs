@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use formats::{Formats, TopicFormats};
+use registry::{Formats, TopicFormats};
 use sql::{Body, Content, Decoder, Row};
 
 /// The formats as they were at the start of a query, and the damaged bodies that the query has used.
@@ -28,9 +28,9 @@ impl Decoding {
         self: &Arc<Self>,
         topic: &str,
         may_read: &dyn Fn(&str) -> bool,
-    ) -> Option<Arc<dyn Decoder>> {
+    ) -> Arc<dyn Decoder> {
         let formats = self.formats.of_topic(topic, may_read);
-        (!formats.is_empty()).then(|| Arc::new(TopicDecoder { formats, query: self.clone() }) as _)
+        Arc::new(TopicDecoder { formats, query: self.clone() })
     }
 
     pub(crate) fn damaged(&self) -> u64 {

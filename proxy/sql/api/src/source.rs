@@ -55,7 +55,7 @@ impl Source for ClusterSource {
             TableKind::Archive => self.archive(name).ok()?.bus_topic,
             TableKind::Deliveries => return None,
         };
-        self.decoding.decoder(&topic, &|origin| self.caller.may(Kind::Topic, origin, READ))
+        Some(self.decoding.decoder(&topic, &|origin| self.caller.may(Kind::Topic, origin, READ)))
     }
 
     fn scan(&self, scan: &Scan) -> Result<Box<dyn Rows>, Error> {

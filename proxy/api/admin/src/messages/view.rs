@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use admin::locate::{Located, Position, is_held};
 use api::{Error, Result};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use formats::{Decoded, TopicFormats};
 use json::path::Path;
 use protocol::name::TRANSACTION_HALF_TOPIC;
 use protocol::properties::{self, name};
 use protocol::record::Record;
+use registry::{Decoded, TopicFormats};
 
 use crate::messages::filter::Filter;
 use crate::messages::path::{document, read_path};

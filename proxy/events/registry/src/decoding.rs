@@ -1,0 +1,233 @@
+//! Turns a body into JSON, by the id in its prefix or else by the schema that is declared for its topic.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
+
+use events::event::Event;
+use formats::{Decoder, Format, FormatKind, Framing, one_reading, split_prefix};
+use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use protocol::properties::{self, name as property};
+use serde::de::IgnoredAny;
+
+use crate::name::{self, Owner};
+use crate::registry::Registry;
+use crate::subject::Subject;
+
+const TYPE_PROPERTY: &str = "CE_type";
+/// The event type of a plain message, whose type in the catalogue is its tag.
+const PLAIN_TYPE: &str = "rocketmq.message";
+const TWO_FRAMINGS: &str = "the body can be read with and without Confluent's prefix; declare a format whose `framing` is `confluent` or `none`";
+
+/// The result for a body that has a schema.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Decoded {
+    pub format: FormatKind,
+    /// The JSON text, or the reason why the body cannot be decoded.
+    pub json: Result<String, String>,
+}
+
+/// The registry, and the formats that the catalogue declares. Those of a bus are listed under its topic.
+#[derive(Debug, Default)]
+pub struct Formats {
+    registry: Arc<Registry>,
+    /// The bus of each topic that has one.
+    buses: HashMap<String, String>,
+    declared: HashMap<String, Types>,
+}
+
+#[derive(Debug, Default)]
+struct Types {
+    named: HashMap<String, Arc<Entry>>,
+    /// The format of the types that have none of their own.
+    others: Option<Arc<Entry>>,
+}
+
+/// A format, which is compiled when a body first needs it.
+#[derive(Debug)]
+struct Entry {
+    format: Format,
+    decoder: OnceLock<Result<Decoder, String>>,
+}
+
+/// The schemas for the messages of one topic.
+#[derive(Debug, Clone, Default)]
+pub struct TopicFormats {
+    all: Arc<Formats>,
+    topic: String,
+    /// For the retries and dead letters of a group, the original topics that the caller may not read.
+    hidden: Option<HashSet<String>>,
+}
+
+/// The event type of a message, or else its tag.
+pub(crate) fn type_of_message(stored_properties: &[u8]) -> &str {
+    let get = |name: &str| properties::get_str(stored_properties, name);
+    get(TYPE_PROPERTY)
+        .filter(|it| *it != PLAIN_TYPE)
+        .or_else(|| get(property::TAGS))
+        .unwrap_or_default()
+}
+
+fn is_json(body: &[u8]) -> bool {
+    matches!(body, [b'{' | b'[', ..]) && serde_json::from_slice::<IgnoredAny>(body).is_ok()
+}
+
+impl Formats {
+    pub fn new(registry: Arc<Registry>, buses: HashMap<String, String>) -> Self {
+        Self { registry, buses, declared: HashMap::new() }
+    }
+
+    pub fn registry(&self) -> &Arc<Registry> {
+        &self.registry
+    }
+
+    /// Sets the format of a type or, without a name, of a whole topic. An equal format in `earlier` keeps its decoder.
+    pub fn insert(&mut self, topic: &str, name: Option<&str>, format: Format, earlier: &Self) {
+        let entry = earlier.declared(topic, name).filter(|it| it.format == format).cloned();
+        let entry = entry.unwrap_or_else(|| Arc::new(Entry { format, decoder: OnceLock::new() }));
+        let types = self.declared.entry(topic.to_owned()).or_default();
+        match name {
+            Some(name) => drop(types.named.insert(name.to_owned(), entry)),
+            None => types.others = Some(entry),
+        }
+    }
+
+    /// `may_read` is asked for the original topics of retries and dead letters, because decoding reveals a schema.
+    pub fn of_topic(
+        self: &Arc<Self>,
+        topic: &str,
+        may_read: &dyn Fn(&str) -> bool,
+    ) -> TopicFormats {
+        let has_copies = topic.starts_with(DEAD_LETTER_PREFIX) || topic.starts_with(RETRY_PREFIX);
+        let hidden = (has_copies && !self.declared.contains_key(topic)).then(|| {
+            let with_subject = self.registry.subjects().filter_map(|it| match it.owner() {
+                Owner::Topic(topic) => Some(topic),
+                _ => None,
+            });
+            let topics = self
+                .declared
+                .keys()
+                .chain(self.buses.keys())
+                .map(String::as_str)
+                .chain(with_subject);
+            topics.filter(|it| !may_read(it)).map(str::to_owned).collect()
+        });
+        TopicFormats { all: self.clone(), topic: topic.to_owned(), hidden }
+    }
+
+    /// Decodes a decompressed body, given its event type or tag. Returns `None` if it has no schema, or is JSON.
+    pub fn decode(&self, topic: &str, kind: &str, body: &[u8]) -> Option<Decoded> {
+        let declared = self.declared(topic, Some(kind));
+        let framing = declared.and_then(|it| it.format.framing).unwrap_or_default();
+        let prefix = split_prefix(body).filter(|_| framing != Framing::None);
+        if let Some((schema, rest)) =
+            prefix.and_then(|(id, rest)| Some((self.registry.schema(id)?, rest)))
+        {
+            let json = self
+                .registry
+                .codec(schema)
+                .map_err(|it| it.to_string())
+                .and_then(|it| it.decode(rest));
+            // A plain Avro value can begin with the bytes of an id.
+            let avro = declared
+                .filter(|it| framing == Framing::Auto && it.format.kind() == FormatKind::Avro);
+            let json = match (json, avro.and_then(|it| it.decoder().ok()?.decode_plain(body).ok()))
+            {
+                (Ok(_), Some(_)) => Err(TWO_FRAMINGS.to_owned()),
+                (json, plain) => plain.map_or(json, Ok),
+            };
+            return Some(Decoded { format: schema.definition.format, json });
+        }
+        // Producers may be changing from JSON to a binary format.
+        if is_json(body) {
+            return None;
+        }
+        if let Some(entry) = declared {
+            return Some(Decoded {
+                format: entry.format.kind(),
+                json: entry.decoder().and_then(|it| it.decode(body)),
+            });
+        }
+        // JSON can be read without its schema.
+        if let Some(json) =
+            prefix.filter(|it| is_json(it.1)).and_then(|it| std::str::from_utf8(it.1).ok())
+        {
+            return Some(Decoded { format: FormatKind::Json, json: Ok(json.to_owned()) });
+        }
+        let of_bus = self.buses.get(topic).map(|bus| name::of_type(bus, kind));
+        let mut names =
+            of_bus.into_iter().chain([name::of_tag(topic, kind), name::of_topic(topic)]);
+        names.find_map(|it| self.decode_with(self.registry.subject(&it)?, body))
+    }
+
+    /// Decodes a body that names no known schema with the versions of a subject.
+    fn decode_with(&self, subject: &Subject, body: &[u8]) -> Option<Decoded> {
+        let newest = self.registry.codec_of(subject.newest()?).ok()?;
+        let format =
+            Some(newest.kind()).filter(|it| *it != FormatKind::Json && !body.is_empty())?;
+        let read = |bytes: &[u8]| match format {
+            FormatKind::Avro => {
+                let codecs =
+                    subject.versions.iter().rev().filter_map(|it| self.registry.codec_of(it).ok());
+                one_reading(
+                    codecs.filter(|it| it.kind() == format).map(|it| it.decode_plain(bytes)),
+                )
+            }
+            _ => newest.decode_plain(bytes),
+        };
+        let json = match (split_prefix(body), read(body)) {
+            (Some((id, rest)), plain) if plain.is_err() || read(rest).is_ok() => Err(format!(
+                "the registry has no schema with the id {id}; import the producer's schema with that id"
+            )),
+            (_, plain) => plain,
+        };
+        Some(Decoded { format, json })
+    }
+
+    fn declared(&self, topic: &str, name: Option<&str>) -> Option<&Arc<Entry>> {
+        let types = self.declared.get(topic)?;
+        name.and_then(|name| types.named.get(name)).or(types.others.as_ref())
+    }
+}
+
+impl Entry {
+    fn decoder(&self) -> Result<&Decoder, String> {
+        self.decoder
+            .get_or_init(|| self.format.compile().map_err(|it| it.to_string()))
+            .as_ref()
+            .map_err(String::clone)
+    }
+}
+
+impl TopicFormats {
+    /// Whether only bodies with Confluent's prefix can have a schema, so that others need not be examined.
+    fn skips(&self, body: &[u8]) -> bool {
+        self.all.declared.is_empty()
+            && self.all.registry.stored.is_empty()
+            && split_prefix(body).is_none()
+    }
+
+    /// Decodes a decompressed body. Returns `None` if it has no schema, or is a JSON object or array.
+    pub fn decode_message(&self, stored_properties: &[u8], body: &[u8]) -> Option<Decoded> {
+        // An event without data is stored with a body of one byte.
+        let event = || Event::from_message("", stored_properties, body.to_vec().into());
+        if self.skips(body) || (body.len() == 1 && event().is_ok_and(|it| it.data.is_none())) {
+            return None;
+        }
+        let topic = match &self.hidden {
+            Some(hidden) => properties::get_str(stored_properties, property::RETRY_TOPIC)
+                .filter(|it| !hidden.contains(*it))?,
+            None => &self.topic,
+        };
+        self.all.decode(topic, type_of_message(stored_properties), body)
+    }
+
+    /// Like [`Self::decode_message`], for the data of an event.
+    pub fn decode_event(&self, event: &Event) -> Option<Decoded> {
+        let body = event.data.as_ref().filter(|it| !self.skips(it))?;
+        let kind = match event.kind.as_str() {
+            PLAIN_TYPE => event.attribute("tags").unwrap_or_default(),
+            kind => kind,
+        };
+        self.all.decode(&self.topic, kind, body)
+    }
+}

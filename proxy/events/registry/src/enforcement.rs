@@ -1,0 +1,80 @@
+//! Decides whether a body fits a subject.
+
+use events::schema::{Enforce, Fault, list};
+use formats::{FormatKind, split_prefix};
+
+use crate::decoding::{Formats, type_of_message};
+use crate::name::{self, Owner};
+use crate::registry::Registry;
+use crate::subject::{Subject, Version};
+
+/// The reason why a body does not fit a subject.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the body does not fit version {version} of the subject `{subject}`: {}", list(.faults))]
+pub struct Violation {
+    pub subject: String,
+    pub version: u32,
+    pub faults: Vec<Fault>,
+}
+
+/// Checks a decompressed body against the enforced subjects of its topic and of its tag.
+pub fn check_message(
+    formats: &Formats,
+    topic: &str,
+    stored_properties: &[u8],
+    body: &[u8],
+) -> Result<(), Violation> {
+    let (registry, tag) = (formats.registry(), type_of_message(stored_properties));
+    for name in [name::of_topic(topic), name::of_tag(topic, tag)] {
+        let is_enforced =
+            |it: &&Subject| it.enforce == Enforce::Reject && it.owner() == Owner::Topic(topic);
+        if let Some(subject) = registry.subject(&name).filter(is_enforced) {
+            check_body(registry, subject, None, body, &|| {
+                Some(formats.decode(topic, tag, body)?.json)
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks a body against the version that its prefix names, or else against `named` or the newest version.
+/// `decode` is called if a JSON Schema meets a body that is not JSON.
+pub fn check_body(
+    registry: &Registry,
+    subject: &Subject,
+    named: Option<&Version>,
+    body: &[u8],
+    decode: &dyn Fn() -> Option<Result<String, String>>,
+) -> Result<(), Violation> {
+    let prefix = split_prefix(body);
+    let by_id = prefix.and_then(|(id, rest)| Some((subject.live().rfind(|it| it.id == id)?, rest)));
+    let Some(version) = by_id.map(|it| it.0).or(named).or_else(|| subject.newest()) else {
+        return Ok(());
+    };
+    let check = || -> Result<Vec<Fault>, String> {
+        let codec = registry.codec_of(version).map_err(|it| it.to_string())?;
+        match (by_id, prefix) {
+            (Some((_, rest)), _) => Ok(codec.violations(codec.decode(rest)?.as_bytes())),
+            _ if codec.kind() == FormatKind::Json => {
+                let faults = codec.violations(body);
+                let decoded = if faults.is_empty() { None } else { decode().transpose()? };
+                Ok(decoded.map_or(faults, |json| codec.violations(json.as_bytes())))
+            }
+            // A plain Avro value can begin with a zero too.
+            (None, Some((id, _)))
+                if registry.schema(id).is_some() || codec.decode_plain(body).is_err() =>
+            {
+                Err(format!("its schema id {id} is no version of the subject"))
+            }
+            _ => codec.decode_plain(body).map(|_| Vec::new()),
+        }
+    };
+    let unreadable = |reason| {
+        vec![Fault { path: "data".to_owned(), error: format!("cannot be decoded: {reason}") }]
+    };
+    let faults = check().unwrap_or_else(unreadable);
+    if faults.is_empty() {
+        return Ok(());
+    }
+    Err(Violation { subject: subject.name.clone(), version: version.version, faults })
+}

@@ -1,0 +1,22 @@
+#![doc = include_str!("../README.md")]
+
+mod compatibility;
+mod decoding;
+mod document;
+mod enforcement;
+mod error;
+pub mod name;
+mod operation;
+mod registry;
+mod schema;
+mod subject;
+
+pub use compatibility::{Incompatibility, check_next, compare};
+pub use decoding::{Decoded, Formats, TopicFormats};
+pub use document::{Document, VersionDocument, export};
+pub use enforcement::{Violation, check_body, check_message};
+pub use error::Error;
+pub use operation::{Deletion, Merge, Operation, Registration, Update};
+pub use registry::Registry;
+pub use schema::{Definition, Reference, Schema};
+pub use subject::{Mode, Subject, Version};

@@ -1,0 +1,148 @@
+//! The names of subjects, what they describe, and the keys of their records.
+
+use events::rule::{DEFAULT_BUS, Invalid, check_bus_name};
+use events::schema::TYPE_BYTES_MAX;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+/// The subject without versions that holds the default compatibility level and mode. Confluent uses this name too.
+pub const GLOBAL: &str = "__GLOBAL";
+const NAME_BYTES_MAX: usize = 1024;
+
+/// The prefixes of the keys of all records of the registry. Older releases read the first two.
+pub const KEY_PREFIXES: [&str; 4] = [TYPE_KEY, TAG_KEY, OTHER_KEY, ID_KEY];
+const TYPE_KEY: &str = "schema/";
+const TAG_KEY: &str = "catalog/schema/";
+const OTHER_KEY: &str = "subject/";
+pub(crate) const ID_KEY: &str = "schema-id/";
+
+/// What the name of a subject stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place<'a> {
+    /// `bus:BUS:TYPE`. Every name that has none of the other forms is a type of the default bus.
+    Type {
+        bus: &'a str,
+        kind: &'a str,
+    },
+    /// `topic:TOPIC:TAG`.
+    Tag {
+        topic: &'a str,
+        tag: &'a str,
+    },
+    /// `format:topic:TOPIC…` or `format:bus:BUS…`: a format that the catalogue declares, or one of its imports.
+    Format(Owner<'a>),
+    Global,
+}
+
+/// The resource whose permissions apply to a subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner<'a> {
+    Bus(&'a str),
+    Topic(&'a str),
+    Cluster,
+}
+
+impl<'a> Place<'a> {
+    pub fn of(name: &'a str) -> Self {
+        let (mut parts, first) =
+            (name.splitn(3, ':'), |it: &'a str| it.split(':').next().unwrap_or(it));
+        match (parts.next(), parts.next(), parts.next()) {
+            (Some("bus"), Some(bus), Some(kind)) => Self::Type { bus, kind },
+            (Some("topic"), Some(topic), Some(tag)) => Self::Tag { topic, tag },
+            (Some("format"), Some("bus"), Some(rest)) => Self::Format(Owner::Bus(first(rest))),
+            (Some("format"), Some("topic"), Some(rest)) => Self::Format(Owner::Topic(first(rest))),
+            _ if name == GLOBAL => Self::Global,
+            _ => Self::Type { bus: DEFAULT_BUS, kind: name },
+        }
+    }
+
+    pub fn owner(self) -> Owner<'a> {
+        match self {
+            Self::Type { bus, .. } => Owner::Bus(bus),
+            Self::Tag { topic, .. } => Owner::Topic(topic),
+            Self::Format(owner) => owner,
+            Self::Global => Owner::Cluster,
+        }
+    }
+}
+
+/// The subject of an event type on a bus.
+pub fn of_type(bus: &str, kind: &str) -> String {
+    if Place::of(kind) == (Place::Type { bus, kind }) {
+        kind.to_owned()
+    } else {
+        format!("bus:{bus}:{kind}")
+    }
+}
+
+/// The subject of the messages of a topic that have one tag or event type.
+pub fn of_tag(topic: &str, tag: &str) -> String {
+    format!("topic:{topic}:{tag}")
+}
+
+/// The subject of all bodies of a topic.
+pub fn of_topic(topic: &str) -> String {
+    format!("{topic}-value")
+}
+
+/// The topic in `TOPIC-value` or `TOPIC-key`.
+pub fn topic_in(name: &str) -> Option<&str> {
+    let topic = name.strip_suffix("-value").or_else(|| name.strip_suffix("-key"));
+    topic.filter(|it| !it.is_empty() && !it.contains(':'))
+}
+
+/// The name without a needless `bus:default:`.
+pub fn canonical(name: &str) -> String {
+    match Place::of(name) {
+        Place::Type { bus, kind } => of_type(bus, kind),
+        _ => name.to_owned(),
+    }
+}
+
+pub(crate) fn check(name: &str) -> Result<(), Invalid> {
+    let (own, max) = match Place::of(name) {
+        Place::Type { bus, kind } => {
+            check_bus_name("subject", bus)?;
+            (kind, TYPE_BYTES_MAX)
+        }
+        _ => (name, NAME_BYTES_MAX),
+    };
+    if own.is_empty() || own.len() > max || own.chars().any(char::is_control) {
+        return Err(Invalid::new(
+            "subject",
+            format!("must have 1 to {max} bytes and no control character"),
+        ));
+    }
+    if from_key(&key(name)).as_deref() != Some(name) {
+        return Err(Invalid::new(
+            "subject",
+            "must not have `/` in its topic, or begin with `bus:default:`",
+        ));
+    }
+    Ok(())
+}
+
+/// The key of a subject's record.
+pub fn key(name: &str) -> String {
+    let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
+    match Place::of(name) {
+        Place::Type { bus, kind } => format!("{TYPE_KEY}{bus}/{}", encode(kind)),
+        Place::Tag { topic, tag } => TAG_KEY.to_owned() + &encode(&format!("topic:{topic}/{tag}")),
+        Place::Format(_) | Place::Global => OTHER_KEY.to_owned() + &encode(name),
+    }
+}
+
+/// The key of a schema's record.
+pub fn id_key(id: u32) -> String {
+    format!("{ID_KEY}{id}")
+}
+
+pub(crate) fn from_key(key: &str) -> Option<String> {
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    if let Some(rest) = key.strip_prefix(TYPE_KEY) {
+        return rest.split_once('/').map(|(bus, kind)| of_type(bus, &decode(kind)));
+    }
+    if let Some(rest) = key.strip_prefix(TAG_KEY).map(decode) {
+        return rest.strip_prefix("topic:")?.split_once('/').map(|(topic, tag)| of_tag(topic, tag));
+    }
+    key.strip_prefix(OTHER_KEY).map(decode)
+}

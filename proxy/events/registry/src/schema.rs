@@ -1,0 +1,153 @@
+//! A schema with its id. It never changes, and any number of versions can have it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use events::rule::Invalid;
+use events::schema::exact_id;
+use formats::{Codec, FILES_MAX, FormatKind};
+use json::Exact;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::error::Error;
+
+/// Clients store an id in a signed integer of 32 bits.
+pub(crate) const ID_MAX: u32 = 0x7fff_ffff;
+const METADATA_BYTES_MAX: usize = 16 << 10;
+
+/// Finds a schema by its id.
+pub(crate) type Lookup<'a> = &'a dyn Fn(u32) -> Option<Arc<Schema>>;
+
+/// A version of another subject that a schema uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SchemaReference")]
+pub struct Reference {
+    /// The path in Protobuf's `import`, the URL in `$ref`, or the full name of an Avro type.
+    pub name: String,
+    pub subject: String,
+    /// In a new schema, -1 selects the newest version.
+    pub version: i64,
+    /// The id of that version. The registry sets it.
+    #[serde(default)]
+    pub id: u32,
+}
+
+/// Everything that distinguishes one schema from another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SchemaDefinition")]
+pub struct Definition {
+    pub format: FormatKind,
+    #[serde(rename = "schema")]
+    pub text: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub references: Vec<Reference>,
+    /// The tags and properties that a client of Confluent's API has attached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<Value>,
+}
+
+/// This is also the record `schema-id/ID`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Schema {
+    pub id: u32,
+    /// Definitions that differ only in their layout have the same hash.
+    pub hash: String,
+    #[serde(flatten)]
+    pub definition: Definition,
+    #[serde(skip)]
+    codec: OnceLock<Result<Arc<Codec>, Invalid>>,
+}
+
+impl Definition {
+    pub fn new(format: FormatKind, text: String) -> Self {
+        Self { format, text, references: Vec::new(), metadata: None }
+    }
+
+    /// The JSON Schema, if that is all that the definition has. Older releases know only such schemas.
+    pub(crate) fn plain_json(&self) -> Option<Exact> {
+        let is_plain = self.format == FormatKind::Json
+            && self.references.is_empty()
+            && self.metadata.is_none();
+        is_plain.then(|| Exact::parse(self.text.as_bytes()).ok())?
+    }
+
+    /// The texts of the direct and indirect references, by name. Of two with one name, the nearer one counts.
+    fn imports(&self, lookup: Lookup<'_>) -> Result<BTreeMap<String, String>, Error> {
+        let (mut imports, mut open) =
+            (BTreeMap::new(), std::collections::VecDeque::from(self.references.clone()));
+        while let Some(Reference { name, id, subject, .. }) = open.pop_front() {
+            if imports.contains_key(&name) {
+                continue;
+            }
+            let found = lookup(id).ok_or(Error::NoSchema(id))?;
+            if found.definition.format != self.format {
+                return Err(Invalid::new(
+                    "references",
+                    format!("the subject `{subject}` has another format"),
+                )
+                .into());
+            }
+            open.extend(found.definition.references.iter().cloned());
+            imports.insert(name, found.definition.text.clone());
+            if imports.len().max(self.references.len()) > FILES_MAX {
+                let reason = format!("can lead to at most {FILES_MAX} schemas; merge some of them");
+                return Err(Invalid::new("references", reason).into());
+            }
+        }
+        Ok(imports)
+    }
+}
+
+impl Schema {
+    /// A schema whose id is derived from its hash, so that all clusters give it the same id.
+    pub(crate) fn new(hash: String, definition: Definition) -> Self {
+        Self { id: derived_id(&hash), hash, definition, codec: OnceLock::new() }
+    }
+
+    /// Validates a definition whose references have their ids.
+    pub(crate) fn compile(mut definition: Definition, lookup: Lookup<'_>) -> Result<Self, Error> {
+        if definition.metadata.as_ref().is_some_and(|it| it.to_string().len() > METADATA_BYTES_MAX)
+        {
+            return Err(Invalid::new(
+                "metadata",
+                format!("must have at most {METADATA_BYTES_MAX} bytes"),
+            )
+            .into());
+        }
+        let codec = Codec::new(definition.format, &definition.text, &definition.imports(lookup)?)?;
+        definition.text = codec.text().to_owned();
+        let identity = definition.plain_json().unwrap_or_else(|| {
+            let Definition { format, references, metadata, .. } = &definition;
+            let references = BTreeMap::from_iter(references.iter().map(|it| (&it.name, it)));
+            json!([format, codec.canonical(), references, metadata]).into()
+        });
+        Ok(Self { codec: Ok(Arc::new(codec)).into(), ..Self::new(exact_id(&identity), definition) })
+    }
+
+    pub(crate) fn with_id(&self, id: u32) -> Arc<Self> {
+        Arc::new(Self { id, ..self.clone() })
+    }
+
+    pub(crate) fn has_derived_id(&self) -> bool {
+        self.id == derived_id(&self.hash)
+    }
+
+    /// The schema is compiled when it is first needed.
+    pub(crate) fn codec(&self, lookup: Lookup<'_>) -> Result<&Arc<Codec>, Error> {
+        let compiled = match self.codec.get() {
+            Some(compiled) => compiled,
+            None => {
+                let (Definition { format, text, .. }, imports) =
+                    (&self.definition, self.definition.imports(lookup)?);
+                self.codec.get_or_init(|| Codec::new(*format, text, &imports).map(Arc::new))
+            }
+        };
+        compiled.as_ref().map_err(|it| it.clone().into())
+    }
+}
+
+fn derived_id(hash: &str) -> u32 {
+    u32::from_str_radix(hash.get(..8).unwrap_or_default(), 16).unwrap_or_default() & ID_MAX
+}

@@ -1,0 +1,154 @@
+//! A subject with its versions, and its stored form.
+
+use std::sync::Arc;
+
+use events::schema::{Compatibility, Enforce};
+use formats::FormatKind;
+use json::Exact;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::name::{self, Owner, Place};
+use crate::schema::{Definition, Schema};
+
+/// The changes that a subject accepts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[schemars(rename = "SubjectMode")]
+pub enum Mode {
+    #[default]
+    ReadWrite,
+    ReadOnly,
+    /// New versions name their ids, and their compatibility is not checked.
+    Import,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Subject {
+    #[serde(skip)]
+    pub name: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    pub enforce: Enforce,
+    /// Without a level or a mode of its own, the subject has that of the registry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compatibility: Option<Compatibility>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
+    /// A subject such as `orders-value` has the permissions of its topic, and is no event type of the default bus.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub of_topic: bool,
+    /// In the order of their numbers, with the deleted ones.
+    #[serde(rename = "registered", skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<Version>,
+    pub created_ms: i64,
+    pub modified_ms: i64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Version {
+    /// From 1. A deleted entry with the number 0 only keeps its id readable.
+    pub version: u32,
+    pub id: u32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
+    pub created_ms: i64,
+    /// The schema, if it is stored in the subject's record, where older releases read it.
+    #[serde(skip)]
+    pub(crate) inline: Option<Arc<Schema>>,
+}
+
+impl PartialEq for Version {
+    fn eq(&self, other: &Self) -> bool {
+        (self.version, self.id, self.deleted) == (other.version, other.id, other.deleted)
+    }
+}
+
+/// The record of a subject. It is also a valid `events::schema::Schema`, which older releases store.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    bus: String,
+    #[serde(rename = "type")]
+    kind: String,
+    versions: Vec<events::schema::Version>,
+    #[serde(flatten)]
+    rest: Subject,
+}
+
+impl Subject {
+    /// The versions that are not deleted, oldest first.
+    pub fn live(&self) -> impl DoubleEndedIterator<Item = &Version> {
+        self.versions.iter().filter(|it| !it.deleted)
+    }
+
+    pub fn newest(&self) -> Option<&Version> {
+        self.live().next_back()
+    }
+
+    /// The version may be deleted.
+    pub fn version(&self, number: u32) -> Option<&Version> {
+        self.versions.iter().find(|it| it.version == number && number > 0)
+    }
+
+    pub fn owner(&self) -> Owner<'_> {
+        let topic = name::topic_in(&self.name).filter(|_| self.of_topic);
+        topic.map_or_else(|| Place::of(&self.name).owner(), Owner::Topic)
+    }
+
+    /// The bus and the event type, if the subject is the schema of one.
+    pub fn event_type(&self) -> Option<(&str, &str)> {
+        match Place::of(&self.name) {
+            Place::Type { bus, kind } if !self.of_topic && self.newest().is_some() => {
+                Some((bus, kind))
+            }
+            _ => None,
+        }
+    }
+
+    /// The fields `bus` and `type` of the record.
+    pub(crate) fn channel_and_type(&self) -> (String, String) {
+        match Place::of(&self.name) {
+            Place::Type { bus, kind } | Place::Tag { topic: bus, tag: kind } => {
+                (bus.to_owned(), kind.to_owned())
+            }
+            Place::Format(_) | Place::Global => (String::new(), self.name.clone()),
+        }
+    }
+
+    pub(crate) fn read(name: String, record: &Exact) -> serde_json::Result<Self> {
+        let Record { versions, mut rest, .. } = record.read()?;
+        rest.versions.extend(versions.into_iter().map(|it| {
+            let schema =
+                Schema::new(it.id, Definition::new(FormatKind::Json, it.schema.to_string()));
+            let (version, id, created_ms) = (it.version, schema.id, it.created_ms);
+            Version { version, id, deleted: false, created_ms, inline: Some(Arc::new(schema)) }
+        }));
+        rest.versions.sort_by_key(|it| it.version);
+        Ok(Self { name, ..rest })
+    }
+
+    /// The record to store, or `None` if the subject has neither versions nor settings.
+    pub fn record(&self) -> Option<impl Serialize + use<>> {
+        let inline = |&Version { version, created_ms, ref inline, .. }: &Version| {
+            let Schema { hash, definition, .. } = inline.as_deref()?;
+            Some(events::schema::Version {
+                version,
+                id: hash.clone(),
+                schema: definition.plain_json()?,
+                created_ms,
+            })
+        };
+        let ((bus, kind), mut rest) = (self.channel_and_type(), self.clone());
+        rest.versions.retain(|it| it.inline.is_none());
+        let is_empty =
+            self.versions.is_empty() && self.compatibility.is_none() && self.mode.is_none();
+        (!is_empty).then(|| Record {
+            bus,
+            kind,
+            versions: self.versions.iter().filter_map(inline).collect(),
+            rest,
+        })
+    }
+}
