@@ -43,13 +43,7 @@ impl Codec {
         text: &str,
         imports: &BTreeMap<String, String>,
     ) -> Result<Self, Invalid> {
-        let bytes = text.len() + imports.values().map(String::len).sum::<usize>();
-        if bytes > TOTAL_BYTES_MAX {
-            let reason = format!(
-                "has {bytes} bytes with its references, and the limit is {TOTAL_BYTES_MAX}; remove unused definitions"
-            );
-            return Err(Invalid::new("schema", reason));
-        }
+        check_size(text, imports)?;
         Ok(Self(match kind {
             FormatKind::Json => Compiled::Json(JsonCodec::new(text, imports)?.into()),
             FormatKind::Avro => Compiled::Avro(AvroCodec::new(text, imports)?.into()),
@@ -153,4 +147,15 @@ impl Codec {
         faults.truncate(FAULTS_MAX);
         faults
     }
+}
+
+pub(crate) fn check_size(text: &str, imports: &BTreeMap<String, String>) -> Result<(), Invalid> {
+    let bytes = text.len() + imports.values().map(String::len).sum::<usize>();
+    if bytes > TOTAL_BYTES_MAX {
+        let reason = format!(
+            "has {bytes} bytes with its references, and the limit is {TOTAL_BYTES_MAX}; remove unused definitions"
+        );
+        return Err(Invalid::new("schema", reason));
+    }
+    Ok(())
 }

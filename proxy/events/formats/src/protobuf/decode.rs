@@ -117,7 +117,7 @@ impl<'s> Writer<'s> {
             Kind::String => out.string(utf8(entry.content())?),
             Kind::Bytes => out.base64(entry.content()),
             Kind::Null => out.literal(&"null"),
-            Kind::Enum(index) => match self.model.enums[index].get(&(entry.number as i32)) {
+            Kind::Enum(index) => match self.model.enums[index].names.get(&(entry.number as i32)) {
                 Some(name) => out.string(name),
                 None => out.literal(&(entry.number as i32)),
             },

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use prost_reflect::{DescriptorPool, Kind as Reflected, MessageDescriptor};
+use prost_reflect::{Cardinality, FileDescriptor, Kind as Reflected, MessageDescriptor};
 
 use super::compile::is_built_in;
 
@@ -10,15 +10,35 @@ use super::compile::is_built_in;
 pub(super) struct Model {
     pub(super) messages: Vec<Message>,
     pub(super) by_name: HashMap<String, usize>,
-    pub(super) enums: Vec<BTreeMap<i32, String>>,
+    pub(super) enums: Vec<Enum>,
+    /// The package of the main file.
+    pub(super) package: String,
+    /// The top-level messages of the main file, in the order that Confluent's indexes refer to.
+    pub(super) top_level: Vec<usize>,
+}
+
+#[derive(Debug)]
+pub(super) struct Enum {
+    pub(super) full_name: String,
+    pub(super) names: BTreeMap<i32, String>,
+    pub(super) numbers: HashMap<String, i32>,
 }
 
 #[derive(Debug)]
 pub(super) struct Message {
+    pub(super) full_name: String,
+    /// The full name without the package.
+    pub(super) name: String,
     /// Sorted by number.
     pub(super) fields: Vec<Field>,
-    pub(super) oneofs: usize,
-    pub(super) nested: Vec<usize>,
+    /// The indexes of the fields, by their names and their JSON names.
+    pub(super) by_name: HashMap<String, usize>,
+    /// The indexes of the fields that proto2 marks as `required`, in ascending order.
+    pub(super) required: Vec<usize>,
+    pub(super) oneofs: Vec<String>,
+    /// The nested messages other than the entries of maps. Each follows its position among all nested messages.
+    pub(super) nested: Vec<(usize, usize)>,
+    pub(super) map_entries: usize,
     pub(super) well_known: Option<WellKnown>,
 }
 
@@ -29,6 +49,8 @@ pub(super) struct Field {
     pub(super) kind: Kind,
     pub(super) label: Label,
     pub(super) oneof: Option<usize>,
+    pub(super) is_packed: bool,
+    pub(super) is_group: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,21 +99,42 @@ pub(super) enum WellKnown {
 }
 
 impl Model {
-    pub(super) fn new(pool: &DescriptorPool) -> Self {
+    pub(super) fn new(file: &FileDescriptor) -> Self {
+        let pool = file.parent_pool();
         let (mut model, mut enums) = (Self::default(), HashMap::new());
         let names = pool.all_messages().map(|it| it.full_name().to_owned());
         model.by_name = names.zip(0..).collect();
         for enumeration in pool.all_enums() {
             enums.insert(enumeration.full_name().to_owned(), model.enums.len());
-            let mut names = BTreeMap::new();
+            let (mut names, mut numbers) = (BTreeMap::new(), HashMap::new());
             // Of several names for one number, the first is used.
             for value in &enumeration.enum_descriptor_proto().value {
                 names.entry(value.number()).or_insert_with(|| value.name().to_owned());
+                numbers.insert(value.name().to_owned(), value.number());
             }
-            model.enums.push(names);
+            model.enums.push(Enum {
+                full_name: enumeration.full_name().to_owned(),
+                names,
+                numbers,
+            });
         }
         model.messages = pool.all_messages().map(|it| model.message(&it, &enums)).collect();
+        model.package = file.package_name().to_owned();
+        model.top_level = file.messages().map(|it| model.by_name[it.full_name()]).collect();
         model
+    }
+
+    /// Finds a message. Its name may lack the package of the main file.
+    pub(super) fn named(&self, name: &str) -> Option<usize> {
+        let name = name.trim_start_matches('.');
+        let found = self.by_name.get(name);
+        found.or_else(|| self.by_name.get(&format!("{}.{name}", self.package))).copied()
+    }
+
+    /// The names of messages, for an error.
+    pub(super) fn names(&self, messages: &[usize]) -> String {
+        let names = Vec::from_iter(messages.iter().map(|it| &*self.messages[*it].full_name));
+        format!("{:.1000}", names.join(", "))
     }
 
     fn message(&self, message: &MessageDescriptor, enums: &HashMap<String, usize>) -> Message {
@@ -104,8 +147,12 @@ impl Model {
                 _ => Label::Implicit,
             };
             let (name, kind) = (field.name().to_owned(), self.kind(field.kind(), enums));
-            let oneof = field.field_descriptor_proto().oneof_index.map(|it| it as usize);
-            fields.push(Field { number: field.number(), name, kind, label, oneof });
+            let proto = field.field_descriptor_proto();
+            let oneof =
+                proto.oneof_index.filter(|_| !proto.proto3_optional()).map(|it| it as usize);
+            let (number, is_packed, is_group) =
+                (field.number(), field.is_packed(), field.is_group());
+            fields.push(Field { number, name, kind, label, oneof, is_packed, is_group });
         }
         fields.extend(message.extensions().map(|it| Field {
             number: it.number(),
@@ -113,10 +160,26 @@ impl Model {
             kind: self.kind(it.kind(), enums),
             label: if it.is_list() { Label::List } else { Label::Optional },
             oneof: None,
+            is_packed: it.is_packed(),
+            is_group: it.is_group(),
         }));
         fields.sort_unstable_by_key(|it| it.number);
-        let nested = message.child_messages().map(|it| self.by_name[it.full_name()]).collect();
-        Message { fields, oneofs: message.oneofs().len(), nested, well_known: well_known(message) }
+        let index = |number| fields.partition_point(|it| it.number < number);
+        let json_names = message.fields().map(|it| (it.json_name().to_owned(), index(it.number())));
+        let required = message.fields().filter(|it| it.cardinality() == Cardinality::Required);
+        let nested = message.child_messages().enumerate().filter(|it| !it.1.is_map_entry());
+        let name = &message.full_name()[message.package_name().len()..];
+        Message {
+            full_name: message.full_name().to_owned(),
+            name: name.trim_start_matches('.').to_owned(),
+            by_name: json_names.chain(fields.iter().map(|it| it.name.clone()).zip(0..)).collect(),
+            required: required.map(|it| index(it.number())).collect(),
+            oneofs: message.oneofs().map(|it| it.name().to_owned()).collect(),
+            nested: nested.map(|(at, it)| (at, self.by_name[it.full_name()])).collect(),
+            map_entries: message.child_messages().filter(|it| it.is_map_entry()).count(),
+            well_known: well_known(message),
+            fields,
+        }
     }
 
     fn kind(&self, kind: Reflected, enums: &HashMap<String, usize>) -> Kind {
@@ -140,6 +203,31 @@ impl Model {
             Reflected::Enum(it) => Kind::Enum(enums[it.full_name()]),
             Reflected::Message(it) => Kind::Message(self.by_name[it.full_name()]),
         }
+    }
+}
+
+impl Message {
+    pub(super) fn numbered(&self, number: u32) -> Option<&Field> {
+        self.fields.binary_search_by_key(&number, |it| it.number).ok().map(|it| &self.fields[it])
+    }
+
+    pub(super) fn requires(&self, number: u32) -> bool {
+        self.required.binary_search_by_key(&number, |it| self.fields[*it].number).is_ok()
+    }
+}
+
+impl Kind {
+    /// The smallest and the largest value of an integer or an enumeration.
+    pub(super) fn range(self) -> Option<(i64, u64)> {
+        Some(match self {
+            Self::Int32 | Self::Sint32 | Self::Sfixed32 | Self::Enum(_) => {
+                (i32::MIN.into(), i32::MAX as u64)
+            }
+            Self::Int64 | Self::Sint64 | Self::Sfixed64 => (i64::MIN, i64::MAX as u64),
+            Self::Uint32 | Self::Fixed32 => (0, u32::MAX.into()),
+            Self::Uint64 | Self::Fixed64 => (0, u64::MAX),
+            _ => return None,
+        })
     }
 }
 

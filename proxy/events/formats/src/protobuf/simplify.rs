@@ -20,12 +20,7 @@ macro_rules! simplify_options {
 /// Removes the custom options, which do not affect the encoding, and checks the lengths of names.
 pub(super) fn simplify(file: &mut FileDescriptorProto) -> Result<(), String> {
     check_name("", file.name())?;
-    if !matches!(file.syntax.as_deref(), None | Some("proto2" | "proto3")) {
-        let (name, syntax) = (file.name(), file.syntax());
-        return Err(format!(
-            "the file `{name}` has the syntax `{syntax:.40}`; use proto2 or proto3"
-        ));
-    }
+    check_syntax(file.name(), file.syntax.as_deref())?;
     let scope = check_name("", file.package())?;
     simplify_options!(file);
     for service in &mut file.service {
@@ -37,6 +32,15 @@ pub(super) fn simplify(file: &mut FileDescriptorProto) -> Result<(), String> {
     }
     simplify_fields(&mut file.extension);
     simplify_types(&mut file.message_type, &mut file.enum_type, &scope)
+}
+
+pub(super) fn check_syntax(name: &str, syntax: Option<&str>) -> Result<(), String> {
+    let found = match syntax {
+        None | Some("proto2" | "proto3") => return Ok(()),
+        Some("editions") => "uses Protobuf editions, which are not supported".to_owned(),
+        Some(other) => format!("has the syntax `{other:.40}`"),
+    };
+    Err(format!("the file `{name:.200}` {found}; use proto2 or proto3"))
 }
 
 /// The parser and the decoder of descriptors limit the depth of nested messages.

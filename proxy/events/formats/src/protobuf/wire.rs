@@ -5,11 +5,11 @@ use crate::input::{Damage, Input};
 use crate::output::{DEPTH_MAX, Output, TOO_DEEP};
 
 const VARINT: u64 = 0;
-const FIXED_64: u64 = 1;
-const DELIMITED: u64 = 2;
-const GROUP_START: u64 = 3;
-const GROUP_END: u64 = 4;
-const FIXED_32: u64 = 5;
+pub(super) const FIXED_64: u64 = 1;
+pub(super) const DELIMITED: u64 = 2;
+pub(super) const GROUP_START: u64 = 3;
+pub(super) const GROUP_END: u64 = 4;
+pub(super) const FIXED_32: u64 = 5;
 
 /// The steps that a field costs. They bound the memory of the entries to about a million.
 const FIELD_STEPS: usize = 16;
@@ -47,7 +47,7 @@ pub(super) fn split<'a, 's>(
 ) -> Result<Vec<Entry<'a>>, Damage> {
     out.spend(message.fields.len())?;
     // For each `oneof`, its last member and the first entry that counts.
-    let (mut entries, mut members) = (Vec::new(), vec![(usize::MAX, 0); message.oneofs]);
+    let (mut entries, mut members) = (Vec::new(), vec![(usize::MAX, 0); message.oneofs.len()]);
     for part in parts {
         let mut input = Input(part.content());
         while !input.0.is_empty() {
@@ -94,7 +94,7 @@ pub(super) fn is_packable(kind: Kind) -> bool {
     wire_type(kind) != DELIMITED
 }
 
-fn wire_type(kind: Kind) -> u64 {
+pub(super) fn wire_type(kind: Kind) -> u64 {
     match kind {
         Kind::Double | Kind::Fixed64 | Kind::Sfixed64 => FIXED_64,
         Kind::Float | Kind::Fixed32 | Kind::Sfixed32 => FIXED_32,
