@@ -1,8 +1,14 @@
 //! Avro bodies: plain, with Confluent's prefix, or in the single-object encoding.
 
+pub(crate) mod codec;
+mod compatible;
 mod decode;
+mod describe;
+mod encode;
 mod logical;
+mod scalar;
 mod schema;
+mod versions;
 
 use std::collections::BTreeMap;
 
@@ -10,8 +16,8 @@ use events::rule::Invalid;
 
 use crate::input::{Framing, NO_PREFIX, split_prefix};
 use schema::Schema;
-
-const SINGLE_OBJECT_MARKER: [u8; 2] = [0xc3, 0x01];
+pub use versions::one_reading;
+use versions::readings;
 
 #[derive(Debug)]
 pub(crate) struct Avro {
@@ -40,45 +46,26 @@ impl Avro {
     pub(crate) fn decode(&self, body: &[u8]) -> Result<String, String> {
         let prefixed = split_prefix(body).map(|it| it.1);
         match (self.framing, prefixed) {
-            (Framing::None, _) => self.first_fit(body),
-            (Framing::Confluent, _) => self.first_fit(prefixed.ok_or(NO_PREFIX)?),
-            (Framing::Auto, None) => self.single_object(body),
+            (Framing::None, _) => one_reading(readings(&self.schemas, body)),
+            (Framing::Confluent, _) => {
+                one_reading(readings(&self.schemas, prefixed.ok_or(NO_PREFIX)?))
+            }
+            (Framing::Auto, None) => self.decode_plain(body),
             // A plain value can begin with a zero too.
-            (Framing::Auto, Some(rest)) => match (self.first_fit(rest), self.first_fit(body)) {
-                (Ok(_), Ok(_)) => Err("the body can be read with and without Confluent's prefix; \
-                                       set the format's `framing` to `confluent` or `none`"
-                    .to_owned()),
-                (Ok(json), _) | (_, Ok(json)) => Ok(json),
-                // Schema ids are small, so a real prefix has a second zero.
-                (prefixed, plain) => {
-                    if body[1] == 0 {
-                        prefixed
-                    } else {
-                        plain
-                    }
+            (Framing::Auto, Some(rest)) => {
+                let fits = |bytes| readings(&self.schemas, bytes).any(|it| it.is_ok());
+                let is_plain = fits(body);
+                if is_plain && fits(rest) {
+                    return Err("the body can be read with and without Confluent's prefix; \
+                                set the format's `framing` to `confluent` or `none`"
+                        .to_owned());
                 }
-            },
+                one_reading(readings(&self.schemas, if is_plain { body } else { rest }))
+            }
         }
     }
 
-    /// Decodes a body with the schema whose fingerprint it has, or else as a plain value.
-    fn single_object(&self, body: &[u8]) -> Result<String, String> {
-        let header = body.strip_prefix(&SINGLE_OBJECT_MARKER).and_then(<[u8]>::split_first_chunk);
-        let Some((fingerprint, rest)) = header else { return self.first_fit(body) };
-        let fingerprint = u64::from_le_bytes(*fingerprint);
-        match self.schemas.iter().find(|it| it.fingerprint == fingerprint) {
-            Some(schema) => decode::to_json(schema, rest),
-            None => self.first_fit(body).map_err(|_| {
-                "the body has the fingerprint of another schema; add that schema to the format's `earlier`"
-                    .to_owned()
-            }),
-        }
-    }
-
-    /// The result of the first schema that reads exactly these bytes, or else the error of the newest.
-    fn first_fit(&self, bytes: &[u8]) -> Result<String, String> {
-        decode::to_json(&self.schemas[0], bytes).or_else(|error| {
-            self.schemas[1..].iter().find_map(|it| decode::to_json(it, bytes).ok()).ok_or(error)
-        })
+    pub(crate) fn decode_plain(&self, body: &[u8]) -> Result<String, String> {
+        versions::plain(&self.schemas, body)
     }
 }

@@ -51,6 +51,11 @@ impl Codec {
         }))
     }
 
+    /// The further checks for a new schema. An imported one only has to be readable, because messages depend on it.
+    pub fn validate(&self) -> Result<(), Invalid> {
+        if let Compiled::Avro(it) = &self.0 { it.validate() } else { Ok(()) }
+    }
+
     pub fn kind(&self) -> FormatKind {
         match self.0 {
             Compiled::Json(_) => FormatKind::Json,

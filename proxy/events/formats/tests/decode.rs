@@ -1,10 +1,15 @@
 //! Decodes the bodies of the official libraries, damaged copies of them, and bodies that claim too much.
 #![allow(clippy::unwrap_used, reason = "a test may panic, in its helpers too")]
 
+#[path = "decode/avro.rs"]
+mod avro;
+#[path = "decode/avro_pairs.rs"]
+mod avro_pairs;
+#[path = "decode/json_schema.rs"]
+mod json_schema;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use events::event::Event;
 use formats::{Decoder, Format};
-use protocol::properties;
 use rand::prelude::*;
 use serde::Deserialize;
 use serde_json::{Value, json};

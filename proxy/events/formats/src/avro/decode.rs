@@ -1,6 +1,6 @@
 //! Writes an Avro value as JSON. A union cannot contain a union, so the depth of the JSON bounds the recursion.
 
-use super::schema::{Kind, Node, Schema};
+use super::schema::{Field, Kind, Node, Schema};
 use crate::input::{Damage, Input, item, utf8};
 use crate::output::Output;
 
@@ -17,6 +17,13 @@ pub(super) fn to_json(schema: &Schema, bytes: &[u8]) -> Result<String, String> {
     if result.is_ok() && !writer.input.0.is_empty() {
         result = Err("the body continues after the end of its value");
     }
+    writer.out.finish(result)
+}
+
+/// The JSON of a value of the type `bytes` that has no length before it.
+pub(super) fn raw_to_json(node: &Node, bytes: &[u8]) -> Result<String, String> {
+    let mut writer = Writer { nodes: &[], input: Input(&[]), out: Output::new(bytes) };
+    let result = writer.bytes(node, bytes);
     writer.out.finish(result)
 }
 
@@ -58,7 +65,7 @@ impl<'a> Writer<'_, 'a> {
             Kind::Map(values) => self.blocks(*values, true),
             Kind::Record(fields) => {
                 out.open('{')?;
-                for (name, kind) in fields {
+                for Field { name, kind, .. } in fields {
                     self.out.path.push(name);
                     self.out.key(name)?;
                     self.value(*kind)?;

@@ -1,5 +1,7 @@
 //! The logical types of Avro, and their JSON.
 
+use jiff::civil::date;
+use jiff::fmt::temporal::Pieces;
 use num_bigint::BigInt;
 use serde_json::Value;
 
@@ -8,7 +10,7 @@ use crate::output::date_time;
 
 const DAY_SECONDS: i64 = 86_400;
 /// The time to convert a number to decimal digits grows with the square of its size.
-const DECIMAL_BYTES_MAX: usize = 512;
+pub(super) const DECIMAL_BYTES_MAX: usize = 512;
 /// A decimal with a larger or negative scale is written with an exponent.
 const PLAIN_SCALE_MAX: usize = 100;
 
@@ -19,7 +21,7 @@ pub(super) enum Logical {
     Time(u32),
     Timestamp(u32),
     LocalTimestamp(u32),
-    Decimal { scale: u32 },
+    Decimal { precision: u64, scale: u32 },
     BigDecimal,
     Uuid,
     Duration,
@@ -40,8 +42,8 @@ impl Logical {
             ("long", "local-timestamp-nanos") => Self::LocalTimestamp(9),
             ("bytes" | "fixed", "decimal") => {
                 let scale = json.get("scale").map_or(Some(0), Value::as_u64)?;
-                json["precision"].as_u64().filter(|it| *it >= scale.max(1))?;
-                Self::Decimal { scale: scale.try_into().ok()? }
+                let precision = json["precision"].as_u64().filter(|it| *it >= scale.max(1))?;
+                Self::Decimal { precision, scale: scale.try_into().ok()? }
             }
             ("bytes", "big-decimal") => Self::BigDecimal,
             ("fixed", "uuid") if json["size"] == 16 => Self::Uuid,
@@ -66,11 +68,37 @@ impl Logical {
         }
     }
 
+    /// The reverse of [`Self::of_integer`]. A timestamp can have any offset.
+    pub(super) fn to_integer(self, text: &str) -> Result<i64, &'static str> {
+        let nanos = |digits: u32| 10_i128.pow(9 - digits);
+        let (day, unit, form) = match self {
+            Self::Time(it) => ("1970-01-01T", nanos(it), "must be a time such as 09:30:00"),
+            Self::Timestamp(it) => ("", nanos(it), "must be a time such as 2026-01-31T09:30:00Z"),
+            Self::LocalTimestamp(it) => {
+                ("", nanos(it), "must be a time such as 2026-01-31T09:30:00")
+            }
+            _ => ("", nanos(0) * i128::from(DAY_SECONDS), "must be a date such as 2026-01-31"),
+        };
+        let text = [day, text].concat();
+        let pieces = Pieces::parse(&text).map_err(|_| form)?;
+        let offset = pieces.to_numeric_offset().map(|it| i128::from(it.seconds()) * nanos(0));
+        // The parser would change a leap second to the second before it.
+        if offset.is_some() != matches!(self, Self::Timestamp(_)) || text.contains(":60") {
+            return Err(form);
+        }
+        let time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+        let since = time.duration_since(date(1970, 1, 1).into()).as_nanos() - offset.unwrap_or(0);
+        if since % unit != 0 {
+            return Err("is more precise than its type; round it first");
+        }
+        (since / unit).try_into().map_err(|_| "is outside the range of its type")
+    }
+
     /// The JSON text of a value of the type `bytes` or `fixed`.
     pub(super) fn of_bytes(self, bytes: &[u8]) -> Result<String, Damage> {
         let mut input = Input(bytes);
         match self {
-            Self::Decimal { scale } => decimal(bytes, scale.into()),
+            Self::Decimal { scale, .. } => decimal(bytes, scale.into()),
             Self::BigDecimal => {
                 let length = input.count()?;
                 decimal(input.take(length)?, input.signed()?)
