@@ -33,7 +33,10 @@ impl Generator {
         } else {
             self.choose(rng, if depth < 3 { 11 } else { 6 })
         } {
-            2 => (self.defined[self.choose(rng, 2) % self.defined.len()].as_str().into(), None),
+            2 => (
+                self.defined.clone()[self.choose(rng, 2) % self.defined.len()].as_str().into(),
+                None,
+            ),
             3 => (
                 json!({"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": self.choose(rng, 3)}),
                 None,
@@ -141,7 +144,7 @@ fn the_verdicts_on_a_thousand_pairs_are_those_of_the_java_library() {
     }
     let folder = concat!(env!("CARGO_TARGET_TMPDIR"), "/avro");
     let (file, target) = (format!("{folder}/pairs"), format!("-DoutputDirectory={folder}"));
-    output(Command::new("mvn").args(["-qB", "dependency:copy-dependencies", &target]));
+    output(Command::new("mvn").args(["-q", "dependency:copy-dependencies", &target]));
     std::fs::write(&file, String::from_iter(pairs.iter().map(|it| &*it.0))).unwrap();
     let verdicts =
         output(Command::new("java").args(["-cp", &format!("{folder}/*"), "Verdicts.java", &file]));
