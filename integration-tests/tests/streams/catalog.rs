@@ -1,5 +1,6 @@
 //! The catalogue, through the HTTP API and the command line.
 
+mod confluent;
 mod declarations;
 mod discovery;
 mod documents;

@@ -142,10 +142,10 @@ impl Formats {
             return None;
         }
         if let Some(entry) = declared {
-            return Some(Decoded {
-                format: entry.format.kind(),
-                json: entry.decoder().and_then(|it| it.decode(body)),
-            });
+            let json = entry.decoder().and_then(|it| it.decode(body));
+            let json = json
+                .and_then(|json| self.confirmed(topic, entry, json, body, prefix.map(|it| it.1)));
+            return Some(Decoded { format: entry.format.kind(), json });
         }
         // JSON can be read without its schema.
         if let Some(json) =
@@ -157,6 +157,29 @@ impl Formats {
         let mut names =
             of_bus.into_iter().chain([name::of_tag(topic, kind), name::of_topic(topic)]);
         names.find_map(|it| self.decode_with(self.registry.subject(&it)?, body))
+    }
+
+    /// Producers can have registered versions that the Avro format of a whole topic does not list. They must agree.
+    fn confirmed(
+        &self,
+        topic: &str,
+        entry: &Arc<Entry>,
+        json: String,
+        body: &[u8],
+        after_id: Option<&[u8]>,
+    ) -> Result<String, String> {
+        let applies = entry.format.kind() == FormatKind::Avro
+            && self.declared(topic, None).is_some_and(|it| Arc::ptr_eq(it, entry));
+        let subject = applies.then(|| self.registry.subject(&name::of_topic(topic))).flatten();
+        let codecs = subject
+            .into_iter()
+            .flat_map(Subject::live)
+            .filter_map(|it| self.registry.codec_of(it).ok());
+        let others = codecs.filter(|it| it.kind() == FormatKind::Avro).map(|it| match after_id {
+            Some(rest) => it.decode(rest),
+            None => it.decode_plain(body),
+        });
+        one_reading(std::iter::once(Ok(json)).chain(others))
     }
 
     /// Decodes a body that names no known schema with the versions of a subject.
@@ -181,6 +204,10 @@ impl Formats {
             (_, plain) => plain,
         };
         Some(Decoded { format, json })
+    }
+
+    pub(crate) fn is_declared(&self, topic: &str, kind: &str) -> bool {
+        self.declared(topic, Some(kind)).is_some()
     }
 
     fn declared(&self, topic: &str, name: Option<&str>) -> Option<&Arc<Entry>> {

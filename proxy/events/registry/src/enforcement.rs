@@ -29,9 +29,22 @@ pub fn check_message(
         let is_enforced =
             |it: &&Subject| it.enforce == Enforce::Reject && it.owner() == Owner::Topic(topic);
         if let Some(subject) = registry.subject(&name).filter(is_enforced) {
-            check_body(registry, subject, None, body, &|| {
-                Some(formats.decode(topic, tag, body)?.json)
-            })?;
+            // A JSON Schema also applies to bodies in a binary format of the topic, but not to those of other subjects.
+            let is_own = |(id, _)| {
+                formats.is_declared(topic, tag)
+                    || registry
+                        .subjects_with(id)
+                        .any(|it| it.owner() == Owner::Topic(topic) && it.name != name)
+            };
+            let decode = || {
+                Some(
+                    formats
+                        .decode(topic, tag, body)
+                        .filter(|_| split_prefix(body).is_none_or(is_own))?
+                        .json,
+                )
+            };
+            check_body(registry, subject, None, body, &decode)?;
         }
     }
     Ok(())
@@ -51,6 +64,7 @@ pub fn check_body(
     let Some(version) = by_id.map(|it| it.0).or(named).or_else(|| subject.newest()) else {
         return Ok(());
     };
+    let foreign = |id: u32| format!("its schema id {id} is no version of the subject");
     let check = || -> Result<Vec<Fault>, String> {
         let codec = registry.codec_of(version).map_err(|it| it.to_string())?;
         match (by_id, prefix) {
@@ -58,13 +72,17 @@ pub fn check_body(
             _ if codec.kind() == FormatKind::Json => {
                 let faults = codec.violations(body);
                 let decoded = if faults.is_empty() { None } else { decode().transpose()? };
-                Ok(decoded.map_or(faults, |json| codec.violations(json.as_bytes())))
+                match (decoded, prefix) {
+                    (Some(json), _) => Ok(codec.violations(json.as_bytes())),
+                    (None, Some((id, _))) => Err(foreign(id)),
+                    (None, None) => Ok(faults),
+                }
             }
             // A plain Avro value can begin with a zero too.
             (None, Some((id, _)))
                 if registry.schema(id).is_some() || codec.decode_plain(body).is_err() =>
             {
-                Err(format!("its schema id {id} is no version of the subject"))
+                Err(foreign(id))
             }
             _ => codec.decode_plain(body).map(|_| Vec::new()),
         }

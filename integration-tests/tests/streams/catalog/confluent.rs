@@ -1,0 +1,184 @@
+//! Confluent's registry API: its answers, its permissions, and several proxies.
+
+use std::collections::BTreeSet;
+
+use integration_tests::cluster;
+use integration_tests::shell::{self, Shell};
+use serde_json::{Value, json};
+
+use super::support::{Api, becomes, start};
+
+/// The answer to a request such as `GET /subjects`, or its error code.
+fn ask(api: &Api, request: &str, body: &Value) -> Value {
+    let (method, path) = request.split_once(' ').unwrap();
+    let root = if path.starts_with("/v1/") { "" } else { "/v1/schema-registry" };
+    match api.call(method, &format!("{root}{path}"), body) {
+        (200, answer) => answer,
+        (status, answer) => answer.get("error_code").cloned().unwrap_or_else(|| status.into()),
+    }
+}
+
+fn state(symbols: &[&str]) -> Value {
+    json!({"schema": json!({"type": "enum", "name": "State", "symbols": symbols}).to_string()})
+}
+
+fn list_of_states() -> Value {
+    json!({"schema": r#"{"type":"array","items":"State"}"#, "references": [{"name": "State", "subject": "state", "version": 1}]})
+}
+
+/// Each line has a request without a body, and the JSON of its answer.
+#[track_caller]
+fn expect(api: &Api, lines: &str) {
+    for (request, answer) in lines.lines().map(|it| it.trim().split_once(" => ").unwrap()) {
+        assert_eq!(ask(api, request, &Value::Null), answer.parse::<Value>().unwrap(), "{request}");
+    }
+}
+
+#[test]
+fn subjects_are_registered_configured_imported_and_deleted() {
+    let (_server, api) = start();
+    let register = |subject: &str, body: &Value| {
+        ask(&api, &format!("POST /subjects/{subject}/versions"), body)
+    };
+    ask(&api, "PUT /config/state", &json!({"compatibility": "BACKWARD_TRANSITIVE"}));
+    expect(&api, "GET /subjects => []");
+    let [first, second] =
+        [&["A"][..], &["A", "B"]].map(|it| register("state", &state(it))["id"].clone());
+    assert_eq!(register("state", &state(&["A"]))["id"], first);
+    assert_eq!(register("state", &state(&["B"])), 409);
+    let list = register("orders-value", &list_of_states())["id"].clone();
+    expect(
+        &api,
+        &format!(
+            r#"GET /subjects?subjectPrefix=or => ["orders-value"]
+        GET /subjects?offset=1&limit=-1 => ["state"]
+        GET /v1/buses/default/schemas/orders-value => 404
+        GET /subjects/state/versions/0 => 42202
+        GET /subjects/state/versions/3 => 40402
+        GET /subjects/state/versions/1/referencedby => [{list}]
+        GET /subjects/orders-value/versions/-1/schema => {{"type":"array","items":"State"}}
+        GET /config/orders-value => 40408
+        GET /config/orders-value?defaultToGlobal=True => {{"compatibilityLevel":"BACKWARD"}}
+        DELETE /config/state => {{"compatibilityLevel":"BACKWARD_TRANSITIVE"}}
+        DELETE /subjects/state => 42206
+        DELETE /subjects/state/versions/2?permanent=true => 40407
+        DELETE /subjects/state/versions/latest => 2
+        DELETE /subjects/state/versions/2 => 40406
+        GET /subjects/state/versions => [1]
+        GET /schemas/ids/{second}/versions?deleted=true => [{{"subject":"state","version":2}}]
+        DELETE /subjects/orders-value?permanent=true => 40405
+        DELETE /subjects/orders-value => [1]
+        GET /subjects?deletedOnly=true => ["orders-value"]
+        GET /schemas/ids/{list}/subjects => []
+        DELETE /subjects/orders-value?permanent=true => [1]
+        GET /schemas/ids/{list} => 40403"#
+        ),
+    );
+    let imported = json!({"schema": "\"long\"", "id": 7, "version": 4});
+    assert_eq!(register("count", &imported), 42205);
+    assert_eq!(ask(&api, "PUT /mode", &json!({"mode": "IMPORT"})), 42205);
+    ask(&api, "PUT /mode/count", &json!({"mode": "IMPORT"}));
+    register("count", &imported);
+    ask(&api, "PUT /mode/count", &json!({"mode": "READONLY"}));
+    expect(
+        &api,
+        "GET /schemas/ids/7/versions => [{\"subject\":\"count\",\"version\":4}]\nDELETE /subjects/count => 42205",
+    );
+
+    ask(&api, "PUT /v1/buses/shop/schemas/paid", &json!({"schema": {}}));
+    expect(
+        &api,
+        r#"GET /v1/registry/shop/subjects => ["paid"]
+        GET /subjects/bus:shop:paid/versions => [1]
+        DELETE /v1/buses/shop/schemas/paid => 204
+        GET /schemas/ids/1142124451/schema => {}"#,
+    );
+    assert_eq!(
+        ask(&api, "PUT /v1/buses/shop/schemas/paid", &json!({"schema": true}))["version"],
+        1
+    );
+}
+
+#[test]
+fn a_subject_has_the_permissions_of_its_topic() {
+    let first = r#"{"username":"boss","password":"open-sesame"}"#;
+    let (_server, anonymous) =
+        shell::start(&[("auth.enabled", "true"), ("initAuthenticationUser", first)]);
+    let boss = Api::new(anonymous.signed_in("boss", "open-sesame"));
+    ask(&boss, "POST /subjects/state/versions", &state(&["A"]));
+    let hidden = &ask(&boss, "POST /subjects/payroll-value/versions", &state(&["P"]))["id"];
+    let own = &ask(&boss, "POST /subjects/orders-value/versions", &list_of_states())["id"];
+    let [ada, bob] = [("ada", "Topic:orders --actions Pub"), ("bob", "Bus:default --actions All")]
+        .map(|(name, policy)| {
+            boss.shell.ok(&format!("user create {name}"), "their-own-secret\n");
+            boss.shell.ok(&format!("user allow {name} {policy}"), "");
+            Api::new(Shell { user: Some((name, "their-own-secret")), ..anonymous })
+        });
+    becomes(json!(["orders-value", "state"]), || ask(&ada, "GET /subjects", &Value::Null));
+    becomes(json!(["state"]), || ask(&bob, "GET /subjects", &Value::Null));
+    assert_eq!(ask(&ada, "POST /subjects/orders-value/versions", &list_of_states())["id"], *own);
+    for user in [&ada, &bob] {
+        for root in ["", "/v1/registry/default"] {
+            for subject in ["orders-value", "new-value"] {
+                assert_eq!(
+                    ask(user, &format!("POST {root}/subjects/{subject}/versions"), &state(&["X"])),
+                    40301
+                );
+            }
+            expect(
+                user,
+                &format!(
+                    "GET {root}/schemas/ids/{hidden} => 40301\nDELETE {root}/subjects/orders-value => 40301"
+                ),
+            );
+        }
+        assert_eq!(ask(user, "PUT /config", &json!({"compatibility": "NONE"})), 40301);
+    }
+    // The permission on the bus still registers a JSON Schema at the bus's URL, but cannot enforce it on a topic.
+    let plain = json!({"schemaType": "JSON", "schema": "{}"});
+    assert_eq!(
+        ask(&bob, "POST /v1/registry/default/subjects/new-value/versions", &plain)["version"],
+        1
+    );
+    assert_eq!(ask(&bob, "PUT /v1/subjects/new-value", &json!({"enforce": "reject"})), 403);
+    assert_eq!(
+        ask(&bob, "PUT /v1/buses/default/schemas/orders-value", &json!({"enforce": "reject"})),
+        409
+    );
+    expect(&Api::new(anonymous), "GET /subjects => 401");
+}
+
+#[test]
+fn concurrent_registrations_at_two_proxies_agree_and_survive_a_killed_broker() {
+    let data = tempfile::tempdir().unwrap();
+    let (_nameserver, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let broker =
+        || cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &[]).unwrap().0;
+    let proxy = || {
+        let (process, proxy) = cluster::proxy(nameserver, &[("httpPort", "off")]).unwrap();
+        (process, Api::new(Shell { nameserver, proxy, user: None }))
+    };
+    let (mut killed, proxies, none) =
+        (broker(), [proxy(), proxy()], json!({"compatibility": "NONE"}));
+    for (_, api) in &proxies {
+        becomes(none.clone(), || ask(api, "PUT /config", &none));
+    }
+    let brief = |it: &Value| (it["version"].as_u64().unwrap(), it["id"].as_u64().unwrap());
+    let answers: BTreeSet<_> = std::thread::scope(|scope| {
+        let register = |n: usize| {
+            let api = &proxies[n % 2].1;
+            scope.spawn(move || {
+                brief(&ask(api, "POST /subjects/s/versions", &state(&[&format!("S{}", n / 2)])))
+            })
+        };
+        Vec::from_iter((0..16).map(register)).into_iter().map(|it| it.join().unwrap()).collect()
+    });
+    assert!(answers.iter().map(|it| it.0).eq(1..=8), "{answers:?}");
+    killed.kill();
+    let (_broker, (_proxy, api)) = (broker(), proxy());
+    becomes(answers, || {
+        BTreeSet::from_iter(
+            ask(&api, "GET /schemas", &Value::Null).as_array().into_iter().flatten().map(brief),
+        )
+    });
+}

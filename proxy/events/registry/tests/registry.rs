@@ -1,0 +1,345 @@
+//! The rules of the registry. Every change passes through its stored records.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use events::event::Event;
+use events::schema::{NotSaved, id};
+use formats::FormatKind::{self, Avro, Json};
+use json::Exact;
+use protocol::properties;
+use rand::prelude::*;
+use registry::name::{self, Owner};
+use registry::{
+    Definition, Deletion, Document, Error, Formats, Merge, Operation, Registration, Registry,
+    Update, check_message, export,
+};
+use serde_json::{Value, json};
+
+#[derive(Default)]
+struct Site(Registry);
+
+impl Site {
+    fn run(&mut self, operation: &Operation) -> Result<Update, Error> {
+        let update = operation.plan(&self.0, 1)?;
+        for (id, schema) in &update.schemas {
+            self.0.change(&name::id_key(*id), Some(&Exact::of(&**schema).unwrap())).unwrap();
+        }
+        let record = update.after.record().map(|it| Exact::of(&it).unwrap());
+        self.0.change(&name::key(&update.after.name), record.as_ref()).unwrap();
+        Ok(update)
+    }
+
+    fn save(&mut self, document: Value) -> Result<Update, Error> {
+        self.run(&Operation::save(serde_json::from_value(document).unwrap()))
+    }
+
+    fn register(
+        &mut self,
+        name: &str,
+        format: FormatKind,
+        schema: &Value,
+        id: Option<u32>,
+    ) -> Result<u32, Error> {
+        let definition = Definition::new(format, schema.to_string());
+        let registration = Some(Registration { definition, id, version: None, is_checked: true });
+        let update =
+            self.run(&Operation { registration, ..Operation::save(Document::named(name)) })?;
+        Ok(update.registered.unwrap().id)
+    }
+
+    fn delete(&mut self, name: &str, deletion: Deletion) -> Result<Update, Error> {
+        self.run(&Operation::delete(name, deletion))
+    }
+
+    /// Returns the number of subjects that changed.
+    fn import(&mut self, from: &Self, merge: Merge) -> Result<usize, Error> {
+        let documents = serde_json::from_value(json!(export(&from.0, |_| true)?)).unwrap();
+        Operation::import(documents, merge)
+            .iter()
+            .map(|it| Ok(usize::from(self.run(it)?.is_change())))
+            .sum()
+    }
+
+    fn formats(&self) -> Formats {
+        Formats::new(Arc::new(self.0.clone()), Default::default())
+    }
+
+    fn numbers(&self, name: &str) -> Vec<u32> {
+        self.0.subject(name).unwrap().live().map(|it| it.version).collect()
+    }
+}
+
+fn state(symbols: &[&str]) -> Value {
+    json!({"type": "enum", "name": "State", "symbols": symbols})
+}
+
+fn prefixed(id: u32, value: &[u8]) -> Vec<u8> {
+    [&[0], &id.to_be_bytes()[..], value].concat()
+}
+
+#[test]
+fn the_record_of_an_older_release_keeps_its_ids_and_stays_readable_there() {
+    let (mut site, first) = (Site::default(), json!({}));
+    let record = json!({"bus": "shop", "type": "a/b", "enforce": "reject", "compatibility": "none",
+        "versions": [{"version": 3, "id": "44136fa355b3678a1146ad16f7e8649e", "schema": first, "createdMs": 5}]});
+    site.0.change("schema/shop/a%2Fb", Some(&record.clone().into())).unwrap();
+    assert_eq!(site.register("bus:shop:a/b", Json, &first, None), Ok(0x4413_6fa3));
+    assert!(site.0.enforces(Owner::Bus("shop")) && !site.0.enforces(Owner::Cluster));
+    let long = r#"{"const":123456789012345678901234}"#;
+    let update = site.save(json!({"name": "bus:shop:a/b", "schema": long})).unwrap();
+    let old: events::schema::Schema = Exact::of(&update.after.record()).unwrap().read().unwrap();
+    assert_eq!(
+        (json!(old.versions[0]), json!(old.enforce)),
+        (record["versions"][0].clone(), json!("reject"))
+    );
+    assert_eq!((old.versions[1].version, &*old.versions[1].schema.to_string()), (4, long));
+    assert_eq!(old, site.0.view(site.0.subject("bus:shop:a/b").unwrap()));
+    assert_eq!(name::key("topic:orders:paid"), "catalog/schema/topic%3Aorders%2Fpaid");
+}
+
+#[test]
+fn saving_an_older_schema_makes_a_version_and_registering_it_does_not() {
+    let (mut site, first, second) = (Site::default(), json!({"required": ["a"]}), json!({}));
+    for schema in [&first, &first, &second, &first] {
+        site.save(
+            json!({"name": "t", "format": "json", "schema": schema, "compatibility": "none"}),
+        )
+        .unwrap();
+    }
+    site.register("t", Json, &second, None).unwrap();
+    let versions = site.0.view(site.0.subject("t").unwrap()).versions;
+    assert_eq!(
+        Vec::from_iter(versions.into_iter().map(|it| it.id)),
+        [id(&first), id(&second), id(&first)]
+    );
+    let late = site.run(&Operation { based_on: Some(2), ..Operation::save(Document::named("t")) });
+    assert_eq!(late.unwrap_err(), NotSaved::Newer { seen: 2, newest: 3 }.into());
+}
+
+#[test]
+fn only_a_transitive_level_compares_with_the_versions_before_the_last() {
+    let json = |properties: Value| json!({"type": "object", "properties": properties}).to_string();
+    let avro = |fields: Value| json!({"type": "record", "name": "R", "fields": fields}).to_string();
+    let proto = |field: &str| format!("syntax = \"proto3\"; message M {{ {field} }}");
+    for (format, schemas) in [
+        (
+            "json",
+            [json!({"a": {"type": "integer"}}), json!({}), json!({"a": {"type": "string"}})]
+                .map(json),
+        ),
+        (
+            "avro",
+            [
+                json!([{"name": "a", "type": "int", "default": 0}]),
+                json!([]),
+                json!([{"name": "a", "type": "string", "default": ""}]),
+            ]
+            .map(avro),
+        ),
+        ("protobuf", ["int32 a = 1;", "", "string a = 1;"].map(proto)),
+    ] {
+        for level in ["backward", "forward", "full"] {
+            for (suffix, expected) in [("", None), ("_transitive", Some(1))] {
+                let mut site = Site::default();
+                site.save(
+                    json!({"name": name::GLOBAL, "compatibility": format!("{level}{suffix}")}),
+                )
+                .unwrap();
+                let broken = schemas.iter().find_map(|it| {
+                    match site.save(json!({"name": "t", "format": format, "schema": it})) {
+                        Err(Error::NotSaved(NotSaved::Incompatible { old, .. })) => Some(old),
+                        other => other.map(|_| None).unwrap(),
+                    }
+                });
+                assert_eq!(broken, expected, "{format} {level}{suffix}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_body_is_read_with_the_schema_that_wrote_it_or_not_at_all() {
+    let mut site = Site::default();
+    let old = site.register("T-value", Avro, &state(&["NEW", "PAID"]), None).unwrap();
+    let new = site.register("T-value", Avro, &state(&["NEW", "CANCELLED", "PAID"]), None).unwrap();
+    let mut declared = site.formats();
+    declared.insert(
+        "T",
+        None,
+        format(json!({"avro": state(&["NEW", "CANCELLED", "PAID"])})),
+        &Formats::default(),
+    );
+    site.delete("T-value", Deletion::Soft(Some(1))).unwrap();
+    for formats in [site.formats(), declared] {
+        for (body, expected) in [
+            (prefixed(old, &[2]), Some("\"PAID\"")),
+            (prefixed(new, &[4]), Some("\"PAID\"")),
+            (prefixed(7, &[2]), None),
+            (vec![2], None),
+            (vec![4], Some("\"PAID\"")),
+        ] {
+            assert_eq!(
+                formats.decode("T", "", &body).unwrap().json.ok().as_deref(),
+                expected,
+                "{body:?}"
+            );
+        }
+        assert_eq!(
+            formats.decode("U", "", &prefixed(old, &[2])).unwrap().json.unwrap(),
+            "\"PAID\""
+        );
+        assert_eq!(formats.decode("U", "", &prefixed(7, &[2])), None);
+    }
+}
+
+#[test]
+fn an_enforced_topic_accepts_only_its_live_versions() {
+    let mut site = Site::default();
+    let ids = [("T-value", &["A"][..]), ("T-value", &["A", "B"]), ("U-value", &["C"])];
+    let [deleted, live, foreign] =
+        ids.map(|(name, it)| site.register(name, Avro, &state(it), None).unwrap());
+    let json = site.register("J-value", Json, &json!({"required": ["a"]}), None).unwrap();
+    site.delete("T-value", Deletion::Soft(Some(1))).unwrap();
+    for name in ["T-value", "J-value"] {
+        site.save(json!({"name": name, "enforce": "reject"})).unwrap();
+    }
+    for (topic, body, is_accepted) in [
+        ("T", prefixed(live, &[2]), true),
+        ("T", prefixed(live, &[4]), false),
+        ("T", prefixed(deleted, &[0]), false),
+        ("T", prefixed(foreign, &[0]), false),
+        ("T", b"{}".to_vec(), false),
+        ("U", b"{}".to_vec(), true),
+        ("J", br#"{"a":1}"#.to_vec(), true),
+        ("J", prefixed(json, br#"{"a":1}"#), true),
+        ("J", prefixed(json, b"{}"), false),
+        ("J", prefixed(7, br#"{"a":1}"#), false),
+        ("J", prefixed(foreign, &[0]), false),
+    ] {
+        assert_eq!(
+            check_message(&site.formats(), topic, &[], &body).is_ok(),
+            is_accepted,
+            "{topic} {body:?}"
+        );
+    }
+}
+
+#[test]
+fn a_version_stays_while_another_refers_to_it() {
+    let (mut site, mut copy) = (Site::default(), Site::default());
+    site.register("state", Avro, &state(&["A"]), None).unwrap();
+    let order = json!({"name": "order", "format": "avro", "schema": {"type": "array", "items": "State"},
+        "references": [{"name": "State", "subject": "state", "version": -1}]});
+    let id = site.save(order).unwrap().registered.unwrap().id;
+    assert!(matches!(site.delete("state", Deletion::Soft(None)), Err(Error::Referenced { .. })));
+    assert!(matches!(site.delete("order", Deletion::Permanent(None)), Err(Error::NotDeleted(..))));
+    for name in ["order", "state"] {
+        site.delete(name, Deletion::Soft(None)).unwrap();
+    }
+    assert!(matches!(
+        site.delete("state", Deletion::Permanent(None)),
+        Err(Error::Referenced { .. })
+    ));
+    copy.import(&site, Merge::Add).unwrap();
+    assert_eq!(
+        copy.formats().decode("T", "", &prefixed(id, &[2, 0, 0])).unwrap().json.unwrap(),
+        r#"["A"]"#
+    );
+    assert_eq!(
+        copy.register("state", Avro, &state(&["B"]), None).map(|_| copy.numbers("state")),
+        Ok(vec![2])
+    );
+}
+
+#[test]
+fn an_imported_id_never_gets_a_second_meaning() {
+    let mut sites = [Site::default(), Site::default()];
+    for (site, symbol) in sites.iter_mut().zip(["A", "B"]) {
+        assert!(site.register("s", Avro, &state(&[symbol]), Some(7)).is_err());
+        site.save(json!({"name": "s", "mode": "import"})).unwrap();
+        assert_eq!(site.register("s", Avro, &state(&[symbol]), Some(7)), Ok(7));
+        assert!(site.register("s", Avro, &state(&["C"]), Some(7)).is_err());
+        assert_eq!(site.register("other", Avro, &state(&[symbol]), None), Ok(7));
+    }
+    let [first, second] = &mut sites;
+    assert!(first.import(second, Merge::Replace).unwrap_err().to_string().contains("the id 7"));
+}
+
+#[test]
+fn no_id_is_lost_through_random_changes_and_imports_between_two_sites() {
+    let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
+    println!("SEED={seed}");
+    let (mut random, mut written) = (StdRng::seed_from_u64(seed), BTreeMap::new());
+    let (mut here, mut there) = (Site::default(), Site::default());
+    here.save(json!({"name": name::GLOBAL, "compatibility": "none"})).unwrap();
+    there.import(&here, Merge::Add).unwrap();
+    for _ in 0..300 {
+        let name = *["a-value", "b", "bus:c:d", "topic:e:"].choose(&mut random).unwrap();
+        let symbol = format!("S{}", random.random_range(0..20));
+        match random.random_range(0..8) {
+            0 | 1 => drop(written.insert(
+                prefixed(here.register(name, Avro, &state(&[&symbol]), None).unwrap(), &[0]),
+                symbol,
+            )),
+            2 | 3 => {
+                let id = here.register(name, Json, &json!({"const": symbol}), None).unwrap();
+                written.insert(prefixed(id, json!(symbol).to_string().as_bytes()), symbol);
+            }
+            4 => drop(
+                here.delete(
+                    name,
+                    *[Deletion::Soft(None), Deletion::Soft(Some(2)), Deletion::Restart]
+                        .choose(&mut random)
+                        .unwrap(),
+                ),
+            ),
+            5 => {
+                let merge = *[Merge::Add, Merge::Replace].choose(&mut random).unwrap();
+                here.import(&there, merge).unwrap();
+                assert_eq!(here.import(&there, merge), Ok(0));
+            }
+            _ => std::mem::swap(&mut here, &mut there),
+        }
+    }
+    let mut third = Site::default();
+    here.import(&there, Merge::Add).unwrap();
+    third.import(&here, Merge::Add).unwrap();
+    let formats = third.formats();
+    for (body, symbol) in written {
+        assert_eq!(formats.decode("T", "", &body).unwrap().json, Ok(json!(symbol).to_string()));
+    }
+}
+
+fn format(fields: Value) -> formats::Format {
+    serde_json::from_value(fields).unwrap()
+}
+
+#[test]
+fn a_body_gets_the_format_of_its_type_or_else_of_its_topic() {
+    let (mut formats, none) = (Formats::default(), Formats::default());
+    formats.insert("T", None, format(json!({"avro": "\"int\""})), &none);
+    formats.insert("T", Some("flag"), format(json!({"avro": "\"boolean\""})), &none);
+    let formats = Arc::new(formats);
+    let decode = |topic: &str, pairs: &[(&str, &str)], body: &[u8], may_read: bool| {
+        let stored = properties::encode(pairs.iter().copied());
+        let decoded = formats.of_topic(topic, &|_| may_read).decode_message(&stored, body);
+        decoded.map(|it| it.json.unwrap())
+    };
+    assert_eq!(decode("T", &[("TAGS", "flag")], &[1], true).unwrap(), "true");
+    assert_eq!(decode("T", &[("TAGS", "other")], &[1], true).unwrap(), "-1");
+    assert_eq!(decode("T", &[], br#"{"a": 1}"#, true), None);
+    let letter = [("RETRY_TOPIC", "T")];
+    assert_eq!(decode("%DLQ%g", &letter, &[2], true).unwrap(), "1");
+    assert_eq!(decode("%DLQ%g", &letter, &[2], false), None);
+    assert_eq!(decode("U", &letter, &[2], true), None);
+    let (of_topic, mut event) = (formats.of_topic("T", &|_| true), Event::new("1", "/", "flag"));
+    for (data, expected) in [(None, None), (Some(vec![0]), Some(Ok("false".to_owned())))] {
+        event.data = data.map(Into::into);
+        let (stored, body) = event.to_message();
+        assert_eq!(of_topic.decode_event(&event).map(|it| it.json), expected);
+        assert_eq!(of_topic.decode_message(&stored, &body).map(|it| it.json), expected);
+    }
+}
