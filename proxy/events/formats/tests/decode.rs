@@ -7,6 +7,8 @@ mod avro;
 mod avro_pairs;
 #[path = "decode/json_schema.rs"]
 mod json_schema;
+#[path = "decode/protobuf.rs"]
+mod protobuf;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use formats::{Decoder, Format};
