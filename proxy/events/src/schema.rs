@@ -5,6 +5,7 @@ mod compatible;
 mod document;
 pub mod impact;
 pub mod infer;
+mod webhook;
 mod work;
 
 use json::Exact;

@@ -151,3 +151,40 @@ fn the_route_without_a_source_keeps_bytes_and_ids_and_answers_a_challenge() {
     let (status, answer) = ask_with("", proxy, "POST", "/v1/webhooks/default", &handshake).unwrap();
     assert_eq!((status, &answer["challenge"]), (200, &json!("c-1")));
 }
+
+#[test]
+fn a_schema_describes_the_senders_body_or_the_whole_request() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let put = |path: &str, body: Value| {
+        let (status, answer) = try_ask(server.proxy, "PUT", path, &body).unwrap();
+        assert_eq!(status, 200, "{answer}");
+        answer.to_string()
+    };
+    put(SOURCE, json!({"verify": {"type": "token", "secret": "open-sesame"}, "eventType": "paid"}));
+    let target = Target::start(TAKES);
+    let pattern =
+        json!({"type": ["paid"], "data": {"Body": {"total": [5]}, "HttpMethod": ["POST"]}});
+    put(
+        "/v1/buses/default/rules/r",
+        json!({"pattern": pattern, "targets": [target.with(json!({}))]}),
+    );
+    let save = |schema: &Value| {
+        let saving = json!({"schema": schema, "enforce": "reject", "compatibility": "none"});
+        put("/v1/buses/default/schemas/paid", saving)
+    };
+    let broken = save(&json!({"properties": {"sum": {}}}));
+    assert!(broken.contains("data.Body.total") && !broken.contains("data.HttpMethod"), "{broken}");
+    let body = json!({"type": "object", "required": ["total"], "properties": {"total": {"type": "number"}}});
+    for schema in [
+        body.clone(),
+        json!({"allOf": [{"$ref": "#/$defs/a"}, {"properties": {"Path": {}}}], "$defs": {"a": body}}),
+        json!({"required": ["Headers"], "properties": {"Body": body}}),
+    ] {
+        assert!(!save(&schema).contains("data.Body.total"), "{schema}");
+        let statuses = [r#"{"total":5}"#, r#"{"total":"5"}"#, "{}", "text"]
+            .map(|body| post(server.proxy, "", &format!("{URL}?token=open-sesame"), "", body));
+        assert_eq!(statuses, [200, 400, 400, 400], "{schema}");
+    }
+    wait_until("the deliveries", || (target.got().len() == 3).then_some(()));
+}

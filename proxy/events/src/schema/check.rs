@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use validator::{Mismatch, Step, Validator};
 
-use super::{document, invalid, work};
+use super::{document, invalid, webhook, work};
 use crate::event::{DataForm, Event};
 use crate::rule::Invalid;
 
@@ -51,7 +51,8 @@ impl Checker {
     pub fn check(&self, event: &Event) -> Vec<Fault> {
         match event.data_form() {
             DataForm::Json(text) => {
-                self.check_text(text, event.data.as_ref().is_none_or(|it| it.has_unique_keys()))
+                let has_unique_keys = event.data.as_ref().is_none_or(|it| it.has_unique_keys());
+                self.check_text(text, has_unique_keys, event.source.starts_with("/webhooks/"))
             }
             DataForm::None => whole("is missing"),
             DataForm::Text(_) | DataForm::Bytes(_) => whole("is not JSON"),
@@ -61,20 +62,32 @@ impl Checker {
     /// Like [`Self::check`], for the body of a message.
     pub fn check_bytes(&self, body: &[u8]) -> Vec<Fault> {
         match std::str::from_utf8(body).ok().and_then(|it| Some((it, json::check(it).ok()?))) {
-            Some((text, keys)) => self.check_text(text, matches!(keys, json::Keys::Unique)),
+            Some((text, keys)) => self.check_text(text, matches!(keys, json::Keys::Unique), false),
             None => whole("is not JSON"),
         }
     }
 
-    fn check_text(&self, text: &str, has_unique_keys: bool) -> Vec<Fault> {
+    fn check_text(&self, text: &str, has_unique_keys: bool, is_webhook: bool) -> Vec<Fault> {
         // Readers differ in which of the two values they take, so that neither can be vouched for.
         if !has_unique_keys {
             return whole("contains an object with a duplicate key");
         }
         match serde_json::from_str(text) {
+            Ok(data) if is_webhook => self.check_request(&data),
             Ok(data) => self.check_data(&data),
             Err(error) => whole(&format!("cannot be parsed: {error}")),
         }
+    }
+
+    fn check_request(&self, data: &Value) -> Vec<Fault> {
+        let Some(field) = webhook::described_field(&self.schema, data) else {
+            return self.check_data(data);
+        };
+        let mut faults = self.check_data(&data[field]);
+        for fault in &mut faults {
+            fault.path.insert_str("data".len(), &format!(".{field}"));
+        }
+        faults
     }
 
     pub fn check_data(&self, data: &Value) -> Vec<Fault> {

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::Fault;
 use super::check::push_key;
 use super::document::Document;
+use super::webhook::{REQUEST_FIELDS, field_names};
 use super::work::{elements, reference};
 use crate::event::Event;
 use crate::filter::Filter;
@@ -30,6 +31,17 @@ pub struct Asks<'a> {
 /// not have; one that is for any type, only what they had before.
 pub fn broken(old: Option<&Value>, new: &Value, kind: &str, asks: &Asks<'_>) -> Vec<Fault> {
     let Missed { named, mut faults } = missed(new, kind, asks);
+    // A sender's schema says nothing about the parts of a webhook request around the body.
+    faults.retain(|fault| {
+        let mut keys = fault.path.split(['.', '[']).skip(1);
+        let Some(first) = keys.next().filter(|it| REQUEST_FIELDS.contains(it)) else { return true };
+        matches!(first, "Body" | "Form") && keys.next().is_some()
+            || old
+                .into_iter()
+                .chain([new])
+                .flat_map(field_names)
+                .any(|it| REQUEST_FIELDS.contains(&it))
+    });
     if !named {
         match old {
             Some(old) => {
@@ -150,6 +162,14 @@ enum Found<'a> {
 }
 
 fn find<'a>(document: &Document<'a>, keys: &[&str]) -> Found<'a> {
+    let keys = match keys {
+        [first @ ("Body" | "Form"), rest @ ..]
+            if !rest.is_empty() && !field_names(document.root()).contains(first) =>
+        {
+            rest
+        }
+        _ => keys,
+    };
     let mut here = vec![document.root()];
     for key in keys {
         let mut step = Step {
