@@ -184,9 +184,16 @@ pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
     }
     let config = target["config"].as_object().cloned().unwrap_or_default();
     let target = json!({"name": "", "type": connector.name, "config": config});
-    needs.extend((connector.permissions)(&serde_json::from_value(target).ok()?)?);
+    let target: Target = serde_json::from_value(target).ok()?;
+    if let Some(name) = target.config.get(REGISTRY_CONNECTION) {
+        needs.push((Kind::Connection, name.constant()?.into(), PUBLISH));
+    }
+    needs.extend((connector.permissions)(&target)?);
     Some(needs)
 }
+
+/// The parameter of a source or target that names a second connection, for a schema registry.
+pub const REGISTRY_CONNECTION: &str = "registryConnection";
 
 const PUBLISH: &[Action] = &[Action::Pub];
 

@@ -10,6 +10,7 @@ use events::address::Policy;
 use events::event::Event;
 use events::rule::{Auth, Connection};
 use futures_util::future::BoxFuture;
+use registry::Formats;
 use remoting::process::Shutdown;
 
 use crate::client::HttpClient;
@@ -29,6 +30,16 @@ pub trait Services: Send + Sync {
 
     /// Returns a new unique message id.
     fn message_id(&self) -> String;
+
+    /// The schema registry and the declared formats, as far as this proxy has read them.
+    fn formats(&self) -> Arc<Formats> {
+        Arc::default()
+    }
+
+    /// Like [`Self::formats`], with every change that any proxy has acknowledged. The error is retryable.
+    fn current_formats(&self) -> BoxFuture<'_, Result<Arc<Formats>, SinkError>> {
+        Box::pin(std::future::ready(Ok(self.formats())))
+    }
 }
 
 impl fmt::Debug for dyn Services + '_ {
@@ -55,6 +66,14 @@ impl Services for WithDrafts {
 
     fn message_id(&self) -> String {
         self.saved.services.message_id()
+    }
+
+    fn formats(&self) -> Arc<Formats> {
+        self.saved.services.formats()
+    }
+
+    fn current_formats(&self) -> BoxFuture<'_, Result<Arc<Formats>, SinkError>> {
+        self.saved.services.current_formats()
     }
 }
 

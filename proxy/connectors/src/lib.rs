@@ -30,7 +30,9 @@ mod tls;
 
 pub use address::Address;
 pub use client::percent_encode;
-pub use connector::{Connector, Need, check_changes, check_credentials, permissions};
+pub use connector::{
+    Connector, Need, REGISTRY_CONNECTION, check_changes, check_credentials, permissions,
+};
 pub use context::{Context, Services};
 pub use credentials::check_connection;
 pub use database::{
@@ -46,7 +48,7 @@ pub use sinks::CONNECTORS;
 pub use sinks::bus::bus_event;
 pub use sinks::http::HTTP_CREDENTIALS;
 pub use sinks::http::call::{Answer, Call};
-pub use sinks::rocketmq::{TopicMessage, topic_message};
+pub use sinks::rocketmq::{TopicMessage, check_schema, topic_message};
 pub use source::{
     CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Commits, EVENT_BYTES_MAX, Intake, Outlet,
     POSITION_BYTES_MAX, Reading, Source, SourceConnector, SourceSetup,

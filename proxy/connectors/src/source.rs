@@ -163,6 +163,11 @@ pub trait Source: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Decodes a rejected event again, for a redrive. After an error that is not retryable, it stays a dead letter.
+    fn decode_again(&self, event: Event) -> BoxFuture<'_, Result<Event, SinkError>> {
+        Box::pin(std::future::ready(Ok(event)))
+    }
+
     /// A position as people read it, such as `LSN 0/16B3748`.
     fn describe(&self, position: &str) -> String {
         position.to_owned()

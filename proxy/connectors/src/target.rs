@@ -111,6 +111,14 @@ impl CompiledTarget {
         })
     }
 
+    /// Like [`Self::payload`], for a target that reads fields: data with a schema is decoded.
+    pub fn document(&self, event: &Event) -> Result<Bytes, SinkError> {
+        match self.body(event)? {
+            Some(body) => Ok(body.into()),
+            None => event.readable_data().cloned().map_err(SinkError::refused),
+        }
+    }
+
     /// The parameter `body`, encoded for the content type that the target sets in a header or a property.
     pub fn body(&self, event: &Event) -> Result<Option<String>, SinkError> {
         let key = self.content_type_key.as_deref();

@@ -91,6 +91,11 @@ impl Pattern {
         self.holds(&self.dialect.view(event))
     }
 
+    /// Whether the result for an event depends on data that cannot be decoded.
+    pub fn is_undecided(&self, event: &Event) -> bool {
+        event.decode_error().is_some() && self.explain(event).depends_on_data()
+    }
+
     /// Whether a JSON document matches. The document is treated as an event in structured form.
     pub fn matches_document(&self, document: &[u8]) -> Result<bool, JsonError> {
         Ok(self.holds(&self.read(document)?))

@@ -6,7 +6,7 @@ mod webhook;
 
 use std::collections::BTreeMap;
 
-use json::path::{Path, PathError};
+use json::path::{Path, PathError, Step};
 use json::{Json, Value};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,8 @@ pub enum TransformError {
     Parameter(Form, &'static str),
     #[error("the event has no value at `{0}`")]
     Missing(String),
+    #[error("{0}")]
+    Undecodable(String),
     #[error("the result would be longer than {max} bytes", max = OUTPUT_BYTES_MAX)]
     TooLong,
     #[error("{0}")]
@@ -181,6 +183,14 @@ impl Transform {
 
     /// The fields of the data that it takes, each by its keys.
     pub fn fields(&self) -> Vec<Vec<&str>> {
+        let keys = self.data_paths().filter_map(Path::fields);
+        keys.filter(|keys| keys.len() > 1 && matches!(keys[0], "data" | "detail"))
+            .map(|keys| keys[1..].to_vec())
+            .collect()
+    }
+
+    /// The paths that can lead into the data.
+    fn data_paths(&self) -> impl Iterator<Item = &Path> {
         let paths: Vec<&Path> = match &self.body {
             Body::Original | Body::Constant(_) => Vec::new(),
             Body::Path(path) | Body::PathAsJson(path) | Body::WebhookPath(path) => vec![path],
@@ -190,10 +200,9 @@ impl Transform {
             Dialect::Ferro => "data",
             Dialect::Aws => "detail",
         };
-        let keys = paths.into_iter().filter_map(Path::fields);
-        keys.filter(|keys| keys.len() > 1 && keys[0] == data)
-            .map(|keys| keys[1..].to_vec())
-            .collect()
+        paths
+            .into_iter()
+            .filter(move |it| it.steps().first().and_then(Step::key).is_none_or(|key| key == data))
     }
 
     pub fn apply(&self, event: &Event) -> Result<Output, TransformError> {
@@ -213,15 +222,15 @@ impl Transform {
             }
             Body::Original => Ok(Output { text: view::aws(event).to_text(), is_json: true }),
             Body::Path(path) | Body::WebhookPath(path) => {
-                let event = self.view(event);
+                let event = self.view(event)?;
                 let found = path.find(&event);
                 found.map(|json| output(&json)).ok_or_else(|| missing(path))
             }
             Body::PathAsJson(path) => {
-                let text = path.find(&self.view(event)).map(|json| json.to_text());
+                let text = path.find(&self.view(event)?).map(|json| json.to_text());
                 Ok(Output { text: text.ok_or_else(|| missing(path))?, is_json: true })
             }
-            Body::Template(template) => template.apply(event, &self.view(event), context, |_| {}),
+            Body::Template(template) => template.apply(event, &self.view(event)?, context, |_| {}),
         }
     }
 
@@ -234,7 +243,7 @@ impl Transform {
     ) -> Result<Output, TransformError> {
         match &self.body {
             Body::Template(template) => {
-                template.apply_for(place, event, &self.view(event), context)
+                template.apply_for(place, event, &self.view(event)?, context)
             }
             _ => self.apply_in(event, context),
         }
@@ -250,7 +259,7 @@ impl Transform {
         let mut values = Vec::new();
         let Output { text, .. } = match &self.body {
             Body::Template(template) => {
-                template.apply(event, &self.view(event), context, |range| values.push(range))?
+                template.apply(event, &self.view(event)?, context, |range| values.push(range))?
             }
             _ => self.apply_in(event, context)?,
         };
@@ -265,11 +274,15 @@ impl Transform {
         Ok(segments)
     }
 
-    fn view<'e>(&self, event: &'e Event) -> Json<'e> {
-        match self.dialect {
+    /// Fails if a path needs data that cannot be decoded, because a template would treat its fields as absent.
+    fn view<'e>(&self, event: &'e Event) -> Result<Json<'e>, TransformError> {
+        if event.decode_error().is_some() && self.data_paths().next().is_some() {
+            event.readable_data().map_err(TransformError::Undecodable)?;
+        }
+        Ok(match self.dialect {
             Dialect::Ferro => view::of(event),
             Dialect::Aws => view::aws(event),
-        }
+        })
     }
 }
 

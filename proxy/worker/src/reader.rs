@@ -281,6 +281,10 @@ impl QueueReader {
 }
 
 impl Batch<'_> {
+    pub fn records(&self) -> &Bytes {
+        &self.records
+    }
+
     /// Calls `each` for every record, in order, and returns the number of records. The second argument is the buffer
     /// that contains the record; use it with `Bytes::slice_ref` to keep a body without copying.
     ///

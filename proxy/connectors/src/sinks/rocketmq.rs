@@ -8,6 +8,8 @@ use events::rule::{Auth, AuthKind, Invalid, Target};
 use futures_util::future::BoxFuture;
 use protocol::name;
 use protocol::properties::{self, name as property};
+use registry::Formats;
+use registry::name::Owner;
 use worker::topics;
 
 use crate::connector::{Connector, publish_permission};
@@ -46,6 +48,16 @@ struct TopicSink {
     context: Arc<Context>,
 }
 
+impl TopicSink {
+    fn message(&self, delivery: &Delivery<'_>) -> Result<TopicMessage, SinkError> {
+        let message = topic_message(&self.target, &self.context, delivery)?;
+        if message.nameservers.is_none() {
+            check_schema(&self.context.services.formats(), &message.topic, &message.entry)?;
+        }
+        Ok(message)
+    }
+}
+
 impl Sink for TopicSink {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>> {
         Box::pin(async move {
@@ -58,7 +70,7 @@ impl Sink for TopicSink {
             };
             // All messages are built first, so that nothing is sent if one event is refused.
             let messages: Result<Vec<_>, _> =
-                batch.iter().map(|delivery| topic_message(target, context, delivery)).collect();
+                batch.iter().map(|delivery| self.message(delivery)).collect();
             for TopicMessage { nameservers, topic, group, entry } in messages? {
                 let remote_cluster =
                     nameservers.map(|it| context.clusters.get(&it, signer.clone()));
@@ -72,8 +84,11 @@ impl Sink for TopicSink {
     }
 
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
-        let TopicMessage { topic, entry, .. } =
-            topic_message(&self.target, &self.context, delivery)?;
+        let TopicMessage { topic, entry, .. } = match delivery.event.data {
+            Some(_) => self.message(delivery)?,
+            // In a flow, this event can be a deletion, which needs to fit no schema.
+            None => topic_message(&self.target, &self.context, delivery)?,
+        };
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         let headers =
             properties::pairs(&entry.properties).map(|(name, value)| (text(name), text(value)));
@@ -133,6 +148,15 @@ pub fn topic_message(
     set(property::UNIQ_KEY, &context.services.message_id());
     let entry = Entry { body, properties: stored, reconsume_times: 0 };
     Ok(TopicMessage { nameservers: target.text("nameserver", &event)?, topic, group, entry })
+}
+
+/// Refuses a message that violates an enforced subject of a topic of this cluster. An empty body is a deletion.
+pub fn check_schema(formats: &Formats, topic: &str, entry: &Entry) -> Result<(), SinkError> {
+    if entry.body.is_empty() || !formats.registry().enforces(Owner::Topic(topic)) {
+        return Ok(());
+    }
+    registry::check_message(formats, topic, &entry.properties, &entry.body)
+        .map_err(SinkError::refused)
 }
 
 async fn send(

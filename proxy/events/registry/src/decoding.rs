@@ -3,13 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
-use events::event::Event;
+use events::event::{DataForm, Event};
 use formats::{Decoder, Format, FormatKind, Framing, one_reading, split_prefix};
 use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::properties::{self, name as property};
 use serde::de::IgnoredAny;
 
-use crate::name::{self, Owner};
+use crate::name::{self, Owner, Place};
 use crate::registry::Registry;
 use crate::subject::Subject;
 
@@ -33,6 +33,8 @@ pub struct Formats {
     /// The bus of each topic that has one.
     buses: HashMap<String, String>,
     declared: HashMap<String, Types>,
+    /// The topics that have an Avro or Protobuf subject.
+    binary_topics: OnceLock<HashSet<String>>,
 }
 
 #[derive(Debug, Default)]
@@ -59,12 +61,25 @@ pub struct TopicFormats {
 }
 
 /// The event type of a message, or else its tag.
-pub(crate) fn type_of_message(stored_properties: &[u8]) -> &str {
+pub fn type_of_message(stored_properties: &[u8]) -> &str {
     let get = |name: &str| properties::get_str(stored_properties, name);
     get(TYPE_PROPERTY)
         .filter(|it| *it != PLAIN_TYPE)
         .or_else(|| get(property::TAGS))
         .unwrap_or_default()
+}
+
+fn type_of_event(event: &Event) -> &str {
+    match event.kind.as_str() {
+        PLAIN_TYPE => event.attribute("tags").unwrap_or_default(),
+        kind => kind,
+    }
+}
+
+fn unknown_id(id: u32) -> String {
+    format!(
+        "the registry has no schema with the id {id}; import the producer's schema with that id"
+    )
 }
 
 fn is_json(body: &[u8]) -> bool {
@@ -73,7 +88,7 @@ fn is_json(body: &[u8]) -> bool {
 
 impl Formats {
     pub fn new(registry: Arc<Registry>, buses: HashMap<String, String>) -> Self {
-        Self { registry, buses, declared: HashMap::new() }
+        Self { registry, buses, ..Self::default() }
     }
 
     pub fn registry(&self) -> &Arc<Registry> {
@@ -112,6 +127,54 @@ impl Formats {
             topics.filter(|it| !may_read(it)).map(str::to_owned).collect()
         });
         TopicFormats { all: self.clone(), topic: topic.to_owned(), hidden }
+    }
+
+    /// Whether a format or a subject declares Avro or Protobuf for some bodies of a topic.
+    pub fn is_binary(&self, topic: &str) -> bool {
+        let find = || {
+            let (mut topics, mut buses) = (HashSet::new(), HashSet::new());
+            for subject in self.registry.subjects() {
+                let schema = subject.newest().and_then(|it| self.registry.schema_of(it).ok());
+                match Place::of(&subject.name) {
+                    _ if schema.is_none_or(|it| it.definition.format == FormatKind::Json) => {
+                        continue;
+                    }
+                    Place::Type { bus, .. } if !subject.of_topic => _ = buses.insert(bus),
+                    Place::Tag { topic, .. } => _ = topics.insert(topic.to_owned()),
+                    _ => {}
+                }
+                topics.extend(name::topic_in(&subject.name).map(str::to_owned));
+            }
+            topics.extend(
+                self.buses.iter().filter(|it| buses.contains(&**it.1)).map(|it| it.0.clone()),
+            );
+            topics
+        };
+        self.declared.contains_key(topic) || self.binary_topics.get_or_init(find).contains(topic)
+    }
+
+    /// Whether a body can have a schema. This test is cheap enough for every event.
+    pub fn applies(&self, topic: &str, body: &[u8]) -> bool {
+        split_prefix(body).is_some() || self.is_binary(topic)
+    }
+
+    /// Adds the JSON of its data to an event, for rules and flows. The data keeps its bytes.
+    pub fn attach(&self, topic: &str, event: &mut Event) {
+        let Some(body) = event.data.as_ref().filter(|it| !it.is_empty() && self.applies(topic, it))
+        else {
+            return;
+        };
+        // The event remembers that its data is JSON, so patterns do not check it again.
+        if matches!(body.trim_ascii_start(), [b'{' | b'[', ..])
+            && matches!(event.stored_form(), DataForm::Json(_))
+        {
+            return;
+        }
+        let json = self.decode(topic, type_of_event(event), body).map(|it| it.json);
+        let json = json.or_else(|| Some(Err(unknown_id(split_prefix(body)?.0))));
+        if let Some(data) = &mut event.data {
+            data.set_decoded(json);
+        }
     }
 
     /// Decodes a decompressed body, given its event type or tag. Returns `None` if it has no schema, or is JSON.
@@ -198,9 +261,9 @@ impl Formats {
             _ => newest.decode_plain(bytes),
         };
         let json = match (split_prefix(body), read(body)) {
-            (Some((id, rest)), plain) if plain.is_err() || read(rest).is_ok() => Err(format!(
-                "the registry has no schema with the id {id}; import the producer's schema with that id"
-            )),
+            (Some((id, rest)), plain) if plain.is_err() || read(rest).is_ok() => {
+                Err(unknown_id(id))
+            }
             (_, plain) => plain,
         };
         Some(Decoded { format, json })
@@ -251,10 +314,6 @@ impl TopicFormats {
     /// Like [`Self::decode_message`], for the data of an event.
     pub fn decode_event(&self, event: &Event) -> Option<Decoded> {
         let body = event.data.as_ref().filter(|it| !self.skips(it))?;
-        let kind = match event.kind.as_str() {
-            PLAIN_TYPE => event.attribute("tags").unwrap_or_default(),
-            kind => kind,
-        };
-        self.all.decode(&self.topic, kind, body)
+        self.all.decode(&self.topic, type_of_event(event), body)
     }
 }

@@ -12,7 +12,7 @@ mod schema;
 mod subject;
 
 pub use compatibility::{Incompatibility, check_next, compare};
-pub use decoding::{Decoded, Formats, TopicFormats};
+pub use decoding::{Decoded, Formats, TopicFormats, type_of_message};
 pub use document::{Document, VersionDocument, export};
 pub use enforcement::{Violation, check_body, check_message};
 pub use error::Error;

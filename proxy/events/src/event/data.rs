@@ -1,8 +1,8 @@
-//! The data of an event: immutable bytes, and their detected format.
+//! The data of an event: immutable bytes, their detected format, and the JSON that a schema makes of them.
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -11,6 +11,7 @@ use bytes::Bytes;
 pub struct Data {
     bytes: Bytes,
     shape: OnceLock<Shape>,
+    decoded: Option<Arc<Result<Self, String>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,21 @@ pub(crate) enum Shape {
 impl Data {
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
+    }
+
+    /// For data that has a schema, its JSON or the reason why it cannot be decoded.
+    pub fn decoded(&self) -> Option<Result<&Self, &str>> {
+        self.decoded.as_deref().map(|it| it.as_ref().map_err(String::as_str))
+    }
+
+    /// Sets the JSON that patterns and paths read. The bytes remain the form that is stored and delivered.
+    pub fn set_decoded(&mut self, json: Option<Result<String, String>>) {
+        self.decoded = json.map(|it| Arc::new(it.map(Self::from)));
+    }
+
+    /// The size of the bytes and of their JSON.
+    pub fn memory(&self) -> usize {
+        self.len() + self.decoded().map_or(0, |it| it.map_or(0, |json| json.len()))
     }
 
     /// Whether no object of the JSON has a key twice.
@@ -54,7 +70,7 @@ impl Deref for Data {
 
 impl<B: Into<Bytes>> From<B> for Data {
     fn from(bytes: B) -> Self {
-        Self { bytes: bytes.into(), shape: OnceLock::new() }
+        Self { bytes: bytes.into(), shape: OnceLock::new(), decoded: None }
     }
 }
 

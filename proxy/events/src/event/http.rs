@@ -100,7 +100,8 @@ impl Event {
             }
         }
         // Without a content type a receiver could not tell JSON from anything else.
-        if self.datacontenttype.is_none() && matches!(self.data_form(), super::DataForm::Json(_)) {
+        if self.datacontenttype.is_none() && matches!(self.stored_form(), super::DataForm::Json(_))
+        {
             headers.push(("content-type".into(), "application/json".into()));
         }
         headers

@@ -72,7 +72,7 @@ impl Event {
 
     /// Whether the event's JSON can be read again. It nests the data one level deeper.
     fn fits_json_form(&self) -> bool {
-        !matches!(self.data_form(), DataForm::Json(text) if !json::is_embeddable(text, 1))
+        !matches!(self.stored_form(), DataForm::Json(text) if !json::is_embeddable(text, 1))
     }
 
     /// The properties for all attributes except the `omitted` ones.

@@ -1,5 +1,7 @@
 //! Events as JSON, one or many in a document.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -39,7 +41,7 @@ impl Event {
             out.push(':');
             json::write_text(value, out);
         }
-        match self.data_form() {
+        match self.stored_form() {
             DataForm::None => {}
             DataForm::Json(text) => {
                 out.push_str(",\"data\":");
@@ -66,8 +68,55 @@ impl Event {
         }
     }
 
-    /// What the data is to those who look into it.
+    /// The JSON of data that was decoded with a schema.
+    pub fn decoded_json(&self) -> Option<&str> {
+        std::str::from_utf8(self.data.as_ref()?.decoded()?.ok()?).ok()
+    }
+
+    /// The reason why data with a schema has no JSON.
+    pub fn decode_error(&self) -> Option<&str> {
+        self.data.as_ref()?.decoded()?.err()
+    }
+
+    /// The event with the decoded JSON in place of its data, if it has any.
+    pub fn decoded(&self) -> Cow<'_, Self> {
+        let Some(Ok(json)) = self.data.as_ref().and_then(Data::decoded) else {
+            return Cow::Borrowed(self);
+        };
+        let datacontenttype = Some("application/json".to_owned());
+        Cow::Owned(Self { datacontenttype, data: Some(json.clone()), ..self.clone() })
+    }
+
+    /// The decoded JSON, or else the data itself. It fails for binary data that cannot be decoded.
+    pub fn readable_data(&self) -> Result<&Bytes, String> {
+        static NONE: Bytes = Bytes::new();
+        let Some(data) = &self.data else { return Ok(&NONE) };
+        match data.decoded() {
+            Some(Ok(json)) => Ok(json.bytes()),
+            Some(Err(reason)) if matches!(self.data_form(), DataForm::Bytes(_)) => {
+                Err(format!("the data cannot be decoded: {reason}"))
+            }
+            _ => Ok(data.bytes()),
+        }
+    }
+
+    /// The data as patterns and paths read it. Data with a schema is decoded.
     pub fn data_form(&self) -> DataForm<'_> {
+        let Some(data) = self.data.as_ref().filter(|it| it.decoded().is_some()) else {
+            return self.stored_form();
+        };
+        match self.decoded_json() {
+            Some(json) => DataForm::Json(json),
+            // Binary data is often valid UTF-8 by chance.
+            None if data.iter().any(|it| it.is_ascii_control() && !it.is_ascii_whitespace()) => {
+                DataForm::Bytes(data)
+            }
+            None => self.stored_form(),
+        }
+    }
+
+    /// The data as it is stored and delivered.
+    pub fn stored_form(&self) -> DataForm<'_> {
         let Some(data) = &self.data else { return DataForm::None };
         let Ok(text) = std::str::from_utf8(data) else { return DataForm::Bytes(data) };
         match (data.shape(), self.says_json()) {
@@ -83,7 +132,11 @@ impl Event {
     /// The data if its form is [`DataForm::Json`], without another pass over all of it.
     pub(crate) fn json_data(&self) -> Option<&Data> {
         let is_json = |data: &&Data| matches!(data.shape(), Shape::Json | Shape::JsonWithTwins);
-        self.data.as_ref().filter(|_| self.says_json()).filter(is_json)
+        let data = self.data.as_ref()?;
+        data.decoded()
+            .and_then(Result::ok)
+            .or_else(|| self.says_json().then_some(data))
+            .filter(is_json)
     }
 }
 

@@ -40,6 +40,19 @@ pub struct Finding {
     pub within: String,
 }
 
+impl Explanation {
+    /// Whether the pattern reads the data, and no attribute alone excludes the event.
+    pub(crate) fn depends_on_data(&self) -> bool {
+        let reads_data =
+            |it: &Finding| matches!(it.path.split('.').next(), Some("data" | "detail"));
+        self.predicates.iter().any(reads_data)
+            && self
+                .predicates
+                .iter()
+                .all(|it| it.matched || !it.within.is_empty() || reads_data(it))
+    }
+}
+
 pub(super) fn explain(pattern: &Pattern, event: &Json<'_>) -> Explanation {
     let matched = pattern.holds(event);
     let mut findings = Findings { event, all: Vec::new() };
@@ -57,6 +70,10 @@ pub(super) fn explain(pattern: &Pattern, event: &Json<'_>) -> Explanation {
 
 /// Adds the cause where a pattern finds no fields because the data is not read as JSON.
 pub(super) fn note_data(explanation: &mut Explanation, event: &Event) {
+    if let Some(reason) = event.decode_error().filter(|_| explanation.depends_on_data()) {
+        explanation.reason += &format!(" The data cannot be decoded: {reason}.");
+        return;
+    }
     let is_opaque = matches!(event.data_form(), DataForm::Text(_) | DataForm::Bytes(_));
     let is_missed = |finding: &Finding| !finding.matched && finding.path.starts_with("data.");
     if explanation.matched || !is_opaque || !explanation.predicates.iter().any(is_missed) {

@@ -49,7 +49,7 @@ impl Checker {
 
     /// What is wrong with the data of an event; nothing if it fits.
     pub fn check(&self, event: &Event) -> Vec<Fault> {
-        match event.data_form() {
+        match event.stored_form() {
             DataForm::Json(text) => {
                 let has_unique_keys = event.data.as_ref().is_none_or(|it| it.has_unique_keys());
                 self.check_text(text, has_unique_keys, event.source.starts_with("/webhooks/"))

@@ -145,10 +145,15 @@ impl Edits {
     fn change_data(&self, event: &Event, changed: &mut Event) -> Result<(), TransformError> {
         let mut edits = self.0.iter().filter(|it| it.keys[0] == "data").peekable();
         let Some(first) = edits.peek() else { return Ok(()) };
+        let event = event.decoded();
+        if matches!(event, Cow::Owned(_)) {
+            changed.datacontenttype.clone_from(&event.datacontenttype);
+        }
         let form = event.data_form();
         let was_json = matches!(form, DataForm::Json(_) | DataForm::None);
         // A field that should be masked or deleted must not pass because the data is malformed.
         if !was_json && first.keys.len() > 1 {
+            event.readable_data().map_err(TransformError::Undecodable)?;
             let path = first.edit.path().into();
             return Err(TransformError::Edit { path, what: "the data is not JSON" });
         }

@@ -1,4 +1,4 @@
-//! Gives sinks access to connections and buses.
+//! Gives sinks access to connections, buses and schemas.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use connector::{Services, SinkError};
 use events::event::Event;
 use events::rule::Connection;
 use futures_util::future::BoxFuture;
+use registry::Formats;
 
 use crate::bus::Buses;
 
@@ -30,5 +31,19 @@ impl Services for SinkServices {
 
     fn message_id(&self) -> String {
         self.0.message_id()
+    }
+
+    fn formats(&self) -> Arc<Formats> {
+        self.0.configuration.formats()
+    }
+
+    fn current_formats(&self) -> BoxFuture<'_, Result<Arc<Formats>, SinkError>> {
+        Box::pin(async move {
+            self.0.configuration.catch_up().await;
+            let formats = self.0.configuration.is_current().then(|| self.formats());
+            formats.ok_or_else(|| {
+                SinkError::retryable("the proxy cannot read the schema registry from the brokers")
+            })
+        })
     }
 }
