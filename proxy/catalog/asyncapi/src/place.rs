@@ -26,7 +26,11 @@ impl<'a> Place<'a> {
     pub(crate) fn root(file: &'a str, value: &'a Value) -> Self {
         let name = file.rsplit('/').next().unwrap_or(file);
         let key = name.rsplit_once('.').map_or(name, |it| it.0);
-        Self { value, file, key, resource: None, dialect: None, pointer: String::new() }.entered()
+        // The schemas of an OpenAPI 3.0 file keep their dialect when another document refers to them.
+        let version = &value["openapi"];
+        let is_3_0 = version.as_str().is_some_and(|it| it.starts_with("3.0")) || *version == 3.0;
+        let dialect = is_3_0.then_some(Dialect::OpenApi30);
+        Self { value, file, key, resource: None, dialect, pointer: String::new() }.entered()
     }
 
     fn entered(mut self) -> Self {

@@ -321,3 +321,28 @@ fn openapi_gives_the_bodies_of_requests_or_else_its_schemas() {
     let types = Vec::from_iter(found.types.iter().map(|it| (it.name.as_str(), it.schema.clone())));
     assert_eq!(types, [("Order Paid", Some(json!({"type": "object"}).into()))]);
 }
+
+#[test]
+fn a_nullable_schema_of_an_openapi_file_accepts_null() {
+    for fields in [
+        "type: string, nullable: true",
+        "type: string, enum: [a], nullable: true",
+        "$ref: '#/Text', nullable: true",
+        "type: string, allOf: [{$ref: '#/Text'}], nullable: true",
+        "allOf: [{$ref: '#/Text'}, {nullable: true}]",
+        "oneOf: [{$ref: '#/Text'}, {type: object, nullable: true}], nullable: true",
+        "$ref: part.yaml",
+    ] {
+        let api = format!("openapi: 3.0.3\nText: {{type: string}}\nNote: {{{fields}}}");
+        let files = [("api.yaml", &*api), ("part.yaml", "{type: string, nullable: true}")];
+        let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+        let (text, stored) =
+            (with_message("payload: {$ref: 'api.yaml#/Note'}"), declared(&json!({})));
+        let plan =
+            asyncapi::import(("a.yaml", &text), &files, &Options::default(), &stored, &|_| true);
+        let schema = plan.unwrap().declarations.types.remove(0).schema.unwrap();
+        let checker = Checker::new(&schema.marked()).unwrap();
+        let fits = [json!(null), json!("a"), json!(1)].map(|it| checker.check_data(&it).is_empty());
+        assert_eq!(fits, [true, true, false], "{fields}");
+    }
+}

@@ -103,9 +103,9 @@ impl<'a> Normalizer<'_, 'a> {
             let Some(key) = Some(child.key).filter(|it| !it.is_empty()) else { continue };
             let (role, since) = keyword(key);
             let has_effect = dialect >= since
-                && (!is_alone || key == "$ref")
+                && (!is_alone || key == "$ref" || key == "nullable")
                 && match key {
-                    "nullable" => dialect == Dialect::OpenApi30 && place.value["type"].is_string(),
+                    "nullable" => dialect == Dialect::OpenApi30,
                     "additionalItems" => place.value["items"].is_array(),
                     "$recursiveRef" => dialect == Dialect::Draft2019,
                     _ => true,
@@ -142,6 +142,10 @@ impl<'a> Normalizer<'_, 'a> {
                 true => also(&mut out, json!({"$ref": reference})),
                 false => drop(out.insert("$ref".to_owned(), reference.into())),
             }
+        }
+        out.remove("nullable");
+        if dialect == Dialect::OpenApi30 && is_nullable(place.value) {
+            allow_null(&mut out);
         }
         Ok(Value::Object(out))
     }
@@ -206,13 +210,33 @@ impl<'a> Normalizer<'_, 'a> {
     }
 }
 
-/// Replaces the keywords of earlier dialects by those of draft 2020-12.
-fn modernize(schema: &mut Map<String, Value>, dialect: Dialect) {
-    if schema.remove("nullable") == Some(Value::Bool(true))
-        && let Some(name) = schema.get_mut("type").filter(|it| **it != "null")
-    {
+/// Generators also write `nullable` as an item of `allOf` that has no other constraint.
+fn is_nullable(schema: &Value) -> bool {
+    let is_idle = |key: &String| key == "nullable" || keyword(key).0 == Role::Annotation;
+    let items = tree::items(&schema["allOf"]).iter();
+    let marks = items.filter(|it| it.as_object().is_some_and(|it| it.keys().all(is_idle)));
+    marks.chain([schema]).any(|it| it["nullable"] == true)
+}
+
+fn allow_null(schema: &mut Map<String, Value>) {
+    if ["$ref", "allOf", "anyOf", "oneOf", "not"].iter().any(|it| schema.contains_key(*it)) {
+        let constraints: Map<_, _>;
+        (*schema, constraints) =
+            std::mem::take(schema).into_iter().partition(|it| keyword(&it.0).0 == Role::Annotation);
+        schema.insert("anyOf".to_owned(), json!([constraints, {"type": "null"}]));
+    }
+    if let Some(name) = schema.get_mut("type").filter(|it| it.is_string() && **it != "null") {
         *name = json!([name.take(), "null"]);
     }
+    if let Some(Value::Array(values)) = schema.get_mut("enum")
+        && !values.contains(&Value::Null)
+    {
+        values.push(Value::Null);
+    }
+}
+
+/// Replaces the keywords of earlier dialects by those of draft 2020-12.
+fn modernize(schema: &mut Map<String, Value>, dialect: Dialect) {
     for (flag, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
         if let Some(is_exclusive) = schema.get(flag).and_then(Value::as_bool) {
             schema.remove(flag);
