@@ -8,7 +8,7 @@ mod text;
 use std::io::{BufReader, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use reqwest::blocking::Response;
 use serde_json::{Value, json};
@@ -33,7 +33,7 @@ pub struct SqlArgs {
     /// Output format [default: from the extension of --file, or table]
     #[arg(short, long, value_enum, help_heading = "Output")]
     output: Option<Format>,
-    /// Write the result to this file, which is created only if the query succeeds
+    /// Write the result to this file, which is created only if the query succeeds; CSV gets a byte-order mark
     #[arg(long, value_name = "PATH", help_heading = "Output")]
     file: Option<PathBuf>,
     /// Time limit, at most 1h [default: 1m for a table, otherwise 1h]
@@ -93,9 +93,11 @@ impl SqlArgs {
 pub(super) fn run(args: &SqlArgs) -> Result<()> {
     let format = args.format()?;
     let sql = match args.query.as_str() {
-        "-" => std::io::read_to_string(std::io::stdin()).context("cannot read the query")?,
+        "-" => super::flags::read_text(Path::new("-"))?,
         query => query.to_owned(),
     };
+    // SQLite ends a comment only at a line feed.
+    let sql = if sql.contains("--") && !sql.contains('\n') { sql.replace('\r', "\n") } else { sql };
     let is_table = matches!(format, Format::Table | Format::Wide);
     let request = json!({
         "sql": sql,
@@ -154,6 +156,10 @@ fn write(response: Response, format: Format, out: &mut Destination) -> Result<Su
     let (stream, columns) = Stream::open(response.status().as_u16(), BufReader::new(response))?;
     if matches!(format, Format::Jsonl | Format::Parquet) {
         check_names(&columns)?;
+    }
+    // Without the mark, Excel reads the file in the local code page.
+    if format == Format::Csv && out.is_file() {
+        out.write_all("\u{feff}".as_bytes())?;
     }
     match format {
         Format::Table | Format::Wide => text::table(stream, &columns, format == Format::Wide, out),

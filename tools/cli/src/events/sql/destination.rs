@@ -42,6 +42,10 @@ impl Destination {
         Ok(Self { out: BufWriter::with_capacity(BUFFER_BYTES, out), partial })
     }
 
+    pub(super) fn is_file(&self) -> bool {
+        self.partial.is_some()
+    }
+
     /// The folder for other temporary files.
     pub(super) fn folder(&self) -> PathBuf {
         let folder = self.partial.as_ref().and_then(|it| it.temporary.parent());
