@@ -127,16 +127,19 @@ fn duration_ms(context: &Context<'_>, index: usize) -> Result<i64> {
     context.set_aux(index as i32, ms).map(|_| ms)
 }
 
-fn time_ms(text: &str) -> Result<i64> {
+pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
     let in_utc = || TimeZone::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
-    let time = text.parse::<Timestamp>().ok().or_else(in_utc);
-    time.map(Timestamp::as_millisecond).ok_or_else(|| {
+    text.parse::<Timestamp>().ok().or_else(in_utc)
+}
+
+fn time_ms(text: &str) -> Result<i64> {
+    parse_time(text).map(Timestamp::as_millisecond).ok_or_else(|| {
         error(format!(
             "'{text:.40}' is not a time; use a form such as '2026-01-31' or '2026-01-31T12:00:00+08:00'"
         ))
     })
 }
 
-fn error(message: String) -> rusqlite::Error {
+pub(crate) fn error(message: String) -> rusqlite::Error {
     rusqlite::Error::UserFunctionError(message.into())
 }

@@ -10,6 +10,7 @@ mod row;
 mod run;
 mod source;
 mod tables;
+mod times;
 mod vtab;
 
 pub use error::{Error, ErrorKind};

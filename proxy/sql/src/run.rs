@@ -17,6 +17,7 @@ use crate::meter::Meter;
 use crate::rewrite::{self, Rewrite, Site};
 use crate::source::Source;
 use crate::tables::{TABLES, Type};
+use crate::times;
 use crate::vtab::{self, Environment};
 
 /// The memory of all queries of a process together. The queries of flows have their own limits.
@@ -67,12 +68,15 @@ pub fn run(
     if let Some(offset) = sql.find('\0') {
         return Err(Error::invalid("the query contains a zero byte").at(sql, offset));
     }
-    let rewrite = if options.has_pushdown { Rewrite::find(sql) } else { Rewrite::default() };
+    let sql = sql.trim_start_matches('\u{feff}');
+    let checked = times::rewrite(sql);
+    let rewrite = if options.has_pushdown { Rewrite::find(&checked) } else { Rewrite::default() };
     let (fields, has_pushdown) = (rewrite.fields.clone().into(), options.has_pushdown);
     let environment = Environment { source, meter: meter.clone(), fields, has_pushdown };
-    let result = MEMORY.run(|| {
+    let watched = meter.clone();
+    let result = MEMORY.run(Box::new(move || watched.check().is_err()), || {
         let database = Database::open(&environment, options.now_ms).map_err(failure)?;
-        let (columns, mut statement) = database.prepare(sql, &rewrite)?;
+        let (columns, mut statement) = database.prepare(sql, &checked, &rewrite)?;
         meter.check()?;
         output.columns(columns.clone())?;
         database.write_rows(&mut statement, &columns, output)
@@ -92,9 +96,9 @@ struct Database {
 
 impl Database {
     fn open(environment: &Environment, now_ms: i64) -> rusqlite::Result<Self> {
-        let (numbers, meter) = (SharedNumbers::default(), environment.meter.clone());
-        let mut connection =
-            engine::open(VALUE_BYTES_MAX, &numbers, move || meter.check().is_err())?;
+        let numbers = SharedNumbers::default();
+        let mut connection = engine::open(VALUE_BYTES_MAX, &numbers)?;
+        times::register(&connection)?;
         functions::register(&connection, now_ms)?;
         vtab::register(&connection, environment)?;
         let reads = Arc::new(Mutex::new(Vec::new()));
@@ -111,10 +115,11 @@ impl Database {
         Ok(Self { connection, numbers, reads })
     }
 
-    /// Errors and the names of columns come from the original text.
+    /// Errors and the names of columns come from the original text. `checked` has its comparisons of times rewritten.
     fn prepare(
         &self,
         sql: &str,
+        checked: &str,
         rewrite: &Rewrite,
     ) -> Result<(Vec<ResultColumn>, Statement<'_>), Error> {
         let mut statement = self.connection.prepare(sql).map_err(|error| refusal(error, sql))?;
@@ -129,10 +134,18 @@ impl Database {
             kind: Type::ALL.into_iter().find(|kind| column.decl_type() == Some(kind.declared())),
         };
         let columns = statement.columns().map(column).collect();
+        if checked != sql {
+            self.reads.lock().clear();
+            // The rewrite can exceed the depth of expressions, or rename a column of a subquery.
+            let Ok(rewritten) = self.connection.prepare(checked) else {
+                return Ok((columns, statement));
+            };
+            statement = rewritten;
+        }
         let expected = std::mem::take(&mut *self.reads.lock());
         // `body` can also be a column of a subquery. A rewrite is valid only if it refers to the same tables' columns.
         let attempt = |sites: &[&Site]| {
-            let rewritten = self.connection.prepare(&rewrite::apply(sql, sites)).ok();
+            let rewritten = self.connection.prepare(&rewrite::apply(checked, sites)).ok();
             let reads = std::mem::take(&mut *self.reads.lock());
             let reads = reads.iter().map(|(table, column)| (table, rewrite.original(column)));
             rewritten

@@ -25,6 +25,7 @@ use crate::rewrite::{self, JsonField};
 use crate::row::{Row, Value};
 use crate::source::{Body, Decoder, Order, Rows, Scan, Source};
 use crate::tables::{Column, Field, Pushdown, TABLES, Table};
+use crate::times;
 
 /// The parts of a query that its tables share.
 #[derive(Clone)]
@@ -86,6 +87,9 @@ unsafe impl VTab for VirtualTable {
         for column in table.columns() {
             let hidden = if column.is_hidden { " HIDDEN" } else { "" };
             schema += &format!(", \"{}\" {}{hidden}", column.name, column.kind.declared());
+            if column.field == Field::Attribute("time") {
+                schema += &format!(" COLLATE {}", times::COLLATION);
+            }
             slots.push(Slot::Column(column));
         }
         for (index, field) in environment.fields.iter().enumerate() {

@@ -45,7 +45,7 @@ impl Source for Memory {
         }
         let mut rows = self.rows.clone();
         rows.retain(|row| {
-            let Content::Message(message) = &row.content else { return false };
+            let Content::Message(message) = &row.content else { return true };
             let property =
                 |name| properties::get_str(&message.properties, name).unwrap_or_default();
             let has_key = |keys: &std::collections::BTreeSet<String>| {
@@ -163,6 +163,7 @@ fn queries_give_these_rows() {
         ("SELECT count(*) FROM (SELECT 't' AS name UNION SELECT 'T'), topic(name)", "[10]"),
         ("SELECT body ->> 'length' FROM topic('encoded') WHERE offset = 4", "[2]"),
         ("SELECT ms('2027-01-15T16:00:00+08:00') = now_ms(), now_ms() - ago('1d2h'), iso(bucket(ms('2026-01-31') + 61001, '1m'))", r#"[1,93600000,"2026-01-31T00:01:00.000Z"]"#),
+        ("SELECT instr(a, b), length(replace(a, b, '')), trim(a, replace(b, 0, 1) || 0) FROM (SELECT hex(zeroblob(1000000)) AS a, hex(zeroblob(400000)) || 'b' AS b)", r#"[0,2000000,""]"#),
         ("SELECT sqrt(16), median(offset) FROM topic('t')", "[4.0,2.0]"),
     ];
     for (sql, expected) in cases {
@@ -214,6 +215,7 @@ fn mistakes_and_limits_have_clear_errors() {
         ("SELECT 1 FROM topic('secret') WHERE 0", Forbidden, "forbidden"),
         ("SELECT count(*) FROM topic(substr('secrets', 1, 6))", Forbidden, "forbidden"),
         ("SELECT count(*) FROM topic('many') a CROSS JOIN topic('t') b ON a.body ->> 'n' = b.body ->> 'n'", Limit("scans"), "MATERIALIZED"),
+        ("SELECT replace(hex(zeroblob(1000000)), 0, hex(zeroblob(1000000)))", Limit("value"), "16 MiB"),
         ("SELECT zeroblob(20000000)", Limit("value"), "16 MiB"),
         ("SELECT zeroblob(10000000) || offset AS v FROM topic('many') ORDER BY v", Limit("memory"), "256 MiB"),
     ];
@@ -284,5 +286,98 @@ fn a_rewritten_field_has_the_value_that_sqlite_gives() {
         for ((plain, rewritten), (.., body)) in plain.iter().zip(&rewritten).zip(&all) {
             assert_eq!(plain, rewritten, "seed {seed}: {path} in {body}");
         }
+    }
+}
+
+#[test]
+fn a_time_in_text_is_compared_as_a_time_or_refused() {
+    // The query starts at 08:00 UTC.
+    let times =
+        ["2020-01-01T00:00:00Z", "2027-01-15T14:00:00+08:00", "2027-01-15T02:30:00.5-05:00"];
+    let mut source = messages(&[("", "", ""); 3], 1);
+    for (row, time) in Arc::get_mut(&mut source).unwrap().rows.iter_mut().zip(times) {
+        let mut event = events::event::Event::new("1", "/s", "t");
+        event.set("time", time).unwrap();
+        row.content = Content::Event(event.into());
+    }
+    #[rustfmt::skip]
+    let cases = [
+        ("time > ago('1h')", Some("[2]")),
+        ("ago('1h')>=e.\"time\"", Some("[0][1]")),
+        ("time NOT BETWEEN ago('3h') AND now_ms() - 3600000 OR 0", Some("[0][2]")),
+        ("time IN (ms('2020-01-01'), ago('2h'))", Some("[0][1]")),
+        ("time < stored_ms ORDER BY time DESC", Some("[2][1][0]")),
+        ("'2027-01-15 07:00:00' < time", Some("[2]")),
+        ("time = '2027-01-15T06:00:00Z'", Some("[1]")),
+        ("time >= '2027-01' AND time LIKE '2027-01-15T14%'", Some("[1]")),
+        ("time = (SELECT max(time) FROM bus('b'))", Some("[2]")),
+        ("(time, offset) > ('2021', 0) AND time != x'00' AND time < ago('1h')", Some("[1]")),
+        ("time > 1790000000", None),
+        ("time > ago('1h') / 1000", None),
+        ("time BETWEEN '2020-01-01' AND now_ms()", None),
+        ("attributes ->> 'time' > ago('1h')", None),
+        ("CASE WHEN 1 THEN time END > ago('1h')", None),
+        ("1 GROUP BY 1 HAVING max(time) > (SELECT ago('1h'))", None),
+        ("(SELECT a > b FROM (SELECT time AS a, ago('1h') AS b))", None),
+        ("ms(time) > '2026-01-01'", None),
+    ];
+    for table in ["bus", "archive", "dead_letters"] {
+        for (condition, expected) in cases {
+            let sql = format!("SELECT offset FROM {table}('b') e WHERE {condition}");
+            match expected {
+                Some(expected) => assert_eq!(rows(&source, &sql), expected, "{sql}"),
+                None => assert!(run(&source, &sql, true).expect_err(&sql).message.contains("ms(")),
+            }
+        }
+    }
+}
+
+#[test]
+fn sums_keep_the_digits_of_their_values() {
+    #[rustfmt::skip]
+    let cases = [
+        ("sum(a), total(a), avg(a)", "1234567.123456789012345678 2e-18 null", "[1234567.12345678901234568,1234567.12345678901234568,617283.56172839450617284]"),
+        ("sum(a) OVER (ROWS 1 PRECEDING)", "1.5 1e-18 1.5 0", "[1.5][1.500000000000000001][1.500000000000000001][1.5]"),
+        ("sum(a) > 1.5, sum(a) < 1.5", "1.5 -1e-18", "[0,1]"),
+        ("sum(a)", "\"18446744073709551616\" 1.000000000000000000000000000000", "[18446744073709551617]"),
+        ("total(a), avg(a)", "1 0 0", "[1.0,0.3333333333333333]"),
+        ("sum(a), total(a), avg(a)", "null", "[null,0.0,null]"),
+    ];
+    for (columns, values, expected) in cases {
+        let all: Vec<_> = values.split(' ').map(|it| ("", "", it)).collect();
+        let sql = format!("SELECT {columns} FROM (SELECT body -> '$' AS a FROM topic('t'))");
+        assert_eq!(rows(&messages(&all, 1), &sql), expected, "{columns} of {values}");
+    }
+}
+
+#[test]
+fn searches_in_text_give_the_results_of_sqlite() {
+    let seed = std::env::var("FERROMQ_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut random = StdRng::seed_from_u64(seed);
+    let pieces = Vec::from_iter("a a A b 州 % % _ * * ? [ ] ^ - [a-c] [^a] []-a] 1".split(' '));
+    let mut value = || match random.random_range(0..12) {
+        0 => ["NULL", "1", "1e20", "x''", "x'e5b79e61'", "char(97, 0, 98)"]
+            .choose(&mut random)
+            .unwrap()
+            .to_string(),
+        count => format!(
+            "'{}'",
+            String::from_iter((0..count / 2).map(|_| *pieces.choose(&mut random).unwrap()))
+        ),
+    };
+    let values = Vec::from_iter((0..200).map(|_| format!("({})", value()))).join(",");
+    let sql = format!(
+        "WITH v(a) AS (VALUES {values}) SELECT json_array(quote(a), quote(b), instr(a, b), replace(a, b, 'xy'), \
+         trim(a, b), ltrim(a, b), rtrim(a, b), a LIKE b, a LIKE b ESCAPE '^', a LIKE b ESCAPE '%', a GLOB b, \
+         a LIKE '%' || b || '%', a GLOB '*' || b || '*') FROM v CROSS JOIN (SELECT a AS b FROM v)"
+    );
+    // The first query configures SQLite, so it precedes the plain connection.
+    let ours = run(&orders(), &sql, true).unwrap().rows;
+    let plain = rusqlite::Connection::open_in_memory().unwrap();
+    let mut statement = plain.prepare(&sql).unwrap();
+    let mut theirs = statement.raw_query();
+    for row in ours {
+        let expected: String = theirs.next().unwrap().unwrap().get(0).unwrap();
+        assert_eq!(serde_json::from_str::<[String; 1]>(&row).unwrap(), [expected], "seed {seed}");
     }
 }

@@ -21,6 +21,8 @@ use crate::source::ClusterSource;
 use crate::types::{SqlLine, SqlProgress, SqlRequest, SqlSummary};
 
 const QUERIES_MAX: usize = 2;
+/// Stopped queries that may finish a sort or a function call without taking the place of another query.
+const ABANDONED_MAX: usize = 4;
 /// How long a query waits until another one has ended.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(10);
 const TIMEOUT_MS: u64 = 60_000;
@@ -38,21 +40,27 @@ pub(crate) struct State {
     context: Context,
     bridge: Option<Arc<Bridge>>,
     slots: Arc<Semaphore>,
+    threads: Arc<Semaphore>,
 }
 
 impl State {
     pub(crate) fn new(context: Context, bridge: Option<Arc<Bridge>>) -> Self {
-        Self { context, bridge, slots: Arc::new(Semaphore::new(QUERIES_MAX)) }
+        let [slots, threads] =
+            [QUERIES_MAX, QUERIES_MAX + ABANDONED_MAX].map(|it| Arc::new(Semaphore::new(it)));
+        Self { context, bridge, slots, threads }
     }
+}
 
-    async fn slot(&self) -> Result<OwnedSemaphorePermit> {
-        let slot = timeout(SLOT_WAIT_MAX, self.slots.clone().acquire_owned()).await;
-        slot.ok().and_then(|slot| slot.ok()).ok_or_else(|| {
-            let message =
-                format!("this proxy is at its limit of {QUERIES_MAX} concurrent SQL queries; try again later");
-            Error::new(StatusCode::TOO_MANY_REQUESTS, message)
-        })
-    }
+async fn permit(
+    permits: &Arc<Semaphore>,
+    count: usize,
+    what: &str,
+) -> Result<OwnedSemaphorePermit> {
+    let permit = timeout(SLOT_WAIT_MAX, permits.clone().acquire_owned()).await;
+    permit.ok().and_then(|permit| permit.ok()).ok_or_else(|| {
+        let message = format!("this proxy is at its limit of {count} {what}; try again later");
+        Error::new(StatusCode::TOO_MANY_REQUESTS, message)
+    })
 }
 
 pub(crate) async fn execute(
@@ -66,7 +74,10 @@ pub(crate) async fn execute(
             format!("the field `timeoutMs` must be between 1 and {TIMEOUT_MS_MAX} (one hour)");
         return Err(Error::invalid(message).code("invalidBody").with("field", "timeoutMs"));
     }
-    let (slot, meter) = (state.slot().await?, Arc::new(Meter::default()));
+    let slot = permit(&state.slots, QUERIES_MAX, "concurrent SQL queries").await?;
+    let running =
+        permit(&state.threads, ABANDONED_MAX, "stopped SQL queries that are still ending").await?;
+    let meter = Arc::new(Meter::default());
     let formats = match &state.bridge {
         Some(bridge) => bridge.formats().await,
         None => Arc::default(),
@@ -83,9 +94,9 @@ pub(crate) async fn execute(
         (mpsc::channel(1), mpsc::channel(1));
     let started = clock::instant();
     let thread = std::thread::Builder::new().name("sql".to_owned()).stack_size(STACK_BYTES);
-    let spawned = thread.spawn(move || run(&request, &source, to_supervisor, slot, started));
+    let spawned = thread.spawn(move || run(&request, &source, to_supervisor, running, started));
     spawned.map_err(|error| Error::unavailable(format!("cannot start the query: {error}")))?;
-    tokio::spawn(supervise(meter, from_query, to_client, started, timeout_ms));
+    tokio::spawn(supervise(slot, meter, from_query, to_client, started, timeout_ms));
     // An error before the first line gets its own HTTP status.
     let first = receive(&mut lines).await?;
     let rest = stream::try_unfold(Some(lines), |lines| async move {
@@ -112,7 +123,7 @@ fn run(
     request: &SqlRequest,
     source: &Arc<ClusterSource>,
     lines: Sender<Line>,
-    slot: OwnedSemaphorePermit,
+    running: OwnedSemaphorePermit,
     started: Instant,
 ) {
     machine::run_in_background();
@@ -121,7 +132,7 @@ fn run(
     let mut output = LineOutput::new(lines, request.limit.unwrap_or(u64::MAX));
     let meter = &source.requests.meter;
     let result = sql::run(&request.sql, options, source.clone(), meter, &mut output);
-    drop(slot);
+    drop(running);
     let last = result.and_then(|()| output.flush()).map(|()| {
         let totals = meter.totals();
         let done = SqlSummary {
@@ -142,6 +153,7 @@ fn run(
 
 /// Forwards lines and adds progress. The query is stopped when this function ends.
 async fn supervise(
+    slot: OwnedSemaphorePermit,
     meter: Arc<Meter>,
     mut from_query: Receiver<Line>,
     to_client: Sender<Line>,
@@ -171,7 +183,7 @@ async fn supervise(
     };
     let last = timeout(Duration::from_millis(timeout_ms), forwarding).await;
     meter.stop(sql::Error::cancelled());
-    drop(from_query);
+    drop((from_query, slot));
     if let Some(last) = last.unwrap_or_else(|_| Some(Err(out_of_time(timeout_ms)))) {
         // The client may have left.
         let _ = to_client.send_timeout(last, STALL_MAX).await;

@@ -6,7 +6,7 @@
 #![expect(unsafe_code, reason = "rusqlite does not wrap the configuration of SQLite's allocator")]
 #![expect(clippy::multiple_unsafe_ops_per_block, reason = "one invariant covers each block")]
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::ptr;
 use std::sync::OnceLock;
@@ -67,11 +67,16 @@ impl MemoryPool {
         Self { free_bytes: AtomicUsize::new(bytes) }
     }
 
-    /// Runs `work` with memory from this pool, and without a time limit. Returns `None` if the memory did not suffice.
-    pub fn run<T>(&'static self, work: impl FnOnce() -> T) -> Result<Option<T>, Error> {
+    /// Runs `work` with memory from this pool, until `is_cancelled`. Returns `None` if the memory did not suffice.
+    pub fn run<T>(
+        &'static self,
+        is_cancelled: Cancellation,
+        work: impl FnOnce() -> T,
+    ) -> Result<Option<T>, Error> {
         struct Refund;
         impl Drop for Refund {
             fn drop(&mut self) {
+                CANCELLATION.set(None);
                 if let Some((pool, taken)) = BUDGET.take().and_then(|budget| budget.pool) {
                     pool.free_bytes.fetch_add(taken, Ordering::Relaxed);
                 }
@@ -85,6 +90,7 @@ impl MemoryPool {
             exceeded: None,
             pool: Some((self, 0)),
         }));
+        CANCELLATION.set(Some(is_cancelled));
         let _refund = Refund;
         let result = work();
         Ok(update(|_| {}).then_some(result))
@@ -96,7 +102,10 @@ impl MemoryPool {
     }
 }
 
+type Cancellation = Box<dyn Fn() -> bool>;
+
 thread_local! {
+    static CANCELLATION: RefCell<Option<Cancellation>> = const { RefCell::new(None) };
     static BUDGET: Cell<Option<Budget>> = const { Cell::new(None) };
 }
 
@@ -130,11 +139,12 @@ pub(crate) fn within<T>(
 
 /// Checks the time and returns whether the query must be interrupted.
 pub(crate) fn must_stop() -> bool {
-    !update(|budget| {
-        if budget.exceeded.is_none() && cpu_time() > budget.deadline {
-            budget.exceeded = Some(ErrorKind::Time);
-        }
-    })
+    CANCELLATION.with_borrow(|it| it.as_ref().is_some_and(|is_cancelled| is_cancelled()))
+        || !update(|budget| {
+            if budget.exceeded.is_none() && cpu_time() > budget.deadline {
+                budget.exceeded = Some(ErrorKind::Time);
+            }
+        })
 }
 
 /// Returns whether the query may use `bytes` more, and counts them if so.

@@ -8,22 +8,16 @@ use rusqlite::{Connection, Statement};
 use crate::budget;
 pub use crate::budget::{MemoryPool, grant, release};
 pub use crate::exact::SharedNumbers;
-use crate::{functions, sum};
+use crate::{functions, search, sum};
 
 /// SQLite recurses over expressions, so their depth is bounded well within a thread's stack.
-const EXPRESSION_DEPTH_MAX: i32 = 200;
-const LIKE_PATTERN_BYTES_MAX: i32 = 1000;
+pub(crate) const EXPRESSION_DEPTH_MAX: i32 = 200;
 const INSTRUCTIONS_PER_CHECK: i32 = 1000;
 
-/// Opens an empty database in memory, with the added functions. A statement is interrupted when `is_cancelled` returns
-/// true.
+/// Opens an empty database in memory, with the added functions.
 ///
 /// The call must be within [`MemoryPool::run`] or another budget, which installs the allocator before SQLite starts.
-pub fn open(
-    value_bytes_max: usize,
-    numbers: &SharedNumbers,
-    is_cancelled: impl Fn() -> bool + Send + 'static,
-) -> rusqlite::Result<Connection> {
+pub fn open(value_bytes_max: usize, numbers: &SharedNumbers) -> rusqlite::Result<Connection> {
     let mut connection = Connection::open_in_memory()?;
     // Otherwise a misspelled name in double quotes is taken for a string.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
@@ -33,10 +27,9 @@ pub fn open(
     connection
         .set_limit(Limit::SQLITE_LIMIT_LENGTH, value_bytes_max.try_into().unwrap_or(i32::MAX))?;
     connection.set_limit(Limit::SQLITE_LIMIT_EXPR_DEPTH, EXPRESSION_DEPTH_MAX)?;
-    connection.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, LIKE_PATTERN_BYTES_MAX)?;
-    let must_stop = move || is_cancelled() || budget::must_stop();
-    connection.progress_handler(INSTRUCTIONS_PER_CHECK, Some(must_stop))?;
+    connection.progress_handler(INSTRUCTIONS_PER_CHECK, Some(budget::must_stop))?;
     functions::register(&connection, numbers)?;
+    search::register(&connection, value_bytes_max)?;
     sum::register(&connection, numbers)?;
     Ok(connection)
 }

@@ -94,17 +94,39 @@ impl Numbers {
     pub(crate) fn assign_stand_ins(&mut self) {
         let mut previous = f64::NEG_INFINITY;
         for (digits, text) in std::mem::take(&mut self.waiting) {
-            previous = self.assign(digits, text, previous);
+            let start = nearest(&text).max(previous.next_up());
+            previous = self.assign(digits, text, start, f64::next_up);
         }
     }
 
     /// Represents a number that the query computed.
     pub(crate) fn computed(&mut self, text: String) -> Number {
-        ordinary(&text).unwrap_or_else(|| {
-            let digits = Digits::of(&text);
-            let known = self.stand_ins.get(&digits).copied();
-            Number::Float(known.unwrap_or_else(|| self.assign(digits, text, f64::NEG_INFINITY)))
-        })
+        let ordinary = ordinary(&text);
+        if let Some(number) =
+            ordinary.filter(|it| text.len() <= FLOAT_DIGITS || matches!(it, Number::Integer(_)))
+        {
+            return number;
+        }
+        let (digits, nearest) = (Digits::of(&text), nearest(&text));
+        if let Some(known) = self.stand_ins.get(&digits) {
+            return Number::Float(*known);
+        }
+        if let Some(number) = ordinary.filter(|_| self.original(nearest).is_none()) {
+            // The entry keeps later stand-ins away from this float.
+            self.texts.insert(nearest.to_bits(), format!("{nearest:?}"));
+            self.stand_ins.insert(digits, nearest);
+            return number;
+        }
+        // The nearest float is left to rounded values. The search begins at a neighbour that has passed it, so the
+        // values of a running sum keep their order.
+        let below =
+            self.stand_ins.range(..&digits).next_back().map(|it| *it.1).filter(|it| *it >= nearest);
+        let above =
+            self.stand_ins.range(&digits..).next().map(|it| *it.1).filter(|it| *it <= nearest);
+        let is_up =
+            below.is_some() || above.is_none() && digits > Digits::of(&format!("{nearest:e}"));
+        let step = if is_up { f64::next_up } else { f64::next_down };
+        Number::Float(self.assign(digits, text, step(below.or(above).unwrap_or(nearest)), step))
     }
 
     /// The number for which a float stands in.
@@ -122,28 +144,41 @@ impl Numbers {
         }
     }
 
-    fn assign(&mut self, digits: Digits, text: String, above: f64) -> f64 {
+    fn assign(
+        &mut self,
+        digits: Digits,
+        text: String,
+        mut float: f64,
+        step: fn(f64) -> f64,
+    ) -> f64 {
         if !self.is_sorted {
             self.ordinary.sort_unstable();
             self.is_sorted = true;
         }
-        let nearest = text.parse::<f64>().unwrap_or_default().clamp(-STAND_IN_MAX, STAND_IN_MAX);
-        let mut float = nearest.max(above.next_up());
-        // Counts, ranks and literals are small integers, which must not be mistaken for a stand-in.
-        while (float.fract() == 0.0 && float.abs() < 1e15)
+        // Counts, literals and ordinary sums have few digits, and must not be mistaken for a stand-in.
+        let is_short = |float: f64| {
+            float == 0.0
+                || float.is_normal()
+                    && Digits::of(&format!("{float:e}")).digits.len() <= FLOAT_DIGITS
+        };
+        while self.texts.contains_key(&float.to_bits())
             || self.ordinary.binary_search(&float.to_bits()).is_ok()
-            || self.texts.contains_key(&float.to_bits())
+            || is_short(float)
         {
             // Many computed numbers can share their nearest float, so the search observes the time limit.
-            if above == f64::NEG_INFINITY && budget::must_stop() {
+            if float.to_bits().is_multiple_of(1024) && budget::must_stop() {
                 break;
             }
-            float = float.next_up();
+            float = step(float);
         }
         self.texts.insert(float.to_bits(), text);
         self.stand_ins.insert(digits, float);
         float
     }
+}
+
+fn nearest(text: &str) -> f64 {
+    text.parse::<f64>().unwrap_or_default().clamp(-STAND_IN_MAX, STAND_IN_MAX)
 }
 
 /// Returns the number if SQLite can hold it without loss.

@@ -93,9 +93,13 @@ pub(crate) fn number(context: &Context<'_>, index: usize) -> Option<Number> {
         ValueRef::Real(float) => return Some(Number::Float(float)),
         ValueRef::Text(text) | ValueRef::Blob(text) => String::from_utf8_lossy(text),
     };
+    Some(parse_number(&text))
+}
+
+pub(crate) fn parse_number(text: &str) -> Number {
     let float = || text.trim().parse().ok().filter(|it: &f64| it.is_finite()).map(Number::Float);
     // As in SQLite's own `sum`, other text counts as zero. An error would cost the result of the whole window.
-    text.trim().parse().ok().map(Number::Integer).or_else(float).or(Some(Number::Float(0.0)))
+    text.trim().parse().ok().map(Number::Integer).or_else(float).unwrap_or(Number::Float(0.0))
 }
 
 fn float(context: &Context<'_>, index: usize) -> Option<f64> {

@@ -4,6 +4,7 @@
 //! on the rows of one window at a time, within [`Limits`]. The database is in memory and never opens a file.
 
 mod budget;
+pub mod comparisons;
 mod database;
 pub mod engine;
 mod error;
@@ -13,6 +14,7 @@ mod query;
 mod ranking;
 mod rows;
 pub mod scalar;
+mod search;
 mod sum;
 pub mod tokens;
 

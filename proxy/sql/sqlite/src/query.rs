@@ -73,7 +73,7 @@ pub(crate) fn open(
     limits: &Limits,
     numbers: &SharedNumbers,
 ) -> rusqlite::Result<Connection> {
-    let connection = engine::open(limits.result_bytes, numbers, || false)?;
+    let connection = engine::open(limits.result_bytes, numbers)?;
     ranking::register(&connection)?;
     let definitions = columns.iter().enumerate().map(|(index, name)| {
         format!("{} {TYPE_PREFIX}{index} COLLATE {}", quoted(name), ranking::COLLATION)

@@ -4,22 +4,19 @@
 //! rewritten: `price > 100` becomes `ferromq_compare(price, 100) > 0`.
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use json::decimal::Decimal;
 use rusqlite::Connection;
 use rusqlite::functions::Context;
 use rusqlite::types::ValueRef;
 
+use crate::comparisons::{self, Comparison, is};
 use crate::functions::FLAGS;
-use crate::tokens::{Kind, Token, tokens};
+use crate::tokens::{Token, tokens};
 
 pub(crate) const COLLATION: &str = "ferromq_rank";
 const COMPARE: &str = "ferromq_compare";
-/// The tokens after which a whole comparison can begin.
-const OPENERS: [&str; 16] = [
-    "(", ",", "select", "distinct", "all", "where", "on", "having", "by", "and", "or", "not",
-    "case", "when", "then", "else",
-];
 
 pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
     // As for the aggregates of a window, numbers come first, and different texts are never equal.
@@ -76,73 +73,27 @@ pub(crate) fn rewrite(select: &str) -> String {
     let (tokens, mut edits) = (tokens(select), Vec::new());
     // A function would ignore the collation that the query names.
     if !(0..tokens.len()).any(|at| is(&tokens, at, &["collate"])) {
-        for at in (1..tokens.len()).filter(|at| is(&tokens, at - 1, &OPENERS)) {
-            edits.extend(comparison(&tokens, at).into_iter().flatten());
-        }
+        edits.extend(comparisons::find(&tokens).iter().flat_map(|it| replacements(&tokens, it)));
     }
-    edits.sort_by_key(|(start, end, _)| (*start, *end));
-    let (mut out, mut done) = (String::new(), 0);
-    for (start, end, text) in edits {
-        out.extend([&select[done.min(start)..start], &text]);
-        done = end;
-    }
-    out + &select[done..]
+    comparisons::apply(select, edits)
 }
 
-/// The replacements for a comparison that begins at this token, each with its range of bytes.
-fn comparison(tokens: &[Token<'_>], start: usize) -> Option<Vec<(usize, usize, String)>> {
-    let comma = |from: usize, to: usize| (tokens[from].start, tokens[to - 1].end(), ",".to_owned());
-    let middle = operand_end(tokens, start)?;
-    let negations = usize::from(is(tokens, middle, &["not"]));
-    let (mut edits, end, test) = if is(tokens, middle + negations, &["between"]) {
-        let low = middle + negations + 1;
-        let and = operand_end(tokens, low).filter(|at| is(tokens, *at, &["and"]))?;
-        let test = ["=", "<>"][negations].to_owned();
-        (vec![comma(middle, low), comma(and, and + 1)], operand_end(tokens, and + 1)?, test)
-    } else {
-        let right = (middle..).find(|at| !is(tokens, *at, &["<", ">", "=", "!"]))?;
-        let test: String = tokens[middle..right].iter().map(|it| it.text).collect();
-        let end = operand_end(tokens, right)?;
-        let is_literal = |tokens: &[Token<'_>]| {
-            number(&tokens.iter().map(|it| it.text).collect::<String>()).is_some()
-        };
-        let applies = match &*test {
-            "<" | "<=" | ">" | ">=" => true,
-            "=" | "==" | "<>" | "!=" => {
-                is_literal(&tokens[start..middle]) || is_literal(&tokens[right..end])
-            }
-            _ => false,
-        };
-        applies.then(|| (vec![comma(middle, right)], end, test))?
+fn replacements(tokens: &[Token<'_>], comparison: &Comparison) -> Vec<(usize, usize, String)> {
+    let Comparison { operands, operator, end } = comparison;
+    let is_literal = |operand: &Range<usize>| {
+        number(&tokens[operand.clone()].iter().map(|it| it.text).collect::<String>()).is_some()
     };
-    if is(tokens, end, &["<", ">", "&", "|"]) {
-        return None;
-    }
-    let (start, end) = (tokens[start].start, tokens[end - 1].end());
-    edits.extend([(start, start, format!(" {COMPARE}(")), (end, end, format!(") {test} 0 "))]);
-    Some(edits)
-}
-
-/// The end of the names, literals, calls and parentheses from `at` on that arithmetic joins.
-fn operand_end(tokens: &[Token<'_>], mut at: usize) -> Option<usize> {
-    loop {
-        at = (at..).find(|at| !is(tokens, *at, &["-", "+", "."]))?;
-        if !is(tokens, at, &["("]) {
-            tokens.get(at).filter(|it| it.kind != Kind::Symbol && !is(tokens, at, &OPENERS))?;
-            at += 1;
-        }
-        let mut depth = 0;
-        while depth > 0 || is(tokens, at, &["("]) {
-            depth += i32::from(tokens.get(at)?.text == "(") - i32::from(tokens[at].text == ")");
-            at += 1;
-        }
-        if !is(tokens, at, &["+", "-", "*", "/", "%", "||", "->", "->>", ".", "over", "filter"]) {
-            return Some(at);
-        }
-        at += 1;
-    }
-}
-
-fn is(tokens: &[Token<'_>], at: usize, texts: &[&str]) -> bool {
-    tokens.get(at).is_some_and(|token| texts.iter().any(|it| it.eq_ignore_ascii_case(token.text)))
+    let test = match operator.as_str() {
+        "between" => "=",
+        "notbetween" => "<>",
+        "<" | "<=" | ">" | ">=" => operator,
+        "=" | "==" | "<>" | "!=" if operands.iter().any(is_literal) => operator,
+        _ => return Vec::new(),
+    };
+    let comma = |pair: &[Range<usize>]| {
+        (tokens[pair[0].end].start, tokens[pair[1].start - 1].end(), ",".to_owned())
+    };
+    let (start, end) = (tokens[operands[0].start].start, tokens[end - 1].end());
+    let call = [(start, start, format!(" {COMPARE}(")), (end, end, format!(") {test} 0 "))];
+    operands.windows(2).map(comma).chain(call).collect()
 }

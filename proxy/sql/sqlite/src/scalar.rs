@@ -36,7 +36,7 @@ pub fn call(select: &str, arguments: impl Iterator<Item = Scalar>) -> Result<Sca
 fn with_connection<T>(work: impl FnOnce(&Connection) -> rusqlite::Result<T>) -> Result<T, Error> {
     let limits = Limits::default();
     let run = |slot: &mut Option<Connection>| {
-        let open = || engine::open(limits.result_bytes, &SharedNumbers::default(), || false);
+        let open = || engine::open(limits.result_bytes, &SharedNumbers::default());
         let connection = slot.take().map_or_else(open, Ok)?;
         connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS_MAX);
         work(slot.insert(connection))

@@ -1,4 +1,4 @@
-//! Replaces SQLite's `sum` and `avg`, which add floats, with versions that add decimals.
+//! Replaces SQLite's `sum`, `total` and `avg`, which add floats, with versions that add decimals.
 
 use rusqlite::functions::{Aggregate, Context, WindowAggregate};
 use rusqlite::{Connection, Result};
@@ -7,18 +7,20 @@ use rust_decimal::Decimal;
 use crate::budget;
 use crate::error::in_function;
 use crate::exact::{FLOAT_DIGITS, Number, SharedNumbers};
-use crate::functions::{FLAGS, number};
+use crate::functions::{FLAGS, number, parse_number};
 
 /// About the memory that a stand-in takes.
 const STAND_IN_BYTES: usize = 256;
+/// The parser of decimals recurses for each digit.
+const DECIMAL_BYTES_MAX: usize = 100;
 
 pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> Result<()> {
-    for (name, is_average) in [("sum", false), ("avg", true)] {
+    for (name, kind) in [("sum", Kind::Sum), ("total", Kind::Total), ("avg", Kind::Average)] {
         connection.create_window_function(
             name,
             1,
             FLAGS,
-            Sum { numbers: numbers.clone(), is_average },
+            Sum { numbers: numbers.clone(), kind },
         )?;
     }
     Ok(())
@@ -26,7 +28,15 @@ pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> Resu
 
 struct Sum {
     numbers: SharedNumbers,
-    is_average: bool,
+    kind: Kind,
+}
+
+#[derive(PartialEq, Eq)]
+enum Kind {
+    Sum,
+    /// A sum that is a float, and 0.0 without values.
+    Total,
+    Average,
 }
 
 #[derive(Default)]
@@ -40,26 +50,35 @@ struct Total {
     /// The number of floats with more digits than a float guarantees. They are usually rounded quotients or
     /// products, so further digits of their sum have no meaning.
     rounded: i64,
+    /// The number of exact values that a float cannot hold. With them, the average has all its digits.
+    long: i64,
 }
 
 impl Sum {
     /// Adds the argument, or subtracts it if `sign` is -1.
     fn add(&self, context: &Context<'_>, total: &mut Total, sign: i64) {
-        let Some(number) = number(context, 0) else { return };
+        // `->` returns JSON, in which a string has quotes and null is a word.
+        let text = context.get_raw(0).as_str().ok().map(|it| it.trim().trim_matches('"'));
+        let number =
+            text.map_or_else(|| number(context, 0), |it| (it != "null").then(|| parse_number(it)));
+        let Some(number) = number else { return };
+        let is_short = |it: Decimal| it.mantissa().abs() < 10_i128.pow(FLOAT_DIGITS as u32);
         let (decimal, float) = match number {
-            Number::Integer(integer) => (Some(Decimal::from(integer)), integer as f64),
+            Number::Integer(integer) => {
+                total.long += if is_short(integer.into()) { 0 } else { sign };
+                (Some(Decimal::from(integer)), integer as f64)
+            }
             Number::Float(float) => {
                 total.floats += sign;
-                let decimal = match self.numbers.lock().original(float) {
-                    Some(text) => Decimal::from_str_exact(text).ok(),
-                    None => {
-                        let decimal = Decimal::from_str_exact(&float.to_string()).ok();
-                        let is_short =
-                            |it: Decimal| it.mantissa().abs() < 10_i128.pow(FLOAT_DIGITS as u32);
-                        total.rounded += if decimal.is_some_and(is_short) { 0 } else { sign };
-                        decimal
-                    }
-                };
+                let numbers = self.numbers.lock();
+                let exact = text
+                    .filter(|_| float != 0.0)
+                    .or_else(|| numbers.original(float))
+                    .and_then(decimal);
+                let decimal = exact.or_else(|| Decimal::from_str_exact(&float.to_string()).ok());
+                if !decimal.is_some_and(is_short) {
+                    *(if exact.is_some() { &mut total.long } else { &mut total.rounded }) += sign;
+                }
                 (decimal, float)
             }
         };
@@ -71,20 +90,22 @@ impl Sum {
     }
 
     fn result(&self, total: Option<&Total>) -> Result<Option<Number>> {
-        let Some(total) = total.filter(|total| total.count > 0) else { return Ok(None) };
-        let float = |decimal: Decimal| decimal.to_string().parse::<f64>().unwrap_or(f64::NAN);
-        if self.is_average {
-            let average = float(total.exact / Decimal::from(total.count));
-            return Ok(Some(Number::Float(average + total.overflow / total.count as f64)));
+        let Some(total) = total.filter(|total| total.count > 0) else {
+            return Ok((self.kind == Kind::Total).then_some(Number::Float(0.0)));
+        };
+        let divisor = if self.kind == Kind::Average { total.count } else { 1 };
+        let text = (total.exact / Decimal::from(divisor)).normalize().to_string();
+        let is_plain_average = self.kind == Kind::Average && total.long == 0;
+        if total.rounded > 0 || total.overflow != 0.0 || is_plain_average {
+            let float = text.parse::<f64>().unwrap_or(f64::NAN);
+            return Ok(Some(Number::Float(float + total.overflow / divisor as f64)));
         }
-        if total.rounded > 0 || total.overflow != 0.0 {
-            return Ok(Some(Number::Float(float(total.exact) + total.overflow)));
-        }
-        let text = total.exact.normalize().to_string();
         let is_long = text.len() > FLOAT_DIGITS;
         let sum = match self.numbers.lock().computed(text) {
             // `sum(price) / count(*)` must not become a division of integers.
-            Number::Integer(integer) if total.floats > 0 && !is_long => {
+            Number::Integer(integer)
+                if (total.floats > 0 || self.kind != Kind::Sum) && !is_long =>
+            {
                 Number::Float(integer as f64)
             }
             Number::Float(_) if is_long && !budget::grant(STAND_IN_BYTES) => {
@@ -94,6 +115,17 @@ impl Sum {
         };
         Ok(Some(sum))
     }
+}
+
+fn decimal(text: &str) -> Option<Decimal> {
+    let parsed = match text {
+        _ if text.len() > DECIMAL_BYTES_MAX => return None,
+        _ if text.contains(['e', 'E']) => Decimal::from_scientific(text),
+        // Zeros at the end must not count against the 28 digits.
+        _ if text.contains('.') => Decimal::from_str_exact(text.trim_end_matches('0')),
+        _ => Decimal::from_str_exact(text),
+    };
+    parsed.ok()
 }
 
 impl Aggregate<Total, Option<Number>> for Sum {

@@ -163,6 +163,11 @@ fn a_runaway_query_fails_and_the_next_run_works() {
     for (select, limits, kind) in [
         ("SELECT count(*) FROM n", hasty, ErrorKind::Time),
         ("SELECT max(length(hex(zeroblob(1000000 + i % 2)))) FROM n", hasty, ErrorKind::Time),
+        (
+            "SELECT hex(zeroblob(a * 4000000)) LIKE '%' || hex(zeroblob(490)) || 'b%' FROM events",
+            hasty,
+            ErrorKind::Time,
+        ),
         ("SELECT i, hex(zeroblob(500)) FROM n ORDER BY -i", patient, ErrorKind::Memory),
         ("SELECT length(group_concat(i)) FROM n", patient, ErrorKind::Memory),
         ("SELECT median(i) FROM n", patient, ErrorKind::Memory),
