@@ -6,6 +6,7 @@ mod copying;
 mod figures;
 mod leaders;
 mod reading;
+mod registry;
 mod server;
 mod starting;
 

@@ -67,8 +67,9 @@ impl Origin {
     }
 }
 
-fn set_key(event: &mut Event, key: &[u8]) -> Result<(), String> {
+pub(crate) fn set_key(event: &mut Event, key: &[u8]) -> Result<(), String> {
     if text(key).is_some_and(|key| event.set(PARTITION_KEY, key).is_ok()) {
+        event.unset(BINARY_KEY);
         return Ok(());
     }
     event.set(PARTITION_KEY, &format!("{BINARY_PREFIX}{}", BASE64.encode(key))).map_err(|_| {
@@ -77,8 +78,7 @@ fn set_key(event: &mut Event, key: &[u8]) -> Result<(), String> {
             key.len()
         )
     })?;
-    event.extensions.push((BINARY_KEY.into(), "true".into()));
-    Ok(())
+    event.set(BINARY_KEY, "true").map_err(|it| it.to_string())
 }
 
 fn set_headers(event: &mut Event, headers: &[Header]) -> Result<(), String> {

@@ -18,6 +18,7 @@ use crate::fetcher::{Fetcher, Lane};
 use crate::offsets::{self, EARLIEST, LATEST};
 use crate::position::Position;
 use crate::responses::Fetched;
+use crate::serdes::Deserializer;
 use crate::start::{Place, Start};
 use crate::wire::malformed;
 
@@ -32,6 +33,7 @@ const CLOCK_SKEW_MS: i64 = 1000;
 pub(crate) struct PartitionReader<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) fetcher: &'a Fetcher,
+    pub(crate) deserializer: Option<&'a Deserializer>,
     pub(crate) topic: &'a str,
     pub(crate) partition: i32,
     pub(crate) start: Start<'a>,
@@ -248,9 +250,17 @@ impl PartitionReader<'_> {
                 let offset = record.offset + 1;
                 bytes += record.bytes();
                 chunk.stored_ms = (record.time_ms >= 0).then_some(record.time_ms);
-                match origin.event(record) {
-                    (event, None) => chunk.events.push(event),
-                    (event, Some(reason)) => chunk.rejected.push((event, reason)),
+                let (mut event, mut problem) = origin.event(record);
+                if let Some(deserializer) = self.deserializer.filter(|_| problem.is_none()) {
+                    match deserializer.decode(&mut event).await {
+                        Ok(()) => bytes += event.data.as_ref().map_or(0, |it| it.len()),
+                        Err(error) if error.is_retryable => return Err(error.into()),
+                        Err(error) => problem = Some(error.message),
+                    }
+                }
+                match problem {
+                    None => chunk.events.push(event),
+                    Some(reason) => chunk.rejected.push((event, reason)),
                 }
                 if bytes >= CHUNK_BYTES_MAX
                     || chunk.events.len() + chunk.rejected.len() >= CHUNK_EVENTS_MAX

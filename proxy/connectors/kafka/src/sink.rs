@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Instant;
 
 use ::events::event::Event;
-use ::events::rule::{Batch, Invalid};
+use ::events::rule::{Batch, Invalid, Target};
 use bytes::Bytes;
 use connector::{
-    CompiledTarget, Connector, Context, Delivery, Finding, Outgoing, Parameter, Receipt, Sink,
-    SinkError, ValueKind,
+    CompiledTarget, Connector, Context, Delivery, Finding, Outgoing, Parameter, Receipt, Settings,
+    Sink, SinkError, ValueKind,
 };
 use futures_util::future::BoxFuture;
 use remoting::clock;
@@ -21,6 +22,8 @@ use crate::error::Error;
 use crate::events;
 use crate::partitioner::partition_of;
 use crate::producer::{Queue, produce};
+use crate::registry;
+use crate::serdes::Serializer;
 
 pub const TARGET: Connector = Connector {
     name: "kafka",
@@ -52,8 +55,19 @@ pub const TARGET: Connector = Connector {
         .with_default("false"),
         cluster::TLS,
         cluster::SASL,
+        registry::URL,
+        registry::CONNECTION,
+        Parameter::setting("valueSubject", ValueKind::Text, "The subject in `registry` with which values are encoded."),
+        Parameter::setting(
+            "valueVersion",
+            ValueKind::Integer(1, i32::MAX as i64),
+            "The version of `valueSubject`. The default is the newest.",
+        ),
+        Parameter::setting("valueMessage", ValueKind::Text, "The Protobuf message of values. The default is the first."),
+        Parameter::setting("keySubject", ValueKind::Text, "The subject in `registry` with which keys are encoded."),
     ],
     credentials: cluster::CREDENTIALS,
+    check,
     open,
     ..Connector::DEFAULT
 };
@@ -62,6 +76,8 @@ struct KafkaSink {
     target: Arc<CompiledTarget>,
     cluster: Cluster,
     codec: Codec,
+    keys: Option<Serializer>,
+    values: Option<Serializer>,
     writes_cloud_events: bool,
     /// The topic, unless it depends on the event.
     topic: Option<String>,
@@ -75,9 +91,20 @@ struct Addressed {
     record: Record,
 }
 
+fn check(target: &Target) -> Result<(), Invalid> {
+    let has = |key| target.config.contains_key(key);
+    if has("registry") && !has("valueSubject") && !has("keySubject") {
+        return Err(Invalid::new("config.registry", "needs `valueSubject` or `keySubject`"));
+    }
+    // Invalid values are reported when they are saved.
+    Settings::new(TARGET.parameters, &target.config).map_or(Ok(()), |it| registry::check(&it))
+}
+
 fn open(target: Arc<CompiledTarget>, context: Arc<Context>) -> Result<Box<dyn Sink>, Invalid> {
     let settings = target.settings()?;
     Ok(Box::new(KafkaSink {
+        keys: Serializer::new(&context, &settings, "key"),
+        values: Serializer::new(&context, &settings, "value"),
         cluster: Cluster::new(context, target.target.connection.clone(), &settings, true)?,
         codec: Codec::named(settings.text("compression")),
         writes_cloud_events: settings.flag("cloudEvents"),
@@ -93,14 +120,17 @@ impl Sink for KafkaSink {
             let turn = (self.turn.fetch_add(1, Ordering::Relaxed) & 0x7fff_ffff) as i32;
             let mut topics: HashMap<String, Result<Arc<Topic>, Error>> = HashMap::new();
             let (mut queues, mut failures) = (BTreeMap::new(), Vec::new());
+            let started = clock::instant();
             for (index, delivery) in batch.iter().enumerate() {
-                let Addressed { topic: name, partition, record } = match self.address(delivery) {
-                    Ok(addressed) => addressed,
-                    Err(error) => {
-                        failures.push((index, error));
-                        continue;
-                    }
-                };
+                let Addressed { topic: name, partition, record } =
+                    match self.encoded(delivery, started).await {
+                        Ok(addressed) => addressed,
+                        Err(error) if error.is_retryable => return Err(error),
+                        Err(error) => {
+                            failures.push((index, error));
+                            continue;
+                        }
+                    };
                 if !topics.contains_key(&name) {
                     topics.insert(name.clone(), self.describe(&name).await);
                 }
@@ -139,6 +169,7 @@ impl Sink for KafkaSink {
         head.extend(partition.map(|partition| format!(", partition {partition}")));
         head.extend(record.key.map(|key| format!(", key {:?}", text(&key))));
         head.extend(record.value.is_none().then_some(", tombstone"));
+        head.extend(self.values.as_ref().map(|it| format!(", to be encoded with {}", it.subject)));
         let headers = record
             .headers
             .iter()
@@ -147,9 +178,14 @@ impl Sink for KafkaSink {
     }
 
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {
-        Box::pin(
-            async move { Some(self.cluster.check(self.topic.as_slice(), Operation::Write).await) },
-        )
+        Box::pin(async move {
+            let mut findings = self.cluster.check(self.topic.as_slice(), Operation::Write).await;
+            for serializer in self.keys.iter().chain(&self.values) {
+                findings
+                    .extend(serializer.usable(clock::instant()).await.err().map(Finding::error));
+            }
+            Some(findings)
+        })
     }
 }
 
@@ -163,6 +199,22 @@ impl KafkaSink {
             }
         }
         self.cluster.topic(name).await
+    }
+
+    /// Like [`Self::address`], with the key and the value in the formats of their subjects. Null stays null.
+    async fn encoded(
+        &self,
+        delivery: &Delivery<'_>,
+        started: Instant,
+    ) -> Result<Addressed, SinkError> {
+        let mut addressed = self.address(delivery)?;
+        let Record { key, value, .. } = &mut addressed.record;
+        for part in [(&self.keys, key), (&self.values, value)] {
+            if let (Some(serializer), Some(bytes)) = part {
+                *bytes = Box::pin(serializer.encode(bytes, started)).await?;
+            }
+        }
+        Ok(addressed)
     }
 
     fn address(&self, delivery: &Delivery<'_>) -> Result<Addressed, SinkError> {
@@ -183,7 +235,13 @@ impl KafkaSink {
                         || event.kind.ends_with(".tombstone"))
             }
         };
-        let value = if is_tombstone { None } else { Some(target.payload(&event)?) };
+        let value = match self.values {
+            _ if is_tombstone => None,
+            // This is a deletion from a compacted topic.
+            Some(_) if event.data.is_none() && event.attribute("keys").is_some() => None,
+            Some(_) => Some(target.document(&event)?),
+            None => Some(target.payload(&event)?),
+        };
         // Retention follows the time of a record, so only a copied record keeps its old time.
         let time = event.time.as_deref().filter(|_| event.kind == events::RECORD_TYPE);
         let time = time.and_then(|time| time.parse::<jiff::Timestamp>().ok());

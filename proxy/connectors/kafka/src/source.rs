@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use connector::{
-    Commits, Context, Finding, Outlet, Parameter, Reading, Source, SourceConnector, SourceError,
-    SourceSetup, ValueKind,
+    Commits, Context, Finding, Outlet, Parameter, Reading, SinkError, Source, SourceConnector,
+    SourceError, SourceSetup, ValueKind,
 };
 use events::event::Event;
 use events::rule::Invalid;
@@ -22,6 +22,8 @@ use crate::fetcher::{Fetcher, Lane};
 use crate::offsets::{self, EARLIEST, LATEST};
 use crate::partition::{PartitionReader, committed_batches};
 use crate::position::Position;
+use crate::registry;
+use crate::serdes::Deserializer;
 use crate::start::{Place, Start};
 use crate::topics::{Topics, check_pattern};
 
@@ -57,11 +59,15 @@ pub const SOURCE: SourceConnector = SourceConnector {
         .checked(check_group),
         cluster::TLS,
         cluster::SASL,
+        registry::URL,
+        registry::CONNECTION,
+        Parameter::setting("decodeKeys", ValueKind::Boolean, "Whether `registry` decodes keys as well as values.")
+            .with_default("false"),
     ],
     // A position contains the id of its topic, so another cluster is detected as a gap.
     identifying: &[],
     credentials: cluster::CREDENTIALS,
-    check: |_| Ok(()),
+    check: registry::check,
     open,
 };
 
@@ -69,6 +75,7 @@ pub const SOURCE: SourceConnector = SourceConnector {
 struct KafkaSource {
     cluster: Arc<Cluster>,
     fetcher: Fetcher,
+    deserializer: Option<Deserializer>,
     topics: Topics,
     group: Option<String>,
     place: Place,
@@ -82,11 +89,13 @@ fn open(
     context: Arc<Context>,
 ) -> std::result::Result<Box<dyn Source>, Invalid> {
     let settings = &setup.settings;
+    let deserializer = Deserializer::new(&context, settings);
     let cluster = Arc::new(Cluster::new(context, setup.connection.clone(), settings, false)?);
     let place = Place::parse(settings.text("start").unwrap_or("latest"), setup.started_ms);
     Ok(Box::new(KafkaSource {
         fetcher: Fetcher::new(cluster.clone()),
         cluster,
+        deserializer,
         topics: Topics::new(settings.list("topic")),
         group: settings.text("group").map(str::to_owned),
         place: place.map_err(|reason| Invalid::new("config.start", reason))?,
@@ -135,6 +144,11 @@ impl Source for KafkaSource {
                 let fix = format!("grant the user Read on the group `{group}` with kafka-acls.sh");
                 findings.push(Finding::error(error).fixed_by(fix));
             }
+            if let Some(deserializer) = &self.deserializer {
+                findings.extend(
+                    deserializer.registry.get("schemas/types").await.err().map(Finding::error),
+                );
+            }
             findings
         })
     }
@@ -154,7 +168,29 @@ impl Source for KafkaSource {
                     events.extend(self.newest(&topic, partition, count - events.len()).await?);
                 }
             }
+            for event in &mut events {
+                match self.decode_again(event.clone()).await {
+                    Ok(decoded) => *event = decoded,
+                    Err(error) if error.is_retryable => return Err(Error::from(error).into()),
+                    Err(error) => event
+                        .data
+                        .iter_mut()
+                        .for_each(|it| it.set_decoded(Some(Err(error.to_string())))),
+                }
+            }
             Ok(events)
+        })
+    }
+
+    fn decode_again(
+        &self,
+        mut event: Event,
+    ) -> BoxFuture<'_, std::result::Result<Event, SinkError>> {
+        Box::pin(async move {
+            if let Some(deserializer) = &self.deserializer {
+                deserializer.decode(&mut event).await?;
+            }
+            Ok(event)
         })
     }
 
@@ -221,6 +257,7 @@ impl KafkaSource {
         let reader = PartitionReader {
             cluster: &self.cluster,
             fetcher: &self.fetcher,
+            deserializer: self.deserializer.as_ref(),
             topic,
             partition,
             start,

@@ -40,6 +40,8 @@ const kafka = {
   brokers: "`HOST:PORT` 形式的 Broker 地址，其他 Broker 由此发现。",
   tls: TLS,
   sasl: "`basic` 类型的连接所用的 SASL 机制。",
+  registry: "提供 Confluent API 的 Schema 注册中心的 URL。",
+  registryConnection: "保存 `registry` 凭据的连接。",
 };
 
 const mqtt = { url: "服务器：`mqtt://HOST:PORT`，使用 TLS 时为 `mqtts://`。", version: "协议版本。" };
@@ -96,6 +98,7 @@ const sources: Record<string, Text> = {
       topic: "一个或多个主题。",
       start: "新数据流的起始位置：`earliest`、`latest`，或者一个时间（RFC 3339 格式或自 1970 年起的毫秒数）。",
       group: "消费者组。如果该组已有位点，新数据流从这些位点开始；数据流会把自己的位置复制到该组。",
+      decodeKeys: "除了值以外，是否也用 `registry` 解码键。",
     },
   },
   redis: {
@@ -188,6 +191,10 @@ const targets: Record<string, Text> = {
       partition: "分区编号。默认由键决定。",
       compression: "记录批次的压缩算法。",
       cloudEvents: "是否按 CloudEvents 的 Kafka 二进制模式，将事件的属性写为头部字段。",
+      valueSubject: "`registry` 中用于编码值的 Subject。",
+      valueVersion: "`valueSubject` 的版本。默认为最新版本。",
+      valueMessage: "值的 Protobuf 消息。默认为第一个。",
+      keySubject: "`registry` 中用于编码键的 Subject。",
     },
   },
   s3: {
